@@ -41,6 +41,12 @@ func ListenOn(tb testing.TB, network *memnet.Network, addr string, serve func(p 
 	if err != nil {
 		tb.Fatal(err)
 	}
+	Serve(tb, l, serve)
+}
+
+// Serve does the same as Listen with any listener. It closes the listener when the test ends.
+func Serve(tb testing.TB, l net.Listener, serve func(p *Peer)) {
+	tb.Helper()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
