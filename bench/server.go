@@ -58,14 +58,14 @@ func serve() (err error) {
 	if err != nil {
 		return err
 	}
-	s, err := canned.Serve(l, canned.Config{Events: t.Events, EventSize: t.Size})
+	s, err := canned.Serve(l, canned.Config{CountEvents: true, Events: t.Events, EventSize: t.Size})
 	if err != nil {
 		return err
 	}
 	err = out.Encode(l.Addr().String())
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	err = errors.Join(err, s.Close())
-	return errors.Join(err, out.Encode(served{s.Received(messages.WriteEvents), s.Received(messages.ReadStreamEventsForward), s.Acked()}))
+	return errors.Join(err, out.Encode(served{s.Appended(), s.Received(messages.ReadStreamEventsForward), s.Acked()}))
 }
 
 // backend is the server for one run of a contender.

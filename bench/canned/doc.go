@@ -8,6 +8,6 @@
 // delivers more than the window has room for. Every other request gets a BadRequest.
 //
 // Of a request the server only decodes the command, the correlation ID, the position and size of a page, and the IDs of
-// acks. It counts all requests. One goroutine serves each connection. It sends the small replies to all requests of one
-// read in one write.
+// acks. It counts all requests, and can count the events of appends. One goroutine serves each connection. It sends the
+// small replies to all requests of one read in one write.
 package canned

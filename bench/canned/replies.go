@@ -34,6 +34,8 @@ func (r *run) slice(from, to int) []byte { return r.bytes[r.starts[from]:r.start
 // number, in 8 bytes and little-endian, and continues with the letter x. Its ID begins with its number plus 1, in 4
 // bytes and big-endian, and continues with zeros.
 type Config struct {
+	CountEvents bool // of appends, for Server.Appended. A client can send several appends in one request
+
 	Events    int // number of events in a stream
 	EventSize int // bytes of data in each event
 }

@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -17,9 +19,10 @@ const (
 
 // Server is a running canned server.
 type Server struct {
-	replies  *replies
-	listener net.Listener
-	running  sync.WaitGroup
+	replies     *replies
+	countEvents bool
+	listener    net.Listener
+	running     sync.WaitGroup
 
 	mu       sync.Mutex // guards what follows
 	conns    map[net.Conn]struct{}
@@ -30,6 +33,7 @@ type Server struct {
 // counts has the numbers of received requests.
 type counts struct {
 	requests [256]int64 // by command
+	events   int64      // in appends
 	acks     int64      // messages of groups that were acknowledged
 }
 
@@ -37,6 +41,7 @@ func (c *counts) add(more *counts) {
 	for command, n := range more.requests {
 		c.requests[command] += n
 	}
+	c.events += more.events
 	c.acks += more.acks
 }
 
@@ -46,7 +51,7 @@ func Serve(l net.Listener, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Server{replies: a, listener: l, conns: make(map[net.Conn]struct{})}
+	s := &Server{replies: a, countEvents: cfg.CountEvents, listener: l, conns: make(map[net.Conn]struct{})}
 	s.running.Go(s.accept)
 	return s, nil
 }
@@ -70,6 +75,13 @@ func (s *Server) Received(c messages.Command) int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.received.requests[c]
+}
+
+// Appended returns the number of events in appends, on connections that have ended. It is 0 without Config.CountEvents.
+func (s *Server) Appended() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.received.events
 }
 
 // Acked returns the number of acknowledged messages, on connections that have ended. After Close these are all
@@ -124,6 +136,9 @@ func (s *Server) serve(conn net.Conn) *counts {
 			if have-used < 4+size {
 				break
 			}
+			if s.countEvents {
+				c.received.events += countEvents(in[used+4 : used+4+size])
+			}
 			if !c.handle(in[used : used+4+size]) {
 				return &c.received
 			}
@@ -138,6 +153,25 @@ func (s *Server) serve(conn net.Conn) *counts {
 			copy(grown, in)
 			in = grown
 		}
+	}
+}
+
+// countEvents returns the number of events in a frame, if it is an append. It does not decode them.
+func countEvents(frame []byte) (events int64) {
+	const eventsField = 3
+	f, err := messages.ParseFrame(frame)
+	if err != nil || f.Command != messages.WriteEvents {
+		return 0
+	}
+	for rest := f.Body; ; {
+		field, _, size := protowire.ConsumeField(rest)
+		if size < 0 {
+			return events
+		}
+		if field == eventsField {
+			events++
+		}
+		rest = rest[size:]
 	}
 }
 

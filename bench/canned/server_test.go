@@ -17,13 +17,13 @@ func TestReplies(t *testing.T) {
 	network := memnet.New()
 	l, err := network.Listen("tcp", "127.0.0.1:1113")
 	require.NoError(t, err)
-	s, err := canned.Serve(l, canned.Config{Events: 3, EventSize: 10})
+	s, err := canned.Serve(l, canned.Config{Events: 3, EventSize: 10, CountEvents: true})
 	require.NoError(t, err)
 	c, err := network.Dial(t.Context(), "tcp", "127.0.0.1:1113")
 	require.NoError(t, err)
 
 	requests := []messages.Request{
-		&messages.Append{Stream: "a", Events: []messages.NewEvent{{Type: "t", Data: make([]byte, 300<<10)}}}, // over the read buffer
+		&messages.Append{Stream: "a", Events: []messages.NewEvent{{Type: "t", Data: make([]byte, 300<<10)}, {Type: "t"}}}, // over the read buffer
 		&messages.StreamRead{Stream: "a", Count: 3},
 		messages.Raw(messages.Ping, []byte("body")),
 		&messages.StreamRead{Stream: "b", From: 1, Count: 1},
@@ -79,6 +79,7 @@ func TestReplies(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 	require.NoError(t, s.Close())
 	require.EqualValues(t, 3, s.Received(messages.WriteEvents))
+	require.EqualValues(t, 6, s.Appended())
 	require.EqualValues(t, 9, s.Received(messages.ReadStreamEventsForward))
 }
 

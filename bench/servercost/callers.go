@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -10,7 +12,7 @@ import (
 )
 
 // callers is a load with a client of this library on one connection. Several goroutines append one event after the
-// other.
+// other. They choose the event IDs, so that each append is a request of its own.
 type callers struct {
 	client *eventstore.Client
 	n      int
@@ -32,6 +34,8 @@ func (c *callers) run(ops int) error {
 		all.Go(func() {
 			events := []eventstore.EventData{{Type: "happened", JSON: true, Data: make([]byte, eventSize)}}
 			for left.Add(-1) >= 0 {
+				binary.LittleEndian.PutUint64(events[0].ID[:], rand.Uint64())
+				binary.LittleEndian.PutUint64(events[0].ID[8:], rand.Uint64())
 				if _, err := c.client.Append(context.Background(), "append", eventstore.Any, events); err != nil {
 					errs <- err
 					return
