@@ -136,6 +136,9 @@ linters:
       - path: (^|/)internal/transport/
         linters: [contextcheck]
         text: compareAppends
+      # The end of one call can send the appends of other callers, which have their own contexts.
+      - linters: [contextcheck]
+        text: sendAndUnlock->submit
 
 issues:
   max-issues-per-linter: 0

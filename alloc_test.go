@@ -7,6 +7,8 @@ import (
 	"context"
 	"encoding/binary"
 	"runtime"
+	"strconv"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -28,6 +30,7 @@ func canned(t *testing.T, page []byte, next ...int) *eventstore.Client {
 	require.NoError(t, err)
 	names := new(messages.Names)
 	network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
+		p.Reader = messages.NewReader(p.Conn, 512<<10) // a batch fits
 		for {
 			f, err := p.Reader.Next()
 			if err != nil {
@@ -94,6 +97,30 @@ func TestAllocAppendAsync(t *testing.T) {
 		}
 	})
 	require.Less(t, got, 1.05, "allocations of an append of one event")
+}
+
+// Appends that share requests make no allocations either, and neither do appends to many streams.
+func TestAllocPendingAppends(t *testing.T) {
+	const callers, appends = 128, 200
+	events := []eventstore.EventData{{Type: "happened", Data: bytes.Repeat([]byte("x"), 256)}}
+	for _, streams := range []int{1, callers} {
+		c := canned(t, nil)
+		got := testing.AllocsPerRun(3, func() {
+			var group sync.WaitGroup
+			for i := range callers {
+				stream := strconv.Itoa(i % streams)
+				group.Go(func() {
+					for range appends {
+						if _, err := c.Append(t.Context(), stream, eventstore.Any, events); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			group.Wait()
+		})
+		require.Less(t, got/(callers*appends), 0.03, "allocations of an append, with %d streams", streams)
+	}
 }
 
 // A page makes a few allocations, independent of the number of its events.

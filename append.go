@@ -17,7 +17,7 @@ import (
 // WriteResult says where events were stored.
 type WriteResult struct {
 	First, Last ExpectedVersion // numbers of the first and the last event. Last is the expected version of the next append
-	Position    Position        // of the last event in the log. -1/-1 if the server had stored the events before
+	Position    Position        // of the last event in the request, which may be a later append's. -1/-1 if it was stored before
 }
 
 // Next returns the checkpoint after the events. A read or a subscription can continue there.
@@ -40,6 +40,8 @@ const maxEventSize = 16<<20 - 10_000
 //   - The clock of the client is more than a minute ahead of that of the server.
 //
 // Then the events are stored once only if the server remembers their ids. After a restart it may not.
+//
+// Appends that several goroutines make to one stream can share a request. Each still has its own result.
 //
 // If Append fails and MaybeApplied(err) is true, the events may have been stored.
 //
@@ -73,6 +75,9 @@ func (c *Client) newAppend(stream string, expected ExpectedVersion, events []Eve
 	if err := fillAppend(&call.Append, stream, expected, events); err != nil {
 		call.Recycle()
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
+	}
+	for i := range events {
+		call.OwnIDs = call.OwnIDs || events[i].ID != uuid.UUID{}
 	}
 	return call, nil
 }

@@ -19,10 +19,13 @@ type PendingWrite struct {
 // WithMaxInFlightBytes is reached. Then it waits until other calls end. The append fails when ctx ends, also after
 // AppendAsync has returned.
 //
-// Appends are sent in the order of the calls. Unless a reply is lost, servers before 20.6 also handle them in that
-// order. Servers from 20.6 on do so only for administrators, and for all users with the option --insecure. The appends
-// of other users to one stream can be stored in another order, and those with exact expected versions are refused. If
-// the order matters, wait for the reply to the previous append to the stream, or put the events into one append.
+// Pending appends to one stream share requests, and are stored in the order of the calls. docs/appending.md has the
+// details. The order of successful appends is not certain in two cases:
+//
+//   - The caller has chosen event ids, and expects Any or StreamExists. Such appends are sent one by one. A retry, or a
+//     server from 20.6 on, can change their order among each other.
+//   - The appends expect Any, replies take 5 ms or more, and a second writer starts to append to the stream. If it
+//     stores exactly as many events as the oldest pending appends have, these can be stored late. The client logs a warning.
 //
 // Do not change the events or their data before Wait has returned the result.
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {

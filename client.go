@@ -150,6 +150,7 @@ func (c *Client) Stats() Stats {
 }
 
 // Ping sends a request that does nothing, and waits for the reply. It is queued and repeated like every other call.
+// It is sent after all appends that were made before it.
 func (c *Client) Ping(ctx context.Context) error {
 	_, err := c.exec(ctx, "ping", messages.Raw(messages.Ping, nil), c.defaultCall())
 	return err
@@ -167,7 +168,7 @@ func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 		return &OpError{Op: "authenticate", Err: err}
 	}
 	// The command Authenticate would set the credentials of all later requests on the connection that have none.
-	_, err = c.exec(ctx, "authenticate", messages.Raw(messages.Ping, nil), o)
+	_, err = c.exec(ctx, "authenticate", transport.Probe{}, o)
 	return err
 }
 

@@ -19,6 +19,8 @@ import (
 // With Any and NoStream, Delete also succeeds when there is nothing to delete, because the stream has never had events
 // or metadata. Servers from 21.10 on then store nothing, and the result is zero.
 //
+// Delete first waits for the results of the earlier appends of this client to the stream.
+//
 // When the reply is lost, the client reads the stream before it sends the delete again. If the stream is gone, Delete
 // succeeds with a zero result, even if another client has deleted it.
 func (c *Client) Delete(ctx context.Context, stream string, expected ExpectedVersion, opts ...CallOption) (WriteResult, error) {

@@ -320,6 +320,13 @@ func renameOp(err error, op, stream string) error {
 // changeMetadata reads the metadata of a stream, lets change modify it, and writes it. If another client has written in
 // between, it starts again. Nothing is written if change returns false.
 func (c *Client) changeMetadata(ctx context.Context, op, stream string, opts []CallOption, change func(*StreamMetadata) (bool, error)) (StreamMetadata, error) {
+	err := checkMetadataOf(stream)
+	if err == nil {
+		err = c.transport.WaitForAppends(ctx, stream) // an append to a soft-deleted stream changes its metadata
+	}
+	if err != nil {
+		return StreamMetadata{}, &OpError{Op: op, Stream: stream, Err: err}
+	}
 	for {
 		m, err := c.Metadata(ctx, stream, opts...)
 		if err != nil {
@@ -400,6 +407,9 @@ func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (System
 // SetSystemSettings replaces the default rights on streams without an ACL. Only administrators may do this.
 func (c *Client) SetSystemSettings(ctx context.Context, s SystemSettings, opts ...CallOption) error {
 	data, err := json.Marshal(s)
+	if err == nil {
+		err = c.transport.WaitForAppends(ctx, "") // the new rights must not apply to them
+	}
 	if err != nil {
 		return &OpError{Op: "set settings", Stream: typeSettings, Err: err}
 	}

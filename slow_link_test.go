@@ -28,7 +28,7 @@ func (c throttled) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// slow plays a server that reads at this rate, and accepts all appends. It counts them.
+// slow plays a server that reads at this rate, and accepts all appends. It counts their events.
 func slow(rate int, appends *atomic.Int64) func(p *scripted.Peer) {
 	return func(p *scripted.Peer) {
 		p.Conn = throttled{p.Conn, rate}
@@ -37,7 +37,11 @@ func slow(rate int, appends *atomic.Int64) func(p *scripted.Peer) {
 			reply := messages.Raw(messages.Pong, nil)
 			switch f.Command {
 			case messages.WriteEvents:
-				appends.Add(1)
+				var m messages.Append
+				if m.Decode(f.Body, nil) != nil {
+					return false
+				}
+				appends.Add(int64(len(m.Events)))
 				reply = &messages.AppendCompleted{}
 			case messages.ReadEvent:
 				reply = messages.Raw(messages.ReadEventCompleted, messages.AppendEventRead(nil, messages.ReadEventNoStream, nil, nil, ""))
@@ -95,7 +99,7 @@ func TestErrorOfAnAppendThatIsTooSlow(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				defer cancel()
 				if test.behind != "" {
-					c.AppendAsync(ctx, "s", eventstore.Any, large(15<<20))
+					c.AppendAsync(ctx, "another", eventstore.Any, large(15<<20))
 				}
 				begun := time.Now()
 				_, err := c.Append(ctx, "s", eventstore.Any, large(15<<20))

@@ -147,6 +147,7 @@ func (c *Client) transact(ctx context.Context, op, stream string, expected Expec
 	defer c.transport.Leave(o.nested)
 	call := c.transport.Begin(r, o.credentials)
 	defer call.Recycle()
+	call.Stream = stream
 	if err := call.Do(ctx); err != nil {
 		return callError(call, op, stream, err)
 	}

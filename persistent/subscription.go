@@ -353,7 +353,7 @@ func (s *Subscription) waitForServer(x *transport.Exchange) error {
 	defer cancel()
 	err := x.Send(ctx, messages.Raw(messages.UnsubscribeFromStream, nil)) // so that the server sends no more messages
 	if err == nil {
-		err = s.client.Ping(ctx)
+		_, err = s.client.Call(ctx, transport.Probe{})
 	}
 	if lost := x.Err(); lost != nil {
 		return lost // the ping may have used another connection

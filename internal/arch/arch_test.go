@@ -133,6 +133,7 @@ var table = []row{
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
 	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/memnet", "internal/faultnet", "internal/secure", "internal/pause", "internal/target", "internal/testenv"}},
+	{pkg: "internal/batchtest", imports: []string{".", "messages", "persistent", "server", "eventstoretest", "internal/faultnet", "internal/scripted"}},
 	{pkg: "internal/memnet"},
 	{pkg: "internal/scripted", imports: []string{"messages", "internal/memnet"}},
 	{pkg: "internal/faultnet"},

@@ -34,8 +34,7 @@ func (c *Call) Start(ctx context.Context) {
 		ctx = c.reportStart(ctx)
 	}
 	c.async.ctx = ctx //nolint:fatcontext // reportStart has wrapped it once
-	c.sequence = c.t.sequence.Add(1)
-	c.t.submit(c)
+	c.send(ctx)
 }
 
 // Wait waits until a call that was started is settled, and returns true. Err then has the result. It returns false when
@@ -107,12 +106,15 @@ func (c *Call) finishAsync(err error) {
 }
 
 // watchContext makes the end of the context settle an async call. It is called before the call may have to wait for
-// long, with the lock of the transport or of the call held.
+// long, with the lock of the transport, of streams or of the call held.
 func (c *Call) watchContext() {
 	if c.async.ctx != nil && c.async.stopWatching == nil {
 		c.async.stopWatching = context.AfterFunc(c.async.ctx, c.expire)
 	}
 }
+
+// expired reports whether the call is async and its context has ended.
+func (c *Call) expired() bool { return c.async.ctx != nil && c.async.ctx.Err() != nil }
 
 // expire settles an async call whose context has ended, unless it is settled already.
 func (c *Call) expire() { c.finish(pause.ContextError(c.async.ctx, c.cancel())) }

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,8 @@ import (
 // if the queue is full. An append with Any or StreamExists is held instead of sent if the server may have stored it
 // already. Later appends to the same stream are held with it; see repeated.
 //
+// An append first enters the queue of its stream, which submits it alone or in a batch; see streamQueue.
+//
 // A queued call is in Transport.queue, a sent one in the table of a connection, a delayed one in Transport.delayed, and
 // a held one in Transport.repeated. The goroutine that removes the call from there makes the next step, so there is
 // only one at a time.
@@ -63,6 +66,12 @@ type Call struct {
 	Append    messages.Append
 	Completed messages.AppendCompleted
 
+	// OwnIDs says that the caller has chosen the id of an event in Append.
+	OwnIDs bool
+
+	// Stream is the stream of a request that does not name it, such as a commit. It is optional.
+	Stream string
+
 	// Answer is the reply to any other request. Its body belongs to the caller, or until Recycle, if Page was called
 	// with a buffer.
 	Answer messages.Reply
@@ -72,21 +81,16 @@ type Call struct {
 	Caller any
 
 	sequence   uint64
-	prev, next *Call // neighbours in the queue
+	prev, next *Call  // neighbours in the queue
+	place      place  // of an append or a batch
+	batch      *batch // set if the call is the request of a batch
 
-	mu             sync.Mutex // guards the fields up to extensions
-	abandoned      bool
-	conn           *conn.Conn // of the last attempt
-	ticket         conn.Ticket
-	attempts       int
-	awaitsReply    bool      // the last attempt has no reply yet
-	outcomeUnknown bool      // the server may have carried out an earlier attempt, and no reply says whether
-	sentAfter      time.Time // see SentAfter
-	compared       bool      // the append may be sent again; see repeated
-	comparisons    int       // how often it was compared with the stored events since the last attempt
-	lastErr        error     // why the last attempt has failed
-	received       int       // bytes in the body of the reply
-	extensions     int       // how often the timeout was extended, because the request was not written yet
+	mu          sync.Mutex // guards the fields up to history
+	abandoned   bool
+	ticket      conn.Ticket
+	compared    bool // the append may be sent again; see repeated
+	comparisons int  // how often it was compared with the stored events since the last attempt
+	history
 
 	waits     backoff.BackOff // nil before the first pause
 	size      int64           // bytes that an append takes of Config.MaxInFlightBytes
@@ -97,6 +101,19 @@ type Call struct {
 	// it.
 	done chan struct{} // has room for the one value, so that the read loop never waits
 	err  error
+}
+
+// history says what has happened to the attempts of a call.
+type history struct {
+	conn           *conn.Conn // of the last attempt
+	attempts       int
+	awaitsReply    bool      // the last attempt has no reply yet
+	replied        bool      // the last attempt has a reply, which may not have reached the caller yet
+	outcomeUnknown bool      // the server may have carried out an earlier attempt, and no reply says whether
+	sentAfter      time.Time // see SentAfter
+	lastErr        error     // why the last attempt has failed
+	received       int       // bytes in the body of the reply
+	extensions     int       // how often the timeout was extended, because the request was not written yet
 }
 
 // page has the additional fields of a call that reads a page of events.
@@ -125,102 +142,44 @@ func (t *Transport) Begin(r messages.Request, credentials []byte) *Call {
 // BeginAppend returns a new call whose request is its field Append.
 func (t *Transport) BeginAppend(credentials []byte) *Call {
 	c := t.calls.Get().(*Call)
+	c.beginAppend(credentials)
+	return c
+}
+
+func (c *Call) beginAppend(credentials []byte) {
 	c.request, c.credentials = &c.Append, credentials
 	c.replyCommand, c.repeatable = messages.WriteEventsCompleted, true
-	return c
+}
+
+// isAppend reports whether the call is from BeginAppend, or is the request of a batch.
+func (c *Call) isAppend() bool {
+	request, _ := c.request.(*messages.Append)
+	return request == &c.Append
 }
 
 // Recycle allows the transport to use a settled call again. The caller must not use the call any more, and may keep
 // only the body of the reply.
 func (c *Call) Recycle() {
+	if c.reset() {
+		c.t.calls.Put(c)
+	}
+}
+
+// reset prepares a settled call for another request. It returns false if another goroutine may still use the call.
+func (c *Call) reset() bool {
 	c.mu.Lock() // sendOn may still hold the lock, although the reply has arrived
 	defer c.mu.Unlock()
 	if c.abandoned || c.async.stopWatching != nil {
-		return // another goroutine may still use it
+		return false
 	}
 	clear(c.Append.Events)
 	c.Append = messages.Append{Events: c.Append.Events[:0]}
-	c.request, c.credentials, c.conn, c.lastErr, c.waits, c.err = nil, nil, nil, nil, nil, nil
+	c.request, c.credentials, c.waits, c.err = nil, nil, nil, nil
 	c.Answer, c.page, c.Untimed, c.Caller = messages.Reply{}, page{}, false, nil
-	c.attempts, c.awaitsReply, c.outcomeUnknown, c.compared, c.sentAfter = 0, false, false, false, time.Time{}
-	c.size, c.received, c.extensions, c.comparisons = 0, 0, 0, 0
+	c.OwnIDs, c.Stream, c.place, c.history = false, "", place{}, history{}
+	c.size, c.ticket, c.compared, c.comparisons = 0, 0, false, 0
 	c.async.reset()
-	c.t.calls.Put(c)
-}
-
-// Enter takes a slot for an operation, which may consist of several calls. It waits while Config.MaxInFlight operations
-// are in flight. A nested operation is part of one that has a slot. It takes no slot, and is also allowed during
-// Shutdown.
-func (t *Transport) Enter(ctx context.Context, nested bool) error {
-	switch {
-	case ctx.Err() != nil:
-		return pause.ContextError(ctx, nil)
-	case nested:
-		return nil
-	case t.draining.Load():
-		return ErrClosed
-	}
-	return slotError(ctx, t.inFlight.acquire(ctx, 1))
-}
-
-// TryEnter takes a slot if one is free, and does not wait.
-func (t *Transport) TryEnter() bool { return !t.draining.Load() && t.inFlight.tryAcquire(1) }
-
-// Leave gives back the slot of Enter.
-func (t *Transport) Leave(nested bool) {
-	if !nested {
-		t.inFlight.release(1)
-	}
-}
-
-// EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
-// not occupy a slot that a read could use.
-func (t *Transport) EnterAppend(ctx context.Context, c *Call) error {
-	switch {
-	case t.ReadOnly:
-		return ErrReadOnly
-	case ctx.Err() != nil:
-		return pause.ContextError(ctx, nil)
-	case t.draining.Load():
-		return ErrClosed
-	}
-	if err := t.checkCallCredentials(ctx, c.credentials); err != nil {
-		return err
-	}
-	n := int64(c.countBytes())
-	if err := t.bytes.acquire(ctx, n); err != nil {
-		return slotError(ctx, err)
-	}
-	if err := t.Enter(ctx, false); err != nil {
-		t.bytes.release(n)
-		return err
-	}
-	c.size = n
-	return nil
-}
-
-// LeaveAppend gives back what EnterAppend has taken.
-func (t *Transport) LeaveAppend(c *Call) {
-	t.inFlight.release(1)
-	t.bytes.release(c.size)
-}
-
-// countBytes returns the size of an append: data, metadata and types.
-func (c *Call) countBytes() int {
-	n := 0
-	for i := range c.Append.Events {
-		e := &c.Append.Events[i]
-		n += len(e.Type) + len(e.Data) + len(e.Metadata)
-	}
-	return n
-}
-
-// slotError returns the error of an operation that got no slot.
-func slotError(ctx context.Context, err error) error {
-	if err == nil || errors.Is(err, ErrQueueFull) {
-		return err
-	}
-	return pause.ContextError(ctx, nil)
+	return true
 }
 
 // Do sends the request and waits until the call is settled or ctx ends. If the server rejects the credentials, and the
@@ -238,7 +197,9 @@ func (c *Call) Do(ctx context.Context) (err error) {
 	switch {
 	case !errors.Is(err, ErrNotAuthenticated):
 	case t.renewCredentials(ctx, c.credentials):
-		c.credentials, c.err = t.Credentials(), nil
+		c.mu.Lock()
+		c.credentials, c.err, c.replied = t.Credentials(), nil, false
+		c.mu.Unlock()
 		err = c.settle(ctx)
 	case t.running.Err() != nil:
 		err = ErrClosed
@@ -250,8 +211,12 @@ func (c *Call) settle(ctx context.Context) error {
 	if err := c.t.checkCallCredentials(ctx, c.credentials); err != nil {
 		return err
 	}
-	c.sequence = c.t.sequence.Add(1)
-	c.t.submit(c)
+	if !c.isAppend() {
+		if err := c.stayBehindAppends(ctx); err != nil {
+			return err
+		}
+	}
+	c.send(ctx)
 	select {
 	case <-c.done:
 		return c.err
@@ -269,6 +234,17 @@ func (c *Call) settle(ctx context.Context) error {
 	return pause.ContextError(ctx, last)
 }
 
+// send gives a new call its sequence number and submits it. An append may have to wait for earlier ones first.
+func (c *Call) send(ctx context.Context) {
+	if c.isAppend() {
+		c.place.ctxDone = ctx.Done()
+		c.t.streams.add(c)
+		return
+	}
+	c.sequence = c.t.sequence.Add(1)
+	c.t.submit(c)
+}
+
 // submit sends a call on the present connection, or queues it for the next one.
 func (t *Transport) submit(c *Call) {
 	if live := t.live.Load(); live != nil && c.sendOn(live) {
@@ -282,9 +258,10 @@ func (t *Transport) submit(c *Call) {
 	case t.closed:
 		refused = ErrClosed
 	case live != nil && c.sendOn(live):
+	case c.isAbandoned(): // cancel would not find it in the queue any more
 	case t.FailFast:
 		refused = c.disconnected(t.state.Err)
-	case !t.queue.insert(c, c.wasSent()):
+	case !t.queue.insert(c, c.place.admitted || c.wasSent()):
 		refused = ErrQueueFull
 	default:
 		c.watchContext() // the call may stay in the queue for long
@@ -301,24 +278,36 @@ func (c *Call) wasSent() bool {
 	return c.attempts > 0
 }
 
+func (c *Call) isAbandoned() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.abandoned
+}
+
+// lastFailure returns why the last attempt has failed, or nil.
+func (c *Call) lastFailure() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lastErr
+}
+
 // disconnected returns the error of a call that must not wait for a connection. It has the error of the last attempt,
 // or cause if there was no attempt.
 func (c *Call) disconnected(cause error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.lastErr != nil {
-		cause = c.lastErr
-	}
-	return disconnected{cause}
+	return disconnected{cmp.Or(c.lastFailure(), cause)}
 }
 
 // sendOn makes an attempt on a connection. It returns false if the connection has ended and the call must be sent on
-// another one. It returns true if the call was sent, is held, is abandoned, or is settled because the request cannot be
-// encoded.
+// another one. It returns true if the call was sent, is held, is abandoned, or will be settled because its request
+// cannot be sent.
 func (c *Call) sendOn(on *conn.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.abandoned || c.t.hold(c) {
+		return true
+	}
+	if c.batch != nil && c.batch.outdated {
+		c.finishLater(errOutdated)
 		return true
 	}
 	c.conn, c.ticket = on, on.NextTicket()
@@ -333,13 +322,25 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 	if on.Err() != nil {
 		return false
 	}
-	c.finish(tooLarge(err))
+	c.finishLater(tooLarge(err))
 	return true
 }
+
+// finishLater is finish for a goroutine that holds a lock. finish needs the locks to send the next append.
+func (c *Call) finishLater(err error) { c.t.goroutines.Go(func() { c.finish(err) }) }
 
 // finish settles the call. The goroutine that makes the next step calls it once. The end of the context may settle an
 // async call at the same time.
 func (c *Call) finish(err error) {
+	if c.isAppend() {
+		c.t.streams.finish(c, err)
+		return
+	}
+	c.wake(err)
+}
+
+// wake passes the result to the caller.
+func (c *Call) wake(err error) {
 	if c.async.ctx != nil {
 		c.finishAsync(err)
 		return
@@ -353,14 +354,12 @@ func (c *Call) cancel() (last error) {
 	c.mu.Lock()
 	c.abandoned = true
 	on, ticket := c.conn, c.ticket
-	last = c.lastErr
 	c.mu.Unlock()
 	if on != nil {
 		on.Forget(ticket)
 	}
 	t := c.t
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	t.queue.remove(c)
 	if timer := t.delayed[c]; timer != nil {
 		delete(t.delayed, c)
@@ -368,7 +367,11 @@ func (c *Call) cancel() (last error) {
 			t.goroutines.Done()
 		}
 	}
-	return last
+	t.mu.Unlock()
+	if c.isAppend() {
+		t.streams.remove(c)
+	}
+	return c.lastFailure()
 }
 
 // largeReply is the size from which a caller needs more time for a reply than it costs to let the caller run first.
@@ -377,7 +380,7 @@ const largeReply = 32 << 10
 // Reply implements conn.Waiter. The read loop calls it.
 func (c *Call) Reply(command messages.Command, body []byte) {
 	c.mu.Lock()
-	c.awaitsReply = false
+	c.awaitsReply, c.replied = false, true
 	c.received = len(body)
 	c.mu.Unlock()
 	if err := c.t.refusal(command, body); err != nil {
@@ -397,7 +400,7 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 		c.t.submit(c)
 		return
 	}
-	if c.request != messages.Request(&c.Append) {
+	if !c.isAppend() {
 		c.Answer = messages.Reply{Command: command, Body: append(c.page.buffer, body...)}
 		c.finish(nil)
 		if len(body) >= largeReply {
@@ -433,7 +436,9 @@ func (c *Call) Failure(err error) Failure {
 		addr = c.conn.Addr()
 	}
 	f := newFailure(addr, c.attempts, err)
-	f.Unknown = mayChange(c.request.Command()) && (c.outcomeUnknown || c.awaitsReply)
+	// The context may have ended after the reply had arrived, and before the caller was woken.
+	missedReply := c.replied && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
+	f.Unknown = mayChange(c.request.Command()) && (c.outcomeUnknown || c.awaitsReply || missedReply)
 	return f
 }
 
@@ -445,7 +450,7 @@ func (c *Call) reportStart(ctx context.Context) context.Context {
 
 func (c *Call) reportEnd(ctx context.Context, err error) {
 	end := CallEnd{Took: time.Since(c.startedAt), Err: err}
-	if c.request == messages.Request(&c.Append) {
+	if c.isAppend() {
 		end.Sent = c.countBytes()
 	} else if b, err := c.request.AppendTo(nil); err == nil {
 		end.Sent = len(b)

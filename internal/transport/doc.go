@@ -12,12 +12,22 @@
 //	leader_check.go  checking whether the connected node is still the leader
 //	workers.go       waiting for goroutines, while functions of the user may call Close
 //	call.go          Call: one request, its attempts and its result
+//	streams.go       how appends enter and leave the queues of their streams
+//	stream_queue.go  the pending appends to one stream, and their order
+//	append_list.go   the lists of such a queue
+//	lone.go          appends that need no queue
+//	plan.go          which appends can share a request
+//	batch.go         a request for several appends, and the result for each
+//	pipeline.go      several requests for one stream, when the server is distant
+//	reply_time.go    how distant the server is
+//	barrier.go       calls that stay behind earlier appends
 //	retry.go         when a call is sent again, and after which pause
 //	repeated.go      comparing appends with the stored events before they are sent again
 //	page_sizes.go    how many events the first page of a stream may have
 //	queue.go         calls that wait for a connection
 //	async.go         calls for which no goroutine waits
 //	limit.go         how many operations and bytes may be in flight
+//	slots.go         how operations pass these limits
 //	exchange.go      Exchange: a request with many replies, such as that of a subscription
 //	filter.go        servers that cannot filter $all
 //	session.go       Session: what the packages subscription and persistent use
@@ -25,10 +35,11 @@
 //
 // # States
 //
-// The comments of Call, Exchange and the method supervise list the states and their transitions.
+// The comments of Call, streamQueue, Exchange and the method supervise list the states and their transitions.
 //
 // # Locks
 //
-// The lock of the Transport is taken first, then that of a Call, and then that of a connection or of repeated. No lock
-// is held while waiting or while code of the caller runs.
+// The lock of the Transport or that of streams is taken first, but never both. Next is the lock of a Call, that of a
+// batch before those of its members. Last is the lock of a connection or of repeated. No lock is held while waiting or
+// while code of the caller runs.
 package transport

@@ -29,10 +29,10 @@ const maxComparisons = 3
 
 // hold keeps a call that must not be sent yet, and returns true. It is called with the lock of the call held.
 func (t *Transport) hold(c *Call) bool {
-	if c.compared || c.request != messages.Request(&c.Append) {
+	if c.compared || !c.isAppend() {
 		return false
 	}
-	compare := c.outcomeUnknown && c.Append.Expected < -1 && len(c.Append.Events) > 0
+	compare := c.outcomeUnknown && !c.hasExactVersion() && len(c.Append.Events) > 0
 	if !compare && t.repeated.streams.Load() == 0 {
 		return false
 	}

@@ -157,7 +157,7 @@ func (c *Call) shrinkPage(size int) {
 // that the server may have carried out the last attempt.
 func (c *Call) retry(cause error, unknown, wait bool) {
 	c.mu.Lock()
-	c.awaitsReply = false
+	c.awaitsReply, c.replied = false, false
 	c.lastErr = cause
 	if unknown {
 		c.outcomeUnknown, c.compared, c.comparisons = true, false, 0
@@ -167,24 +167,32 @@ func (c *Call) retry(cause error, unknown, wait bool) {
 	}
 	attempts, abandoned, from := c.attempts+c.extensions, c.abandoned, c.conn
 	c.mu.Unlock()
+	calls := 1
+	if c.isAppend() {
+		calls = c.t.streams.beforeRetry(c)
+	}
 	switch limit := c.t.MaxAttempts; {
-	case abandoned:
-	case c.async.ctx != nil && c.async.ctx.Err() != nil:
+	case abandoned || calls == 0:
+	case c.expired():
 		c.finish(pause.ContextError(c.async.ctx, cause))
 	case unknown && !c.repeatable:
 		c.finish(cause)
 	case limit > 0 && attempts >= limit:
 		c.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, cause))
 	case wait:
-		c.delay(attempts, cause, from)
+		c.delay(calls, attempts, cause, from)
 	default:
-		c.reportRetry(attempts, 0, cause)
+		c.reportRetry(calls, attempts, 0, cause)
 		c.t.submit(c)
 	}
 }
 
-func (c *Call) reportRetry(attempts int, after time.Duration, cause error) {
-	if c.t.Observer.Retried != nil {
+// reportRetry calls the observer once for each of the calls that share the request.
+func (c *Call) reportRetry(calls, attempts int, after time.Duration, cause error) {
+	if c.t.Observer.Retried == nil {
+		return
+	}
+	for range calls {
 		c.t.Observer.Retried(c.request.Command(), attempts, after, cause)
 	}
 }
@@ -192,7 +200,7 @@ func (c *Call) reportRetry(attempts int, after time.Duration, cause error) {
 // delay makes another attempt after the next interval of the backoff. If the transport has another connection by now,
 // it makes the attempt at once, because only the server of the old connection needs time. publish does the same for
 // calls that are delayed already.
-func (c *Call) delay(attempts int, cause error, from *conn.Conn) {
+func (c *Call) delay(calls, attempts int, cause error, from *conn.Conn) {
 	t := c.t
 	if c.waits == nil {
 		c.waits = t.Backoff()
@@ -202,7 +210,7 @@ func (c *Call) delay(attempts int, cause error, from *conn.Conn) {
 		c.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, cause))
 		return
 	}
-	c.reportRetry(attempts, d, cause)
+	c.reportRetry(calls, attempts, d, cause)
 	t.Logger.Warn("retrying a call",
 		slog.String("command", c.request.Command().String()), slog.Duration("after", d), slog.Any("err", cause))
 	t.mu.Lock()

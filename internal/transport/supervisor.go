@@ -160,6 +160,7 @@ func (t *Transport) reconnect(ctx context.Context, waits backoff.BackOff) *conn.
 // time.
 func (t *Transport) publish(c *conn.Conn) {
 	state := State{Phase: Connected, Addr: c.Addr()}
+	t.streams.connected(c.RoundTrip())
 	t.mu.Lock()
 	if t.closed {
 		t.mu.Unlock()
@@ -199,6 +200,9 @@ func (t *Transport) markDisconnected(c *conn.Conn, cause error) {
 		t.setState(state)
 	}
 	t.mu.Unlock()
+	if c != nil {
+		t.streams.connectionLost()
+	}
 	if !closed {
 		t.logState(state)
 	}

@@ -35,6 +35,7 @@ type Transport struct {
 	bytes     limiter   // bytes of appends
 	waiting   waitLimit // calls that wait for one of the limiters, or for a connection
 
+	streams     *streams           // pending appends
 	repeated    repeated           // appends that the server may have stored
 	running     context.Context    //nolint:containedctx // for work that serves several calls; Close ends it
 	stop        context.CancelFunc // ends the supervisor and its dials
@@ -116,6 +117,7 @@ func newTransport(cfg Config) (*Transport, error) {
 		delayed: make(map[*Call]*time.Timer),
 	}
 	t.repeated.waiting = make(map[string][]*Call)
+	t.streams = newStreams(t)
 	t.members, _ = cfg.Resolver.(memberResolver)
 	if t.Supply == nil {
 		block, err := encodeCredentials(t.User, t.Password)

@@ -1,0 +1,23 @@
+package transport
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The context ends while the read loop handles the reply. The caller gets the error of the context, although the server
+// has stored the events.
+func TestAReplyThatTheCallerMissesLeavesTheResultUnknown(t *testing.T) {
+	transport, err := newTransport(Config{})
+	require.NoError(t, err)
+	success, err := new(messages.AppendCompleted).AppendTo(nil)
+	require.NoError(t, err)
+	c := transport.BeginAppend(nil)
+	require.False(t, c.Failure(context.Canceled).Unknown)
+	c.Reply(messages.WriteEventsCompleted, success)
+	require.True(t, c.Failure(context.Canceled).Unknown)
+}

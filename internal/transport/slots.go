@@ -1,0 +1,83 @@
+package transport
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// Enter takes a slot for an operation, which may consist of several calls. It waits while Config.MaxInFlight operations
+// are in flight. A nested operation is part of one that has a slot. It takes no slot, and is also allowed during
+// Shutdown.
+func (t *Transport) Enter(ctx context.Context, nested bool) error {
+	switch {
+	case ctx.Err() != nil:
+		return pause.ContextError(ctx, nil)
+	case nested:
+		return nil
+	case t.draining.Load():
+		return ErrClosed
+	}
+	return slotError(ctx, t.inFlight.acquire(ctx, 1))
+}
+
+// TryEnter takes a slot if one is free, and does not wait.
+func (t *Transport) TryEnter() bool { return !t.draining.Load() && t.inFlight.tryAcquire(1) }
+
+// Leave gives back the slot of Enter.
+func (t *Transport) Leave(nested bool) {
+	if !nested {
+		t.inFlight.release(1)
+	}
+}
+
+// EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
+// not occupy a slot that a read could use.
+func (t *Transport) EnterAppend(ctx context.Context, c *Call) error {
+	switch {
+	case t.ReadOnly:
+		return ErrReadOnly
+	case ctx.Err() != nil:
+		return pause.ContextError(ctx, nil)
+	case t.draining.Load():
+		return ErrClosed
+	}
+	if err := t.checkCallCredentials(ctx, c.credentials); err != nil {
+		return err
+	}
+	n := int64(c.countBytes())
+	if err := t.bytes.acquire(ctx, n); err != nil {
+		return slotError(ctx, err)
+	}
+	if err := t.Enter(ctx, false); err != nil {
+		t.bytes.release(n)
+		return err
+	}
+	c.size = n
+	return nil
+}
+
+// LeaveAppend gives back what EnterAppend has taken.
+func (t *Transport) LeaveAppend(c *Call) {
+	t.inFlight.release(1)
+	t.bytes.release(c.size)
+}
+
+// countBytes returns the size of an append: data, metadata and types.
+func (c *Call) countBytes() int {
+	n := 0
+	for i := range c.Append.Events {
+		e := &c.Append.Events[i]
+		n += len(e.Type) + len(e.Data) + len(e.Metadata)
+	}
+	return n
+}
+
+// slotError returns the error of an operation that got no slot.
+func slotError(ctx context.Context, err error) error {
+	if err == nil || errors.Is(err, ErrQueueFull) {
+		return err
+	}
+	return pause.ContextError(ctx, nil)
+}
