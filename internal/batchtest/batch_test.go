@@ -261,7 +261,8 @@ func TestABatchWithWrongVersionsIsSentOnce(t *testing.T) {
 	})
 }
 
-// The context of the append "c" ends, and its caller changes the data. The event is stored only if MaybeApplied is true.
+// The context of the append "c" ends, and its caller changes the data. The event is stored only if MaybeApplied is
+// true.
 func TestAContextEndsInABatch(t *testing.T) {
 	for name, test := range map[string]struct {
 		request      int

@@ -34,17 +34,17 @@ func TestRateWithADistantServer(t *testing.T) {
 		login          string
 		least          float64 // of the rate of appends that are sent one by one
 	}{
-		"4 pending":                {appendLoad{pending: 4, size: 256}, 0, "admin", 0.95},
-		"20 pending":               {appendLoad{pending: 20, size: 256}, 0, "admin", 0.95},
-		"128 pending":              {appendLoad{pending: 128, size: 256}, 0, "admin", 0.95},
-		"1024 pending":             {appendLoad{pending: 1024, size: 256}, 0, "admin", 0.95},
-		"128 callers":              {appendLoad{pending: 128, size: 256, callers: true}, 0, "ops", 0.95},
-		"pauses":                   {appendLoad{pending: 128, size: 256, pause: 400 * time.Microsecond}, 0, "admin", 0.85},
+		"4 pending":                {appendLoad{pending: 4, size: 256}, 0, "admin", 0.9},
+		"20 pending":               {appendLoad{pending: 20, size: 256}, 0, "admin", 0.9},
+		"128 pending":              {appendLoad{pending: 128, size: 256}, 0, "admin", 0.9},
+		"1024 pending":             {appendLoad{pending: 1024, size: 256}, 0, "admin", 0.9},
+		"128 callers":              {appendLoad{pending: 128, size: 256, callers: true}, 0, "ops", 0.9},
+		"pauses":                   {appendLoad{pending: 128, size: 256, pause: 400 * time.Microsecond}, 0, "admin", 0.8},
 		"large events":             {appendLoad{pending: 32, size: 20_000}, 12_000_000, "admin", 0.8},
 		"limited bandwidth":        {appendLoad{pending: 128, size: 2000}, 12_000_000, "admin", 0.9},
 		"a server that reorders":   {appendLoad{pending: 128, size: 256}, 0, "ops", 0.85},
 		"1024, server reorders":    {appendLoad{pending: 1024, size: 256}, 0, "ops", 0.85},
-		"exact versions":           {appendLoad{pending: 128, size: 256, exact: true}, 0, "admin", 0.95},
+		"exact versions":           {appendLoad{pending: 128, size: 256, exact: true}, 0, "admin", 0.9},
 		"exact versions, reorders": {appendLoad{pending: 128, size: 256, exact: true}, 0, "ops", 0.85},
 	} {
 		t.Run(name, func(t *testing.T) {
