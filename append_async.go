@@ -25,7 +25,8 @@ type PendingWrite struct {
 //   - The caller has chosen event ids, and expects Any or StreamExists. Such appends are sent one by one. A retry, or a
 //     server from 20.6 on, can change their order among each other.
 //   - The appends expect Any, replies take 5 ms or more, and a second writer starts to append to the stream. If it
-//     stores exactly as many events as the oldest pending appends have, these can be stored late. The client logs a warning.
+//     stores exactly as many events as the oldest pending appends have, these can be stored late. The client then logs
+//     a warning.
 //
 // Do not change the events or their data before Wait has returned the result.
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {

@@ -88,6 +88,7 @@ func (q *streamQueue) decide() (send, pipelined bool) {
 	return send, pipelined
 }
 
+// maySend reports whether the plan may be sent now. If it only has to wait for some time, maySend starts the timer.
 func (q *streamQueue) maySend(full bool) (send, pipelined bool) {
 	p, first := &q.plan, q.waiting.head
 	switch {
@@ -177,7 +178,8 @@ func (q *streamQueue) isSpaced() bool {
 		p.spacing = 0
 	}
 	spacing := p.spacing
-	// The first active request often has one event. A guess that overtakes it is right after one event of another writer.
+	// The first active request often has one event. If another writer has stored one event too, the server accepts
+	// a guess that overtakes that request.
 	if p.inOrder < inOrderProof && !q.waiting.head.hasExactVersion() && !q.active.tail.place.pipelined {
 		spacing = max(spacing, firstSpacing)
 	}

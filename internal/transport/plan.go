@@ -79,8 +79,8 @@ func (c *Call) addsEvents() bool {
 	return len(c.Append.Events) > 0 && !c.changesMetadata() && !c.hasOwnIDsWithAny()
 }
 
-// hasOwnIDsWithAny reports whether the caller has chosen an event id, and expects Any or StreamExists. The events may be
-// stored already. A server recognizes them only if they are the first ones of a request without an exact version.
+// hasOwnIDsWithAny reports whether the caller has chosen an event id, and expects Any or StreamExists. The events may
+// be stored already. A server recognizes them only if they are the first ones of a request without an exact version.
 func (c *Call) hasOwnIDsWithAny() bool {
 	return c.OwnIDs && !c.hasExactVersion() && !c.changesMetadata()
 }

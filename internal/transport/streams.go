@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// streams has a queue for each stream with several pending appends. The methods in this file are how calls enter and leave
-// these queues.
+// streams has a queue for each stream with several pending appends. The methods in this file are how calls enter and
+// leave these queues.
 type streams struct {
 	t       *Transport
 	batches sync.Pool // of *batch
