@@ -114,8 +114,8 @@ func (n Notice) event() string {
 // its work, at once and then after growing pauses.
 func (s *Subscription) notify(n Notice) {
 	n.Stream, n.Group = s.cfg.Stream, s.cfg.Group
-	s.noticeMu.Lock()
-	defer s.noticeMu.Unlock()
+	s.noticeLock <- struct{}{}
+	defer func() { <-s.noticeLock }()
 	if n.Kind == NoticeNotJoined || n.Kind == NoticeWindowFull || n.Kind == NoticeFailed || n.Kind == NoticeNoStream && n.Err != nil {
 		if due, since := s.reminders[n.Kind].Due(); due {
 			log := s.client.Transport().Logger()

@@ -127,8 +127,10 @@ type Subscription struct {
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned
 	pending           []messages.Reply         // those of frames that are not decoded yet
 
-	noticeMu  sync.Mutex // held during OnNotice; guards reminders
-	reminders [NoticeNoStream + 1]pause.Reminder
+	// noticeLock holds a value while notify runs, and guards reminders. It is not a mutex, because OnNotice may wait, and
+	// the time of testing/synctest stops while a goroutine waits for a mutex.
+	noticeLock chan struct{}
+	reminders  [NoticeNoStream + 1]pause.Reminder
 
 	timers sync.WaitGroup // that are set, and the functions that they call
 
@@ -181,7 +183,7 @@ type Stats struct {
 func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
 	s := &Subscription{
 		client: c, cfg: cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
-		delayed: map[*delayed]struct{}{},
+		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1),
 	}
 	if err := s.cfg.check(); err != nil {
 		return nil, s.wrap("join", err)
