@@ -28,6 +28,8 @@ type PendingWrite struct {
 //     stores exactly as many events as the oldest pending appends have, these can be stored late. The client then logs
 //     a warning.
 //
+// Appends to different streams can overtake each other.
+//
 // Do not change the events or their data before Wait has returned the result.
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {
 	call, err := c.newAppend(stream, expected, events, opts)

@@ -76,10 +76,10 @@ type place struct {
 
 // sendsAtOnce reports whether the caller of a new append can send it without waiting.
 func (q *streamQueue) sendsAtOnce(c *Call) bool {
-	if q.sending || !q.waiting.empty() {
+	if !q.waiting.empty() {
 		return false
 	}
-	return q.active.empty() || !c.mayShare() && q.mayOvertake(c)
+	return q.active.empty() || !q.sending && !c.mayShare() && q.mayOvertake(c)
 }
 
 // mayOvertake reports whether the server may handle an append before the active requests. Blocking appends that run at

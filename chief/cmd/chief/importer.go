@@ -27,13 +27,15 @@ type importer struct {
 
 	pending []pendingEvent // appends without a result, oldest first
 	bytes   int            // of these events
+	counts  map[string]int // of these appends, by entity
 	// accepted says for an entity whether its stream has accepted an event. It is false while the first result is missing.
 	accepted map[string]bool
 }
 
 type pendingEvent struct {
 	row
-	write *eventstore.PendingWrite
+	write  *eventstore.PendingWrite
+	behind bool // its entity had another pending append
 }
 
 const (
@@ -43,7 +45,7 @@ const (
 )
 
 func newImporter(j *journal, client *eventstore.Client, service string) *importer {
-	return &importer{journal: j, client: client, service: service, accepted: make(map[string]bool)}
+	return &importer{journal: j, client: client, service: service, counts: make(map[string]int), accepted: make(map[string]bool)}
 }
 
 func (i *importer) stream(id string) string { return i.service + "-" + id }
@@ -102,7 +104,7 @@ func (i *importer) add(ctx context.Context, r row) error {
 	// A stream with events from elsewhere refuses the first event, but could accept the next one. So wait for the
 	// first result.
 	accepted, sent := i.accepted[r.id]
-	for len(i.pending) == maxPending || i.bytes > maxBytes || sent && !accepted {
+	for len(i.pending) == maxPending || i.bytes > maxBytes || sent && !accepted || i.mayChangeOrder(r.id) {
 		if err := i.wait(ctx); err != nil {
 			return err
 		}
@@ -110,9 +112,20 @@ func (i *importer) add(ctx context.Context, r row) error {
 	}
 	i.accepted[r.id] = accepted
 	write := i.client.AppendAsync(ctx, i.stream(r.id), eventstore.ExpectedVersion(r.revision-2), []eventstore.EventData{data}, eventstore.RequireLeader(true))
-	i.pending = append(i.pending, pendingEvent{r, write})
+	i.pending = append(i.pending, pendingEvent{r, write, i.counts[r.id] > 0})
+	i.counts[r.id]++
 	i.bytes += len(r.payload)
 	return nil
+}
+
+// mayChangeOrder reports whether an append for this entity could be sent in another order than that of the journal. The
+// client holds an append back while its stream has another pending one, and appends to other streams then overtake it.
+func (i *importer) mayChangeOrder(id string) bool {
+	if len(i.pending) == 0 {
+		return false
+	}
+	previous := i.pending[len(i.pending)-1]
+	return id != previous.id && (previous.behind || i.counts[id] > 0)
 }
 
 // wait waits for the oldest append.
@@ -126,6 +139,9 @@ func (i *importer) wait(ctx context.Context) error {
 		return err
 	}
 	i.pending = i.pending[1:]
+	if i.counts[oldest.id]--; i.counts[oldest.id] == 0 {
+		delete(i.counts, oldest.id)
+	}
 	i.bytes -= len(oldest.payload)
 	i.accepted[oldest.id] = true
 	if len(i.accepted) > maxAccepted {
