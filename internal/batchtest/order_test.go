@@ -1,4 +1,4 @@
-package chaos_test
+package batchtest_test
 
 import (
 	"context"
@@ -110,7 +110,11 @@ func requireOrder(t *testing.T, c *eventstore.Client, appends []orderedAppend) {
 		_, _ = a.write.Wait(t.Context())
 	}
 	time.Sleep(time.Second) // for requests whose callers have left
-	stored := storedTypes(t, c, "s")
+	var stored []string
+	for e, err := range c.ReadStream(t.Context(), "s", eventstore.Start) {
+		require.NoError(t, err)
+		stored = append(stored, e.Event.Type)
+	}
 	require.Len(t, slices.Compact(slices.Sorted(slices.Values(stored))), len(stored), "no event is stored twice")
 	previous := eventstore.NoStream
 	for i, a := range appends {
