@@ -28,7 +28,7 @@ import (
 //
 // Close needs no state of its own: the active request fails with ErrClosed, and then each next one does.
 //
-// All methods are called with streams.mu held.
+// All methods except timerEnded are called with streams.mu held.
 type streamQueue struct {
 	s    *streams
 	name string
@@ -82,8 +82,8 @@ func (q *streamQueue) sendsAtOnce(c *Call) bool {
 	return q.active.empty() || !q.sending && !c.mayShare() && q.mayOvertake(c)
 }
 
-// mayOvertake reports whether the server may handle an append before the active requests. Blocking appends that run at
-// the same time have no order. Only async ones must not be overtaken.
+// mayOvertake reports whether the server may handle an append before the active requests. It may store concurrent
+// blocking appends in any order. An async append must be stored before later calls.
 func (q *streamQueue) mayOvertake(c *Call) bool {
 	if q.draining || c.changesMetadata() {
 		return false

@@ -219,7 +219,7 @@ func (s *streams) connected(roundTrip time.Duration) {
 	s.countWaiting()
 }
 
-// connectionLost is called when the transport has no connection any more. The appends may now have to wait for long.
+// connectionLost is called when the transport has lost its connection. The appends may now wait for a long time.
 func (s *streams) connectionLost() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -265,7 +265,7 @@ func (s *streams) queueOf(name string) *streamQueue {
 	return q
 }
 
-// release removes a queue that has nothing to do. It keeps a queue that has gathered appends for a distant server,
+// release removes a queue if it is idle. It keeps a queue that has gathered appends for a distant server,
 // because the next appends would need two round trips to learn the same again.
 func (s *streams) release(q *streamQueue) {
 	if q.kept || q.sending || q.timerRuns || !q.active.empty() || !q.waiting.empty() {
