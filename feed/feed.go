@@ -84,6 +84,7 @@ func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[
 		if err := pacer.wait(ctx, &g.isLive, len(documents)); err != nil {
 			return err
 		}
+		g.markSent(events[len(events)-1].Checkpoint())
 		return index.Write(ctx, g.number, documents)
 	}
 	if _, err := f.newGeneration(cfg.Generation); err != nil { // checks the configuration of its listener

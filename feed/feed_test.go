@@ -152,6 +152,46 @@ func TestNoDocumentIsLostWithAFailingIndex(t *testing.T) {
 	}
 }
 
+// The live generation stores a document, but Write returns an error. So its checkpoint stays before that document. The
+// feed must not switch until the new generation has the document too, also after a restart.
+func TestTheSwitchWaitsForTheDocumentsOfAFailedWrite(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			var switchFails, writesFail atomic.Bool
+			p := &process{server: newServer(t), store: listener.MemoryStore(), fault: func(call string, after bool) error {
+				if switchFails.Load() && call == "switch" || writesFail.Load() && (call == "write 1" && after || call == "write 2") {
+					return listener.ErrStoreUnavailable
+				}
+				return nil
+			}}
+			write(t, c, 10)
+			_, stop := start(t, c, p.config(1), p)
+			after(time.Second)
+			require.NoError(t, stop())
+
+			switchFails.Store(true)
+			f, stop := start(t, c, p.config(2), p)
+			after(time.Second)
+			writesFail.Store(true)
+			write(t, c, 1)
+			after(time.Second)
+			require.Equal(t, []int{11, 10}, []int{p.count(1), p.count(2)})
+			if restart {
+				require.NoError(t, stop())
+				f, stop = start(t, c, p.config(2), p)
+			}
+			switchFails.Store(false)
+			after(time.Minute)
+			require.Equal(t, 1, f.Status().Live.Number)
+
+			writesFail.Store(false)
+			after(2 * time.Minute)
+			p.want(t, 2, 11)
+			require.NoError(t, stop())
+		})
+	}
+}
+
 // While the new generation cannot be written or used, the old one is kept up to date.
 func TestTheOldGenerationIsKeptUpToDate(t *testing.T) {
 	for _, broken := range []string{"load search/2", "create", "write 2", "switch"} {

@@ -21,6 +21,25 @@ type generation struct {
 	isLive   atomic.Bool   // it may use the whole Config.Rate
 	caughtUp chan struct{} // gets a value, which fits in its buffer, when all events are handled
 	stop     func()        // ends the listener and waits for it; it can be called again
+
+	// sent is after the newest event whose documents were passed to Index.Write, or nil. It can be ahead of the checkpoint
+	// of the listener, because a Write that fails may still have stored documents.
+	sent atomic.Pointer[eventstore.Checkpoint]
+}
+
+// markSent is called before the documents of the events up to a checkpoint are passed to Index.Write.
+func (g *generation) markSent(at eventstore.Checkpoint) {
+	if c, _ := at.Compare(g.lastSent()); c > 0 { // checkpoints of one stream can always be compared
+		g.sent.Store(&at)
+	}
+}
+
+// lastSent returns the checkpoint after the newest event whose documents this run may have stored.
+func (g *generation) lastSent() eventstore.Checkpoint {
+	if at := g.sent.Load(); at != nil {
+		return *at
+	}
+	return eventstore.Start
 }
 
 // generationStore is the store of the feed without its leases, because the holder has one for all generations.
@@ -173,13 +192,14 @@ func (f *Feed) replace(ctx context.Context, live, next *generation) {
 const pauseLimit = 5 * time.Second
 
 // switchTo switches searches to the next generation. The live one gets no documents in the meantime, so that no search
-// misses a document that an earlier one has found.
+// misses a document that an earlier one has found. The next generation has caught up once, so it has all documents that
+// earlier runs have sent.
 func (f *Feed) switchTo(ctx context.Context, live, next *generation) (err error) {
 	if live == nil {
 		return f.index.Switch(ctx, next.number)
 	}
 	for range 3 { // new events arrive while the next generation catches up, but fewer each time
-		if err := next.reach(ctx, live.Status().Checkpoint); err != nil {
+		if err := next.reach(ctx, live.lastSent()); err != nil {
 			return err
 		}
 	}
@@ -192,11 +212,10 @@ func (f *Feed) switchTo(ctx context.Context, live, next *generation) (err error)
 			_ = live.Resume(limited)
 		}
 	}()
-	at, err := live.Pause(limited)
-	if err != nil {
+	if _, err := live.Pause(limited); err != nil {
 		return fmt.Errorf("pause generation %d: %w", live.number, err)
 	}
-	if err := next.reach(limited, at); err != nil {
+	if err := next.reach(limited, live.lastSent()); err != nil {
 		return fmt.Errorf("generation %d has fallen behind again: %w", next.number, err)
 	}
 	return f.index.Switch(ctx, next.number)
