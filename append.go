@@ -72,12 +72,9 @@ func (c *Client) newAppend(stream string, expected ExpectedVersion, events []Eve
 	}
 	call := c.transport.BeginAppend(o.credentials)
 	call.Append.RequireLeader = !o.anyNode
-	if err := fillAppend(&call.Append, stream, expected, events); err != nil {
+	if err := fillAppend(call, stream, expected, events); err != nil {
 		call.Recycle()
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
-	}
-	for i := range events {
-		call.OwnIDs = call.OwnIDs || events[i].ID != uuid.UUID{}
 	}
 	return call, nil
 }
@@ -111,13 +108,14 @@ func wrongVersion(stream string, expected ExpectedVersion, known bool, actual in
 	return e
 }
 
-func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, events []EventData) error {
+func fillAppend(call *transport.Call, stream string, expected ExpectedVersion, events []EventData) error {
 	if err := checkStream(stream); err != nil {
 		return err
 	}
 	if err := expected.check(); err != nil {
 		return err
 	}
+	m := &call.Append
 	m.Stream = stream
 	m.Expected = int64(expected)
 	for i := range events {
@@ -128,6 +126,8 @@ func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, eve
 		id := e.ID
 		if id == (uuid.UUID{}) {
 			id = newEventID()
+		} else {
+			call.OwnIDs = true
 		}
 		contentType := int32(0)
 		if e.JSON {

@@ -10,10 +10,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-)
 
-// metaPrefix and the name of a stream together are the name of the stream that has its metadata.
-const metaPrefix = "$$"
+	"github.com/goeventstore/eventstore/internal/transport"
+)
 
 // The types of system events that a client writes.
 const (
@@ -253,7 +252,7 @@ func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption
 	if err := checkMetadataOf(stream); err != nil {
 		return m, &OpError{Op: "read metadata", Stream: stream, Err: err}
 	}
-	e, err := c.ReadEvent(ctx, metaPrefix+stream, End, Options(opts...), RawLinks())
+	e, err := c.ReadEvent(ctx, transport.MetadataPrefix+stream, End, Options(opts...), RawLinks())
 	switch {
 	case errors.Is(err, ErrStreamNotFound), errors.Is(err, ErrEventNotFound):
 		return m, nil
@@ -294,7 +293,7 @@ func (c *Client) SetRawMetadata(ctx context.Context, stream string, expected Exp
 	if err := checkMetadataOf(stream); err != nil {
 		return WriteResult{}, &OpError{Op: "set metadata", Stream: stream, Err: err}
 	}
-	result, err := c.Append(ctx, metaPrefix+stream, expected, []EventData{{Type: typeMetadata, JSON: true, Data: data}}, opts...)
+	result, err := c.Append(ctx, transport.MetadataPrefix+stream, expected, []EventData{{Type: typeMetadata, JSON: true, Data: data}}, opts...)
 	return result, renameOp(err, "set metadata", stream)
 }
 
@@ -302,7 +301,7 @@ func checkMetadataOf(stream string) error {
 	if stream == "" {
 		return argument("the stream name is empty")
 	}
-	if strings.HasPrefix(stream, metaPrefix) {
+	if strings.HasPrefix(stream, transport.MetadataPrefix) {
 		return argument("%q is a metadata stream, which has no metadata itself", stream)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/spin"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -363,17 +364,9 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	return nil
 }
 
-// lockTries is how often lock tries to take mu before it waits. mu is held for about 100 ns. Waiting for a mutex costs
-// ten times as much, because the goroutine is parked when others are ready to run. With 128 callers this makes an
-// append 12% faster.
+// lockTries is how often lock tries to take mu before it waits. mu is held for about 100 ns. With 128 callers this makes
+// an append 12% faster.
 const lockTries = 30
 
 // lock locks mu for requests and replies, which are frequent.
-func (c *Conn) lock() {
-	for range lockTries {
-		if c.mu.TryLock() {
-			return
-		}
-	}
-	c.mu.Lock()
-}
+func (c *Conn) lock() { spin.Lock(&c.mu, lockTries) }

@@ -38,6 +38,7 @@ var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/pieces", low: true},
 	{pkg: "internal/pause", low: true},
+	{pkg: "internal/spin", low: true},
 	{pkg: "internal/pooler"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause", "internal/pooler"}},
 	{pkg: "internal/secure", low: true},
@@ -47,9 +48,9 @@ var table = []row{
 	{pkg: "messages", low: true, imports: []string{"messages/pb"}},
 	{pkg: "cluster", low: true, imports: []string{"internal/gossipdoc"}},
 	// connection
-	{pkg: "conn", low: true, imports: []string{"messages"}},
+	{pkg: "conn", low: true, imports: []string{"messages", "internal/spin"}},
 	// client
-	{pkg: "internal/transport", low: true, imports: []string{"messages", "conn", "cluster", "internal/pause"}},
+	{pkg: "internal/transport", low: true, imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/spin"}},
 	{pkg: "internal/target", low: true, imports: []string{"cluster", "internal/transport"}},
 	{
 		pkg: ".", low: true, imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause"},

@@ -73,11 +73,6 @@ const (
 	gatherParts = 32
 )
 
-// isShort reports whether the request has too few events for a guess, see minGuessed.
-func (p *plan) isShort() bool {
-	return !p.closed && p.events < minGuessed && (p.events < 2 || p.size < largeGuessed)
-}
-
 // decide completes the plan, and reports whether to send it now. At least one append is waiting.
 func (q *streamQueue) decide() (send, pipelined bool) {
 	full := q.fillPlan()
@@ -132,16 +127,6 @@ func (q *streamQueue) nextCanFollow() bool {
 	}
 	first := q.waiting.head
 	return q.pipeline.spacing == 0 && (first.hasExactVersion() || q.mayGuess(first))
-}
-
-// restIsShort reports whether the waiting appends after the plan would be a short request.
-func (p *plan) restIsShort() bool {
-	var rest plan
-	for c := p.last.place.next; c != nil && rest.isShort(); c = c.place.next {
-		rest.events += int64(len(c.Append.Events))
-		rest.size += int(c.size)
-	}
-	return rest.isShort()
 }
 
 func (q *streamQueue) isDistant() bool { return q.s.replyTime.estimate >= pipelineFrom }
@@ -219,13 +204,21 @@ func (q *streamQueue) timerEnded() {
 	q.sendAndUnlock()
 }
 
-// add is called for each request that becomes active. It gives a pipelined request its expected version.
-func (p *pipeline) add(c *Call, noneActive bool) {
+// noteRequest is called before a request becomes active. It gives a pipelined request its expected version.
+func (q *streamQueue) noteRequest(c *Call) {
+	p := &q.pipeline
+	if q.active.empty() {
+		p.previousPeak, p.peak = p.peak, q.pending
+	}
+	c.place.unspaced = c.place.pipelined && time.Since(p.sentAt) < firstSpacing/10
+	if q.isDistant() {
+		p.sentAt = time.Now()
+	}
 	after := int64(unknownNumber)
 	switch {
 	case c.place.pipelined:
 		after, c.Append.Expected = p.end, p.end
-	case !noneActive || !c.addsEvents():
+	case !q.active.empty() || !c.addsEvents():
 	case c.hasExactVersion():
 		after = c.Append.Expected
 		if after != p.last { // the version may be outdated, so no guess may be based on it

@@ -57,6 +57,21 @@ func (p *plan) grow(waiting *appendList) bool {
 	return true
 }
 
+// isShort reports whether the request has too few events for a guess, see minGuessed.
+func (p *plan) isShort() bool {
+	return !p.closed && p.events < minGuessed && (p.events < 2 || p.size < largeGuessed)
+}
+
+// restIsShort reports whether the waiting appends after the plan would be a short request.
+func (p *plan) restIsShort() bool {
+	var rest plan
+	for c := p.last.place.next; c != nil && rest.isShort(); c = c.place.next {
+		rest.events += int64(len(c.Append.Events))
+		rest.size += int(c.size)
+	}
+	return rest.isShort()
+}
+
 // mayJoin reports whether an append can be added to a batch that begins with first and has this number of events.
 func (c *Call) mayJoin(first *Call, events int64) bool {
 	expected := first.Append.Expected
@@ -87,4 +102,4 @@ func (c *Call) hasOwnIDsWithAny() bool {
 
 func (c *Call) hasExactVersion() bool { return c.Append.Expected >= expectNoStream }
 
-func (c *Call) changesMetadata() bool { return strings.HasPrefix(c.Append.Stream, metadataPrefix) }
+func (c *Call) changesMetadata() bool { return strings.HasPrefix(c.Append.Stream, MetadataPrefix) }

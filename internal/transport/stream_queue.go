@@ -146,15 +146,8 @@ func (q *streamQueue) lastFailure() error {
 
 // activate adds a request to the active ones. The caller then submits it.
 func (q *streamQueue) activate(c *Call, ordered, pipelined bool) {
-	if q.active.empty() {
-		q.pipeline.previousPeak, q.pipeline.peak = q.pipeline.peak, q.pending
-	}
 	c.place.pipelined = pipelined
-	q.pipeline.add(c, q.active.empty())
-	c.place.unspaced = pipelined && time.Since(q.pipeline.sentAt) < firstSpacing/10
-	if q.isDistant() {
-		q.pipeline.sentAt = time.Now()
-	}
+	q.noteRequest(c)
 	q.draining = false
 	q.active.push(c)
 	q.s.requests++

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/spin"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -38,12 +39,12 @@ func newStreams(t *Transport) *streams {
 // maxKept is how many empty queues may keep what they have learned about their streams.
 const maxKept = 1024
 
-// metadataPrefix begins the name of the stream that has the metadata of another stream.
-const metadataPrefix = "$$"
+// MetadataPrefix begins the name of the stream that has the metadata of another stream.
+const MetadataPrefix = "$$"
 
 // queueName returns the name of the queue for a stream. A stream and its metadata share a queue, so that a change of
 // the metadata stays behind earlier appends.
-func queueName(stream string) string { return strings.TrimPrefix(stream, metadataPrefix) }
+func queueName(stream string) string { return strings.TrimPrefix(stream, MetadataPrefix) }
 
 // add sends a new append, or lets it wait in the queue of its stream.
 func (s *streams) add(c *Call) {
@@ -83,14 +84,7 @@ func (s *streams) add(c *Call) {
 const lockTries = 100
 
 // lock locks mu for appends and replies, which are frequent.
-func (s *streams) lock() {
-	for range lockTries {
-		if s.mu.TryLock() {
-			return
-		}
-	}
-	s.mu.Lock()
-}
+func (s *streams) lock() { spin.Lock(&s.mu, lockTries) }
 
 // cannotWait returns the error of a new call that must not wait for a connection.
 func (t *Transport) cannotWait() error {
