@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,8 +26,44 @@ func (r *recorder) distantClient(bytesPerSecond int, opts ...eventstore.Option) 
 	return r.Client(r.t, append(opts, eventstore.WithDialer(distance.Dial))...)
 }
 
+// A steady load stores all its pending appends in the time that a single append takes. So they do not wait for each other.
+// The time is virtual. The server reorders the requests of ops, and not those of admin.
+func TestASteadyLoadLosesNoRoundTrip(t *testing.T) {
+	for _, login := range []string{"admin", "ops"} {
+		for name, load := range map[string]appendLoad{
+			"20 pending":     {pending: 20},
+			"128 pending":    {pending: 128},
+			"1024 pending":   {pending: 1024},
+			"128 callers":    {pending: 128, callers: true},
+			"exact versions": {pending: 128, exact: true},
+		} {
+			t.Run(login+", "+name, func(t *testing.T) {
+				record(t, server.Dialect2310(), func(t *testing.T, r *recorder) {
+					const warmUp, rounds = 10, 30
+					c := r.distantClient(0, eventstore.WithCredentials(login, "changeit"))
+					single := appendLoad{pending: 1}.run(t, c, "single", 1)
+					lastStored := func() int {
+						last, err := r.c.ReadEvent(t.Context(), "s", eventstore.End)
+						require.NoError(t, err)
+						return int(last.Event.Number)
+					}
+					var running sync.WaitGroup
+					defer running.Wait()
+					load.size = 256
+					running.Go(func() { load.run(t, c, "s", (warmUp+rounds+2)*load.pending) })
+					time.Sleep(warmUp*single + single/2)
+					before := lastStored()
+					time.Sleep(rounds * single)
+					require.GreaterOrEqual(t, lastStored()-before, rounds*load.pending)
+				})
+			})
+		}
+	}
+}
+
 // The time is virtual, so the result does not depend on the machine. The load runs for 30 round trips or more, after
-// three in which the client learns the last event number.
+// three in which the client learns the last event number. The limits leave room for one more round trip, which depends on
+// the schedule of the goroutines.
 func TestRateWithADistantServer(t *testing.T) {
 	for name, test := range map[string]struct {
 		load           appendLoad
@@ -34,18 +71,18 @@ func TestRateWithADistantServer(t *testing.T) {
 		login          string
 		least          float64 // of the rate of appends that are sent one by one
 	}{
-		"4 pending":                {appendLoad{pending: 4, size: 256}, 0, "admin", 0.9},
-		"20 pending":               {appendLoad{pending: 20, size: 256}, 0, "admin", 0.9},
-		"128 pending":              {appendLoad{pending: 128, size: 256}, 0, "admin", 0.9},
-		"1024 pending":             {appendLoad{pending: 1024, size: 256}, 0, "admin", 0.9},
-		"128 callers":              {appendLoad{pending: 128, size: 256, callers: true}, 0, "ops", 0.9},
-		"pauses":                   {appendLoad{pending: 128, size: 256, pause: 400 * time.Microsecond}, 0, "admin", 0.8},
-		"large events":             {appendLoad{pending: 32, size: 20_000}, 12_000_000, "admin", 0.8},
-		"limited bandwidth":        {appendLoad{pending: 128, size: 2000}, 12_000_000, "admin", 0.9},
-		"a server that reorders":   {appendLoad{pending: 128, size: 256}, 0, "ops", 0.85},
-		"1024, server reorders":    {appendLoad{pending: 1024, size: 256}, 0, "ops", 0.85},
-		"exact versions":           {appendLoad{pending: 128, size: 256, exact: true}, 0, "admin", 0.9},
-		"exact versions, reorders": {appendLoad{pending: 128, size: 256, exact: true}, 0, "ops", 0.85},
+		"4 pending":                {appendLoad{pending: 4, size: 256}, 0, "admin", 0.95},
+		"20 pending":               {appendLoad{pending: 20, size: 256}, 0, "admin", 0.95},
+		"128 pending":              {appendLoad{pending: 128, size: 256}, 0, "admin", 0.95},
+		"1024 pending":             {appendLoad{pending: 1024, size: 256}, 0, "admin", 0.95},
+		"128 callers":              {appendLoad{pending: 128, size: 256, callers: true}, 0, "ops", 0.95},
+		"pauses":                   {appendLoad{pending: 128, size: 256, pause: 400 * time.Microsecond}, 0, "admin", 0.85},
+		"large events":             {appendLoad{pending: 32, size: 20_000}, 12_000_000, "admin", 0.85},
+		"limited bandwidth":        {appendLoad{pending: 128, size: 2000}, 12_000_000, "admin", 0.93},
+		"a server that reorders":   {appendLoad{pending: 128, size: 256}, 0, "ops", 0.93},
+		"1024, server reorders":    {appendLoad{pending: 1024, size: 256}, 0, "ops", 0.93},
+		"exact versions":           {appendLoad{pending: 128, size: 256, exact: true}, 0, "admin", 0.95},
+		"exact versions, reorders": {appendLoad{pending: 128, size: 256, exact: true}, 0, "ops", 0.9},
 	} {
 		t.Run(name, func(t *testing.T) {
 			record(t, server.Dialect2310(), func(t *testing.T, r *recorder) {
@@ -80,26 +117,35 @@ func TestRateWithACostlyServer(t *testing.T) {
 
 // A client appends an event each millisecond with guessed versions, when another writer stores events. All appends
 // succeed. Their order holds, unless the other writer stores exactly as many events as a request has. Then the client
-// logs a warning.
+// logs a warning. With StreamExists the client does not guess, so the order always holds.
 func TestAnotherWriterInterruptsGuessedVersions(t *testing.T) {
+	type interruption struct {
+		expected          eventstore.ExpectedVersion
+		others, misplaced int
+	}
+	var tests []interruption
 	for others := 1; others <= 8; others++ {
+		tests = append(tests, interruption{eventstore.Any, others, others / 8}, interruption{eventstore.StreamExists, others, 0})
+	}
+	for _, test := range tests {
 		record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+			r.succeeds(r.start(eventstore.NoStream, words("first")), 0)
 			var log bytes.Buffer
 			c := r.distantClient(0, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 			var pending []*eventstore.PendingWrite
 			for n := range 1000 {
-				pending = append(pending, c.AppendAsync(t.Context(), "s", eventstore.Any, words(fmt.Sprint(n))))
+				pending = append(pending, c.AppendAsync(t.Context(), "s", test.expected, words(fmt.Sprint(n))))
 				time.Sleep(time.Millisecond)
 				switch n {
 				case 400:
-					r.start(eventstore.Any, many(others))
+					r.start(eventstore.Any, many(test.others))
 				case 800: // the client does not guess any more
 					r.start(eventstore.Any, many(8))
 				}
 			}
 			require.NoError(t, c.Shutdown(t.Context()))
 			stored := strings.Fields(r.stored())
-			require.Len(t, stored, 1000+others+8)
+			require.Len(t, stored, 1+1000+test.others+8)
 			misplaced, previous := 0, eventstore.NoStream
 			for n, p := range pending {
 				result, err := p.Wait(t.Context())
@@ -110,7 +156,7 @@ func TestAnotherWriterInterruptsGuessedVersions(t *testing.T) {
 				}
 				previous = result.First
 			}
-			require.Equal(t, others/8, misplaced, "after %d other events", others)
+			require.Equal(t, test.misplaced, misplaced, "%+v", test)
 			require.Equal(t, misplaced, strings.Count(log.String(), "stored after later ones"))
 		})
 	}

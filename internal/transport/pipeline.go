@@ -105,7 +105,7 @@ func (q *streamQueue) maySend(full bool) (send, pipelined bool) {
 func (q *streamQueue) fillPlan() bool {
 	p := &q.plan
 	for {
-		if p.size >= pipelinedBatch && !p.isShort() && q.nextCanFollow() {
+		if !p.isShort() && (p.size >= pipelinedBatch && q.nextCanFollow() || q.hasHalfOfBurst()) {
 			return p.closed || !p.restIsShort()
 		}
 		if p.size >= nearBatch && p.appends >= nearAppends && !q.isDistant() {
@@ -115,6 +115,15 @@ func (q *streamQueue) fillPlan() bool {
 			return p.closed
 		}
 	}
+}
+
+// hasHalfOfBurst reports whether the plan would follow the first request of a burst, and has half of the appends that
+// were pending before. The other half then gets its own batch, so that one of them is active when the other has its
+// reply. With a single batch, each round trip would begin with a single append, and the others would wait for the spacing.
+func (q *streamQueue) hasHalfOfBurst() bool {
+	half := q.pipeline.previousPeak / 2
+	return half >= minGuessed && q.plan.appends >= half && q.ordered > 0 && !q.active.tail.place.pipelined &&
+		q.pipeline.spacing < q.s.replyTime.estimate/4 && q.mayFollow(q.waiting.head)
 }
 
 // nextCanFollow reports whether the queue can expect to send another request right after the planned one.
