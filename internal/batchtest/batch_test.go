@@ -443,3 +443,21 @@ func TestOnlyPingWaitsForAppends(t *testing.T) {
 		require.Equal(t, []string{"a", "b"}, r.received())
 	})
 }
+
+// There are more streams with a pending append than the hash table of the client has buckets. Each second append waits
+// for the first one of its own stream, and no first append waits.
+func TestManyStreamsHaveTheirOwnQueues(t *testing.T) {
+	record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+		const streams = 2400
+		c := r.distantClient(0)
+		var pending []*eventstore.PendingWrite
+		for n := range 2 * streams {
+			pending = append(pending, c.AppendAsync(t.Context(), fmt.Sprint("s-", n%streams), eventstore.Any, words(fmt.Sprint(n/streams))))
+		}
+		time.Sleep(distantRoundTrip * 3 / 2)
+		require.Equal(t, slices.Repeat([]string{"0"}, streams), r.received())
+		for n, p := range pending {
+			r.succeeds(p, eventstore.ExpectedVersion(n/streams))
+		}
+	})
+}

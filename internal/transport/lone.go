@@ -2,16 +2,23 @@ package transport
 
 import "hash/maphash"
 
-// loneAppends has the appends that are the only pending ones of their streams. Most appends are, and a queue for each
-// would make them slower. A stream gets a queue when a second call needs it, or when another stream has its slot. So a
-// stream has a lone append or a queue, but never both.
+// loneAppends is a hash table of the appends that are the only pending ones of their streams. Most appends are, and a
+// queue or a map entry for each would make them slower. A stream gets a queue when a second call needs it. So a stream
+// has a lone append or a queue, but never both.
 type loneAppends struct {
-	seed  maphash.Seed
-	slots [4096]*Call
+	seed    maphash.Seed
+	buckets [2048]appendList
 }
 
-func (l *loneAppends) slot(name string) **Call {
-	return &l.slots[maphash.String(l.seed, name)%uint64(len(l.slots))]
+// find returns the bucket for a queue name, and the lone append with this name or nil.
+func (l *loneAppends) find(name string) (*appendList, *Call) {
+	bucket := &l.buckets[maphash.String(l.seed, name)%uint64(len(l.buckets))]
+	for c := range bucket.all {
+		if queueName(c.Append.Stream) == name {
+			return bucket, c
+		}
+	}
+	return bucket, nil
 }
 
 // addLone reports whether it has made c the lone append of a stream. It is called with mu held, as the other methods in
@@ -20,22 +27,22 @@ func (s *streams) addLone(c *Call, name string) bool {
 	if s.queues[name] != nil {
 		return false
 	}
-	slot := s.lone.slot(name)
-	if *slot != nil {
-		s.queueLone(name)
+	bucket, earlier := s.lone.find(name)
+	if earlier != nil {
+		s.moveToQueue(earlier)
 		return false
 	}
-	*slot, c.place.slot = c, slot
+	bucket.push(c)
 	s.replyTime.start(c, true)
 	return true
 }
 
-// removeLone removes c if it is a lone append.
+// removeLone is called for a call that is not in a queue. It removes the call if it is a lone append.
 func (s *streams) removeLone(c *Call, succeeded bool) {
-	if c.place.slot == nil {
+	if c.place.list == nil {
 		return
 	}
-	*c.place.slot, c.place.slot = nil, nil
+	c.place.list.remove(c)
 	if succeeded {
 		s.replyTime.stop(c)
 	}
@@ -44,21 +51,24 @@ func (s *streams) removeLone(c *Call, succeeded bool) {
 
 // queueLone moves the lone append of a stream into a queue, if there is one.
 func (s *streams) queueLone(name string) {
-	c := *s.lone.slot(name)
-	if c == nil || queueName(c.Append.Stream) != name {
-		return
+	if _, c := s.lone.find(name); c != nil {
+		s.moveToQueue(c)
 	}
-	*c.place.slot, c.place.slot = nil, nil
-	q := s.queueOf(name)
-	q.enter(c)
-	q.activate(c, c.async.ctx != nil, false)
 }
 
 // queueAllLone moves all lone appends into queues.
 func (s *streams) queueAllLone() {
-	for _, c := range &s.lone.slots {
-		if c != nil {
-			s.queueLone(queueName(c.Append.Stream))
+	for i := range s.lone.buckets {
+		for c := range s.lone.buckets[i].all {
+			s.moveToQueue(c)
 		}
 	}
+}
+
+// moveToQueue makes a lone append the active request of a new queue.
+func (s *streams) moveToQueue(c *Call) {
+	c.place.list.remove(c)
+	q := s.queueOf(queueName(c.Append.Stream))
+	q.enter(c)
+	q.activate(c, c.async.ctx != nil, false)
 }

@@ -56,9 +56,8 @@ type streamQueue struct {
 
 // place says where an append or a batch is in the queue of its stream.
 type place struct {
-	slot       **Call       // of a lone append
 	queue      *streamQueue // nil when it is not in a queue
-	list       *appendList
+	list       *appendList  // without a queue, it is a bucket of loneAppends
 	prev, next *Call
 	ctxDone    <-chan struct{} // of the context of an append
 
