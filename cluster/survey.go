@@ -49,23 +49,25 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 		running++
 		go func() { replies <- lookUp(surveyCtx) }()
 	}
-	next, overall := time.NewTimer(0), time.NewTimer(g.cfg.Timeout)
-	defer next.Stop()
+	atOnce := make(chan time.Time)
+	close(atOnce)
+	var next <-chan time.Time = atOnce // ready when the next node is to be asked
+	overall := time.NewTimer(g.cfg.Timeout)
 	defer overall.Stop()
 	var failures []error
 	hasReply, timedOut, allRefused := false, false, true
 	for running > 0 || len(seeds) > 0 {
 		var nextStep <-chan time.Time
 		if len(seeds) > 0 {
-			nextStep = next.C
+			nextStep = next
 		}
 		select {
 		case <-nextStep:
 			s := seeds[0]
 			seeds = seeds[1:]
-			next.Reset(g.cfg.Timeout / time.Duration(max(10, len(asked)+len(seeds)+1)))
+			next = time.After(g.cfg.Timeout / time.Duration(max(10, len(asked)+len(seeds)+1)))
 			if _, twice := asked[s.dial]; twice {
-				next.Reset(0)
+				next = atOnce
 				continue
 			}
 			asked[s.dial] = struct{}{}
@@ -90,7 +92,7 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 					return nil
 				}
 			}
-			next.Reset(0)
+			next = atOnce
 		}
 		if ctx.Err() != nil {
 			break

@@ -20,18 +20,13 @@ import (
 // The loop never sleeps for longer than Config.Timeout. A request that is sent while it sleeps is therefore not due
 // before it wakes up, and no sender has to wake it.
 func (c *Conn) clockLoop() {
-	var queued time.Duration   // when the pending heartbeat was queued; 0 when none is pending
-	var lastBusy time.Duration // when the read loop was last seen handling frames instead of waiting for the socket
-	var lastTurn uint64        // the value of readTurns at that time
-	timer := time.NewTimer(0)
+	var queued time.Duration              // when the pending heartbeat was queued; 0 when none is pending
+	var lastBusy time.Duration            // when the read loop was last seen handling frames instead of waiting for the socket
+	var lastTurn uint64                   // the value of readTurns at that time
+	timer := time.NewTimer(c.cfg.Timeout) // each turn of the loop resets it
 	defer timer.Stop()
 	wake := c.now()
-	for {
-		select {
-		case <-timer.C:
-		case <-c.stop:
-			return
-		}
+	for running := true; running; running = c.waitFor(timer) {
 		now := c.now()
 		// Waking up this late means that the process was suspended. Replies may have arrived meanwhile, so the read
 		// loop gets time to read them before the server counts as silent.
@@ -76,6 +71,16 @@ func (c *Conn) clockLoop() {
 		}
 		wake = min(next, now+c.cfg.Timeout, c.expireCalls(now))
 		timer.Reset(wake - now)
+	}
+}
+
+// waitFor waits for the timer. It returns false if the connection ends first.
+func (c *Conn) waitFor(timer *time.Timer) bool {
+	select {
+	case <-timer.C:
+		return true
+	case <-c.stop:
+		return false
 	}
 }
 

@@ -12,6 +12,9 @@ import (
 
 // For returns nil after d, or the context's error when the context ends first.
 func For(ctx context.Context, d time.Duration) error {
+	if d <= 0 {
+		return ctx.Err()
+	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {

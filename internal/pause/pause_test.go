@@ -20,6 +20,8 @@ func TestFor(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		require.Equal(t, context.DeadlineExceeded, pause.For(ctx, time.Minute))
+		require.NoError(t, pause.For(t.Context(), 0))
+		require.Equal(t, context.DeadlineExceeded, pause.For(ctx, -time.Second))
 		require.Equal(t, time.Minute+time.Second, time.Since(began))
 	})
 }

@@ -45,8 +45,8 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 	_, greeting := c.Bytes() // received before the first call
 	var lastHint hint
 	var lastHintAt, pauseEnd time.Time
-	pauseTimer, isPausing := time.NewTimer(0), false
-	<-pauseTimer.C
+	pauseTimer, isPausing := time.NewTimer(time.Hour), false
+	pauseTimer.Stop() // until the first pause
 	defer pauseTimer.Stop()
 	leaderChecks := t.leaderChecks()
 	apply := func(h hint) {
