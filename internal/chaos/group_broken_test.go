@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"slices"
 	"sync"
 	"testing"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
@@ -152,6 +154,34 @@ func TestABrokenGroupIsCaught(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { requireMistakeFound(t, tt.want, tt.frameFilter, joinReal) })
 	}
+}
+
+// A consumer with a window of 1 acknowledges its message, and also one that has timed out earlier. The first ack frees the
+// slot, so the server delivers the old message again. The second ack then frees the slot once more.
+func TestTheCheckerAcceptsAnAckThatIsHandledAfterADelivery(t *testing.T) {
+	m := &consumer{window: 1, endedAt: never}
+	current, old, next := uuid.New(), uuid.New(), uuid.New()
+	ack := func(id uuid.UUID) logEntry { return logEntry{kind: entryResponse, m: m, id: id, response: acked} }
+	delivery := func(id uuid.UUID) logEntry { return logEntry{kind: entryDelivery, m: m, id: id} }
+	check := func(instants ...[]logEntry) string {
+		l := newPeriod(&groupRun{}, periodStart{settings: persistent.Settings{MessageTimeout: persistent.Never}})
+		s := newSlots(l)
+		for _, instant := range instants {
+			for _, e := range instant {
+				if e.kind == entryDelivery {
+					s.addDelivery(e)
+				} else {
+					s.addResponse(e)
+				}
+			}
+			s.freeSlots(instant)
+		}
+		return l.wrong
+	}
+	first, acks, later := []logEntry{delivery(current)}, []logEntry{ack(current), ack(old)}, []logEntry{delivery(old), delivery(next)}
+
+	require.Empty(t, check(first, slices.Concat(acks, later)))
+	require.Contains(t, check(first, acks, later), "has 2 messages in flight", "the acks are from an earlier instant")
 }
 
 // requireMistakeFound runs plans until the checker finds a mistake, and compares its text.

@@ -79,11 +79,11 @@ type slots struct {
 	*period
 	least, most map[*consumer]map[uuid.UUID]time.Duration
 	consumers   []*consumer
-	responses   map[uuid.UUID]int // the responses in this instant to messages that were not delivered again since
+	responded   map[uuid.UUID]bool // the messages that have got a response in this instant
 }
 
 func newSlots(l *period) *slots {
-	return &slots{period: l, responses: make(map[uuid.UUID]int), least: make(map[*consumer]map[uuid.UUID]time.Duration), most: make(map[*consumer]map[uuid.UUID]time.Duration)}
+	return &slots{period: l, responded: make(map[uuid.UUID]bool), least: make(map[*consumer]map[uuid.UUID]time.Duration), most: make(map[*consumer]map[uuid.UUID]time.Duration)}
 }
 
 func (s *slots) addDelivery(e logEntry) {
@@ -96,11 +96,11 @@ func (s *slots) addDelivery(e logEntry) {
 		}
 		all[e.m][e.id] = e.at
 	}
-	if s.responses[e.id] > 1 {
-		// The server got one of the two responses before this delivery, and the other one after it.
+	if s.responded[e.id] {
+		// The wire records a response before the server handles it. So the server may have handled it after this
+		// delivery, and then the slot is free again.
 		delete(s.least[e.m], e.id)
 	}
-	s.responses[e.id] = max(s.responses[e.id]-1, 0)
 	n := 0
 	for _, since := range s.least[e.m] {
 		if s.settings.MessageTimeout == persistent.Never || e.at+s.r.clockTolerance() < since+s.settings.MessageTimeout {
@@ -113,7 +113,7 @@ func (s *slots) addDelivery(e logEntry) {
 }
 
 func (s *slots) addResponse(e logEntry) {
-	s.responses[e.id]++
+	s.responded[e.id] = true
 	for _, held := range s.least {
 		delete(held, e.id)
 	}
@@ -133,7 +133,7 @@ func (s *slots) addJoined(instant []logEntry) {
 
 // freeSlots removes the messages that were finished in an instant.
 func (s *slots) freeSlots(instant []logEntry) {
-	clear(s.responses)
+	clear(s.responded)
 	type slot struct {
 		m  *consumer
 		id uuid.UUID
