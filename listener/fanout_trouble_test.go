@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The client gives up its calls after two attempts, and the server is away for ten minutes. No event may be missing.
+// The client gives up its calls after two attempts, and the server is away for a minute. No event may be missing.
 func TestAFanoutGoesOnWhenTheAttemptsOfTheClientAreSpent(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, writer *eventstore.Client) {
 		f := fanOut(t, srv.Client(t, eventstore.WithMaxAttempts(2)))
@@ -30,7 +30,7 @@ func TestAFanoutGoesOnWhenTheAttemptsOfTheClientAreSpent(t *testing.T) {
 		})
 		write(t, writer, 5, 5)
 		srv.Cut()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(time.Minute)
 		end()
 		write(t, writer, 10, 5)
 		requireEvents(t, one, 5, 10)

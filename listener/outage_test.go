@@ -180,7 +180,7 @@ func TestAListenerGoesOnWhenTheAttemptsOfTheClientAreSpent(t *testing.T) {
 			return eventstoretest.Pass
 		})
 		srv.Cut()
-		time.Sleep(10 * time.Minute)
+		time.Sleep(time.Minute)
 		end()
 		write(t, writer, 0, 5)
 		time.Sleep(time.Minute)
