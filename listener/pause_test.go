@@ -286,9 +286,10 @@ func TestTheRateIsOfTheLastSeconds(t *testing.T) {
 		require.NoError(t, err)
 		require.Zero(t, l.Status().Rate)
 		stop := start(t, l)
-		for i := range 60 {
-			write(t, c, 20*i, 20)
-			time.Sleep(time.Second)
+		// Single events, because the listener may take a sample before or after the events of the same instant.
+		for i := range 600 {
+			write(t, c, i, 1)
+			time.Sleep(time.Second / 20)
 		}
 		synctest.Wait()
 		require.InDelta(t, 20, l.Status().Rate, 1)
