@@ -191,7 +191,7 @@ func TestEventsWithLostConnections(t *testing.T) {
 	writers := make([]*eventWriter, 4)
 	for i := range writers {
 		db := stdlib.OpenDB(*cfg)
-		defer func() { require.NoError(t, db.Close()) }()
+		defer func() { _ = db.Close() }() // it fails if its last message cuts the connection
 		writers[i] = newEventWriter(t, db, d, i+1)
 	}
 	mu.Lock()
