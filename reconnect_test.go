@@ -71,6 +71,8 @@ func TestTenThousandReconnectsLeaveNothingBehind(t *testing.T) {
 			if i != 1000 && i != connections {
 				continue
 			}
+			// The reply may have come before the cut. Both measurements must include a connection.
+			require.NoError(t, c.Ping(t.Context()))
 			l.dialed = nil
 			synctest.Wait()
 			runtime.GC()
