@@ -191,12 +191,16 @@ func TestEventsWithLostConnections(t *testing.T) {
 	writers := make([]*eventWriter, 4)
 	for i := range writers {
 		db := stdlib.OpenDB(*cfg)
-		defer func() { _ = db.Close() }() // it fails if its last message cuts the connection
+		defer func() { require.NoError(t, db.Close()) }()
 		writers[i] = newEventWriter(t, db, d, i+1)
 	}
-	mu.Lock()
-	armed = true
-	mu.Unlock()
+	arm := func(on bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		armed = on
+	}
+	arm(true)
+	defer arm(false) // db.Close fails if its last message cuts the connection
 	updateAtOnce(t, writers, seed)
 	t.Log(checkWriters(t, d, writers), lostReplies, "lost replies")
 	require.Positive(t, lostReplies)
