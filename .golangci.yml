@@ -1,5 +1,5 @@
 # Linters and formatters of golangci-lint. internal/tools pins its version, and CONTRIBUTING.md says how to run it.
-# A test in internal/arch checks which package may import which.
+# A test in tests/repo/arch checks which package may import which.
 version: "2"
 
 run:
@@ -126,11 +126,11 @@ linters:
       - path: (^|/)(examples/|example_test\.go$)
         linters: [depguard, errcheck, contextcheck]
       # These tests use deprecated names, to check that older programs still compile and run.
-      - path: (^|/)internal/compat/
+      - path: (^|/)tests/compat/
         linters: [staticcheck]
         text: SA1019
       # A sample closes its server and its client also when their context has ended.
-      - path: (^|/)internal/compat/formats/
+      - path: (^|/)tests/compat/formats/
         linters: [contextcheck]
       # A comparison with the stored events serves several calls, so it does not end with the context of one.
       - path: (^|/)internal/transport/

@@ -3,7 +3,7 @@
 #
 #   docker compose --profile 4.1.4 up --detach
 #   GOEVENTSTORE_TEST_TCP=tcp://admin:changeit@127.0.0.1:1113 GOEVENTSTORE_TEST_HTTP=http://127.0.0.1:2113 \
-#     go test -count=1 ./internal/conformance
+#     go test -count=1 ./tests/conformance
 #   docker compose --profile 4.1.4 down
 #
 # Servers from 20.10 on have HTTPS, with a certificate that the service "certificates" makes. There:

@@ -68,7 +68,7 @@ const (
 	RoleAdmins = "$admins"
 )
 
-// The keys that servers use. See docs/protocol.md, "Metadata JSON".
+// The keys that servers use. See docs/maintainers/protocol.md, "Metadata JSON".
 const (
 	keyMaxCount       = "$maxCount"
 	keyMaxAge         = "$maxAge"

@@ -21,7 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // serving serves a document from testdata.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // testCluster has nodes that serve HTTP in virtual time. asked has the addresses of the requests, in order.

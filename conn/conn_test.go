@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/conn"
-	"github.com/goeventstore/eventstore/internal/memnet"
-	"github.com/goeventstore/eventstore/internal/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
 )
 

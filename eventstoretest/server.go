@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/target"
-	"github.com/goeventstore/eventstore/internal/testenv"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 

@@ -21,8 +21,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/faultnet"
-	"github.com/goeventstore/eventstore/internal/storetest"
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
 )
 

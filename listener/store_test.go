@@ -15,7 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/storetest"
+	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
 )
 

@@ -9,7 +9,7 @@ import (
 
 // EventStore sends event ids in the byte order of a .NET GUID: the first three groups, of 4, 2 and 2 bytes, are
 // little-endian, and the last 8 bytes keep their order. Only this file knows that. Without the conversion, ids would
-// differ from those in HTTP, in projections and in other clients. See docs/protocol.md, "GUID byte order".
+// differ from those in HTTP, in projections and in other clients. See docs/maintainers/protocol.md, "GUID byte order".
 
 // AppendGUID appends id in the byte order of the protocol.
 func AppendGUID(b []byte, id uuid.UUID) []byte {

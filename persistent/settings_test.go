@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/scripted"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/persistent"

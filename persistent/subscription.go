@@ -15,7 +15,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/pieces"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -121,7 +120,7 @@ type Subscription struct {
 	trouble           consumer.Trouble
 	names             messages.Names
 	decoder           eventstore.EventDecoder
-	memory            pieces.Memory            // for copies of the messages' data, which belongs to the exchange
+	memory            consumer.Memory          // for copies of the messages' data, which belongs to the exchange
 	slab              []Message                // room for the next messages
 	event             messages.PersistentEvent // the last decoded event, whose memory is reused
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned

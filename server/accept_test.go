@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // failingListener is a listener whose Accept fails for a while.

@@ -11,7 +11,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/pieces"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -101,7 +100,7 @@ type Subscription struct {
 	retrying bool           // NoticeRetrying was reported, and no request has succeeded since
 	reminder pause.Reminder // of the errors after which the subscription tries again
 	names    messages.Names
-	memory   pieces.Memory // for copies of new events, whose bytes belong to the exchange
+	memory   consumer.Memory // for copies of new events, whose bytes belong to the exchange
 	decoder  eventstore.EventDecoder
 	record   messages.ResolvedEvent
 

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -20,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc/boltstorage"
 	"github.com/goeventstore/eventstore/eventsrc/dynamostorage"
 	"github.com/goeventstore/eventstore/eventsrc/sqlstorage"
+	"github.com/goeventstore/eventstore/internal/testkit/npm"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
@@ -55,51 +55,15 @@ func openSQL(ctx context.Context, d sqlstore.Dialect, driver, source string) (st
 // connections is the size of the pool for an SQL database.
 const connections = 16
 
-// startPostgres starts PostgreSQL with a socket in the folder.
-func startPostgres(ctx context.Context, folder string) (stop func() error, err error) {
-	initdb, err := exec.LookPath("initdb")
-	if err != nil { // Debian has it in a folder for each version
-		found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-		if len(found) == 0 {
-			return nil, errors.New("PostgreSQL is not installed: install the Debian package postgresql, or put initdb into PATH")
-		}
-		initdb = found[len(found)-1]
-	}
-	var as syscall.SysProcAttr
-	if os.Getuid() == 0 { // PostgreSQL does not run as root
-		const nobody = 65534
-		as.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
-		if err := os.Chown(folder, nobody, nobody); err != nil {
-			return nil, err
-		}
-	}
-	data := filepath.Join(folder, "postgres")
-	create := exec.CommandContext(ctx, initdb, "-D", data, "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync") //nolint:gosec // it was found above
-	create.Dir, create.SysProcAttr = folder, &as
-	if out, err := create.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
-	}
-	// The shell ends PostgreSQL when its standard input ends.
-	cmd := exec.Command("/bin/sh", "-c", `"$@" 2>&1 & exec >&-; read -r _; kill -INT $!; wait $!`, "sh", //nolint:gosec,noctx // as above, and see startProcess
-		filepath.Join(filepath.Dir(initdb), "postgres"), "-D", data, "-k", folder, "-c", "listen_addresses=", "-c", "fsync=off", "-c", "lc_messages=C")
-	cmd.Dir, cmd.SysProcAttr = folder, &as
-	_, stop, err = startProcess(ctx, cmd, "ready to accept connections")
-	return stop, err
-}
-
 // startDynalite installs and starts dynalite, a DynamoDB for tests.
 func startDynalite(ctx context.Context, folder string) (url string, stop func() error, err error) {
-	folder = filepath.Join(folder, "dynalite")
-	if err := os.CopyFS(folder, os.DirFS("../../eventsrc/dynamostorage/testdata/dynalite")); err != nil {
-		return "", nil, err
+	const source = "../../eventsrc/dynamostorage/testdata/dynalite"
+	modules, err := npm.Install(ctx, source)
+	if err != nil {
+		return "", nil, fmt.Errorf("cannot install dynalite; install node and npm first: %w", err)
 	}
-	install := exec.CommandContext(ctx, "npm", "ci", "--prefer-offline", "--no-progress", "--no-update-notifier")
-	install.Dir = folder
-	if out, err := install.CombinedOutput(); err != nil {
-		return "", nil, fmt.Errorf("cannot install dynalite; install node and npm first: %w\n%s", err, out)
-	}
-	cmd := exec.Command("node", "server.js", "data") //nolint:noctx // see startProcess
-	cmd.Dir = folder
+	cmd := exec.Command("node", source+"/server.js", filepath.Join(folder, "dynalite")) //nolint:gosec,noctx // see startProcess
+	cmd.Env = append(os.Environ(), "NODE_PATH="+modules)
 	port, stop, err := startProcess(ctx, cmd, "")
 	return "http://127.0.0.1:" + port, stop, err
 }

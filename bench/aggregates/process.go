@@ -14,10 +14,7 @@ import (
 // startProcess starts a server that ends when its standard input ends. This also happens when this process is killed. It
 // returns the first line of its output that contains ready, and a function that ends the server.
 func startProcess(ctx context.Context, cmd *exec.Cmd, ready string) (line string, end func() error, err error) {
-	if cmd.SysProcAttr == nil {
-		cmd.SysProcAttr = &syscall.SysProcAttr{}
-	}
-	cmd.SysProcAttr.Setpgid = true // so that an interrupt in the terminal does not reach it before it has lost its clients
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that an interrupt in the terminal does not reach it before it has lost its clients
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return "", nil, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -52,9 +53,11 @@ func start(ctx context.Context, kind, folder string) (open func(context.Context)
 			return openSQL(ctx, sqlstore.SQLite, "sqlite", "file:"+folder+"/sqlite.db?_pragma=busy_timeout(5000)&_pragma=journal_mode(wal)&_pragma=synchronous(off)")
 		}
 	case "postgres":
-		stop, err = startPostgres(ctx, folder)
+		var pg *postgres.Server
+		pg, err = postgres.Start() //nolint:contextcheck // stop ends the server
+		stop = pg.Stop
 		open = func(ctx context.Context) (storage, error) {
-			return openSQL(ctx, sqlstore.Postgres, "pgx", "host="+folder+" user=postgres dbname=postgres sslmode=disable")
+			return openSQL(ctx, sqlstore.Postgres, "pgx", pg.URL("postgres"))
 		}
 	case "dynamo":
 		var url string

@@ -14,7 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore/bench/canned"
 	"github.com/goeventstore/eventstore/bench/contend"
-	"github.com/goeventstore/eventstore/internal/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/server"
 )
 

@@ -1,4 +1,4 @@
-# Builds an image with the program chief, see docs/chief-deploy.md. The build context is the root folder of the
+# Builds an image with the program chief, see docs/chief/deploy.md. The build context is the root folder of the
 # repository, because the module chief uses other modules from there:
 #
 #   docker build --file chief/deploy/Dockerfile --tag chief:1 .

@@ -1,3 +1,3 @@
-// Package deploy has the files that run the command chief in containers and in Kubernetes. Its tests check them against
-// the program. It is a module of its own, because the tests need the types of Kubernetes.
+// Package deploy has the files that run the command chief in containers and in Kubernetes. It has no code. The tests of
+// the files are in tests/external/deploy.
 package deploy

@@ -39,12 +39,12 @@ func unindented(text string) string {
 // pages returns the names of the documents, from the folder docs.
 func pages(t *testing.T) []string {
 	t.Helper()
-	files, err := filepath.Glob("../*.md")
-	require.NoError(t, err)
-	require.NotEmpty(t, files)
-	names := []string{"../README.md", "../DESIGN.md", "../CONTRIBUTING.md", "../CHANGELOG.md"}
-	for _, file := range files {
-		names = append(names, filepath.Base(file))
+	names := []string{"../README.md", "../CONTRIBUTING.md", "../CHANGELOG.md", "../SECURITY.md"}
+	for _, pattern := range []string{"*.md", "*/*.md"} {
+		found, err := fs.Glob(os.DirFS(".."), pattern)
+		require.NoError(t, err)
+		require.NotEmpty(t, found)
+		names = append(names, found...)
 	}
 	return names
 }
@@ -100,16 +100,16 @@ func TestTheLinksOfTheManualLeadSomewhere(t *testing.T) {
 	}
 }
 
-// Comments cite headings as: docs/protocol.md, "Frame".
+// Comments cite headings as: docs/maintainers/protocol.md, "Frame".
 func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 	headings := make(map[string]bool)
-	for line := range strings.Lines(page(t, "protocol.md")) {
+	for line := range strings.Lines(page(t, "maintainers/protocol.md")) {
 		if marks, text, ok := strings.Cut(line, " "); ok && strings.Trim(marks, "#") == "" {
 			headings[strings.TrimSpace(text)] = true
 		}
 	}
 	wrapped := regexp.MustCompile(`\s*\n\s*//\s*`)
-	cited := regexp.MustCompile(`docs/protocol\.md, "([^"]+)"`)
+	cited := regexp.MustCompile(`docs/maintainers/protocol\.md, "([^"]+)"`)
 	err := filepath.WalkDir("../..", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

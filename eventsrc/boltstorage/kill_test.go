@@ -17,7 +17,7 @@ import (
 
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/boltstorage"
-	"github.com/goeventstore/eventstore/internal/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
 	"github.com/goeventstore/eventstore/typed"
 )
 

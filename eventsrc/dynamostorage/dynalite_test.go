@@ -4,9 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"fmt"
 	"io"
 	"maps"
 	"net/http"
@@ -28,7 +25,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/goeventstore/eventstore/eventsrc/dynamostorage"
-	"github.com/goeventstore/eventstore/internal/testenv"
+	"github.com/goeventstore/eventstore/internal/testkit/npm"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -57,14 +54,7 @@ const (
 // start starts dynalite with an empty table. Without node and npm, the test is skipped, or fails in CI.
 func start(t *testing.T) *server {
 	t.Helper()
-	modules, err := install(t)
-	if err != nil {
-		if testenv.Node.Get() != "" {
-			t.Fatalf("%s is set, but dynalite cannot be installed; install node and npm: %v", testenv.Node, err)
-		}
-		t.Skipf("NOT TESTED: dynalite needs node and npm (with %s=1 this fails): %v", testenv.Node, err)
-	}
-	s := &server{modules: modules, data: t.TempDir()}
+	s := &server{modules: npm.Modules(t, filepath.Join("testdata", "dynalite")), data: t.TempDir()}
 	s.inject(func(string) fault { return none })
 	s.restart(t)
 	t.Cleanup(func() { s.kill() })
@@ -73,53 +63,6 @@ func start(t *testing.T) *server {
 	s.url = proxy.URL
 	require.NoError(t, dynamostorage.CreateTable(t.Context(), s.client(t), table))
 	return s
-}
-
-// install installs the packages of package-lock.json in the cache folder of the user, unless they are installed already.
-// It returns their folder.
-func install(t *testing.T) (string, error) {
-	t.Helper()
-	sum := sha256.New()
-	files := make(map[string][]byte)
-	for _, name := range []string{"package.json", "package-lock.json", ".npmrc"} {
-		content, err := os.ReadFile(filepath.Join("testdata", "dynalite", name))
-		require.NoError(t, err)
-		files[name] = content
-		_, _ = fmt.Fprintf(sum, "%s %d\n%s", name, len(content), content)
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		cache = t.TempDir() // there is no home folder
-	}
-	dir := filepath.Join(cache, "goeventstore-dynalite", hex.EncodeToString(sum.Sum(nil))[:16])
-	modules := filepath.Join(dir, "node_modules")
-	if _, err := os.Stat(modules); err == nil {
-		return modules, nil
-	}
-	// Install in a temporary folder first, because another test can do the same at this time.
-	work := dir + fmt.Sprintf("-%d", os.Getpid())
-	defer func() { _ = os.RemoveAll(work) }()
-	if err := os.MkdirAll(work, 0o755); err != nil {
-		return "", err
-	}
-	for name, content := range files {
-		if err := os.WriteFile(filepath.Join(work, name), content, 0o600); err != nil {
-			return "", err
-		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "npm", "ci", "--prefer-offline", "--no-progress", "--no-update-notifier")
-	cmd.Dir, cmd.WaitDelay = work, 5*time.Second
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("npm ci: %w\n%s", err, out)
-	}
-	if err := os.Rename(work, dir); err != nil {
-		if _, statErr := os.Stat(modules); statErr != nil { // otherwise another test was faster
-			return "", err
-		}
-	}
-	return modules, nil
 }
 
 // restart kills dynalite, if it runs, and starts it again with its items.

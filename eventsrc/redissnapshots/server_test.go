@@ -2,6 +2,7 @@ package redissnapshots_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,8 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -27,11 +30,7 @@ type server struct {
 func start(t *testing.T) *server {
 	t.Helper()
 	if _, err := exec.LookPath("redis-server"); err != nil {
-		const missing = "Redis is not installed: install the Debian package redis-server, or put redis-server into PATH"
-		if os.Getenv("CI") != "" {
-			t.Fatal(missing)
-		}
-		t.Skip("NOT TESTED: ", missing)
+		testenv.Missing(t, errors.New("Redis is not installed: install the Debian package redis-server, or put redis-server into PATH"))
 	}
 	folder, err := os.MkdirTemp("", "redis") //nolint:usetesting // the path of a socket must be short
 	require.NoError(t, err)

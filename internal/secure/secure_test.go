@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/memnet"
 	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // CloseWrite ends one direction only: the client reads what was written before, and can still write. It also works

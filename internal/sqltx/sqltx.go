@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/pooler"
 )
 
 // DB is a database in which Do runs transactions.
@@ -61,7 +60,7 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 	for misplaced := 0; ; {
 		err := db.once(ctx, limit, misplaced > 0, f)
 		switch {
-		case db.IsMisplaced(err) && misplaced < pooler.MaxMisplaced:
+		case db.IsMisplaced(err) && misplaced < maxMisplaced:
 			misplaced++
 		case !db.isBusy(err):
 			return err
@@ -71,9 +70,6 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 		}
 	}
 }
-
-// IsMisplaced reports whether a pooler has separated a prepared statement from its connection. See package pooler.
-func (db DB) IsMisplaced(err error) bool { return !db.SQLite && pooler.IsMisplaced(err) }
 
 // isBusy reports whether SQLite has returned an error instead of waiting for a lock. The drivers have no common error
 // for this.
@@ -136,7 +132,7 @@ func (db DB) beginOnce(ctx context.Context, limit time.Duration, reset bool) (*t
 	}
 	t.Tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
 	if err == nil && reset {
-		_, err = t.ExecContext(ctx, pooler.Reset)
+		_, err = t.ExecContext(ctx, deallocate)
 	}
 	if err == nil && !db.SQLite && limit > 0 {
 		_, err = t.ExecContext(ctx, `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`, fmt.Sprint(limit.Milliseconds()))
@@ -189,6 +185,6 @@ func (t *transaction) commit(ctx context.Context) error {
 // isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
 // unless it is about the connection or the end of the server.
 func isRefused(err error) bool {
-	state := pooler.State(err)
+	state := State(err)
 	return errors.Is(err, sql.ErrTxDone) || state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }

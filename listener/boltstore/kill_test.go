@@ -18,7 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
 	"github.com/goeventstore/eventstore/server"
 )
 

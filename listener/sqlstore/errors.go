@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/pooler"
+	"github.com/goeventstore/eventstore/internal/sqltx"
 )
 
 // isOutage reports whether an error of a handler's statement shows that the database has failed, and not the statement.
@@ -17,7 +17,7 @@ func (s *Store) isOutage(err error) bool {
 	if s.tx.IsMisplaced(err) {
 		return true
 	}
-	code := pooler.State(err)
+	code := sqltx.State(err)
 	switch code {
 	case "25006", // the server is a standby, or about to become one
 		"55P03",                   // a lock was not available in time
@@ -44,7 +44,7 @@ func (s *statements) isRefusal(err error) bool {
 	if s.returnsBusy {
 		return containsAny(err, "constraint failed")
 	}
-	code := pooler.State(err)
+	code := sqltx.State(err)
 	return code == "25P03" || slices.Contains([]string{"22", "23", "44", "P0"}, code[:min(2, len(code))])
 }
 

@@ -11,7 +11,7 @@ import (
 	tracenoop "go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 	"github.com/goeventstore/eventstore/server"

@@ -14,20 +14,20 @@
 // server keeps its events in memory, or with --db in a folder. The variable CHIEF_CONNECT can have the target too, so that
 // the list of processes does not show its password.
 //
-// The page docs/chief.md of the repository lists the environment variables.
+// The page docs/chief/README.md of the repository lists the environment variables.
 //
 // # readside
 //
 //	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay
 //
 // readside shows and controls the read sides of a running chief serve. The variable CHIEF_ADDRESS can have the address. The
-// page docs/chief-read-sides.md explains the commands.
+// page docs/chief/read-sides.md explains the commands.
 //
 // # import
 //
 //	chief import [--connect TARGET | --db DIR] [--journal URL] [--dry-run] [--skip ENTITY]...
 //
-// import copies the entities of Chief of State from its database. The page docs/chief-migration.md explains it.
+// import copies the entities of Chief of State from its database. The page docs/chief/migration.md explains it.
 //
 // # End of serve
 //

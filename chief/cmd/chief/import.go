@@ -28,7 +28,7 @@ type importCommand struct {
 func (*importCommand) Help() string {
 	return "The entities then have the same states and revisions in the streams of COS_SERVICE_NAME. The old database is only read. " +
 		"If the command is interrupted, run it again: it continues. Do not start chief serve before it has ended without an error. " +
-		"The page docs/chief-migration.md explains the steps."
+		"The page docs/chief/migration.md explains the steps."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.

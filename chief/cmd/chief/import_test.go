@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -27,7 +26,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -53,15 +53,15 @@ type oldJournal struct {
 	*pgx.Conn
 }
 
-func newJournal(t *testing.T, folder string) oldJournal {
+func newJournal(t *testing.T, pg *postgres.Server) oldJournal {
 	t.Helper()
-	admin, err := pgx.Connect(t.Context(), databaseURL(folder, "postgres"))
+	admin, err := pgx.Connect(t.Context(), pg.URL("postgres"))
 	require.NoError(t, err)
 	name := fmt.Sprint("test", time.Now().UnixNano())
 	_, err = admin.Exec(t.Context(), "CREATE DATABASE "+name)
 	require.NoError(t, err)
 	require.NoError(t, admin.Close(t.Context()))
-	j := oldJournal{t: t, url: databaseURL(folder, name)}
+	j := oldJournal{t: t, url: pg.URL(name)}
 	j.Conn, err = pgx.Connect(t.Context(), j.url)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, j.Close(context.Background())) })
@@ -147,8 +147,8 @@ func stored(t *testing.T, srv *eventstoretest.Server) (events []string) {
 }
 
 func TestImport(t *testing.T) {
-	folder := startPostgres(t)
-	for name, test := range map[string]func(t *testing.T, folder string){
+	pg := postgres.Run(t)
+	for name, test := range map[string]func(t *testing.T, pg *postgres.Server){
 		"entities":        testImportedEntities,
 		"deleted events":  testDeletedEvents,
 		"variables":       testImportWithVariables,
@@ -161,13 +161,13 @@ func TestImport(t *testing.T) {
 		"large events":    testLargeEvents,
 		"other databases": testOtherDatabases,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, folder) })
+		t.Run(name, func(t *testing.T) { test(t, pg) })
 	}
 }
 
 // After the import, clients get the same states from chief, and commands continue with the next revision.
-func testImportedEntities(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testImportedEntities(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	var want []string
 	for revision := 1; revision <= 3; revision++ {
 		for _, id := range []string{"b", "a-1", "ü/ \n'"} {
@@ -220,8 +220,8 @@ func (j oldJournal) contents() (hash string) {
 }
 
 // Revisions and states are right although Chief of State has deleted events.
-func testDeletedEvents(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testDeletedEvents(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	for revision := 1; revision <= 600; revision++ {
 		j.event("compacted", revision)
 	}
@@ -272,8 +272,8 @@ func testDeletedEvents(t *testing.T, folder string) {
 }
 
 // The database is found with the variables of Chief of State.
-func testImportWithVariables(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testImportWithVariables(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	j.event("7", 1)
 	j.exec(`CREATE SCHEMA old`)
 	for _, table := range []string{"event_journal", "state_snapshot", "cos_migrations"} {
@@ -288,7 +288,7 @@ func testImportWithVariables(t *testing.T, folder string) {
 			if err != nil {
 				return
 			}
-			server, err := (&net.Dialer{}).DialContext(t.Context(), "unix", filepath.Join(folder, ".s.PGSQL.5432"))
+			server, err := (&net.Dialer{}).DialContext(t.Context(), "unix", pg.Socket())
 			if err != nil {
 				_ = client.Close()
 				continue
@@ -317,8 +317,8 @@ func testImportWithVariables(t *testing.T, folder string) {
 }
 
 // An import that was interrupted anywhere continues, and stores each event once.
-func testInterruptedImports(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testInterruptedImports(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	var want []string
 	j.exec("BEGIN")
 	for revision := 1; revision <= 20; revision++ {
@@ -365,8 +365,8 @@ func testInterruptedImports(t *testing.T, folder string) {
 }
 
 // Chief of State still works during the first import. The second one adds what is new.
-func testImportInTwoSteps(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testImportInTwoSteps(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	for revision := 1; revision <= 4; revision++ {
 		j.event("7", revision)
 	}
@@ -386,8 +386,8 @@ func testImportInTwoSteps(t *testing.T, folder string) {
 
 // The journal stays as it was when it was opened, so that all events are checked before they are stored. It is read
 // with an index.
-func testEventsDuringTheImport(t *testing.T, folder string) {
-	j := newJournal(t, folder)
+func testEventsDuringTheImport(t *testing.T, pg *postgres.Server) {
+	j := newJournal(t, pg)
 	config, err := pgx.ParseConfig(j.url)
 	require.NoError(t, err)
 	old, err := openJournal(t.Context(), config, nil)
@@ -407,8 +407,8 @@ func testEventsDuringTheImport(t *testing.T, folder string) {
 }
 
 // If an event cannot be read, nothing is stored, because chief would continue with an old state.
-func testDamagedEvents(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testDamagedEvents(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	j.event("good", 1)
 	for _, id := range []string{"bytes", "a,b", "manifest", "revision"} {
 		j.event(id, 1)
@@ -449,8 +449,8 @@ func testDamagedEvents(t *testing.T, folder string) {
 }
 
 // The events of the journal are not mixed with those that chief has stored.
-func testOtherEvents(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testOtherEvents(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	j.event("both", 1)
 	j.event("deleted", 1)
 	j.to(srv)
@@ -492,8 +492,8 @@ func testOtherEvents(t *testing.T, folder string) {
 	}
 }
 
-func testImportIntoAFolder(t *testing.T, folder string) {
-	j, db := newJournal(t, folder), t.TempDir()
+func testImportIntoAFolder(t *testing.T, pg *postgres.Server) {
+	j, db := newJournal(t, pg), t.TempDir()
 	j.event("7", 1)
 	code, _, log := runImport(t.Context(), nil, "--journal", j.url, "--db", db)
 	require.Zero(t, code, log)
@@ -503,8 +503,8 @@ func testImportIntoAFolder(t *testing.T, folder string) {
 }
 
 // Large events come in several pages. An entity without a state does not end them.
-func testLargeEvents(t *testing.T, folder string) {
-	j, srv := newJournal(t, folder), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+func testLargeEvents(t *testing.T, pg *postgres.Server) {
+	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	text := textAny(t, strings.Repeat("x", 3<<20))
 	for entity := 10; entity < 18; entity++ {
 		id := strconv.Itoa(entity)
@@ -528,8 +528,8 @@ func testLargeEvents(t *testing.T, folder string) {
 	require.Len(t, stored(t, srv), 8)
 }
 
-func testOtherDatabases(t *testing.T, folder string) {
-	j := newJournal(t, folder)
+func testOtherDatabases(t *testing.T, pg *postgres.Server) {
+	j := newJournal(t, pg)
 	for _, c := range []struct {
 		change, url, want string
 	}{
@@ -553,7 +553,7 @@ func TestImportNeedsAPlaceForTheEvents(t *testing.T) {
 
 // The page for people who move has a row for each flag.
 func TestThePageHasTheFlagsOfImport(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/chief-migration.md")
+	page, err := os.ReadFile("../../../docs/chief/migration.md")
 	require.NoError(t, err)
 	var help, stderr bytes.Buffer
 	require.Zero(t, run(t.Context(), []string{"import", "--help"}, process{nil, &help, &stderr}))

@@ -28,7 +28,7 @@ type serve struct {
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
 	return "All other settings are environment variables with the names that they have in Chief of State. COS_WRITE_SIDE_HOST " +
-		"and COS_WRITE_SIDE_PORT are required: they say where your write handler is. The page docs/chief.md lists the variables. " +
+		"and COS_WRITE_SIDE_PORT are required: they say where your write handler is. The page docs/chief/README.md lists the variables. " +
 		"The program prints its addresses when it accepts requests."
 }
 

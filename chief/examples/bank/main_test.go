@@ -21,7 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chieftyped"
 	"github.com/goeventstore/eventstore/chief/examples/bank/bankpb"
 	"github.com/goeventstore/eventstore/chief/examples/bank/rules"
-	"github.com/goeventstore/eventstore/internal/npm"
+	"github.com/goeventstore/eventstore/internal/testkit/npm"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -21,16 +21,16 @@ import (
 	"github.com/goeventstore/eventstore/chief/chieftyped"
 	"github.com/goeventstore/eventstore/chief/examples/bank/bankpb"
 	"github.com/goeventstore/eventstore/chief/examples/bank/rules"
-	"github.com/goeventstore/eventstore/chief/internal/postgrestest"
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/postgres"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // Each run adds an account to the tables.
 func TestProgram(t *testing.T) {
-	url := postgrestest.URL(postgrestest.Start(t), "postgres")
+	url := postgres.Run(t).URL("postgres")
 	for runs := 1; runs <= 2; runs++ {
 		var out bytes.Buffer
 		require.NoError(t, run(t.Context(), &out, url))
@@ -43,7 +43,7 @@ func TestProgram(t *testing.T) {
 
 // Each test has an account of its own.
 func TestTables(t *testing.T) {
-	db, err := pgxpool.New(t.Context(), postgrestest.URL(postgrestest.Start(t), "postgres"))
+	db, err := pgxpool.New(t.Context(), postgres.Run(t).URL("postgres"))
 	require.NoError(t, err)
 	t.Cleanup(db.Close)
 	_, err = db.Exec(t.Context(), createTables)

@@ -26,7 +26,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/chieftyped"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
 )
 
 // These variables make the program of the test a node. They have the target of the server and, for read sides, the address of

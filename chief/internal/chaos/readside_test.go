@@ -22,7 +22,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
 )
 
 const leaseTTL = time.Second

@@ -1,5 +1,0 @@
-package main
-
-import "github.com/goeventstore/eventstore/chief/internal/postgrestest"
-
-var startPostgres, databaseURL = postgrestest.Start, postgrestest.URL

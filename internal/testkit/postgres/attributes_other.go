@@ -1,0 +1,12 @@
+//go:build !unix
+
+package postgres
+
+import (
+	"errors"
+	"syscall"
+)
+
+func attributes(string) (*syscall.SysProcAttr, error) {
+	return nil, errors.New("the tests start PostgreSQL only on Unix: remove initdb from PATH to skip them")
+}

@@ -1,0 +1,186 @@
+// Package postgres starts PostgreSQL for tests and benchmarks. It needs initdb, in PATH or where Debian installs it.
+// It has no driver, so every module can use it.
+package postgres
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+// Server is a PostgreSQL server. It has its own folder, and listens only on a socket in that folder.
+type Server struct {
+	programs   string // the folder with the programs of PostgreSQL
+	folder     string
+	attributes *syscall.SysProcAttr
+	cmd        *exec.Cmd
+	in         io.Closer // ends the server when it is closed, also when this process ends
+}
+
+// Need skips the test if PostgreSQL is not installed. In CI the test fails instead.
+func Need(tb testing.TB) {
+	tb.Helper()
+	if _, err := programs(); err != nil {
+		testenv.Missing(tb, err)
+	}
+}
+
+// Run starts a server that ends with the test. It calls Need first.
+func Run(tb testing.TB) *Server {
+	tb.Helper()
+	Need(tb)
+	s, err := Start()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() {
+		if err := s.Stop(); err != nil {
+			tb.Error(err)
+		}
+	})
+	return s
+}
+
+// Start starts a server with the empty database postgres, and returns when it accepts connections.
+func Start() (_ *Server, err error) {
+	s := new(Server)
+	if s.programs, err = programs(); err != nil {
+		return nil, err
+	}
+	if s.folder, err = os.MkdirTemp("", "pg"); err != nil { // short, because the path of a socket is limited
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.RemoveAll(s.folder))
+		}
+	}()
+	if s.attributes, err = attributes(s.folder); err != nil {
+		return nil, err
+	}
+	initdb := s.command(filepath.Join(s.programs, "initdb"), "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
+	if out, err := initdb.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
+	}
+	return s, s.start()
+}
+
+// Source returns the connection string of a database of the server, as pairs of keys and values.
+func (s *Server) Source(database string) string {
+	return fmt.Sprintf("host=%s port=5432 user=postgres dbname=%s sslmode=disable", s.folder, database)
+}
+
+// URL returns the URL of a database of the server.
+func (s *Server) URL(database string) string {
+	return fmt.Sprintf("postgres://postgres@/%s?host=%s&sslmode=disable", database, s.folder)
+}
+
+// Socket returns the path of the Unix socket on which the server listens.
+func (s *Server) Socket() string { return filepath.Join(s.folder, ".s.PGSQL.5432") }
+
+// Restart stops the server and starts it again. With crash set, the server ends at once, and recovers when it starts.
+func (s *Server) Restart(crash bool) error {
+	if crash {
+		if err := s.crash(); err != nil {
+			return err
+		}
+	}
+	if err := s.in.Close(); err != nil {
+		return err
+	}
+	if err := s.cmd.Wait(); err != nil && !crash {
+		return err
+	}
+	return s.start()
+}
+
+// Stop stops the server and removes its folder.
+func (s *Server) Stop() error {
+	return errors.Join(s.in.Close(), s.cmd.Wait(), os.RemoveAll(s.folder))
+}
+
+// programs returns the folder of the initdb in PATH, or else that of the newest version that Debian has installed.
+func programs() (string, error) {
+	if path, err := exec.LookPath("initdb"); err == nil {
+		return filepath.Dir(path), nil
+	}
+	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+	if err != nil || len(found) == 0 {
+		return "", errors.New("PostgreSQL is not installed: install the Debian package postgresql, or put initdb into PATH")
+	}
+	version := func(path string) int {
+		n, _ := strconv.Atoi(strings.Split(path, "/")[4])
+		return n
+	}
+	return filepath.Dir(slices.MaxFunc(found, func(a, b string) int { return version(a) - version(b) })), nil
+}
+
+func (s *Server) command(name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(context.Background(), name, args...) // #nosec G204 -- a program of PostgreSQL, which Stop ends
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.folder, append(os.Environ(), "LC_ALL=C"), s.attributes
+	return cmd
+}
+
+// start returns when PostgreSQL accepts connections.
+func (s *Server) start() error {
+	// The shell ends the server when its standard input ends. This also happens when this process is killed. The shell
+	// closes its own copy of the log, so that the log ends when the server cannot start.
+	s.cmd = s.command("/bin/sh", "-c", `"$@" & exec 2>&-; read -r _; kill -INT $!; wait $!`, "sh",
+		filepath.Join(s.programs, "postgres"), "-D", "data", "-k", s.folder, "-p", "5432", "-c", "listen_addresses=", "-c", "fsync=off",
+		"-c", "max_connections=200", "-c", "lc_messages=C")
+	log, err := s.cmd.StderrPipe()
+	if err != nil {
+		return err
+	}
+	in, err := s.cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	s.in = in
+	if err := s.cmd.Start(); err != nil {
+		return err
+	}
+	guard := time.AfterFunc(time.Minute, func() { _ = in.Close() })
+	defer guard.Stop()
+	var said []string
+	for lines := bufio.NewScanner(log); lines.Scan(); {
+		said = append(said, lines.Text())
+		if strings.Contains(lines.Text(), "ready to accept connections") {
+			go func() { _, _ = io.Copy(io.Discard, log) }() // ends with the server
+			return nil
+		}
+	}
+	_ = in.Close()
+	return errors.Join(fmt.Errorf("postgres has ended:\n%s", strings.Join(said, "\n")), s.cmd.Wait())
+}
+
+// crash ends the server without a checkpoint.
+func (s *Server) crash() error {
+	text, err := os.ReadFile(filepath.Join(s.folder, "data", "postmaster.pid"))
+	if err != nil {
+		return err
+	}
+	line, _, _ := strings.Cut(string(text), "\n")
+	pid, err := strconv.Atoi(line)
+	if err != nil {
+		return err
+	}
+	process, err := os.FindProcess(pid)
+	if err != nil {
+		return err
+	}
+	return errors.Join(process.Signal(syscall.SIGQUIT), process.Release())
+}

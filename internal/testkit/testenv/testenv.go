@@ -1,0 +1,45 @@
+// Package testenv has the environment variables that configure tests.
+//
+// Their names begin with GOEVENTSTORE, because an EventStore server does not start when it finds a variable that begins
+// with EVENTSTORE_ and that it does not know. The names without GO, which earlier versions had, still work.
+package testenv
+
+import (
+	"os"
+	"strings"
+)
+
+// Variable is the name of an environment variable.
+type Variable string
+
+// The variables.
+const (
+	// TCP has the target of a real server, such as tcp://admin:changeit@127.0.0.1:1113.
+	TCP Variable = "GOEVENTSTORE_TEST_TCP"
+	// HTTP has the HTTP address of the same server, such as http://127.0.0.1:2113.
+	HTTP Variable = "GOEVENTSTORE_TEST_HTTP"
+	// Disk makes embedded servers store their events on disk.
+	Disk Variable = "GOEVENTSTORE_TEST_DISK"
+	// Dialect has the dialect of embedded servers, such as 20.10.
+	Dialect Variable = "GOEVENTSTORE_TEST_DIALECT"
+	// Compat makes a run against a real server write its results to testdata/compat.
+	Compat Variable = "GOEVENTSTORE_TEST_COMPAT"
+	// Cluster has the HTTP addresses of all nodes of a real cluster, as host:port,host:port and as its gossip reports
+	// them. The first one is node 1.
+	Cluster Variable = "GOEVENTSTORE_TEST_CLUSTER"
+	// ClusterControl has the name of a program. Called with "kill 1", it must end node 1 like a crash, and with "start
+	// 1" start it again.
+	ClusterControl Variable = "GOEVENTSTORE_TEST_CLUSTER_CTL"
+	// Full selects the full lane: long tests run too, and other tests use more events, seeds and faults.
+	Full Variable = "GOEVENTSTORE_TEST_FULL"
+	// Node makes the tests that need the program node fail if it is missing. Otherwise they are skipped.
+	Node Variable = "GOEVENTSTORE_TEST_NODE"
+)
+
+// Get returns the value of the variable. If it is not set, Get returns that of its old name.
+func (v Variable) Get() string {
+	if value, ok := os.LookupEnv(string(v)); ok {
+		return value
+	}
+	return os.Getenv(strings.TrimPrefix(string(v), "GO"))
+}

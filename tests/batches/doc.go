@@ -1,0 +1,2 @@
+// Package batches has the tests and benchmarks of appends that share requests.
+package batches

@@ -1,0 +1,325 @@
+package client_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// follow opens a subscription, which every node accepts, and returns the error that ends it.
+func follow(ctx context.Context, c *eventstore.Client) error {
+	x, err := c.Transport().Open(ctx, messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: new(string), ResolveLinkTos: new(bool)}),
+		transport.Window{Frames: 1, Bytes: 1})
+	if err == nil {
+		_, err = x.Recv(ctx) // the confirmation
+	}
+	if err == nil {
+		_, err = x.Recv(ctx)
+	}
+	return err
+}
+
+// asked returns how many leader checks a node has received.
+func (p *nodes) asked(name string) (count int) {
+	p.set(func(n map[string]*playedNode) { count = n[name].asked })
+	return count
+}
+
+// A node that is not the leader any more still serves subscriptions, and does not report the change. A client that has
+// only subscriptions must connect to the new leader too. Before this was fixed, it stayed with the old one.
+func TestIdleClientFollowsTheNewLeader(t *testing.T) {
+	for _, way := range leaderLosses {
+		if way.apply == nil {
+			continue // the client notices the closed connection
+		}
+		for _, election := range []time.Duration{0, time.Second, 20 * time.Second, 3 * time.Minute} {
+			t.Run(way.name+", "+election.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					p := playNodes(t, "n1", "n2", "n3")
+					p.elect("n1")
+					c := p.connect()
+					time.Sleep(11 * time.Second)
+					following, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+					defer stop()
+					var at time.Time
+					ended := make(chan error, 1)
+					go func() {
+						err := follow(following, c)
+						at = time.Now()
+						ended <- err
+					}()
+					synctest.Wait()
+					lost := time.Now()
+					p.set(func(n map[string]*playedNode) { way.apply(n["n1"]) })
+					time.Sleep(election)
+					elected := time.Now()
+					p.set(func(n map[string]*playedNode) {
+						n["n2"].state, n["n3"].hint = "Leader", "n2"
+						for _, other := range []string{"n2", "n3"} {
+							n[other].gossip = "Slave n3, Master n2, Master n1 dead"
+						}
+						if way.name == "follows" { // the old leader knows the new one
+							n["n1"].hint, n["n1"].gossip = "n2", "Slave n3, Master n2, Slave n1"
+						}
+					})
+					require.ErrorIs(t, <-ended, eventstore.ErrConnectionLost)
+					for c.State().Addr != "n2:1113" {
+						require.Less(t, time.Since(elected), time.Minute)
+						time.Sleep(time.Millisecond)
+					}
+					from := elected
+					if noticed := lost.Add(detectionTime); noticed.After(from) {
+						from = noticed
+					}
+					require.LessOrEqual(t, time.Since(from), 8500*time.Millisecond+time.Millisecond, "within the same time as a client that makes calls")
+					if !way.silent {
+						require.LessOrEqual(t, at.Sub(from), 8500*time.Millisecond+20*time.Millisecond, "the old connection closes when no call needs it")
+						require.EqualValues(t, 1, c.Stats().Reconnects)
+					}
+				})
+			})
+		}
+	}
+}
+
+// Gossip was outdated or wrong when the client connected.
+func TestClientLeavesANodeThatDoesNotLead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2", "n3")
+		p.elect("n1")
+		p.set(func(n map[string]*playedNode) {
+			for _, n := range n {
+				n.gossip = "Slave n1, Master n2, Slave n3"
+			}
+		})
+		c := p.connect()
+		require.Equal(t, "n2:1113", c.State().Addr)
+		time.Sleep(detectionTime + 10*time.Millisecond)
+		require.Equal(t, "n1:1113", c.State().Addr, "the node has reported the leader")
+	})
+}
+
+// Two nodes each report the other as the leader, and gossip may do so too. The client stays with its node until one of
+// them leads. Before this was fixed, it connected to them in turn, and each time restarted all subscriptions.
+func TestClientDoesNotSwitchBetweenFollowers(t *testing.T) {
+	for name, gossip := range map[string]string{
+		"gossip names the other": "Master n2, Slave n1",
+		"gossip names no leader": "Slave n2, Slave n1",
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := playNodes(t, "n1", "n2")
+				p.elect("n1")
+				c := p.connect()
+				time.Sleep(time.Minute)
+				p.set(func(n map[string]*playedNode) {
+					n["n1"].state, n["n1"].hint, n["n1"].gossip = "Follower", "n2", gossip
+					n["n2"].state, n["n2"].hint, n["n2"].gossip = "Follower", "n1", gossip
+				})
+				time.Sleep(time.Minute)
+				require.Zero(t, c.Stats().Reconnects)
+				require.Equal(t, "n1:1113", c.State().Addr)
+				before := p.dials("n2:1113")
+				time.Sleep(time.Minute)
+				dials := p.dials("n2:1113") - before
+				require.Greater(t, dials, 5, "the client continues to look for the leader")
+				require.LessOrEqual(t, dials, 2*30, "not more often than the backoff allows, for the reported node and for that of gossip")
+
+				p.set(func(n map[string]*playedNode) { n["n2"].state = "Leader" })
+				time.Sleep(8500 * time.Millisecond)
+				require.Equal(t, "n2:1113", c.State().Addr)
+				require.EqualValues(t, 1, c.Stats().Reconnects)
+			})
+		})
+	}
+}
+
+// A node reports a wrong leader faster than the others report the right one. After the wrong node has denied it, the
+// client ignores this report.
+func TestOutdatedGossipIsIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2", "n3")
+		p.elect("n1")
+		c := p.connect()
+		p.elect("n2")
+		p.set(func(n map[string]*playedNode) {
+			n["n1"].state, n["n1"].gossip = "Unknown", "Unknown n1, Slave n2, Master n3"
+			n["n2"].slow, n["n3"].slow = 700*time.Millisecond, 700*time.Millisecond
+		})
+		time.Sleep(detectionTime + 8500*time.Millisecond)
+		require.Equal(t, "n2:1113", c.State().Addr)
+		require.EqualValues(t, 1, c.Stats().Reconnects)
+	})
+}
+
+// The new leader reports itself before it accepts requests. The client connects to it only when it is ready.
+func TestClientWaitsUntilTheNewLeaderIsReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2", "n3")
+		p.elect("n1")
+		c := p.connect()
+		p.elect("n2")
+		p.set(func(n map[string]*playedNode) { n["n2"].state = "Unknown" })
+		time.Sleep(20 * time.Second)
+		require.Equal(t, "n1:1113", c.State().Addr)
+		p.set(func(n map[string]*playedNode) { n["n2"].state = "Leader" })
+		time.Sleep(8500 * time.Millisecond)
+		require.Equal(t, "n2:1113", c.State().Addr)
+	})
+}
+
+// A leader that does not reply to the leader check has not denied that it leads. The client connects to it after the
+// gossip timeout.
+func TestClientConnectsToABusyLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2", "n3")
+		p.elect("n1")
+		c := p.connect()
+		p.elect("n2")
+		p.set(func(n map[string]*playedNode) { n["n2"].says = noReply })
+		time.Sleep(detectionTime + time.Second + 10*time.Millisecond)
+		require.Equal(t, "n2:1113", c.State().Addr)
+	})
+}
+
+// Hooks, statistics and states do not show the leader check, and limits for calls do not apply to it.
+func TestLeaderCheckIsNotReportedAsACall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2", "n3")
+		p.elect("n1")
+		log := new(hookLog)
+		c := p.connect(eventstore.WithHooks(log), eventstore.WithMaxInFlight(1), eventstore.WithQueue(1), eventstore.WithFailFast(), eventstore.WithReadOnly())
+		log.take()
+		time.Sleep(time.Minute)
+		for _, line := range log.take() {
+			require.True(t, strings.HasPrefix(line, "heartbeat "), "%s", line)
+		}
+		stats := c.Stats()
+		require.Zero(t, stats.LateFrames)
+		require.Zero(t, stats.InFlight)
+		require.Equal(t, 17, p.asked("n1"), "once in 3.5 s")
+		p.set(func(n map[string]*playedNode) {
+			require.Equal(t, "admin", n["n1"].login, "servers from 23.6 on refuse all requests without credentials")
+		})
+
+		var states []eventstore.State
+		watching, stop := context.WithCancel(t.Context())
+		go func() {
+			for state := range c.Watch(watching) {
+				states = append(states, state)
+			}
+		}()
+		time.Sleep(time.Minute)
+		stop()
+		synctest.Wait()
+		require.Len(t, states, 1)
+	})
+}
+
+// The client looks for the leader because its node is not ready. Then this node is elected, and the client stays. It
+// ignores the old leader, which was paused and still reports that it leads.
+func TestClientStaysWithANodeThatIsElected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := playNodes(t, "n1", "n2")
+		p.elect("n1")
+		c := p.connect()
+		p.set(func(n map[string]*playedNode) {
+			n["n1"].state, n["n1"].gossip, n["n2"].gossip = "Unknown", "Unknown n1, Master n2 dead", ""
+		})
+		time.Sleep(detectionTime + time.Second) // the client looks for the leader
+		p.set(func(n map[string]*playedNode) { n["n1"].state, n["n1"].gossip = "Leader", "Master n1, Master n2 dead" })
+		time.Sleep(detectionTime)
+		p.set(func(n map[string]*playedNode) {
+			n["n1"].gossip, n["n2"].gossip, n["n2"].state = "Master n1, Master n2", "Master n1, Master n2", "Leader"
+		})
+		before := p.dials()
+		time.Sleep(time.Minute)
+		require.Equal(t, "n1:1113", c.State().Addr)
+		require.Equal(t, before, p.dials())
+	})
+}
+
+// noReply makes a node ignore the leader check.
+func noReply() messages.Request { return nil }
+
+// alwaysReply makes a node reply to every leader check with r.
+func alwaysReply(r messages.Request) func() messages.Request {
+	return func() messages.Request { return r }
+}
+
+// The client stays with its node after every reply that does not say that the node is not the leader.
+func TestOtherRepliesToTheLeaderCheck(t *testing.T) {
+	denied := pb.ReadEventCompleted_AccessDenied
+	for name, says := range map[string]func() messages.Request{
+		"access denied":     alwaysReply(messages.Of(messages.ReadEventCompleted, &pb.ReadEventCompleted{Result: &denied, Event: &pb.ResolvedIndexedEvent{}})),
+		"not authenticated": alwaysReply(messages.Raw(messages.NotAuthenticated, []byte("Not Authenticated"))),
+		"a bad request":     alwaysReply(messages.Raw(messages.BadRequest, []byte("what?"))),
+		"busy":              alwaysReply(messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()})),
+		"nonsense":          alwaysReply(messages.Raw(messages.NotHandled, []byte{0xff})),
+		"nothing":           noReply,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := playNodes(t, "n1", "n2", "n3")
+				p.elect("n1")
+				c := p.connect()
+				p.set(func(n map[string]*playedNode) { n["n1"].says = says })
+				before := p.dials()
+				time.Sleep(time.Minute)
+				require.Equal(t, before, p.dials())
+				require.Equal(t, "n1:1113", c.State().Addr)
+				require.NoError(t, c.Ping(t.Context()))
+				require.GreaterOrEqual(t, p.asked("n1"), 16)
+			})
+		})
+	}
+}
+
+// Only clients that prefer the leader of a cluster check whether their node leads. The interval depends on the
+// heartbeats.
+func TestWhichClientsCheckTheLeader(t *testing.T) {
+	for name, tt := range map[string]struct {
+		target string // "": the cluster
+		opts   []eventstore.Option
+		asks   int
+	}{
+		"by default":              {asks: 17},
+		"with slower heartbeats":  {opts: []eventstore.Option{eventstore.WithHeartbeat(8*time.Second, 3*time.Second)}, asks: 5},
+		"calls anywhere":          {opts: []eventstore.Option{eventstore.WithRequireLeader(false)}, asks: 17},
+		"follower":                {opts: []eventstore.Option{eventstore.WithPreference(cluster.Follower)}},
+		"random":                  {opts: []eventstore.Option{eventstore.WithPreference(cluster.Random)}},
+		"one node":                {target: "tcp://n1"},
+		"a resolver of one's own": {target: "tcp://n1", opts: []eventstore.Option{eventstore.WithResolver(cluster.Static("n1:1113"))}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				names := []string{"n1", "n2", "n3"}
+				p := playNodes(t, names...)
+				p.elect("n1")
+				if tt.target == "" {
+					tt.target = p.target()
+				}
+				c, err := eventstore.Connect(t.Context(), tt.target, append(slices.Clone(tt.opts), eventstore.WithDialer(p.Dial))...)
+				require.NoError(t, err)
+				time.Sleep(time.Minute)
+				asks := 0
+				for _, name := range names {
+					asks += p.asked(name)
+				}
+				require.Equal(t, tt.asks, asks)
+				require.NoError(t, c.Close())
+			})
+		})
+	}
+}

@@ -1,0 +1,322 @@
+package conformance_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/realcluster"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+const (
+	// writeCompat is the variable that makes a run against a real server write its results to a file.
+	writeCompat = testenv.Compat
+	// compatFolder has one file for each version of the real server.
+	compatFolder = "../../testdata/compat"
+)
+
+// The results of a test. After "skipped: " comes the reason.
+const (
+	passed  = "passed"
+	failing = "failed"
+	skipped = "skipped: "
+)
+
+// results has the results of the tests that have used the real server, by their names.
+var results = struct {
+	sync.Mutex
+	of map[string]string
+}{of: map[string]string{}}
+
+// serve runs a server for a test: the real one that the environment names, or an embedded one.
+func serve(t *testing.T, opts ...eventstoretest.Option) *eventstoretest.Server {
+	t.Helper()
+	var srv *eventstoretest.Server
+	t.Cleanup(func() { // this cleanup runs last, so it knows the results of the other cleanups
+		if srv != nil && !srv.Embedded() {
+			recordResult(t)
+		}
+	})
+	srv = eventstoretest.Run(t, dialectOptions(t, opts)...)
+	recordDialect(t, srv)
+	return srv
+}
+
+// recordResult records the result of a test that has used the real server. Call it in a cleanup.
+func recordResult(t *testing.T) {
+	t.Helper()
+	results.Lock()
+	defer results.Unlock()
+	before := results.of[t.Name()] // exists with -count=2
+	switch {
+	case t.Failed() || before == failing:
+		results.of[t.Name()] = failing
+	case !t.Skipped():
+		results.of[t.Name()] = passed
+	case before == "":
+		t.Error("use skipUntested to skip a conformance test, because it records the reason")
+	}
+}
+
+// skipUntested skips a test that the server or the environment does not support, and records the reason. Results in a
+// dialect are not recorded, because only the embedded server has dialects.
+func skipUntested(t *testing.T, format string, args ...any) {
+	t.Helper()
+	results.Lock()
+	if results.of[t.Name()] == "" && dialectOf(t) == "" {
+		results.of[t.Name()] = skipped + fmt.Sprintf(format, args...)
+	}
+	results.Unlock()
+	t.Skipf("NOT TESTED: "+format, args...)
+}
+
+// compat has the results for one version of the real server. A run of all tests replaces the earlier results. A run
+// of some tests (-run) is added, so that a second server, with projections or as a cluster, can run the tests that
+// the first one had to skip.
+type compat struct {
+	Server  string            `json:"server"`
+	Runs    []compatRun       `json:"runs"`
+	Passed  int               `json:"passed"`
+	Skipped int               `json:"skipped"`
+	Failed  int               `json:"failed"`
+	Tests   map[string]string `json:"tests"`
+}
+
+// compatRun is one run of the tests.
+type compatRun struct {
+	Date        string `json:"date"`
+	Tests       string `json:"tests"` // all, or the pattern of -run
+	Projections string `json:"projections"`
+	Cluster     bool   `json:"cluster,omitempty"`
+}
+
+// add adds the results of a run. It replaces an earlier run of the same kind. A skipped test does not replace a
+// result of another run.
+func (c *compat) add(run compatRun, of map[string]string) {
+	if run.Tests == allTests {
+		c.Runs, c.Tests = nil, nil
+	}
+	kind := run
+	c.Runs = append(slices.DeleteFunc(c.Runs, func(r compatRun) bool {
+		kind.Date = r.Date
+		return r == kind
+	}), run)
+	if c.Tests == nil {
+		c.Tests = map[string]string{}
+	}
+	for name, result := range of {
+		if c.Tests[name] == "" || !strings.HasPrefix(result, skipped) {
+			c.Tests[name] = result
+		}
+	}
+	c.count()
+}
+
+// count computes the numbers from the results.
+func (c *compat) count() {
+	c.Passed, c.Skipped, c.Failed = 0, 0, 0
+	for _, result := range c.Tests {
+		switch result {
+		case passed:
+			c.Passed++
+		case failing:
+			c.Failed++
+		default:
+			c.Skipped++
+		}
+	}
+}
+
+const allTests = "all"
+
+// pattern returns the pattern of the tests that run.
+func pattern() (string, error) {
+	run, skip := flag.Lookup("test.run").Value.String(), flag.Lookup("test.skip").Value.String()
+	if skip != "" || strings.Contains(run, "/") {
+		return "", errors.New("results cannot be written with -skip or with subtests in -run, because they would look complete")
+	}
+	if run == "" {
+		return allTests, nil
+	}
+	return run, nil
+}
+
+// readServerInfo reads the version of the server if the results will be written. It does so before the tests, because
+// one of them may stop the node.
+func readServerInfo() (info admin.Info, wanted bool, err error) {
+	if writeCompat.Get() == "" {
+		return info, false, nil
+	}
+	a, err := admin.New(realHTTP.Get(), eventstore.WithCredentials("admin", "changeit"))
+	if err != nil {
+		return info, true, fmt.Errorf("read the version of the server in %s: %w", realHTTP, err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+	defer cancel()
+	info, err = a.Info(ctx)
+	return info, true, err
+}
+
+// writeResults writes the results of a run. If a test has failed, it writes that too. If the run has failed for
+// another reason, it writes nothing.
+func writeResults(info *admin.Info, code int) error {
+	results.Lock()
+	defer results.Unlock()
+	if len(results.of) == 0 {
+		return errors.New("no results: no test has used a real server")
+	}
+	if code != 0 && !slices.Contains(slices.Collect(maps.Values(results.of)), failing) {
+		return errors.New("results not written: the run has failed, but no test with the real server has")
+	}
+	tests, err := pattern()
+	if err != nil {
+		return err
+	}
+	version, err := shortVersion(info.Version)
+	if err != nil {
+		return err
+	}
+	c, err := readCompat(version)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err != nil && tests != allTests {
+		return fmt.Errorf("run all tests first for a new version: %w", err)
+	}
+	c.Server = version
+	c.add(compatRun{
+		Date: time.Now().UTC().Format(time.DateOnly), Tests: tests, Projections: info.Projections,
+		Cluster: realcluster.Nodes.Get() != "",
+	}, results.of)
+	return c.write()
+}
+
+// shortVersion returns the first three numbers of a version: 4.1.4 for 4.1.4.0.
+func shortVersion(version string) (string, error) {
+	parts := strings.Split(version, ".")
+	if len(parts) < 3 {
+		return "", fmt.Errorf("unexpected version of the server: %q", version)
+	}
+	for _, p := range parts[:3] {
+		if _, err := strconv.ParseUint(p, 10, 16); err != nil {
+			return "", fmt.Errorf("unexpected version of the server: %q", version)
+		}
+	}
+	return strings.Join(parts[:3], "."), nil
+}
+
+func compatFile(version string) string { return filepath.Join(compatFolder, version+".json") }
+
+func readCompat(version string) (compat, error) {
+	var c compat
+	text, err := os.ReadFile(compatFile(version))
+	if err != nil {
+		return c, err
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&c); err != nil {
+		return c, fmt.Errorf("%s: %w", compatFile(version), err)
+	}
+	return c, nil
+}
+
+func (c *compat) write() error {
+	text, err := json.MarshalIndent(c, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(compatFolder, 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(compatFile(c.Server), append(text, '\n'), 0o600)
+}
+
+// The README must list the results in testdata/compat. It does not list servers with failed tests.
+func TestServersOfTheREADME(t *testing.T) {
+	if writeCompat.Get() != "" {
+		t.Skip("NOT COMPARED: this run writes the files that the test compares")
+	}
+	files, err := filepath.Glob(filepath.Join(compatFolder, "*.json"))
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	rows := []string{"| Server | Tests that passed | Not run | On |", "|---|---|---|---|"}
+	slices.Sort(files)
+	for _, file := range files {
+		version := strings.TrimSuffix(filepath.Base(file), ".json")
+		c, err := readCompat(version)
+		require.NoError(t, err)
+		require.Equal(t, version, c.Server, file)
+		require.NotEmpty(t, c.Runs, file)
+		is := c
+		is.count()
+		require.Equal(t, is, c, "%s: the numbers must match the results of the tests", file)
+		for name, result := range c.Tests {
+			ok := result == passed || result == failing || len(result) > len(skipped) && strings.HasPrefix(result, skipped)
+			require.True(t, ok, "%s: unexpected result of %s: %q", file, name, result)
+		}
+		if c.Failed == 0 {
+			rows = append(rows, fmt.Sprintf("| [%s](testdata/compat/%s.json) | %d | %d | %s |",
+				version, version, c.Passed, c.Skipped, c.Runs[len(c.Runs)-1].Date))
+		}
+	}
+	const file = "../../README.md"
+	page, err := os.ReadFile(file)
+	require.NoError(t, err)
+	const begin, end = "<!-- testdata/compat -->\n", "<!-- end -->\n"
+	head, rest, ok := strings.Cut(string(page), begin)
+	require.True(t, ok)
+	is, tail, ok := strings.Cut(rest, end)
+	require.True(t, ok)
+	want := strings.Join(rows, "\n") + "\n"
+	if os.Getenv("UPDATE_DOCS") != "" {
+		require.NoError(t, os.WriteFile(file, []byte(head+begin+want+end+tail), 0o600))
+		return
+	}
+	require.Equal(t, want, is, "%s must list the results in testdata/compat; run this test with UPDATE_DOCS=1 to update it", file)
+}
+
+func TestCompatRunsAreMerged(t *testing.T) {
+	var c compat
+	c.add(compatRun{Tests: allTests}, map[string]string{"A": passed, "B": skipped + "no cluster", "C": failing, "D": skipped + "why"})
+	require.Equal(t, []int{1, 2, 1}, []int{c.Passed, c.Skipped, c.Failed})
+	c.add(compatRun{Tests: "B|C|A"}, map[string]string{"A": skipped + "no", "B": passed, "C": passed, "E": failing})
+	require.Equal(t, map[string]string{"A": passed, "B": passed, "C": passed, "D": skipped + "why", "E": failing}, c.Tests)
+	require.Equal(t, []int{3, 1, 1}, []int{c.Passed, c.Skipped, c.Failed})
+	c.add(compatRun{Tests: "B|C|A", Date: "later"}, nil)
+	require.Equal(t, []compatRun{{Tests: allTests}, {Tests: "B|C|A", Date: "later"}}, c.Runs)
+	// A run of all tests removes the results of earlier runs.
+	c.add(compatRun{Tests: allTests}, map[string]string{"A": passed})
+	require.Equal(t, compat{Runs: []compatRun{{Tests: allTests}}, Passed: 1, Tests: map[string]string{"A": passed}}, c)
+}
+
+func TestReleases(t *testing.T) {
+	for is, want := range map[string]string{"4.1.4.0": "4.1.4", "23.10.0.0": "23.10.0", "21.10.9": "21.10.9", "5.0.11.0-rc1": "5.0.11"} {
+		got, err := shortVersion(is)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
+	for _, is := range []string{"", "4.1", "../4.1.4", "4.1.x.0"} {
+		_, err := shortVersion(is)
+		require.Error(t, err, is)
+	}
+}

@@ -1,0 +1,2 @@
+// Package deploy checks the Dockerfile and the Kubernetes manifests in chief/deploy against the program chief.
+package deploy

@@ -1,0 +1,97 @@
+package sqltest
+
+import (
+	"database/sql"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+	_ "modernc.org/sqlite" // the driver "sqlite"
+
+	pg "github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/listener/sqlstore"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(projectorVariable) != "" {
+		projectorMain()
+	}
+	code := m.Run()
+	if shared != nil {
+		if err := shared.Stop(); err != nil {
+			fmt.Fprintln(os.Stderr, "stop PostgreSQL:", err)
+			code = 1
+		}
+	}
+	if err := goleak.Find(); err != nil && code == 0 {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// shared is the PostgreSQL of most tests. The first test that needs it calls startShared.
+var (
+	shared      *pg.Server
+	startShared = sync.OnceValue(func() (err error) {
+		shared, err = pg.Start()
+		return err
+	})
+)
+
+// database is an empty database for a test.
+type database struct {
+	dialect        sqlstore.Dialect
+	driver, source string
+}
+
+// open opens the database like another process.
+func (d database) open(t *testing.T) *sql.DB {
+	t.Helper()
+	db, err := sql.Open(d.driver, d.source)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, db.Close()) })
+	return db
+}
+
+// store returns a store in the table checkpoints.
+func (d database) store(t *testing.T) *sqlstore.Store {
+	t.Helper()
+	db := d.open(t)
+	require.NoError(t, sqlstore.CreateTable(t.Context(), db, d.dialect, "checkpoints"))
+	s, err := sqlstore.New(t.Context(), db, d.dialect, "checkpoints")
+	require.NoError(t, err)
+	return s
+}
+
+// sqlite creates a database with these settings.
+func sqlite(t *testing.T, pragmas ...string) database {
+	t.Helper()
+	return database{sqlstore.SQLite, "sqlite", "file:" + filepath.Join(t.TempDir(), "test.db") + "?_pragma=" + strings.Join(pragmas, "&_pragma=")}
+}
+
+var databases atomic.Int32 // number of PostgreSQL databases
+
+// usual are the settings of an SQLite database that several processes use.
+var usual = []string{"busy_timeout(5000)", "journal_mode(wal)", "synchronous(off)"}
+
+// postgres creates a database. Without PostgreSQL, the test is skipped, or fails in CI.
+func postgres(t *testing.T) database {
+	t.Helper()
+	pg.Need(t)
+	require.NoError(t, startShared())
+	admin, err := sql.Open("pgx", shared.Source("postgres"))
+	require.NoError(t, err)
+	defer func() { require.NoError(t, admin.Close()) }()
+	name := fmt.Sprint("test", databases.Add(1))
+	_, err = admin.ExecContext(t.Context(), `CREATE DATABASE "`+name+`"`)
+	require.NoError(t, err)
+	return database{sqlstore.Postgres, "pgx", shared.Source(name)}
+}

@@ -1,0 +1,511 @@
+package arch
+
+import (
+	"encoding/json"
+	"errors"
+	"go/parser"
+	"go/token"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	module = "github.com/goeventstore/eventstore"
+	root   = "../../.." // the folder of the root module
+)
+
+// A row has a package and the packages of this repository that it may import. Paths are relative to the module. "."
+// is the root package, "x/..." is x with all packages below it, and "..." is every package.
+type row struct {
+	pkg     string
+	imports []string
+	tests   []string // more packages that its tests may import
+}
+
+// table lists all packages, those without dependencies first. Add a row for each new package. A package that may
+// import messages may also import messages/pb.
+var table = []row{
+	// packages that know nothing of the protocol
+	{pkg: "internal/pause"},
+	{pkg: "internal/spin"},
+	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
+	{pkg: "internal/secure"},
+	{pkg: "internal/gossipdoc"},
+	// protocol
+	{pkg: "messages/pb"},
+	{pkg: "messages", imports: []string{"messages/pb"}},
+	{pkg: "cluster", imports: []string{"internal/gossipdoc"}},
+	// connection
+	{pkg: "conn", imports: []string{"messages", "internal/spin"}},
+	// client
+	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/spin"}},
+	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
+	{
+		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause"},
+	},
+	// subscriptions and administration
+	{pkg: "internal/consumer", imports: []string{"."}},
+	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
+	{
+		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},
+		tests: []string{"listener"}, // an example uses one handler for both
+	},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
+	// listeners
+	{pkg: "listener", imports: []string{".", "subscription", "internal/consumer", "internal/pause"}},
+	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
+	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
+	// events as Go values
+	{pkg: "typed", imports: []string{".", "listener", "internal/quickjson"}, tests: []string{"subscription", "persistent", "listener/boltstore"}},
+	{pkg: "atomicstore", imports: []string{".", "typed", "internal/pause", "internal/jsonshape"}},
+	{pkg: "internal/quickjson"},
+	{pkg: "internal/jsonshape"},
+	{
+		pkg: "eventsrc", imports: []string{".", "subscription", "typed", "internal/pause", "internal/quickjson", "internal/jsonshape"},
+		tests: []string{"eventsrc/storagetest"},
+	},
+	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/pause"}},
+	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
+	{pkg: "eventsrc/storagetest", imports: []string{".", "eventsrc"}},
+	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/quickjson"}},
+	{
+		pkg: "eventsrc/boltstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "internal/pause"},
+		tests: []string{"eventsrc/storagetest", "typed"},
+	},
+	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/pause", "internal/sqltx"}},
+	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/sqltx"}},
+	{pkg: "internal/testkit/storetest", imports: []string{".", "listener"}},
+	// servers and tools for tests
+	{
+		pkg: "server", imports: []string{
+			"messages", "internal/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
+			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
+		},
+		tests: []string{".", "server/internal/access", "server/internal/groups"}, // the client connects to Server.AdminURL
+	},
+	{
+		pkg: "server/internal/tcp", imports: []string{
+			"messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/groups", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{
+		pkg: "server/internal/httpapi", imports: []string{
+			"messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{
+		pkg: "server/internal/users", imports: []string{
+			"messages", "server/internal/core", "server/internal/access", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{
+		pkg: "server/internal/groupservice", imports: []string{
+			"messages", "server/internal/core", "server/internal/access", "server/internal/groups", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{
+		pkg: "server/internal/projections", imports: []string{
+			"messages", "server/internal/core", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{
+		pkg: "server/internal/core", imports: []string{
+			"messages", "server/internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "server/internal/dotnet",
+		},
+	},
+	{pkg: "server/internal/access", imports: []string{"server/internal/store", "server/internal/dotnet"}},
+	{pkg: "server/internal/dotnet"},
+	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
+	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
+	{pkg: "server/internal/store"},
+	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/testkit/memnet", "internal/testkit/faultnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv"}},
+	{pkg: "internal/testkit/memnet"},
+	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
+	{pkg: "internal/testkit/faultnet"},
+	{pkg: "internal/testkit/kills"},
+	{pkg: "internal/testkit/testenv"},
+	{pkg: "internal/testkit/npm", imports: []string{"internal/testkit/testenv"}},
+	{pkg: "internal/testkit/realcluster", imports: []string{"cluster", "internal/testkit/testenv"}},
+	{pkg: "internal/testkit/postgres", imports: []string{"internal/testkit/testenv"}},
+	// test suites and programs
+	{pkg: "tests/...", imports: []string{"..."}},
+	{pkg: "cmd/eventstore", imports: []string{"..."}},
+	{pkg: "examples/...", imports: []string{"..."}},
+	// nested modules
+	{pkg: "internal/tools/..."},
+	{pkg: "bench", imports: []string{".", "messages", "persistent", "server", "bench/canned", "bench/contend"}},
+	{pkg: "bench/canned", imports: []string{"messages"}},
+	{pkg: "bench/contend"},
+	{pkg: "bench/aggregates", imports: []string{
+		".", "server", "eventsrc", "eventsrc/boltstorage", "eventsrc/dynamostorage", "eventsrc/sqlstorage", "listener/sqlstore", "typed", "bench/contend",
+		"internal/testkit/npm", "internal/testkit/postgres",
+	}},
+	// Must not depend on packages of this repository that have dependencies.
+	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
+	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
+	{pkg: "plugin/otel", imports: []string{".", "listener", "persistent", "messages"}},
+	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
+	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
+	{pkg: "atomicstore/atomicgrpc/atomicpb"},
+	{pkg: "atomicstore/atomicgrpc", imports: []string{".", "typed", "atomicstore", "atomicstore/atomicgrpc/atomicpb"}, tests: []string{"server"}},
+	{pkg: "chief/chiefpb"},
+	{pkg: "chief/internal/unary"},
+	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
+	{pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/unary"}, tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages"}},
+	{
+		pkg: "chief/chieftyped", imports: []string{"chief/chiefpb"},
+		tests: []string{"chief", "chief/chieftest", "chief/readside", "chief/internal/cospb"},
+	},
+	{
+		pkg: "chief/chieftest", imports: []string{".", "chief", "chief/chiefpb", "eventstoretest"},
+		tests: []string{"chief/chieftyped", "chief/internal/cospb", "chief/examples/..."},
+	},
+	{
+		pkg: "chief/readside", imports: []string{".", "listener", "chief", "chief/chiefpb", "chief/internal/unary"},
+		tests: []string{"chief/internal/cospb", "eventstoretest"},
+	},
+	{pkg: "chief/deploy"},
+	{pkg: "chief/cmd/chief", imports: []string{"..."}},
+	{pkg: "chief/examples/...", imports: []string{"..."}},
+	{
+		pkg:   "chief/internal/chaos",
+		tests: []string{".", "chief", "chief/chiefpb", "chief/chieftyped", "chief/readside", "chief/internal/cospb"},
+	},
+	{pkg: "chief/internal/bench", tests: []string{".", "chief", "chief/chiefpb", "chief/chieftyped", "chief/readside"}},
+	{pkg: "docs/examples", imports: []string{"..."}}, // the code of the manual
+}
+
+// reserved lists modules that only some packages and their tests may import.
+var reserved = map[string][]string{
+	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
+	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient"},
+}
+
+// forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.
+var forTests = []string{"server", "eventstoretest", "messages", "messages/pb", "internal/testkit/..."}
+
+// rootLinks lists the modules that the root package may depend on, apart from the standard library.
+var rootLinks = []string{
+	"google.golang.org/protobuf/...",
+	"github.com/google/uuid",
+	"github.com/cenkalti/backoff/v4",
+}
+
+func TestImportsGoDownTheTable(t *testing.T) {
+	var pkgs []listed
+	for _, dir := range moduleDirs(t) {
+		pkgs = append(pkgs, list(t, dir, "./...")...)
+	}
+	require.NotEmpty(t, pkgs)
+	for _, problem := range check(table, pkgs) {
+		t.Error(problem)
+	}
+}
+
+func TestRootPackageHasFewDependencies(t *testing.T) {
+	for _, problem := range checkLinks(list(t, root, "-deps", module)) {
+		t.Error(problem)
+	}
+}
+
+func TestTableIsConsistent(t *testing.T) {
+	seen := map[string]bool{"...": true}
+	for _, r := range table {
+		require.False(t, seen[r.pkg], "%s has two rows", r.pkg)
+		seen[r.pkg] = true
+	}
+	for _, r := range table {
+		for _, name := range slices.Concat(r.imports, r.tests) {
+			require.True(t, seen[name], "the row of %s allows %s, which has no row", r.pkg, name)
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	const (
+		client = module
+		conn   = module + "/conn"
+		pb     = module + "/messages/pb"
+		etest  = module + "/eventstoretest"
+		server = module + "/server"
+		kong   = "github.com/alecthomas/kong"
+	)
+	for _, c := range []struct {
+		name string
+		pkg  listed
+		want []string
+	}{
+		{name: "allowed", pkg: listed{ImportPath: client, Imports: []string{"net", conn, "go.uber.org/goleak"}}},
+		{name: "messages allows messages/pb", pkg: listed{ImportPath: conn, Imports: []string{pb}}},
+		{
+			name: "import of a higher package",
+			pkg:  listed{ImportPath: conn, Imports: []string{client}},
+			want: []string{"conn may not import ."},
+		},
+		{
+			name: "import that its row does not have",
+			pkg:  listed{ImportPath: module + "/listener", Imports: []string{conn}},
+			want: []string{"listener may not import conn"},
+		},
+		{
+			name: "messages/pb may import nothing",
+			pkg:  listed{ImportPath: pb, Imports: []string{module + "/messages"}},
+			want: []string{"messages/pb may not import messages"},
+		},
+		{
+			name: "unknown package",
+			pkg:  listed{ImportPath: module + "/util", Imports: []string{"fmt"}},
+			want: []string{"util is not in the table"},
+		},
+		{
+			name: "folder below a package is another package",
+			pkg:  listed{ImportPath: module + "/conn/pool"},
+			want: []string{"conn/pool is not in the table"},
+		},
+		{
+			name: "import of an unknown package",
+			pkg:  listed{ImportPath: conn, Imports: []string{module + "/util"}},
+			want: []string{"conn may not import util"},
+		},
+		{name: "test may import the server", pkg: listed{ImportPath: conn, TestImports: []string{server}}},
+		{name: "external test may import its package", pkg: listed{ImportPath: conn, XTestImports: []string{conn}}},
+		{
+			name: "code may not import the server",
+			pkg:  listed{ImportPath: conn, Imports: []string{server}},
+			want: []string{"conn may not import server"},
+		},
+		{
+			name: "test of a package may not import a higher one",
+			pkg:  listed{ImportPath: conn, XTestImports: []string{module + "/listener"}},
+			want: []string{"tests of conn may not import listener"},
+		},
+		{name: "test may import eventstoretest", pkg: listed{ImportPath: module + "/listener", XTestImports: []string{etest}}},
+		{name: "row for all packages in a folder", pkg: listed{ImportPath: module + "/internal/tools/lint"}},
+		{name: "row that allows everything", pkg: listed{ImportPath: module + "/examples/bank", Imports: []string{etest, conn}}},
+		{name: "reserved module in its package", pkg: listed{ImportPath: module + "/cmd/eventstore", Imports: []string{kong}}},
+		{
+			name: "reserved module in another package",
+			pkg:  listed{ImportPath: server, Imports: []string{kong}, TestImports: []string{kong + "/x"}},
+			want: []string{"server may not import " + kong, "server may not import " + kong + "/x"},
+		},
+		{name: "other module whose path begins in the same way", pkg: listed{ImportPath: conn, Imports: []string{module + "x/y"}}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			require.Equal(t, c.want, check(table, []listed{c.pkg}))
+		})
+	}
+}
+
+func TestCheckSeesFilesOfOtherPlatforms(t *testing.T) {
+	dir := t.TempDir()
+	src := "//go:build never\n\npackage conn\n\nimport _ \"" + module + "/listener\"\n"
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "never.go"), []byte(src), 0o600))
+	got := check(table, []listed{{ImportPath: module + "/conn", Dir: dir, IgnoredGoFiles: []string{"never.go"}}})
+	require.Equal(t, []string{"conn may not import listener"}, got)
+}
+
+func TestCheckLinks(t *testing.T) {
+	got := checkLinks([]listed{
+		{ImportPath: "net", Standard: true},
+		{ImportPath: module + "/conn"},
+		{ImportPath: "google.golang.org/protobuf/proto"},
+		{ImportPath: "github.com/google/uuid"},
+		{ImportPath: "github.com/cenkalti/backoff/v4"},
+		{ImportPath: "github.com/cenkalti/backoff/v5"},
+		{ImportPath: "github.com/stretchr/testify/require"},
+	})
+	require.Equal(t, []string{
+		"the root package links github.com/cenkalti/backoff/v5",
+		"the root package links github.com/stretchr/testify/require",
+	}, got)
+}
+
+// listed is the output of go list for a package.
+type listed struct {
+	ImportPath, Dir                    string
+	Standard                           bool
+	Imports, TestImports, XTestImports []string
+	IgnoredGoFiles                     []string // excluded by build constraints on this platform
+}
+
+// check returns a description of each import that breaks the rules.
+func check(rows []row, pkgs []listed) []string {
+	var problems []string
+	for _, p := range pkgs {
+		name, _ := ours(p.ImportPath)
+		r, ok := find(rows, name)
+		if !ok {
+			problems = append(problems, name+" is not in the table")
+			continue
+		}
+		ignored, ignoredTests, err := importsOfIgnored(p)
+		if err != nil {
+			problems = append(problems, err.Error())
+		}
+		for _, imp := range forbidden(name, slices.Concat(p.Imports, ignored), r.allowed()) {
+			problems = append(problems, name+" may not import "+imp)
+		}
+		tests := slices.Concat(p.TestImports, p.XTestImports, ignoredTests)
+		for _, imp := range forbidden(name, tests, r.allowedInTests()) {
+			problems = append(problems, "tests of "+name+" may not import "+imp)
+		}
+		for _, imp := range slices.Concat(p.Imports, ignored, tests) {
+			for foreign, users := range reserved {
+				if match(foreign, imp) && !matchAny(users, name) {
+					problems = append(problems, name+" may not import "+imp)
+				}
+			}
+		}
+	}
+	return problems
+}
+
+// checkLinks returns a description of each dependency that the root package must not have.
+func checkLinks(deps []listed) []string {
+	var problems []string
+	for _, d := range deps {
+		if _, own := ours(d.ImportPath); own || d.Standard || matchAny(rootLinks, d.ImportPath) {
+			continue
+		}
+		problems = append(problems, "the root package links "+d.ImportPath)
+	}
+	return problems
+}
+
+// forbidden returns the imports that belong to this repository and are not allowed, without duplicates.
+func forbidden(pkg string, imports, allowed []string) []string {
+	var bad []string
+	for _, path := range imports {
+		imp, own := ours(path)
+		if own && imp != pkg && !matchAny(allowed, imp) && !slices.Contains(bad, imp) {
+			bad = append(bad, imp)
+		}
+	}
+	return bad
+}
+
+func (r row) allowed() []string {
+	if slices.Contains(r.imports, "messages") {
+		return append([]string{"messages/pb"}, r.imports...)
+	}
+	return r.imports
+}
+
+func (r row) allowedInTests() []string {
+	return slices.Concat(r.allowed(), r.tests, forTests)
+}
+
+func find(rows []row, name string) (row, bool) {
+	i := slices.IndexFunc(rows, func(r row) bool { return match(r.pkg, name) })
+	if i < 0 {
+		return row{}, false
+	}
+	return rows[i], true
+}
+
+// ours returns the path relative to the module, and whether the package belongs to this repository. Nested modules
+// count too.
+func ours(path string) (string, bool) {
+	if path == module {
+		return ".", true
+	}
+	return strings.CutPrefix(path, module+"/")
+}
+
+func matchAny(patterns []string, name string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return match(p, name) })
+}
+
+func match(pattern, name string) bool {
+	if pattern == "..." {
+		return true
+	}
+	if dir, ok := strings.CutSuffix(pattern, "/..."); ok {
+		return name == dir || strings.HasPrefix(name, dir+"/")
+	}
+	return name == pattern
+}
+
+// importsOfIgnored returns the imports of the files that go list excludes on this platform.
+func importsOfIgnored(p listed) (imports, testImports []string, err error) {
+	for _, name := range p.IgnoredGoFiles {
+		f, perr := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.ImportsOnly)
+		if perr != nil {
+			err = errors.Join(err, perr)
+			continue
+		}
+		for _, spec := range f.Imports {
+			path, perr := strconv.Unquote(spec.Path.Value)
+			switch {
+			case perr != nil:
+				err = errors.Join(err, perr)
+			case strings.HasSuffix(name, "_test.go"):
+				testImports = append(testImports, path)
+			default:
+				imports = append(imports, path)
+			}
+		}
+	}
+	return imports, testImports, err
+}
+
+// moduleDirs returns the folder of each go.mod. It also makes the cached result of the test correct: go test does not
+// know which files go list reads, but it notices that this function opens every folder.
+func moduleDirs(t *testing.T) []string {
+	t.Helper()
+	var dirs []string
+	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && path != root && skipped(d.Name()):
+			return fs.SkipDir
+		case d.Name() == "go.mod":
+			dirs = append(dirs, filepath.Dir(path))
+		}
+		return nil
+	})
+	require.NoError(t, err)
+	return dirs
+}
+
+// skipped reports whether ./... skips the folder.
+func skipped(name string) bool {
+	return name == "testdata" || name == "node_modules" || strings.HasPrefix(name, ".") || strings.HasPrefix(name, "_")
+}
+
+// list runs go list in the folder of a module. It only reads source files. With -e it also lists packages that are
+// missing or broken, because the compiler reports these. It downloads nothing for nested modules.
+func list(t *testing.T, dir string, args ...string) []listed {
+	t.Helper()
+	args = append([]string{"list", "-e", "-json=ImportPath,Dir,Standard,Imports,TestImports,XTestImports,IgnoredGoFiles"}, args...)
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "GOWORK=off", "GOPROXY=off", "GOFLAGS=")
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	require.NoError(t, err, "go list in %s: %s", dir, &stderr)
+
+	var pkgs []listed
+	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
+		var p listed
+		err := dec.Decode(&p)
+		if errors.Is(err, io.EOF) {
+			return pkgs
+		}
+		require.NoError(t, err, "go list in %s", dir)
+		pkgs = append(pkgs, p)
+	}
+}
