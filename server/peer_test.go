@@ -26,7 +26,9 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	goleak.VerifyTestMain(m)
+	// When a test empties the log, a transaction that is just ending can stay in bbolt. See guardedDB in package store.
+	goleak.VerifyTestMain(m,
+		goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*DB).removeTx"), goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*Tx).writeMeta"))
 }
 
 // node is a server with its own network.

@@ -24,7 +24,7 @@ import (
 //
 // The memory of a Disk does not grow with the log. A start reads only the state and the end of the log.
 type Disk struct {
-	db     *bbolt.DB
+	db     *guardedDB
 	file   *diskFile
 	isNew  bool
 	commit func(*bbolt.Tx) error // replaced by tests, to wait or to fail
@@ -211,18 +211,18 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 		if err := d.file.confirm(d.db); err != nil {
 			return err
 		}
-		tx, err := begin(d.db, true)
+		tx, err := d.db.begin(true)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = tx.Rollback() }() // it does nothing after Commit
 		id = tx.ID()
-		if err := change(tx); err != nil {
+		if err := catchPanics(func() error { return change(tx) }); err != nil {
+			_ = tx.Rollback()
 			return err
 		}
 		d.db.AllocSize = growth(tx.Size())
 		d.db.NoFreelistSync = d.free.skip()
-		return d.commit(tx)
+		return d.db.commit(tx, d.commit)
 	})
 	if err == nil {
 		d.free.committed(d)

@@ -9,8 +9,6 @@ import (
 	"runtime"
 	"strconv"
 	"sync/atomic"
-
-	"go.etcd.io/bbolt"
 )
 
 // diskFile is the open file of a Disk. bbolt has opened and locked it.
@@ -71,7 +69,7 @@ func (f *diskFile) missing() error {
 // last commit, the system may show the new meta page to this process although it was never written to the disk, and
 // nobody writes it again. The next commit would then overwrite pages that the old meta page on the disk still needs. So
 // this function writes the newest meta page again.
-func (f *diskFile) confirm(db *bbolt.DB) error {
+func (f *diskFile) confirm(db *guardedDB) error {
 	if f.confirmed {
 		return nil
 	}
@@ -79,7 +77,7 @@ func (f *diskFile) confirm(db *bbolt.DB) error {
 	if err != nil {
 		return err
 	}
-	page := make([]byte, db.Info().PageSize)
+	page := make([]byte, db.pageSize)
 	if _, err := f.ReadAt(page, at); err != nil {
 		return err
 	}
@@ -94,16 +92,13 @@ func (f *diskFile) confirm(db *bbolt.DB) error {
 }
 
 // newestMeta returns where bbolt has written the meta page of the last commit.
-func newestMeta(db *bbolt.DB) (at int64, err error) {
-	err = catchPanics(func() error {
-		tx, err := begin(db, false)
-		if err != nil {
-			return err
-		}
-		at = int64(tx.ID()%2) * int64(db.Info().PageSize)
-		return tx.Rollback()
-	})
-	return at, err
+func newestMeta(db *guardedDB) (int64, error) {
+	tx, err := db.begin(false)
+	if err != nil {
+		return 0, err
+	}
+	defer db.endRead(tx)
+	return int64(tx.ID()%2) * db.pageSize, nil
 }
 
 // mapRoom is how much a file can grow before bbolt has to map it again. For that, bbolt waits for all readers, and a

@@ -6,9 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -64,6 +66,61 @@ func TestAnEmptiedFileBlocksNobody(t *testing.T) {
 	require.NoError(t, d.Close())
 	_, err := store.OpenDisk(folder, 100)
 	require.ErrorContains(t, err, "it is empty", "the file is not locked")
+}
+
+// TestAFileThatIsEmptiedInUseBlocksNobody lets a reader break the store while a backup and a commit are under way. Both
+// need the locks that bbolt keeps. The folder can then be opened with a copy of the file.
+func TestAFileThatIsEmptiedInUseBlocksNobody(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows does not shorten open files")
+	}
+	folder := t.TempDir()
+	path := filepath.Join(folder, store.DiskFile)
+	d := openDisk(t, folder)
+	l := &log{t: t, Store: d, end: 100}
+	l.stage("a", 0)
+	l.stage("a", 1)
+	l.commit()
+	file, err := os.ReadFile(path)
+	require.NoError(t, err)
+	found, err := d.Scavenge(func(r *store.Record) (bool, error) { return r.Number == 0, nil })
+	require.NoError(t, err)
+
+	w := &slowWriter{began: make(chan struct{}), release: make(chan struct{})}
+	backedUp, committed := make(chan error, 1), make(chan error, 1)
+	go func() { backedUp <- d.Backup(func(int64) io.Writer { return w }) }()
+	<-w.began
+	committing := make(chan struct{})
+	d.Committing(func(func() error) error {
+		close(committing)
+		<-t.Context().Done() // like a commit that waits for a lock of bbolt
+		return os.ErrClosed
+	})
+	l.stage("a", 2)
+	go func() { committed <- d.Commit() }()
+	<-committing
+
+	require.NoError(t, os.Truncate(path, 0))
+	var readers sync.WaitGroup
+	for range 8 {
+		readers.Go(func() {
+			assert.ErrorIs(t, d.Log(store.Position{}, d.Tip().Commit, func(*store.Record) bool { return true }), store.ErrRemoved)
+		})
+	}
+	readers.Wait()
+	require.ErrorContains(t, <-committed, "may or may not be stored")
+	close(w.release)
+	require.Error(t, <-backedUp)
+	_, err = found.Apply()
+	require.ErrorIs(t, err, store.ErrRemoved)
+	_, err = d.Scavenge(func(*store.Record) (bool, error) { return false, nil })
+	require.ErrorIs(t, err, store.ErrRemoved)
+	require.NoError(t, d.Close())
+
+	require.NoError(t, os.WriteFile(path, file, 0o600)) // the same file, which the broken store has locked
+	l.Store = openDisk(t, folder)
+	require.Equal(t, []string{"0@a", "1@a"}, l.forward(0, l.Tip().Commit))
+	require.NoError(t, l.Close())
 }
 
 // errorsOf returns the first error.

@@ -56,12 +56,12 @@ func (f *freeList) committed(d *Disk) {
 }
 
 // freeListSize returns the size of the list of free pages in the file, 0 if it was left out.
-func (f *diskFile) freeListSize(db *bbolt.DB) (int64, error) {
+func (f *diskFile) freeListSize(db *guardedDB) (int64, error) {
 	at, err := newestMeta(db)
 	if err != nil {
 		return 0, err
 	}
-	size := int64(db.Info().PageSize)
+	size := db.pageSize
 	m, err := readMeta(f, at)
 	if err != nil || m.freeList == noFreeList {
 		return 0, err
@@ -78,13 +78,8 @@ func (d *Disk) writeFreeList() {
 	if !d.free.skipped || d.fatal != nil || d.file.missing() != nil {
 		return
 	}
-	_ = catchPanics(func() error {
-		d.db.NoFreelistSync = false
-		tx, err := begin(d.db, true)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = tx.Rollback() }() // it does nothing after Commit
-		return tx.Commit()
-	})
+	d.db.NoFreelistSync = false
+	if tx, err := d.db.begin(true); err == nil {
+		_ = d.db.commit(tx, (*bbolt.Tx).Commit)
+	}
 }

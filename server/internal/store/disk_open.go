@@ -155,7 +155,7 @@ func syncFolder(folder string) error {
 }
 
 // openBolt opens a file of bbolt. For a damaged file, bbolt may panic, and would leave the file locked.
-func openBolt(path string, size int64) (*bbolt.DB, *diskFile, error) {
+func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	var file *os.File
 	options := &bbolt.Options{
 		Timeout: lockTime, FreelistType: bbolt.FreelistMapType, NoStatistics: true, InitialMmapSize: mapSize(size),
@@ -185,11 +185,12 @@ func openBolt(path string, size int64) (*bbolt.DB, *diskFile, error) {
 		if err != nil {
 			return nil, nil, errors.Join(err, db.Close())
 		}
-		return db, opened, nil
+		return &guardedDB{DB: db, file: file, pageSize: int64(db.Info().PageSize), broken: make(chan struct{})}, opened, nil
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, nil, errInUse(filepath.Dir(path))
 	case errors.Is(err, ErrDamaged):
 		if file != nil {
+			_ = unlockFile(file)
 			_ = file.Close()
 		}
 		return nil, nil, withAdvice(path, err)

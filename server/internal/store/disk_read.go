@@ -95,11 +95,11 @@ func (p *page) full() bool { return len(p.found) >= p.limit || p.bytes >= pageBy
 // read runs look in a read transaction. The bytes that look gets are not valid after it has returned.
 func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 	err := catchPanics(func() error {
-		tx, err := begin(d.db, false)
+		tx, err := d.db.begin(false)
 		if err != nil {
 			return err
 		}
-		defer func() { _ = tx.Rollback() }()
+		defer d.db.endRead(tx)
 		return look(tx)
 	})
 	return d.explained(err)
