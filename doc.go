@@ -1,5 +1,5 @@
-// Package eventstore is a client for EventStore. It speaks the TCP protocol of the servers from 3.9 to 23.10, and of
-// later servers that have the TCP plugin.
+// Package eventstore is a client for EventStoreDB, which is now called KurrentDB. It speaks the TCP protocol of the servers
+// from 3.9 to 23.10, and not gRPC. Later servers have TCP only with a licensed plugin, and were never tested.
 //
 // A Client has one connection for all calls. When the connection is lost, the client connects again:
 //
@@ -14,12 +14,34 @@
 // Every operation returns an *OpError when it fails. Compare the error with errors.Is, for example with
 // ErrWrongExpectedVersion. MaybeApplied reports whether a write that failed may have been stored.
 //
-// These packages use the client:
+// # Packages
 //
-//   - subscription delivers the events of a stream, first the stored ones and then new ones as they are written.
+// To store events that depend on earlier ones (docs/writing.md of the repository compares them):
+//
+//   - eventsrc computes values (aggregates) from events, and stores events that depend on these values. Its storages are
+//     a server, bbolt, PostgreSQL, SQLite and DynamoDB.
+//   - atomicstore stores an event only if a function accepts it after all earlier ones. The module
+//     atomicstore/atomicgrpc offers this over gRPC.
+//   - The module chief processes commands over gRPC, with rules in any language.
+//
+// To receive events (docs/choosing.md compares them):
+//
+//   - subscription delivers the events of a stream, first the stored ones and then new ones: a catch-up subscription.
 //   - listener calls a handler for each event of a stream, and stores a checkpoint.
 //   - persistent shares the events of a stream among several processes.
-//   - admin manages users, projections and persistent subscriptions over HTTP.
+//   - feed keeps a search index up to date, and rebuilds it.
 //
-// Packages server and eventstoretest have an embedded server for tests and first steps.
+// For any program:
+//
+//   - typed encodes Go values as events, converts old events, and encrypts personal data.
+//   - admin manages users, projections and persistent subscriptions over HTTP.
+//   - The module plugin/otel reports traces and metrics to OpenTelemetry.
+//   - server is an embedded server, and cmd/eventstore runs it as a program.
+//   - eventstoretest starts this server in a test, and causes faults.
+//
+// The client is built from these packages, which few programs import:
+//
+//   - cluster finds the node to connect to.
+//   - conn is one TCP connection.
+//   - messages has the frames and messages of the protocol.
 package eventstore

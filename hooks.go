@@ -28,7 +28,10 @@ type (
 	// TraceCallEnd. It must be derived from the context of the caller. One operation may make several calls. For
 	// AppendAsync, TraceCallEnd is called when Wait returns the result.
 	TraceCall interface {
+		// TraceCallStart is called when a call starts, before OnCallStart. If it returns nil, the call keeps ctx.
 		TraceCallStart(ctx context.Context, info CallStartInfo) context.Context
+		// TraceCallEnd is called when the call has ended, after OnCallEnd. Several hooks are called in the reverse order of
+		// their TraceCallStart.
 		TraceCallEnd(ctx context.Context, info CallEndInfo)
 	}
 	// OnDial is called after each attempt to connect, which includes TLS and the handshake.

@@ -11,6 +11,7 @@ import (
 // a time. addr is the host:port of a TCP port of EventStore. With TLS, the certificate must be for this host, unless
 // the TLS configuration has a ServerName.
 type Resolver interface {
+	// Resolve returns the address for the next attempt to connect. It must return when ctx ends.
 	Resolve(ctx context.Context) (addr string, err error)
 }
 

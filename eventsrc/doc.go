@@ -1,7 +1,7 @@
 // Package eventsrc computes values from the events of streams, and stores events that depend on these values.
 //
 // A Stream value stands for the streams of a category, such as bank accounts: one EventStore stream for each account. The
-// account has a key. A View computes a value from its events, such as the balance:
+// account has a key. A View computes a value from its events, such as the balance. Other libraries call it an aggregate:
 //
 //	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents) // the account 7 is in the stream account-7
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
@@ -31,6 +31,11 @@
 //
 // # Where the events are
 //
-// On stores events in an EventStore server or cluster, and Memory in the memory of the process. A type of your own that
-// implements Storage can store them elsewhere.
+// On stores events in an EventStore server or cluster, and Memory in the memory of the process. Packages below this one
+// have other storages: boltstorage for a file of bbolt, sqlstorage for PostgreSQL and SQLite, and dynamostorage for Amazon
+// DynamoDB. Package redissnapshots stores snapshots in Redis. A type of your own that implements Storage can store events
+// elsewhere.
+//
+// Packages subscription, listener, persistent and feed read from an EventStore server. They never see the events of another
+// storage. View.Follow works with each storage, for one key.
 package eventsrc

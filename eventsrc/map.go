@@ -10,10 +10,15 @@ import (
 
 // Reader returns the states of keys. *View is a Reader, and Map returns one.
 type Reader[A any] interface {
+	// Get returns the state of a key after the last event of its stream. The options accept older states.
 	Get(ctx context.Context, key string, opts ...GetOption) (State[A], error)
+	// At returns the state of a key after the event with a number. If the stream has fewer events, it returns the last state.
 	At(ctx context.Context, key string, sequence int64) (State[A], error)
+	// AtTime returns the state of a key after the last event that was stored at t or before it.
 	AtTime(ctx context.Context, key string, t time.Time) (State[A], error)
+	// History returns the state of a key after each event from a checkpoint on.
 	History(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error]
+	// Follow returns the same states as History, and then waits for new events. When ctx ends, the last pair has its error.
 	Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error]
 }
 

@@ -34,7 +34,9 @@ func (o option) apply(c *config) { o(c) }
 // To end connections like TCP, the proxy needs connections with a method CloseWrite, and a method Reset() or
 // SetLinger(int) error.
 type Network interface {
+	// Listen returns a listener for an address, like net.Listen.
 	Listen(network, addr string) (net.Listener, error)
+	// Dial connects to an address, like net.Dialer.DialContext.
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 }
 

@@ -25,7 +25,7 @@ type Config struct {
 	// and switches to it. The number need not be higher than the old one. Default: 1.
 	Generation int
 	// Rate is how many documents the index gets in a second, on average. After a pause, it can get those of one second at
-	// once. If a generation is built, it gets what the live one does not need. Default: no limit.
+	// once. During a rebuild, the live generation can use the whole rate, and the new one gets the rest. Default: no limit.
 	Rate float64
 }
 

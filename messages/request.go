@@ -10,6 +10,7 @@ import (
 
 // Request is a message to send. It includes the command, since several commands use the same message.
 type Request interface {
+	// Command returns the command of the frame that has this message.
 	Command() Command
 	// AppendTo appends the encoded body to b and returns the extended slice. It is called for each attempt, with a lock
 	// of the connection held, so it must not wait.

@@ -1,6 +1,6 @@
 // Package subscription delivers the events of one stream or of all streams: first the stored events from a checkpoint
 // on, then new events as they are written. It delivers each event once and in order, also after a lost connection. For
-// new events only, begin at eventstore.End.
+// new events only, begin at eventstore.End. Other clients call this a catch-up subscription.
 //
 //	sub, err := subscription.Open(ctx, client, subscription.Config{Stream: "orders"})
 //	for e, err := range sub.Events(ctx) { ... }

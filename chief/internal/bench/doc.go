@@ -1,7 +1,7 @@
 // Package bench measures how many commands per second a service of package chief processes, and how long a command takes:
 //
-//	go test -run "^$" -bench . ./internal/bench
-//	ENTITIES=1000000 go test -bench /entities=1000000 -timeout 30m ./internal/bench
+//	go test -run "^$" -bench . ./chief/internal/bench
+//	ENTITIES=1000000 go test -bench /entities=1000000 -timeout 30m ./chief/internal/bench
 //
 // It compares the service with a plain gRPC handler, which appends each command to the stream of its entity without looking
 // at the state. Both use an embedded server, which keeps its events in memory. Clients, handlers and server share one
