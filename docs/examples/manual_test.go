@@ -100,6 +100,16 @@ func TestTheLinksOfTheManualLeadSomewhere(t *testing.T) {
 	}
 }
 
+// The index of the manual has a link to each page.
+func TestTheIndexHasAllPages(t *testing.T) {
+	index := page(t, "README.md")
+	for _, name := range pages(t) {
+		if name != "README.md" && !strings.HasPrefix(name, "../") && !strings.Contains(index, "]("+name+")") {
+			t.Errorf("docs/README.md has no link to %s", name)
+		}
+	}
+}
+
 // Comments cite headings as: docs/maintainers/protocol.md, "Frame".
 func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 	headings := make(map[string]bool)

@@ -26,7 +26,7 @@ func Example_targets() {
 	_ = bulk.Close()
 }
 
-// The code of CONTRIBUTING.md.
+// The code of maintainers/style.md.
 func _(ev *eventstore.Event, err error) error {
 	return fmt.Errorf("decode %s %d@%s: %w", ev.Type, ev.Number, ev.Stream, err)
 }

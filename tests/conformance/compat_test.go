@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -104,7 +105,8 @@ type compat struct {
 // compatRun is one run of the tests.
 type compatRun struct {
 	Date        string `json:"date"`
-	Tests       string `json:"tests"` // all, or the pattern of -run
+	Commit      string `json:"commit"` // of the tested code, see testedCommit
+	Tests       string `json:"tests"`  // all, or the pattern of -run
 	Projections string `json:"projections"`
 	Cluster     bool   `json:"cluster,omitempty"`
 }
@@ -117,7 +119,7 @@ func (c *compat) add(run compatRun, of map[string]string) {
 	}
 	kind := run
 	c.Runs = append(slices.DeleteFunc(c.Runs, func(r compatRun) bool {
-		kind.Date = r.Date
+		kind.Date, kind.Commit = r.Date, r.Commit
 		return r == kind
 	}), run)
 	if c.Tests == nil {
@@ -202,12 +204,47 @@ func writeResults(info *admin.Info, code int) error {
 	if err != nil && tests != allTests {
 		return fmt.Errorf("run all tests first for a new version: %w", err)
 	}
+	commit, err := testedCommit("../..")
+	if err != nil {
+		return err
+	}
 	c.Server = version
 	c.add(compatRun{
-		Date: time.Now().UTC().Format(time.DateOnly), Tests: tests, Projections: info.Projections,
+		Date: time.Now().UTC().Format(time.DateOnly), Commit: commit, Tests: tests, Projections: info.Projections,
 		Cluster: realcluster.Nodes.Get() != "",
 	}, results.of)
 	return c.write()
+}
+
+// testedCommit returns the short name of the commit of a clone. It adds "-dirty" if files differ from the commit.
+// Earlier results and the README do not count, because a run and the next step change them.
+func testedCommit(clone string) (string, error) {
+	commit, err := git(clone, "rev-parse", "--short", "HEAD")
+	if err != nil {
+		return "", err
+	}
+	changed, err := git(clone, "status", "--porcelain", "--", ".", ":!testdata/compat", ":!README.md")
+	if err != nil {
+		return "", err
+	}
+	if changed != "" {
+		commit += "-dirty"
+	}
+	return commit, nil
+}
+
+// git runs git in a folder and returns what it prints.
+func git(dir string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, "git", args...) // #nosec G204 -- the arguments are constants of this file
+	cmd.Dir, cmd.Stderr = dir, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("git %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return strings.TrimSpace(string(out)), nil
 }
 
 // shortVersion returns the first three numbers of a version: 4.1.4 for 4.1.4.0.
@@ -251,7 +288,29 @@ func (c *compat) write() error {
 	return os.WriteFile(compatFile(c.Server), append(text, '\n'), 0o600)
 }
 
-// The README must list the results in testdata/compat. It does not list servers with failed tests.
+// row returns the row of the table in the README. It names each commit that has results in the file.
+func (c *compat) row() string {
+	var commits []string
+	for _, run := range c.Runs {
+		if !slices.Contains(commits, run.Commit) {
+			commits = append(commits, run.Commit)
+		}
+	}
+	return fmt.Sprintf("| [%s](testdata/compat/%[1]s.json) | %d | %d | %d | %s |",
+		c.Server, c.Passed, c.Failed, c.Skipped, strings.Join(commits, ", "))
+}
+
+// versionNumbers returns the numbers of the version in the name of a file, so that 4.1.4 is sorted before 20.10.5.
+func versionNumbers(file string) (numbers []int) {
+	for part := range strings.SplitSeq(filepath.Base(file), ".") {
+		if n, err := strconv.Atoi(part); err == nil {
+			numbers = append(numbers, n)
+		}
+	}
+	return numbers
+}
+
+// The README must list all results in testdata/compat, also those with failed tests.
 func TestServersOfTheREADME(t *testing.T) {
 	if writeCompat.Get() != "" {
 		t.Skip("NOT COMPARED: this run writes the files that the test compares")
@@ -259,8 +318,8 @@ func TestServersOfTheREADME(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(compatFolder, "*.json"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	rows := []string{"| Server | Tests that passed | Not run | On |", "|---|---|---|---|"}
-	slices.Sort(files)
+	rows := []string{"| server | passed | failed | skipped | tested commit |", "|---|---|---|---|---|"}
+	slices.SortFunc(files, func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) })
 	for _, file := range files {
 		version := strings.TrimSuffix(filepath.Base(file), ".json")
 		c, err := readCompat(version)
@@ -274,10 +333,10 @@ func TestServersOfTheREADME(t *testing.T) {
 			ok := result == passed || result == failing || len(result) > len(skipped) && strings.HasPrefix(result, skipped)
 			require.True(t, ok, "%s: unexpected result of %s: %q", file, name, result)
 		}
-		if c.Failed == 0 {
-			rows = append(rows, fmt.Sprintf("| [%s](testdata/compat/%s.json) | %d | %d | %s |",
-				version, version, c.Passed, c.Skipped, c.Runs[len(c.Runs)-1].Date))
+		for _, run := range c.Runs {
+			require.Regexp(t, `^[0-9a-f]{7,}(-dirty)?$`, run.Commit, "%s: each run must name its commit", file)
 		}
+		rows = append(rows, c.row())
 	}
 	const file = "../../README.md"
 	page, err := os.ReadFile(file)
@@ -302,11 +361,36 @@ func TestCompatRunsAreMerged(t *testing.T) {
 	c.add(compatRun{Tests: "B|C|A"}, map[string]string{"A": skipped + "no", "B": passed, "C": passed, "E": failing})
 	require.Equal(t, map[string]string{"A": passed, "B": passed, "C": passed, "D": skipped + "why", "E": failing}, c.Tests)
 	require.Equal(t, []int{3, 1, 1}, []int{c.Passed, c.Skipped, c.Failed})
-	c.add(compatRun{Tests: "B|C|A", Date: "later"}, nil)
-	require.Equal(t, []compatRun{{Tests: allTests}, {Tests: "B|C|A", Date: "later"}}, c.Runs)
+	c.add(compatRun{Tests: "B|C|A", Date: "later", Commit: "abcdef0"}, nil)
+	require.Equal(t, []compatRun{{Tests: allTests}, {Tests: "B|C|A", Date: "later", Commit: "abcdef0"}}, c.Runs)
 	// A run of all tests removes the results of earlier runs.
 	c.add(compatRun{Tests: allTests}, map[string]string{"A": passed})
 	require.Equal(t, compat{Runs: []compatRun{{Tests: allTests}}, Passed: 1, Tests: map[string]string{"A": passed}}, c)
+}
+
+func TestARunRecordsItsCommit(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("NOT TESTED: git is not installed")
+	}
+	clone := t.TempDir()
+	_, err := git(clone, "init")
+	require.NoError(t, err)
+	_, err = testedCommit(clone)
+	require.Error(t, err, "there is no commit yet")
+	_, err = git(clone, "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgSign=false",
+		"commit", "--allow-empty", "--message", "first")
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(filepath.Join(clone, "testdata", "compat"), 0o750))
+	for _, c := range []struct{ changed, want string }{
+		{"testdata/compat/4.1.4.json", `^[0-9a-f]{7,}$`},
+		{"README.md", `^[0-9a-f]{7,}$`},
+		{"client.go", `^[0-9a-f]{7,}-dirty$`},
+	} {
+		require.NoError(t, os.WriteFile(filepath.Join(clone, c.changed), nil, 0o600))
+		commit, err := testedCommit(clone)
+		require.NoError(t, err)
+		require.Regexp(t, c.want, commit, c.changed)
+	}
 }
 
 func TestReleases(t *testing.T) {

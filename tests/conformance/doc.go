@@ -1,7 +1,7 @@
-// Package conformance tests the embedded server and a real one with the same tests. The tests always run against the
-// embedded server. If the variable GOEVENTSTORE_TEST_TCP is set, they also run against the server that it names, such
-// as tcp://admin:changeit@127.0.0.1:1113. Most tests use the client. Some send frames themselves, because the client
-// cannot send what they need.
+// Package conformance tests the embedded server and a real one with the same tests. The tests run against the
+// embedded server. If the variable GOEVENTSTORE_TEST_TCP is set, they use the server that it names instead, such as
+// tcp://admin:changeit@127.0.0.1:1113. docs/maintainers/real-servers.md has the steps and the exceptions. Most tests use
+// the client. Some send frames themselves, because the client cannot send what they need.
 //
 // The database of the real server may contain other data. Each test uses new names for its streams. The tests expect
 // the behaviour of version 4.1.4. Where 3.9.4 differs, the test says so.

@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// compose.yaml must start the versions that CONTRIBUTING.md lists. Their images must have a fixed version, and their
-// ports must only be open to this machine and be those of the variables for the conformance tests.
+// compose.yaml must start the versions that docs/maintainers/real-servers.md lists. Their images must have a fixed
+// version, and their ports must only be open to this machine and be those of the variables for the conformance tests.
 func TestComposeIsWhatContributingSays(t *testing.T) {
 	read := func(name string) string {
 		b, err := os.ReadFile(filepath.Join("..", "..", "..", name)) // #nosec G304 -- of this repository
@@ -24,11 +24,11 @@ func TestComposeIsWhatContributingSays(t *testing.T) {
 		}
 		return found
 	}
-	compose, contributing := read("compose.yaml"), read("CONTRIBUTING.md")
+	compose, page := read("compose.yaml"), read("docs/maintainers/real-servers.md")
 
 	profiles := all(compose, `(?m)^    profiles: \["([^"]+)"\]$`)
 	require.GreaterOrEqual(t, len(profiles), 6)
-	_, list, _ := strings.Cut(contributing, "\nProfiles: ")
+	_, list, _ := strings.Cut(page, "\nProfiles: ")
 	list, _, _ = strings.Cut(list, "\n\n")
 	require.Equal(t, profiles, all(list, "`([0-9.]+)`"))
 
@@ -44,6 +44,6 @@ func TestComposeIsWhatContributingSays(t *testing.T) {
 	require.Equal(t, []string{"127.0.0.1:1113:1113", "127.0.0.1:2113:2113"}, ports)
 	for variable, scheme := range map[string]string{"GOEVENTSTORE_TEST_TCP": "tcp://admin:changeit@127.0.0.1:1113", "GOEVENTSTORE_TEST_HTTP": "http://127.0.0.1:2113"} {
 		require.Contains(t, compose, variable+"="+scheme)
-		require.Contains(t, contributing, variable+"="+scheme)
+		require.Contains(t, page, variable+"="+scheme)
 	}
 }

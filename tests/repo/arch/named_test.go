@@ -5,16 +5,18 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// The tests that documents name must exist.
+// The tests that documents name must exist. In a line with -run, and before "...", the beginning of a name is enough.
 func TestTestsThatDocumentsNameExist(t *testing.T) {
 	root := filepath.Join("..", "..", "..")
 	tests := make(map[string]bool)
@@ -43,13 +45,20 @@ func TestTestsThatDocumentsNameExist(t *testing.T) {
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(documents), 2)
 	named := regexp.MustCompile(`\b(Test|Fuzz)[A-Z]\w+`)
+	names := slices.Collect(maps.Keys(tests))
 	count := 0
 	for _, document := range documents {
 		b, err := os.ReadFile(document) // #nosec G304 -- of this repository
 		require.NoError(t, err)
-		for _, name := range named.FindAllString(string(b), -1) {
-			count++
-			require.True(t, tests[name], "%s names the test %s, which does not exist", document, name)
+		for line := range strings.Lines(string(b)) {
+			for _, name := range named.FindAllString(line, -1) {
+				count++
+				exists := tests[name]
+				if strings.Contains(line, "-run") || strings.Contains(line, name+"...") {
+					exists = slices.ContainsFunc(names, func(test string) bool { return strings.HasPrefix(test, name) })
+				}
+				require.True(t, exists, "%s names the test %s, which does not exist", document, name)
+			}
 		}
 	}
 	require.Greater(t, count, 30)

@@ -1,0 +1,59 @@
+package examples_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+)
+
+// The code of admin.md.
+
+func _(ctx context.Context) error {
+	a, err := admin.New("http://admin:changeit@127.0.0.1:2113")
+	if err != nil {
+		return err
+	}
+	info, err := a.Info(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Println(info.Version, info.State)
+	return nil
+}
+
+func setUpUsers(ctx context.Context, a *admin.Admin, billingPassword, opsPassword string) error {
+	err := a.CreateUser(ctx, admin.NewUser{Login: "billing", FullName: "Billing service", Password: billingPassword})
+	if err != nil {
+		return err
+	}
+	return a.ResetPassword(ctx, "ops", opsPassword)
+}
+
+func startCategories(ctx context.Context, a *admin.Admin) error {
+	p, err := a.Projection(ctx, "$by_category")
+	if err != nil {
+		return err
+	}
+	if !p.Running() {
+		return a.EnableProjection(ctx, "$by_category")
+	}
+	return nil
+}
+
+func TestThePageAboutAdministration(t *testing.T) {
+	ctx, a := t.Context(), eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections()).Admin(t)
+	require.NoError(t, setUpUsers(ctx, a, "first", "second"))
+	require.NoError(t, setUpUsers(ctx, a, "first", "second"), "the user exists with the same password")
+	require.ErrorIs(t, setUpUsers(ctx, a, "other", "second"), admin.ErrConflict)
+
+	require.NoError(t, a.DisableProjection(ctx, "$by_category"))
+	require.NoError(t, startCategories(ctx, a))
+	p, err := a.Projection(ctx, "$by_category")
+	require.NoError(t, err)
+	require.True(t, p.Running())
+}
