@@ -15,6 +15,7 @@ import (
 
 // Accounts move from a server to another one while programs change them.
 func TestCopyStreamsWhileProgramsRun(t *testing.T) {
+	t.Parallel() // two programs can append the same events at once, and then one waits for a timeout of the server
 	from := eventsrc.On(eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)).(eventsrc.Lister)
 	to := eventsrc.On(eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t))
 	const accounts, deposits = 20, 5

@@ -134,6 +134,7 @@ func TestAppendsToJoin(t *testing.T) {
 }
 
 func TestProgramsMoveToANewStorageWhileTheyRun(t *testing.T) {
+	t.Parallel() // two programs can append the same events at once, and then one waits for a timeout of the server
 	onEachStorage(t, func(t *testing.T, next eventsrc.Storage, _ eventsrc.SnapshotStorage) {
 		const programs, updates = 4, 10
 		events := newEvents(1200) // several pages

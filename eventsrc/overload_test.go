@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // slowStorage needs some time for each request.
@@ -40,7 +41,7 @@ func together(count int, call func() error) error {
 // Many callers in one process change the same account. They do not cause conflicts for each other: that would make a slow
 // server slower.
 func TestManyUpdatesOfOneKeyTakeTurns(t *testing.T) {
-	for latency, callers := range map[time.Duration]int{5 * time.Millisecond: 1000, 5 * time.Second: 50, 900 * time.Millisecond: 1000} {
+	for latency, callers := range map[time.Duration]int{5 * time.Millisecond: 1000, 5 * time.Second: 50, 900 * time.Millisecond: testenv.ByLane(100, 1000)} {
 		t.Run(latency.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				storage := slowStorage(latency)

@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -506,7 +507,7 @@ func TestModelFindsABrokenFanout(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			const plans = 20
+			plans := testenv.ByLane(8, 20)
 			caught := 0
 			for seed := range plans {
 				if followFanout(t, recv(), slices.Concat(manyFanSteps.Example(seed)...)) != nil {

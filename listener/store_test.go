@@ -25,7 +25,8 @@ func TestStores(t *testing.T) {
 		storetest.Store(t, listener.FileStore(filepath.Join(t.TempDir(), "made", "when", "needed")))
 	})
 	t.Run("stream", func(t *testing.T) {
-		srv := eventstoretest.Run(t)
+		t.Parallel() // the tests of leases mostly wait
+		srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 		stores := [2]listener.Store{}
 		for i := range stores {
 			stores[i] = listener.StreamStore(srv.Client(t), "checkpoint-")
@@ -34,6 +35,7 @@ func TestStores(t *testing.T) {
 		storetest.Leaser(t, stores[0].(storetest.LeaserStore), stores[1].(storetest.LeaserStore))
 	})
 	t.Run("stores of other tests", func(t *testing.T) {
+		t.Parallel()
 		effects := storetest.Effects[*txData]{
 			Put: func(p *txData, key, value string) error { p.values[key] = value; return nil },
 			Get: func(p *txData, key string) string { return p.values[key] },
@@ -45,7 +47,7 @@ func TestStores(t *testing.T) {
 }
 
 func TestRemovedCheckpoints(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	streams := listener.StreamStore(c, "checkpoint-")
 	for name, s := range map[string]listener.Store{
 		"memory": listener.MemoryStore(), "file": listener.FileStore(filepath.Join(t.TempDir(), "missing")), "stream": streams,

@@ -95,7 +95,9 @@ func TestRejectedCredentialsEndASubscriptionAfterTenMinutes(t *testing.T) {
 		began := time.Now()
 		_, err = s.Recv(t.Context())
 		require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
-		require.InDelta(t, 10*time.Minute, time.Since(began), float64(10*time.Second))
+		// The last attempt follows a pause of up to 7.5 s, and the client waits for new credentials before each attempt.
+		require.GreaterOrEqual(t, time.Since(began), 10*time.Minute)
+		require.Less(t, time.Since(began), 10*time.Minute+20*time.Second)
 
 		_, err = subscription.Open(t.Context(), c, subscription.Config{Stream: "s"})
 		require.ErrorIs(t, err, eventstore.ErrNotAuthenticated, "the first attempt to subscribe is not repeated")

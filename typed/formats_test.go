@@ -17,7 +17,7 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 		data = `{"Country":"SE","Customer":7,"Name":{"$person":"7","$sealed":"5QMba2tjele06+jX2StYpz7u5tQazFG0/K0BLpWyNbCuNUYb/VOqmV0="},"home":null}`
 		key  = "e5031b6b6b637a571d89cd096dbf3788ea9c1e263c36a6e991b7acc98756cdf03d677dc7fd03113d"
 	)
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	secret, err := hex.DecodeString(key)
 	require.NoError(t, err)
 	_, err = c.AppendOne(t.Context(), "person-7", eventstore.NoStream, eventstore.EventData{Type: "personal-key", Data: secret})

@@ -39,7 +39,7 @@ var customerEvents = typed.NewRegistry[any](
 // keyStores has each kind of Keys.
 func keyStores(t *testing.T) map[string]func() typed.Keys {
 	t.Helper()
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	return map[string]func() typed.Keys{
 		"memory": typed.MemoryKeys,
 		"stream": func() typed.Keys { return typed.StreamKeys(c, "person") },
@@ -51,7 +51,7 @@ func keyStores(t *testing.T) map[string]func() typed.Keys {
 func TestPersonalDataCanBeErased(t *testing.T) {
 	for name, store := range keyStores(t) {
 		t.Run(name, func(t *testing.T) {
-			c := eventstoretest.Run(t).Client(t)
+			c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 			keys := store()
 			events := customerEvents.Personal(keys)
 			ann := registered{7, "Ann Secret", &address{"Secret Street", "Secret City"}, contact{"secret@example.com"}, "SE"}
@@ -225,7 +225,7 @@ func TestCachedKeys(t *testing.T) {
 
 // A scavenge removes an erased key from the log, where administrators could still read it.
 func TestAScavengeRemovesErasedKeys(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t, eventstore.WithCredentials("admin", "changeit"))
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t, eventstore.WithCredentials("admin", "changeit"))
 	keys := typed.StreamKeys(c, "$person")
 	require.NoError(t, keys.Erase(t.Context(), "nobody"))
 	k, err := keys.Key(t.Context(), "7")
@@ -244,7 +244,7 @@ func TestAScavengeRemovesErasedKeys(t *testing.T) {
 }
 
 func TestPersonalDataNeedKeysAndAPerson(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	ann := registered{Customer: 7, Name: "Ann"}
 	_, err := c.Append(t.Context(), "s", eventstore.Any, customerEvents.Encode(ann))
 	require.ErrorContains(t, err, "it has personal data, and the registry has no keys: use the result of Registry.Personal")

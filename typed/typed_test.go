@@ -63,7 +63,7 @@ func valuesOf[E any](t *testing.T, r *typed.Registry[E], c *eventstore.Client, s
 }
 
 func TestEventsAreGoValues(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	_, err := c.Append(t.Context(), "account-7", eventstore.NoStream, accountEvents.Encode(opened{Owner: "Ann"}, deposited{Cents: 500}, &closed{}))
 	require.NoError(t, err)
 	_, err = c.Append(t.Context(), "account-7", eventstore.Any, []eventstore.EventData{
@@ -80,7 +80,7 @@ func TestEventsAreGoValues(t *testing.T) {
 // Messages of Protocol Buffers and encodings of the program's own.
 func TestOtherEncodings(t *testing.T) {
 	type note string
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	r := typed.NewRegistry[any](
 		typed.Proto[*wrapperspb.StringValue]("text"),
 		typed.Encoded("note", func(n note) ([]byte, error) {
@@ -110,7 +110,7 @@ func TestOtherEncodings(t *testing.T) {
 
 // Without Skip or Keep, an event of an unknown type or with broken data ends the sequence.
 func TestEventsThatCannotBeDecoded(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	_, err := c.Append(t.Context(), "s", eventstore.NoStream, accountEvents.Encode(opened{Owner: "Ann"}))
 	require.NoError(t, err)
 	_, err = c.Append(t.Context(), "s", eventstore.Any, []eventstore.EventData{
@@ -197,7 +197,7 @@ func TestMistakesInARegistryPanic(t *testing.T) {
 
 // Each kind of consumer gets the same values.
 func TestEveryConsumerGetsGoValues(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	want := []accountEvent{opened{"Ann"}, deposited{1}, withdrawn{1}}
 	_, err := c.Append(t.Context(), "account-1", eventstore.NoStream, accountEvents.Encode(want...))
 	require.NoError(t, err)
@@ -309,7 +309,7 @@ func TestEveryConsumerGetsGoValues(t *testing.T) {
 
 // A link whose event was deleted has no value, so the program does not get it.
 func TestLinksToDeletedEventsAreSkipped(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	_, err := c.Append(t.Context(), "account-1", eventstore.NoStream, accountEvents.Encode(opened{"Ann"}))
 	require.NoError(t, err)
 	_, err = c.Append(t.Context(), "links", eventstore.NoStream, []eventstore.EventData{
@@ -324,7 +324,7 @@ func TestLinksToDeletedEventsAreSkipped(t *testing.T) {
 }
 
 func TestMetadata(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	write := func(events typed.NewEvents) eventstore.ResolvedEvent {
 		_, err := c.Append(t.Context(), "s", eventstore.Any, events)
 		require.NoError(t, err)
@@ -401,7 +401,7 @@ func BenchmarkDecode(b *testing.B) {
 
 // A registry for events of all types returns them as they are stored.
 func TestRawEvents(t *testing.T) {
-	c := eventstoretest.Run(t).Client(t)
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	r := typed.NewRawRegistry()
 	want := []typed.Raw{{"a", true, []byte("{}")}, {"b", false, []byte("text")}}
 	_, err := c.Append(t.Context(), "s", eventstore.NoStream, r.Encode(want...))

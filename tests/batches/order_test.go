@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -151,7 +152,7 @@ func TestTheOrderOfAppendsSurvivesEachFault(t *testing.T) {
 	}
 	forOrderCases(t, func(t *testing.T, o orderCase) {
 		for _, f := range faults {
-			for at := int32(1); at <= 8; at++ {
+			for _, at := range testenv.ByLane([]int32{3}, []int32{1, 2, 3, 4, 5, 6, 7, 8}) {
 				synctest.Test(t, func(t *testing.T) {
 					srv := eventstoretest.Run(t, reorderingServer()...)
 					var seen atomic.Int32
@@ -175,7 +176,7 @@ func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
 		eventstoretest.TooBusy(), eventstoretest.NotReady(), // only for requests
 	}
 	forOrderCases(t, func(t *testing.T, o orderCase) {
-		for seed := range faultnet.Seeds(t, 10) {
+		for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
 			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() {
 					if t.Failed() {

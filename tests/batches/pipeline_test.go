@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -85,6 +86,9 @@ func TestRateWithADistantServer(t *testing.T) {
 		"exact versions, reorders": {appendLoad{pending: 128, size: 256, exact: true}, 0, "ops", 0.9},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if test.load.pending > 20 {
+				testenv.FullLaneOnly(t)
+			}
 			record(t, server.Dialect2310(), func(t *testing.T, r *recorder) {
 				c, load := r.distantClient(test.bytesPerSecond, eventstore.WithCredentials(test.login, "changeit")), test.load
 				if !load.exact {

@@ -11,10 +11,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // The model must find the mistakes of the broken clients, and rapid must shrink the run to a few steps.
 func TestABrokenClientDoesNotFollowTheModel(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	const steps = 4
 	for name, connect := range brokenClients {
 		t.Run(name, func(t *testing.T) {

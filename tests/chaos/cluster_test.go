@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // nodeFault is a fault of one or more nodes of a cluster.
@@ -94,7 +95,7 @@ func (p *clusterPlan) String() string {
 // after the run.
 func TestAClusterUnderFire(t *testing.T) {
 	var all clusterCount
-	for seed := range faultnet.Seeds(t, 20) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			p := newClusterPlan(seed)
 			h, trace := p.run(t, realClient)
@@ -142,6 +143,7 @@ func (c clusterNewIDClient) Append(ctx context.Context, stream string, expected 
 // successes must also be found if all faults cut off the leader for less than leaderGivesUp. In that time a leader
 // confirms nothing that can be lost.
 func TestClusterCheckerFindsBrokenClients(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	optimist := func(c *eventstore.Client, h *clusterHistory) client { return clusterAssumingClient{idRecorder{c, h}} }
 	repeater := func(c *eventstore.Client, h *clusterHistory) client { return clusterNewIDClient{idRecorder{c, h}} }
 	for name, broken := range map[string]struct {

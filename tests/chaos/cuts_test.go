@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -381,8 +382,9 @@ func TestCutEverywhere(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			places := record(t, s)
 			require.Greater(t, len(places), 20)
-			for _, kind := range []faultnet.Kind{faultnet.Cut, faultnet.Reset, faultnet.HalfClose} {
-				for _, at := range places {
+			kinds := []faultnet.Kind{faultnet.Cut, faultnet.Reset, faultnet.HalfClose}
+			for i, at := range places {
+				for _, kind := range testenv.ByLane(kinds[i%len(kinds):][:1], kinds) { // the fast lane has one kind for each place
 					t.Run(fmt.Sprintf("%v %v", kind, at), func(t *testing.T) {
 						var line *faultnet.Network
 						runScenario(t, s, time.Minute, func(inner faultnet.Dialer) *faultnet.Network {

@@ -20,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -541,7 +542,7 @@ func TestAStreamFollowsItsModel(t *testing.T) {
 		return
 	}
 	rapidFlag(t, "rapid.checks", strconv.Itoa(checks))
-	for seed := range faultnet.Seeds(t, 20) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			t.Cleanup(func() {
 				if t.Failed() {

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -152,6 +153,7 @@ func TestClientProcess(t *testing.T) {
 // The process of the client is suspended for 5 s, and the server does not close the connection. The client must see
 // that the delay was its own, and keep the connection.
 func TestAClientThatStandsStill(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -196,6 +198,7 @@ func replyToHeartbeats(nc net.Conn) {
 // The client sends appends of 60 MB and pings at the same time. It must keep its connection. If the machine itself
 // pauses for longer than the heartbeat timeout, the test proves nothing and runs again.
 func TestHeartbeatsBesideLargeAppends(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	for range 5 {
 		if largeAppends(t) {
 			return

@@ -20,6 +20,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cenkalti/backoff/v4"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
@@ -105,6 +106,21 @@ func member(state string, alive bool, addr string) string {
 	return fmt.Sprintf(`{"state":%q,"isAlive":%v,"externalTcpIp":%q,"externalTcpPort":%s,"externalSecureTcpPort":0}`, state, alive, host, port)
 }
 
+// connectOnce returns the error of a Connect whose context ends after the first attempt.
+func connectOnce(t *testing.T, target string, opts ...eventstore.Option) error {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := eventstore.Connect(ctx, target, append(opts, eventstore.WithBackoff(func() backoff.BackOff { return cancelling(cancel) }))...)
+	return err
+}
+
+// cancelling is a backoff that ends a context when it is asked for a pause.
+type cancelling context.CancelFunc
+
+func (c cancelling) NextBackOff() time.Duration { c(); return time.Hour }
+func (cancelling) Reset()                       {}
+
 func TestAClusterByGossip(t *testing.T) {
 	leader, err := server.Start(server.Config{})
 	require.NoError(t, err)
@@ -132,11 +148,9 @@ func TestAClusterByGossip(t *testing.T) {
 	_, err = eventstore.Connect(t.Context(), "gossip://"+seed+"?tls=true")
 	require.ErrorIs(t, err, eventstore.ErrRefused)
 	require.ErrorContains(t, err, "the node speaks plain HTTP on this port")
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	_, err = eventstore.Connect(ctx, "gossip://"+seed+"?tls=true&gossip=http")
+	err = connectOnce(t, "gossip://"+seed+"?tls=true&gossip=http")
 	require.ErrorIs(t, err, cluster.ErrNoNode)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, `("Master") offers no TLS over TCP`)
 	require.ErrorContains(t, err, `127.0.0.1:1 ("Master") dead`)
 }
@@ -154,9 +168,7 @@ func TestTheErrorOfAClosedPortNamesTheOption(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			seed := gossipOf(t, func() string { return tt.document })
-			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-			defer cancel()
-			_, err := eventstore.Connect(ctx, "gossip://"+seed)
+			err := connectOnce(t, "gossip://"+seed)
 			require.ErrorContains(t, err, "connect to 127.0.0.1:1: connection refused")
 			if tt.hinted {
 				require.ErrorContains(t, err, option)

@@ -206,9 +206,7 @@ type resolver func(ctx context.Context) (string, error)
 func (r resolver) Resolve(ctx context.Context) (string, error) { return r(ctx) }
 
 func TestConnectFailsWithoutCredentials(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	_, err := eventstore.Connect(ctx, "tcp://a:b@127.0.0.1:1", eventstore.WithCredentialsFunc(func(context.Context) (string, string, error) {
+	err := connectOnce(t, "tcp://a:b@127.0.0.1:1", eventstore.WithCredentialsFunc(func(context.Context) (string, string, error) {
 		return "", "", errors.New("the vault is closed")
 	}))
 	require.ErrorContains(t, err, "the vault is closed")

@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
@@ -207,7 +208,7 @@ func TestTimeToServeAgain(t *testing.T) {
 		for _, way := range leaderLosses {
 			t.Run(name+", "+way.name, func(t *testing.T) {
 				var worst outage
-				for seed := range faultnet.Seeds(t, 5) {
+				for seed := range faultnet.Seeds(t, testenv.ByLane(1, 5)) {
 					o := measureOutage(t, rand.New(rand.NewPCG(seed, 1)), way, tt.opts...)
 					bound := time.Second + tt.longest
 					require.LessOrEqual(t, o.slowest, bound, "a call, seed %d", seed)

@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 
@@ -16,9 +18,9 @@ import (
 // has no password.
 func TestFirstFrameIdentifiesTheClient(t *testing.T) {
 	for name, opts := range map[string][]eventstore.Option{
-		"billing":          {eventstore.WithName("billing")},
-		"eventstore.test":  nil, // the program's
-		"of the target, ä": {},
+		"billing":                 {eventstore.WithName("billing")},
+		filepath.Base(os.Args[0]): nil, // the program's
+		"of the target, ä":        {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -60,7 +61,7 @@ func cut(p *scripted.Peer, f messages.Frame, size int64) {
 // next ones have as many events as the server can send. So the client loses no connection. It remembers the size for the
 // next stream of the category.
 func TestPagesOfLargeEventsAreLimited(t *testing.T) {
-	stream := &largeEvents{events: 700, size: 200 << 10}
+	stream := &largeEvents{events: testenv.ByLane[int64](140, 700), size: 200 << 10}
 	play(t, stream.serve, func(t *testing.T, c *eventstore.Client) {
 		for _, name := range []string{"large-1", "large-2"} {
 			var n int64

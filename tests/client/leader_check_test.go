@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -43,7 +44,7 @@ func TestIdleClientFollowsTheNewLeader(t *testing.T) {
 		if way.apply == nil {
 			continue // the client notices the closed connection
 		}
-		for _, election := range []time.Duration{0, time.Second, 20 * time.Second, 3 * time.Minute} {
+		for _, election := range testenv.ByLane([]time.Duration{0, time.Second}, []time.Duration{0, time.Second, 20 * time.Second, 3 * time.Minute}) {
 			t.Run(way.name+", "+election.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					p := playNodes(t, "n1", "n2", "n3")

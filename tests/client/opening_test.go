@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/persistent"
@@ -85,6 +86,7 @@ func confirmed(p *scripted.Peer, f messages.Frame) {
 // However a server ends a subscription, the client opens it again with the pauses of the backoff. The pause that ends
 // with the connection must not lead to a loop without pauses.
 func TestSubscriptionsAreReopenedWithPauses(t *testing.T) {
+	seconds := testenv.ByLane(20, 120)
 	refused := func(p *scripted.Peer, id messages.ID, reason pb.NotHandled_NotHandledReason) {
 		var info []byte
 		if reason == pb.NotHandled_NotLeader { // each node reports the other as the leader
@@ -135,12 +137,12 @@ func TestSubscriptionsAreReopenedWithPauses(t *testing.T) {
 						eventstore.WithBackoff(func() backoff.BackOff { return backoff.NewConstantBackOff(time.Second) }))
 					require.NoError(t, err)
 					defer func() { require.NoError(t, c.Close()) }()
-					ctx, cancel := context.WithTimeout(t.Context(), 119500*time.Millisecond)
+					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(seconds)*time.Second-500*time.Millisecond)
 					defer cancel()
 					require.ErrorIs(t, open(ctx, c), context.DeadlineExceeded)
 					t.Logf("%d times, over %d connections", opens, dials)
 					for i := range opens {
-						require.LessOrEqual(t, opens[i], 120)
+						require.LessOrEqual(t, opens[i], seconds)
 					}
 				})
 			})

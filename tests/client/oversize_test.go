@@ -16,6 +16,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -334,6 +335,9 @@ func TestPagesOfTheEmbeddedServerLargerThanAFrame(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "forward" {
+				testenv.FullLaneOnly(t)
+			}
 			synctest.Test(t, func(t *testing.T) {
 				c := embedded(t)
 				for range 6 { // of which four fit a frame

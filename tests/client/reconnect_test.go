@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -54,6 +55,7 @@ func (l *line) cut() {
 // The client loses 10,000 connections, each with a call in flight. All calls succeed. At the end, the heap and the
 // number of goroutines are those after the first thousand.
 func TestTenThousandReconnectsLeaveNothingBehind(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := &line{Network: memnet.New()}
 		srv, err := server.Start(server.Config{Listen: l.Listen})

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 func TestParseTarget(t *testing.T) {
@@ -88,7 +89,7 @@ func TestInvalidTargets(t *testing.T) {
 		"gossip://a:1,b:0":                        `port must be 1 to 65535, got "0"`,
 		"gossip://admin:s3cret@a:1,b/c":           "a path is not allowed",
 		"tls://node?tlsCA=/no/such/file":          "key tlsCA: open /no/such/file",
-		"tls://node?tlsCA=go.mod":                 "contains no certificate in PEM format",
+		"tls://node?tlsCA=doc.go":                 "contains no certificate in PEM format",
 		"discover://a:1:2":                        "is not a valid host",
 
 		"ConnectTo=tcp://admin:s3cret@a;Colour=red":               `unknown key "Colour", did you mean "`,
@@ -199,19 +200,18 @@ func TestConnectStopsAtAWrongPort(t *testing.T) {
 }
 
 func TestConnectErrorNamesAddressAndCause(t *testing.T) {
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	addr := l.Addr().String()
-	require.NoError(t, l.Close())
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	_, err = eventstore.Connect(ctx, "tcp://"+addr)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.ErrorContains(t, err, addr)
-	require.Regexp(t, `^connect to 127\.0\.0\.1:[0-9]+: connection refused; servers from 20.6 on .* EnableExternalTcp.* \([0-9]+ attempts in 1s\)$`, err.Error())
-	var op *eventstore.OpError
-	require.ErrorAs(t, err, &op)
-	require.Greater(t, op.Attempts, 1, "Connect tries until the context ends")
+	synctest.Test(t, func(t *testing.T) {
+		const addr = "127.0.0.1:1113"
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := eventstore.Connect(ctx, "tcp://"+addr, eventstore.WithDialer(memnet.New().Dial))
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, addr)
+		require.Regexp(t, `^connect to 127\.0\.0\.1:[0-9]+: connection refused; servers from 20.6 on .* EnableExternalTcp.* \([0-9]+ attempts in 1s\)$`, err.Error())
+		var op *eventstore.OpError
+		require.ErrorAs(t, err, &op)
+		require.Greater(t, op.Attempts, 1, "Connect tries until the context ends")
+	})
 }
 
 // The last attempt can end with the context. Its error is named only if it is another one.

@@ -436,6 +436,9 @@ func (k *learned) filled(f protoreflect.FieldDescriptor, in protoreflect.Message
 }
 
 func (k *learned) filledText(s string) string {
+	if !strings.ContainsAny(s, "-:") { // every varying part has one, and the pattern needs seconds for the largest events
+		return s
+	}
 	return varying.ReplaceAllStringFunc(s, func(part string) string {
 		if id, err := uuid.Parse(part); err == nil {
 			if ours, ok := k.ids[id]; ok {

@@ -68,9 +68,11 @@ func testDialect(t *testing.T) server.Dialect {
 	return d
 }
 
-// This test runs some tests in every dialect. CI runs all tests that a dialect supports.
+// This test runs some tests in the newest dialect, and in the full lane in every one. The step dialects of .ci/run runs
+// all tests that a dialect supports.
 func TestDialects(t *testing.T) {
-	for _, name := range server.DialectNames() {
+	names := server.DialectNames()
+	for _, name := range testenv.ByLane(names[len(names)-1:], names) {
 		t.Run(name, func(t *testing.T) {
 			for test, run := range map[string]func(*testing.T){
 				"TestContent": TestContent, "TestConcurrentAppenders": TestConcurrentAppenders, "TestSoftDelete": TestSoftDelete,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // fieldsOf returns the names of the fields that differ, sorted and without duplicates.
@@ -25,6 +26,7 @@ func fieldsOf(found []difference) []string {
 
 // The comparison must find changes in the recorded failovers and in those of this run.
 func TestFailoverReplayFindsWhatIsWrong(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	rec := recordingOf(t, "cluster-4.1.4/election-times-kill.jsonl")
 	rounds := readRounds[failover](t, rec)
 	ours := failovers(t, rec, 3*len(rounds))

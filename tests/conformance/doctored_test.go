@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -20,6 +21,7 @@ const basic = "cluster-4.1.4/basic-identified.jsonl"
 
 // The comparison must find each change in a recording, and report its frame and field.
 func TestReplayFindsWhatIsWrong(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	for name, c := range map[string]struct {
 		tamper func(t *testing.T, lines []line) []line
 		want   []difference

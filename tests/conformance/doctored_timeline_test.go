@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
@@ -134,6 +135,7 @@ func TestTimelineReplayChecksNodesThatEnd(t *testing.T) {
 
 // The comparison must find several changes in the recording of gossip at the same time.
 func TestGossipReplayFindsWhatIsWrong(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	rec := recordingOf(t, "cluster-4.1.4/gossip-timeline.jsonl")
 	lines := readGossip(t, rec)
 	at := func(file string) *gossipLine {

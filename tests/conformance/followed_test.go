@@ -70,6 +70,7 @@ func (f *followed) take(ctx context.Context) (int64, error) {
 // This test follows streams in each state, and changes the state meanwhile. Each event and notice must come once and
 // in order.
 func TestStatesOfAFollowedStream(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv := serve(t)
 	client := srv.Client(t)
 	type step func(ctx context.Context, stream string) error
@@ -235,6 +236,7 @@ func waitUntilUndeleted(t *testing.T, client *eventstore.Client, stream string, 
 
 // The subscription must skip events that are too old, and deliver new ones.
 func TestAFollowedStreamThatAges(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	ctx := testContext(t)
 	client := serve(t).Client(t)
 	stream := newStream("ages")

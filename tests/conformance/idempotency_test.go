@@ -149,6 +149,7 @@ func TestIdempotencyOfADeletedStream(t *testing.T) {
 // CommitTimeout. A real server may have committed the first one by then, and then recognizes the second. Version
 // 3.9.4 always does.
 func TestACopyInFlight(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv := serve(t)
 	for _, expected := range []int64{-1, -2} {
 		t.Run(fmt.Sprint(expected), func(t *testing.T) {

@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"testing"
@@ -9,6 +10,10 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	// The parallel tests mostly wait, so more of them can run than there are processors. The flag -parallel overrides this.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
 	info, wanted, err := readServerInfo()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)

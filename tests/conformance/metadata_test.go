@@ -84,6 +84,7 @@ func TestMaxCount(t *testing.T) {
 
 // This test waits until events are too old.
 func TestMaxAge(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv := serve(t)
 	p := dialPeer(t, srv)
 	stream := p.tenEvents()

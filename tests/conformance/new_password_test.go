@@ -21,6 +21,7 @@ import (
 // The password of a user changes while a client is connected, and WithCredentialsFunc returns the new one a little
 // later. The client continues, and so do subscriptions, listeners and the members of a group.
 func TestClientContinuesWithANewPassword(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	for name, follow := range map[string]func(ctx context.Context, c *eventstore.Client, got chan<- string) error{
 		"read": func(ctx context.Context, c *eventstore.Client, got chan<- string) error {
 			for next := int64(0); ; {
@@ -114,12 +115,14 @@ func TestClientContinuesWithANewPassword(t *testing.T) {
 }
 
 // A consumer acknowledges a message after its password was changed. The server refuses that, but still has the consumer. The
-// next message must not wait there until the server gives it to another consumer, which takes 30 s.
+// next message must not wait there until its timeout.
 func TestNoMessageWaitsForAConsumerWithAnOldPassword(t *testing.T) {
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	ctx, root, boss := testContext(t), srv.Admin(t), srv.Client(t)
 	require.NoError(t, root.CreateUser(ctx, admin.NewUser{Login: "service", Password: "monday"}))
-	require.NoError(t, persistent.Create(ctx, boss, "orders", "g", persistent.DefaultSettings()))
+	settings := persistent.DefaultSettings()
+	settings.MessageTimeout = persistent.Never // so that a message that waits there never arrives
+	require.NoError(t, persistent.Create(ctx, boss, "orders", "g", settings))
 	_, err := boss.SetMetadata(ctx, "orders", eventstore.Any, eventstore.StreamMetadata{ACL: &eventstore.ACL{Read: []string{"service"}}})
 	require.NoError(t, err)
 	var password atomic.Value
@@ -150,7 +153,6 @@ func TestNoMessageWaitsForAConsumerWithAnOldPassword(t *testing.T) {
 	<-refused
 	write("tuesday")
 	time.AfterFunc(100*time.Millisecond, func() { password.Store("tuesday") })
-	began := time.Now()
 	for {
 		next, err := consumer.Recv(ctx)
 		require.NoError(t, err)
@@ -159,5 +161,4 @@ func TestNoMessageWaitsForAConsumerWithAnOldPassword(t *testing.T) {
 		}
 		require.NoError(t, next.Ack(ctx)) // the group delivers the first message again, because the server refused its acknowledgement
 	}
-	require.Less(t, time.Since(began), 20*time.Second)
 }

@@ -53,6 +53,7 @@ func (r *recording) newerDialect(name string) server.Dialect {
 // TestReplayNewer plays the recordings of servers from 20.10 on to the embedded one in the dialect of their version.
 // A reply may differ only if the list of differences has it, and every reply on the list must differ.
 func TestReplayNewer(t *testing.T) {
+	t.Parallel()
 	folder := filepath.Join(capturesDir, newerName)
 	if _, err := os.Stat(folder); errors.Is(err, fs.ErrNotExist) {
 		t.Skip("only a checkout of the repository has these recordings")

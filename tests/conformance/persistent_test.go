@@ -169,6 +169,7 @@ func TestPersistentJoinRefusals(t *testing.T) {
 }
 
 func TestPersistentFromEachPlace(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	_, client, stream := clientWithEvents(t, 5)
 	var members []*persistent.Subscription
 	for _, tt := range []struct {
@@ -197,6 +198,7 @@ func TestPersistentFromEachPlace(t *testing.T) {
 
 // The server must not send more messages than the window. After each ack the next message must come.
 func TestPersistentWindow(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	_, client, stream := clientWithEvents(t, 50)
 	group := newGroup(t, client, stream, settingsWithoutRetries())
 	g := joinGroup(t, client, persistent.Config{Stream: stream, Group: group, Window: 3})
@@ -259,6 +261,7 @@ func TestPersistentActions(t *testing.T) {
 }
 
 func TestPersistentRetryAfter(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv, client, stream := clientWithEvents(t, 2)
 	group := newGroup(t, client, stream, settingsWithoutRetries())
 	g := joinGroup(t, client, persistent.Config{Stream: stream, Group: group})
@@ -274,6 +277,7 @@ func TestPersistentRetryAfter(t *testing.T) {
 
 // A message without a response must come again after the timeout, and must be parked after the last retry.
 func TestPersistentTimeout(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv, client, stream := clientWithEvents(t, 1)
 	s := settingsWithRetries()
 	s.MaxRetries = 1
@@ -286,6 +290,7 @@ func TestPersistentTimeout(t *testing.T) {
 
 // Acks must use the id of the link, also when its target does not exist.
 func TestPersistentLinks(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	_, client, stream := clientWithEvents(t, 3)
 	links := newStream("persistent-links")
 	var events []eventstore.EventData
@@ -419,6 +424,7 @@ func TestPersistentCompeting(t *testing.T) {
 // A parked message that is replayed must be acknowledged with the id of its parked link. The HTTP server must report
 // it.
 func TestPersistentReplay(t *testing.T) {
+	t.Parallel() // the test mostly waits
 	srv, client, stream := clientWithEvents(t, 2)
 	if srv.HTTPURL() == "" {
 		skipUntested(t, "parked messages are replayed over HTTP, and GOEVENTSTORE_TEST_HTTP does not name the server")

@@ -41,7 +41,7 @@ func projectionsServer(t *testing.T) (srv *eventstoretest.Server, p *peer, categ
 		if len(p.index("$ce-"+category)) > 0 {
 			return srv, p, newCategory()
 		}
-		if time.Since(began) < projectionsBound {
+		if time.Since(began) < projectionsBound || srv.Embedded() && time.Since(began) < testTimeout {
 			continue
 		}
 		require.False(t, srv.Embedded(), "the embedded server must write the links")

@@ -19,11 +19,15 @@ import (
 
 // This test plays the recordings of real servers to the embedded server.
 func TestReplay(t *testing.T) {
+	t.Parallel()
 	m, err := readManifest(capturesDir)
 	require.NoError(t, err)
 	require.NotEmpty(t, m.files)
 	for _, rec := range m.files {
-		t.Run(rec.path, func(t *testing.T) { replay(t, rec) })
+		t.Run(rec.path, func(t *testing.T) {
+			t.Parallel() // most of the time goes into waiting
+			replay(t, rec)
+		})
 	}
 }
 
