@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -72,7 +73,11 @@ func TestEveryCommandCanBeIntercepted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			srv := echo(t, network())
-			for _, command := range commands() {
+			list := commands()
+			if name == "tcp" { // each case needs new connections, which are cheaper in memory
+				list = testenv.ByLane(list[:6], list)
+			}
+			for _, command := range list {
 				for _, fromServer := range []bool{false, true} {
 					interceptEach(t, srv, command, fromServer)
 				}
@@ -223,8 +228,9 @@ func TestSlowReads(t *testing.T) {
 				return time.Since(start)
 			}
 			ping()
-			srv.SlowReads(2 * len(b))
-			require.GreaterOrEqual(t, ping(), 500*time.Millisecond) // the time for one direction, without the bytes that fit into the buffers
+			perSecond := testenv.ByLane(10, 2)
+			srv.SlowReads(perSecond * len(b))
+			require.GreaterOrEqual(t, ping(), time.Second/time.Duration(perSecond)) // the time for one direction, without the bytes that fit into the buffers
 			srv.SlowReads(0)
 			ping()
 		})

@@ -34,7 +34,7 @@ func ExampleServer_Refuse() {
 	client := srv.Client(t)
 	srv.Refuse()
 	srv.Cut() // without Cut, the client would keep its connection
-	time.AfterFunc(time.Second, srv.Accept)
+	time.AfterFunc(100*time.Millisecond, srv.Accept)
 	if err := client.Ping(t.Context()); err != nil { // the call waits until the server accepts connections again
 		t.Error(err)
 	}
@@ -44,8 +44,8 @@ func ExampleServer_Pause() {
 	srv := eventstoretest.Run(t)
 	client := srv.Client(t)
 	srv.Pause()
-	time.AfterFunc(time.Second, srv.Resume)
-	if err := client.Ping(t.Context()); err != nil { // the call takes a second
+	time.AfterFunc(100*time.Millisecond, srv.Resume)
+	if err := client.Ping(t.Context()); err != nil { // the call waits until then
 		t.Error(err)
 	}
 }

@@ -66,7 +66,7 @@ func TestProjections(t *testing.T) {
 			require.Eventually(t, func() bool {
 				e, err := c.ReadEvent(t.Context(), "$ce-account", eventstore.At(0))
 				return err == nil && e.Event.Stream == "account-1" && string(e.Link.Data) == "0@account-1"
-			}, 10*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 		})
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 	"github.com/goeventstore/eventstore/server/internal/users"
@@ -21,7 +22,8 @@ import (
 // confirmed before it began, and of the others the first ones.
 func TestBackupsWhileTheServerWorks(t *testing.T) {
 	n := runOn(t, t.TempDir())
-	for range 30 { // so that a backup takes as long as several commits
+	large := testenv.ByLane(6, 30)
+	for range large { // so that a backup takes as long as several commits
 		_, err := n.core.WriteEvent("large", core.ExpectAny, core.JSONEvent("t", bytes.Repeat([]byte("1"), 500_000)))
 		require.NoError(t, err)
 	}
@@ -40,7 +42,7 @@ func TestBackupsWhileTheServerWorks(t *testing.T) {
 			}
 		}
 	}()
-	for i := range 10 {
+	for i := range testenv.ByLane(4, 10) {
 		before, err := n.core.View().Info("live")
 		require.NoError(t, err)
 		var backup []byte
@@ -58,7 +60,7 @@ func TestBackupsWhileTheServerWorks(t *testing.T) {
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, after.Last, before.Last)
 		require.Len(t, restored.events(t, "live"), int(after.Last)+1)
-		require.Len(t, restored.events(t, "large"), 30)
+		require.Len(t, restored.events(t, "large"), large)
 		require.NoError(t, restored.Close())
 	}
 	close(stop)

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -158,6 +159,7 @@ func TestTooManyConnectionsAreLogged(t *testing.T) {
 
 // TestSubscriptionLimit checks that the reply to one subscription too many names the limit.
 func TestSubscriptionLimit(t *testing.T) {
+	testenv.FullLaneOnly(t) // the tests of the limit of connections stay in the fast lane
 	p := run(t).peer(t)
 	for range 100_000 {
 		p.subscribe("s")

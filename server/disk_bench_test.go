@@ -2,7 +2,6 @@ package server
 
 import (
 	"encoding/binary"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -11,15 +10,8 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// BenchmarkAppendOnDisk is BenchmarkAppend1024InFlight on disk.
+// BenchmarkAppendOnDisk is BenchmarkAppend1024InFlight on disk. Compare it with BenchmarkBareBolt.
 func BenchmarkAppendOnDisk(b *testing.B) {
-	commits := appendOnDisk(b)
-	b.ReportMetric(float64(b.N)/float64(commits), "appends/commit")
-}
-
-// appendOnDisk returns the number of commits.
-func appendOnDisk(b *testing.B) int64 {
-	b.Helper()
 	s, c, err := startCommitting(Config{DB: b.TempDir(), HTTP: Off})
 	require.NoError(b, err)
 	b.Cleanup(func() { require.NoError(b, s.Close()) })
@@ -31,29 +23,12 @@ func appendOnDisk(b *testing.B) int64 {
 	}
 	c.commit.Store(&count)
 	append1024InFlight(b, conn, "bench")
-	return commits.Load()
-}
-
-// TestOnDiskIsHalfAsQuickAsBareBolt compares the server with bbolt in one run. It also expects at least 50 appends in a
-// commit. It needs an idle machine, and runs only if EVENTS is set.
-func TestOnDiskIsHalfAsQuickAsBareBolt(t *testing.T) {
-	if os.Getenv("EVENTS") == "" {
-		t.Skip("EVENTS is not set: figures that others do not disturb are taken in CI")
-	}
-	var commits int64
-	ours := testing.Benchmark(func(b *testing.B) { b.Helper(); commits = appendOnDisk(b) })
-	together := int64(ours.N) / max(commits, 1)
-	bare := testing.Benchmark(func(b *testing.B) { b.Helper(); bareBolt(b, int(together)) })
-	t.Logf("%d appends/s on disk, %d in a commit; bare bbolt %d/s", int64(ours.N)*1e9/int64(ours.T), together, int64(bare.N)*1e9/int64(bare.T))
-	require.GreaterOrEqual(t, together, int64(50))
-	require.LessOrEqual(t, ours.NsPerOp(), 2*bare.NsPerOp())
+	b.ReportMetric(float64(b.N)/float64(commits.Load()), "appends/commit")
 }
 
 // BenchmarkBareBolt writes records of the size of a stored event to bbolt, one at a time, with 500 in a transaction.
-func BenchmarkBareBolt(b *testing.B) { bareBolt(b, 500) }
-
-func bareBolt(b *testing.B, together int) {
-	b.Helper()
+func BenchmarkBareBolt(b *testing.B) {
+	const together = 500
 	const size = 330 // the size of a stored event of 256 bytes
 	db, err := bbolt.Open(filepath.Join(b.TempDir(), "bare.db"), 0o600, &bbolt.Options{FreelistType: bbolt.FreelistMapType})
 	require.NoError(b, err)

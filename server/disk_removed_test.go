@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -39,35 +40,37 @@ func TestAServerEndsWhenItsLogIsRemoved(t *testing.T) {
 	}
 	for name, writes := range map[string]bool{"idle": false, "writes": true} {
 		t.Run(name, func(t *testing.T) {
-			folder := t.TempDir()
-			network := memnet.New()
-			s, err := Start(Config{Listen: network.Listen, DB: folder})
-			require.NoError(t, err)
-			n := &node{Server: s, network: network}
-			n.peer(t).appended("s", core.ExpectNoStream, "a")
-			require.NoError(t, os.Remove(filepath.Join(folder, store.DiskFile)))
-			if writes {
-				result, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", []byte("{}")))
+			synctest.Test(t, func(t *testing.T) {
+				folder := t.TempDir()
+				network := memnet.New()
+				s, err := Start(Config{Listen: network.Listen, DB: folder})
 				require.NoError(t, err)
-				require.Equal(t, messages.CommitTimeout, result, "nothing is confirmed")
-			}
-			select {
-			case <-s.Done():
-			case <-time.After(time.Minute):
-				t.Error("the server works on")
-			}
-			err = s.Close()
-			require.ErrorIs(t, err, ErrLogRemoved)
+				n := &node{Server: s, network: network}
+				n.peer(t).appended("s", core.ExpectNoStream, "a")
+				require.NoError(t, os.Remove(filepath.Join(folder, store.DiskFile)))
+				if writes {
+					result, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", []byte("{}")))
+					require.NoError(t, err)
+					require.Equal(t, messages.CommitTimeout, result, "nothing is confirmed")
+				}
+				select {
+				case <-s.Done():
+				case <-time.After(time.Minute):
+					t.Error("the server works on")
+				}
+				err = s.Close()
+				require.ErrorIs(t, err, ErrLogRemoved)
 
-			saved, globErr := filepath.Glob(filepath.Join(folder, "*"))
-			require.NoError(t, globErr)
-			require.Len(t, saved, 1)
-			require.ErrorContains(t, err, saved[0])
-			_, startErr := Start(Config{Listen: network.Listen, DB: folder})
-			require.ErrorContains(t, startErr, saved[0], "a supervisor that starts the server again does not get an empty one")
-			require.NoFileExists(t, filepath.Join(folder, store.DiskFile))
-			require.NoError(t, os.Rename(saved[0], filepath.Join(folder, store.DiskFile)))
-			require.NotEmpty(t, runOn(t, folder).events(t, "s"), "all confirmed events are there")
+				saved, globErr := filepath.Glob(filepath.Join(folder, "*"))
+				require.NoError(t, globErr)
+				require.Len(t, saved, 1)
+				require.ErrorContains(t, err, saved[0])
+				_, startErr := Start(Config{Listen: network.Listen, DB: folder})
+				require.ErrorContains(t, startErr, saved[0], "a supervisor that starts the server again does not get an empty one")
+				require.NoFileExists(t, filepath.Join(folder, store.DiskFile))
+				require.NoError(t, os.Rename(saved[0], filepath.Join(folder, store.DiskFile)))
+				require.NotEmpty(t, runOn(t, folder).events(t, "s"), "all confirmed events are there")
+			})
 		})
 	}
 
@@ -86,31 +89,33 @@ func TestAServerEndsWhenItsLogIsEmptied(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not shorten open files")
 	}
-	folder := t.TempDir()
-	network := memnet.New()
-	s, err := Start(Config{Listen: network.Listen, DB: folder})
-	require.NoError(t, err)
-	n := &node{Server: s, network: network}
-	p := n.peer(t)
-	p.appended("s", core.ExpectNoStream, "a")
-	path := filepath.Join(folder, store.DiskFile)
-	require.NoError(t, os.Truncate(path, 0))
-	for range 3 {
-		p.send(&messages.StreamRead{Stream: "s", Count: 1})
-	}
-	result, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", []byte("{}")))
-	require.NoError(t, err)
-	require.Equal(t, messages.CommitTimeout, result, "nothing is confirmed")
-	require.Error(t, s.Backup(t.Context(), io.Discard))
-	select {
-	case <-s.Done():
-	case <-time.After(time.Minute):
-		t.Error("the server works on")
-	}
-	err = s.Close()
-	require.ErrorIs(t, err, ErrLogRemoved)
-	require.ErrorContains(t, err, "to 0 bytes while the server had it open; restore a backup")
-	info, err := os.Stat(path)
-	require.NoError(t, err)
-	require.Zero(t, info.Size(), "the server did not write to it")
+	synctest.Test(t, func(t *testing.T) {
+		folder := t.TempDir()
+		network := memnet.New()
+		s, err := Start(Config{Listen: network.Listen, DB: folder})
+		require.NoError(t, err)
+		n := &node{Server: s, network: network}
+		p := n.peer(t)
+		p.appended("s", core.ExpectNoStream, "a")
+		path := filepath.Join(folder, store.DiskFile)
+		require.NoError(t, os.Truncate(path, 0))
+		for range 3 {
+			p.send(&messages.StreamRead{Stream: "s", Count: 1})
+		}
+		result, err := n.core.WriteEvent("s", core.ExpectAny, core.JSONEvent("t", []byte("{}")))
+		require.NoError(t, err)
+		require.Equal(t, messages.CommitTimeout, result, "nothing is confirmed")
+		require.Error(t, s.Backup(t.Context(), io.Discard))
+		select {
+		case <-s.Done():
+		case <-time.After(time.Minute):
+			t.Error("the server works on")
+		}
+		err = s.Close()
+		require.ErrorIs(t, err, ErrLogRemoved)
+		require.ErrorContains(t, err, "to 0 bytes while the server had it open; restore a backup")
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		require.Zero(t, info.Size(), "the server did not write to it")
+	})
 }

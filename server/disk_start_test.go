@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -46,8 +47,9 @@ func filled(t *testing.T, events int) string {
 // TestAStartDoesNotReadTheLog checks that a start with many events reads about as many pages as one with few. The
 // memory is the same too, even after reads and writes. EVENTS sets the number of events.
 func TestAStartDoesNotReadTheLog(t *testing.T) {
-	const few = 10_000
-	many := 100_000
+	const few = 10_000 // not less, because the system may map megabytes around each page that is read
+	many := testenv.ByLane(50_000, 100_000)
+	writes := testenv.ByLane(50, 3000)
 	if s := os.Getenv("EVENTS"); s != "" {
 		n, err := strconv.Atoi(s)
 		require.NoError(t, err, "EVENTS")
@@ -67,8 +69,8 @@ func TestAStartDoesNotReadTheLog(t *testing.T) {
 		require.NoError(t, err)
 		defer func() { require.NoError(t, s.Close()) }()
 		pages = touched(t, folder)
-		for i := range min(streams, 3000) { // spread over the whole log
-			_, err := s.core.WriteEvent(fmt.Sprint("stream-", i*streams/3000), core.ExpectAny, core.JSONEvent("t", []byte("{}")))
+		for i := range min(streams, writes) { // spread over the whole log
+			_, err := s.core.WriteEvent(fmt.Sprint("stream-", i*streams/writes), core.ExpectAny, core.JSONEvent("t", []byte("{}")))
 			require.NoError(t, err)
 		}
 		v := s.core.View()

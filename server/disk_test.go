@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -106,31 +107,33 @@ func TestARestartKeepsUsersAndSettings(t *testing.T) {
 
 // TestARestartKeepsGroups checks their settings, checkpoints and parked messages.
 func TestARestartKeepsGroups(t *testing.T) {
-	folder := t.TempDir()
-	n := runOn(t, folder)
-	p := n.peer(t)
-	p.appended("s", core.ExpectNoStream, "abcdef")
-	settings := usualGroup("s")
-	settings.CheckpointMin, settings.CheckpointMax = 1, 1
-	n.group(t, settings)
-	m := p.connect("s", 4)
-	ids := m.gets(got{subject: "0@s"}, got{subject: "1@s"}, got{subject: "2@s"}, got{subject: "3@s"})
-	m.park("why", ids[1])
-	m.ack(ids[0], ids[2])
-	m.settle()
-	require.Eventually(t, func() bool {
-		_, event, err := n.core.View().Event("$persistentsubscription-s::g-checkpoint", -1)
-		return err == nil && event != nil && string(core.EventData(event.Encoded)) == "2"
-	}, time.Minute, time.Millisecond)
+	synctest.Test(t, func(t *testing.T) {
+		folder := t.TempDir()
+		n := runOn(t, folder)
+		p := n.peer(t)
+		p.appended("s", core.ExpectNoStream, "abcdef")
+		settings := usualGroup("s")
+		settings.CheckpointMin, settings.CheckpointMax = 1, 1
+		n.group(t, settings)
+		m := p.connect("s", 4)
+		ids := m.gets(got{subject: "0@s"}, got{subject: "1@s"}, got{subject: "2@s"}, got{subject: "3@s"})
+		m.park("why", ids[1])
+		m.ack(ids[0], ids[2])
+		m.settle()
+		require.Eventually(t, func() bool {
+			_, event, err := n.core.View().Event("$persistentsubscription-s::g-checkpoint", -1)
+			return err == nil && event != nil && string(core.EventData(event.Encoded)) == "2"
+		}, time.Minute, time.Millisecond)
 
-	n = n.restarted(t, folder)
-	stats, _ := n.groups.Stats("s", "g")
-	require.Equal(t, *settings, stats.Settings)
-	m = n.peer(t).connect("s", 10)
-	ids = m.gets(got{subject: "3@s"}, got{subject: "4@s"}, got{subject: "5@s"})
-	m.ack(ids...)
-	require.Equal(t, groupservice.Success, first(n.groups.Replay(adminUser, "s", "g", -1)))
-	m.gets(got{"1@s", "0@" + parkedStreamOf("s"), 0})
+		n = n.restarted(t, folder)
+		stats, _ := n.groups.Stats("s", "g")
+		require.Equal(t, *settings, stats.Settings)
+		m = n.peer(t).connect("s", 10)
+		ids = m.gets(got{subject: "3@s"}, got{subject: "4@s"}, got{subject: "5@s"})
+		m.ack(ids...)
+		require.Equal(t, groupservice.Success, first(n.groups.Replay(adminUser, "s", "g", -1)))
+		m.gets(got{"1@s", "0@" + parkedStreamOf("s"), 0})
+	})
 }
 
 // TestARestartKeepsIDs checks that repeated writes are recognised, with all kinds of expected versions.
@@ -154,21 +157,23 @@ func TestARestartKeepsIDs(t *testing.T) {
 
 // TestOneServerHasAFolder checks that a second server does not start, and that its error names the reason.
 func TestOneServerHasAFolder(t *testing.T) {
-	folder := t.TempDir()
-	runOn(t, folder)
-	_, err := Start(Config{Listen: memnet.New().Listen, DB: folder})
-	require.EqualError(t, err, "open the log: the folder "+folder+" is open in another process, or twice in this one")
+	synctest.Test(t, func(t *testing.T) {
+		folder := t.TempDir()
+		runOn(t, folder)
+		_, err := Start(Config{Listen: memnet.New().Listen, DB: folder})
+		require.EqualError(t, err, "open the log: the folder "+folder+" is open in another process, or twice in this one")
 
-	file := filepath.Join(folder, "no folder")
-	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	_, err = Start(Config{Listen: memnet.New().Listen, DB: file})
-	require.ErrorContains(t, err, file)
+		file := filepath.Join(folder, "no folder")
+		require.NoError(t, os.WriteFile(file, nil, 0o600))
+		_, err = Start(Config{Listen: memnet.New().Listen, DB: file})
+		require.ErrorContains(t, err, file)
 
-	// If the address cannot be used, the folder is not locked.
-	other := filepath.Join(folder, "other")
-	_, err = Start(Config{TCP: "nowhere:port:1", DB: other})
-	require.Error(t, err)
-	require.NoError(t, runOn(t, other).Close())
+		// If the address cannot be used, the folder is not locked.
+		other := filepath.Join(folder, "other")
+		_, err = Start(Config{TCP: "nowhere:port:1", DB: other})
+		require.Error(t, err)
+		require.NoError(t, runOn(t, other).Close())
+	})
 }
 
 // committing is a store whose commits a test controls.
@@ -310,23 +315,25 @@ func TestADiskThatIsFull(t *testing.T) {
 
 // TestLinksComeWhenThereIsRoom checks that the projections try again.
 func TestLinksComeWhenThereIsRoom(t *testing.T) {
-	n, c := runCommitting(t, t.TempDir())
-	p := n.peer(t)
-	require.NoError(t, n.WaitForProjections(t.Context()))
-	var count atomic.Int64
-	failed := make(chan struct{})
-	second := func(commit func() error) error {
-		if count.Add(1) == 2 { // the commit of the links
-			close(failed)
-			return errors.New("no space left on device")
+	synctest.Test(t, func(t *testing.T) {
+		n, c := runCommitting(t, t.TempDir())
+		p := n.peer(t)
+		require.NoError(t, n.WaitForProjections(t.Context()))
+		var count atomic.Int64
+		failed := make(chan struct{})
+		second := func(commit func() error) error {
+			if count.Add(1) == 2 { // the commit of the links
+				close(failed)
+				return errors.New("no space left on device")
+			}
+			return commit()
 		}
-		return commit()
-	}
-	c.commit.Store(&second)
-	p.appended("a-1", core.ExpectAny, "ab")
-	<-failed
-	require.NoError(t, n.WaitForProjections(t.Context()))
-	require.Equal(t, []string{"0@a-1", "1@a-1"}, data(n.readIndexes(t)["$ce-a"]))
-	require.NoError(t, n.WaitForProjections(t.Context()), "they have passed their own links")
-	require.True(t, strings.HasPrefix(fmt.Sprint(n.projections.States()[0].Progress), "100"))
+		c.commit.Store(&second)
+		p.appended("a-1", core.ExpectAny, "ab")
+		<-failed
+		require.NoError(t, n.WaitForProjections(t.Context()))
+		require.Equal(t, []string{"0@a-1", "1@a-1"}, data(n.readIndexes(t)["$ce-a"]))
+		require.NoError(t, n.WaitForProjections(t.Context()), "they have passed their own links")
+		require.True(t, strings.HasPrefix(fmt.Sprint(n.projections.States()[0].Progress), "100"))
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
@@ -90,6 +91,7 @@ func TestRefusedPostsGetTheirReply(t *testing.T) {
 	s, err := Start(Config{})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()
+	zeros := make([]byte, 17<<20)
 	for _, c := range []struct {
 		name, path string
 		headers    []string
@@ -107,10 +109,10 @@ func TestRefusedPostsGetTheirReply(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			transport := &http.Transport{}
 			defer transport.CloseIdleConnections()
-			for _, size := range []int{1 << 20, 5 << 20, 17 << 20} {
+			for _, size := range testenv.ByLane([]int{17 << 20}, []int{1 << 20, 5 << 20, 17 << 20}) {
 				for _, unknown := range []bool{false, true} {
-					for range 3 {
-						r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.HTTPURL()+c.path, bytes.NewReader(make([]byte, size)))
+					for range testenv.ByLane(1, 3) {
+						r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.HTTPURL()+c.path, bytes.NewReader(zeros[:size]))
 						require.NoError(t, err)
 						if unknown {
 							r.ContentLength = -1

@@ -9,11 +9,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
@@ -56,7 +58,8 @@ func TestPostedBatches(t *testing.T) {
 func TestBatchesDoNotBlowUp(t *testing.T) {
 	n := run(t)
 	deep := strings.Repeat("[", 5000) + strings.Repeat("]", 5000)
-	for _, data := range []string{deep, strings.Repeat("[", 100) + strings.Repeat("1,", 500_000) + "1" + strings.Repeat("]", 100)} {
+	wide := strings.Repeat("[", 100) + strings.Repeat("1,", 500_000) + "1" + strings.Repeat("]", 100)
+	for _, data := range testenv.ByLane([]string{deep}, []string{deep, wide}) {
 		events := strings.TrimSuffix(strings.Repeat(`{"eventId":"`+anID+`01","eventType":"t","data":`+data+`},`, 10), ",")
 		a := n.asked(t, http.MethodPost, "/streams/s", "["+events+"]", "", "Content-Type", mediaEvents)
 		require.Contains(t, []int{http.StatusBadRequest, http.StatusRequestEntityTooLarge}, a.status)
@@ -187,7 +190,7 @@ func raw(t *testing.T, sent string) string {
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	c, err := network.Dial(t.Context(), "tcp", "127.0.0.1:2113")
 	require.NoError(t, err)
-	require.NoError(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+	require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
 	go func() { _, _ = io.Copy(c, strings.NewReader(sent)) }() // the server may refuse the request before it has all bytes
 	b, _ := io.ReadAll(c)
 	require.NoError(t, c.Close())
@@ -228,10 +231,12 @@ func TestHostileHTTP(t *testing.T) {
 		{"an invalid weight", "GET /info HTTP/1.1\r\n" + host + "Accept: application/json;q=x,*/*;q=1e999\r\n\r\n", "200"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			got := raw(t, c.sent)
-			require.True(t, strings.HasPrefix(got, "HTTP/1.1 "+c.status) || strings.HasPrefix(got, "HTTP/1.0 "+c.status), "%.300s", got)
-			require.NotContains(t, got, "\nSet-Cookie")
-			require.NotContains(t, got, "Access-Control")
+			synctest.Test(t, func(t *testing.T) {
+				got := raw(t, c.sent)
+				require.True(t, strings.HasPrefix(got, "HTTP/1.1 "+c.status) || strings.HasPrefix(got, "HTTP/1.0 "+c.status), "%.300s", got)
+				require.NotContains(t, got, "\nSet-Cookie")
+				require.NotContains(t, got, "Access-Control")
+			})
 		})
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -31,23 +32,22 @@ import (
 // to it. Every acknowledged event has to be there once, in order and with its number, and every other append completely
 // or not at all. KILLS is the number of kills. SEED selects the plan; the timing still varies.
 func TestKilledServersKeepWhatTheyAcknowledged(t *testing.T) {
-	plan := kills.Make(t, 10)
+	plan := kills.Make(t, testenv.ByLane(3, 10))
 	k := newKilling(t, plan, correctStore)
 	for range plan.Kills {
 		require.NoError(t, k.round(t))
 	}
-	for more := 0; plan.Kills >= 10 && more < 5 && (k.checkpoint < 1 || k.parked < 1); more++ { // on a slow machine the servers need more time
-		k.longest *= 2
+	for k.checkpoint < 1 || k.parked < 1 { // on a slow machine the servers need more time; k.ctx ends a hang
+		k.longest = min(2*k.longest, 5*time.Second)
+		require.NoError(t, k.ctx.Err(), "checkpoint %d, %d parked", k.checkpoint, k.parked)
 		require.NoError(t, k.round(t))
 	}
 	require.NoError(t, k.finish(t))
 	t.Logf("seed %d: %d kills, %d of them under load; %d events, %d of appends that were not acknowledged; checkpoint %d, %d parked",
 		plan.Seed, plan.Kills, k.loaded, k.events, k.unacknowledged, k.checkpoint, k.parked)
 	require.Positive(t, k.events)
-	if plan.Kills >= 10 {
-		require.Positive(t, k.checkpoint)
-		require.Positive(t, k.parked)
-	}
+	require.Positive(t, k.checkpoint)
+	require.Positive(t, k.parked)
 }
 
 // TestAServerThatAcknowledgesEarlyIsCaught checks the checker: it has to find out a store that reports commits which it
@@ -185,7 +185,7 @@ func newKilling(t *testing.T, plan kills.Plan, kind string) *killing {
 	for i := range killedStreams {
 		k.streams = append(k.streams, &killedStream{name: fmt.Sprint("killed-", i)})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+time.Duration(plan.Kills)*2*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute+time.Duration(plan.Kills)*2*time.Second)
 	t.Cleanup(cancel)
 	k.ctx = ctx
 	return k

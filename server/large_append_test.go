@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -27,18 +28,34 @@ func manyEvents(n int) []messages.NewEvent {
 func TestALargeAppendHoldsUpNobody(t *testing.T) {
 	folder := t.TempDir()
 	n := runOn(t, folder)
-	events := manyEvents(100_000)
+	events := manyEvents(testenv.ByLane(10_000, 100_000))
 	done := make(chan messages.AppendCompleted, 1)
-	go func() {
-		a, err := n.core.Write(&messages.Append{Stream: "large", Expected: core.ExpectNoStream, Events: slices.Clone(events)})
-		if err != nil {
-			a.Message = err.Error()
-		}
-		done <- a
-	}()
+	request := func(stream string, events []messages.NewEvent, reply func(*core.Outcome)) *core.Request {
+		r := n.core.NewRequest()
+		r.Command, r.Requester = messages.WriteEvents, &requester{reply}
+		r.Write = messages.Append{Stream: stream, Expected: core.ExpectAny, Events: events}
+		return r
+	}
+	// One small append is always waiting, because each reply submits the next one. The writer calls all replies.
+	finished, overtook := false, 0
+	var overtake func() *core.Request
+	overtake = func() *core.Request {
+		return request("other", manyEvents(1), func(c *core.Outcome) {
+			if !finished && c.Answer.Result == messages.Success {
+				overtook++
+				n.core.Submit(overtake())
+			}
+		})
+	}
+	large := request("large", slices.Clone(events), func(c *core.Outcome) {
+		finished = true
+		done <- c.Answer
+	})
+	large.Write.Expected = core.ExpectNoStream
+	n.core.Submit(large, overtake())
 	others := int64(0)
 	var a messages.AppendCompleted
-	for a.Message == "" && a.Last == 0 {
+	for waits := true; waits; {
 		head, err := n.core.Store.Head("large", n.core.Store.Tip().Commit)
 		require.NoError(t, err)
 		require.Contains(t, []int64{-1, int64(len(events)) - 1}, head.Last)
@@ -48,12 +65,14 @@ func TestALargeAppendHoldsUpNobody(t *testing.T) {
 		others++
 		select {
 		case a = <-done:
+			waits = false
 		default:
 		}
 	}
-	require.Empty(t, a.Message)
+	require.Equal(t, messages.Success, a.Result, a.Message)
 	require.EqualValues(t, len(events)-1, a.Last)
-	require.Greater(t, others, int64(2), "all others but those before and after the large append")
+	// The first one always overtakes. The others compete with the portions, of which only the full lane has many.
+	require.GreaterOrEqual(t, overtook, testenv.ByLane(1, 3), "appends that came later and were confirmed earlier")
 	check := func() {
 		last := store.Position{}
 		next := int64(0)
@@ -84,7 +103,7 @@ func TestALargeAppendHoldsUpNobody(t *testing.T) {
 // Requests that concern the stream of a large append wait for it. They are decided in the order in which they came.
 func TestRequestsForTheStreamOfALargeAppendWait(t *testing.T) {
 	n := runOn(t, t.TempDir())
-	const large = 20_000
+	large := testenv.ByLane(5000, 20_000)
 	writeTo := func(stream string, expected int64, events int) *core.Request {
 		r := n.core.NewRequest()
 		r.Command = messages.WriteEvents
@@ -107,7 +126,7 @@ func TestRequestsForTheStreamOfALargeAppendWait(t *testing.T) {
 	n.core.Submit(
 		ask(write(core.ExpectNoStream, large)),
 		ask(write(core.ExpectNoStream, 1)),
-		ask(write(large-1, 1)),
+		ask(write(int64(large-1), 1)),
 		ask(write(core.ExpectAny, large)),
 		ask(remove),
 		ask(write(core.ExpectNoStream, large)), // undeletes the stream
@@ -116,8 +135,10 @@ func TestRequestsForTheStreamOfALargeAppendWait(t *testing.T) {
 		ask(writeTo("other", core.ExpectAny, 1)),
 	)
 	group.Wait()
+	success := func(last int) string { return fmt.Sprint("Success ", last) }
 	require.Equal(t, []string{
-		"Success 19999", "WrongExpectedVersion -2147483648", "Success 20000", "Success 40000", "Success 0", "Success 60000", "Success 60001", "Success 19999", "Success 20000",
+		success(large - 1), "WrongExpectedVersion -2147483648", success(large), success(2 * large), success(0),
+		success(3 * large), success(3*large + 1), success(large - 1), success(large),
 	}, results)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -77,7 +78,7 @@ func TestAFileThatMayNotGrow(t *testing.T) {
 	_, err = p.in.Write([]byte("room\n"))
 	require.NoError(t, err)
 	require.True(t, p.lines.Scan())
-	for range 600 {
+	for range testenv.ByLane(60, 600) {
 		require.True(t, write(c))
 	}
 	read(c)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -264,6 +265,7 @@ func TestReadAllNumbers(t *testing.T) {
 // TestReadAllOverAFrame checks that a page that is too large for a frame is sent too, and ends with the first event
 // that is too much. Virtual time prevents heartbeats.
 func TestReadAllOverAFrame(t *testing.T) {
+	testenv.FullLaneOnly(t) // TestPageOverAFrame stays in the fast lane
 	synctest.Test(t, func(t *testing.T) {
 		n := run(t)
 		p := n.peer(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
@@ -249,9 +250,10 @@ func TestReadYourWrites(t *testing.T) {
 // large writes six events to the stream s. Four of them fit into a frame.
 func (p *peer) large() {
 	p.t.Helper()
+	data := bytes.Repeat([]byte("x"), 15<<20)
 	for range 6 {
 		a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: []messages.NewEvent{
-			{ID: uuid.New(), Type: "t", Data: bytes.Repeat([]byte("x"), 15<<20)},
+			{ID: uuid.New(), Type: "t", Data: data},
 		}})
 		require.Equal(p.t, messages.WriteEventsCompleted, a.command)
 	}
@@ -282,7 +284,7 @@ func TestPageOverAFrame(t *testing.T) {
 		p := n.peer(t)
 		p.large()
 		require.Len(t, p.forward("s", 0, 4).numbers, 4)
-		for _, test := range []struct {
+		tests := []struct {
 			ask     messages.StreamRead
 			numbers []int64
 			next    int64
@@ -291,7 +293,8 @@ func TestPageOverAFrame(t *testing.T) {
 			{messages.StreamRead{From: 0, Count: 9}, []int64{0, 1, 2, 3, 4}, 5, false},
 			{messages.StreamRead{From: 1, Count: 9, ResolveLinks: true}, []int64{1, 2, 3, 4, 5}, 6, true},
 			{messages.StreamRead{From: -1, Count: 9, Backward: true}, []int64{5, 4, 3, 2, 1}, 0, false},
-		} {
+		}
+		for _, test := range testenv.ByLane(tests[:1], tests) {
 			test.ask.Stream = "s"
 			var got messages.StreamPage
 			require.NoError(t, got.Decode(p.oversize(&test.ask)))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -287,33 +288,35 @@ func TestTracesThatCannotBeWritten(t *testing.T) {
 
 // TestScavengeFreesMemory removes 99 of 100 events, and expects that about a hundredth of the memory remains.
 func TestScavengeFreesMemory(t *testing.T) {
-	t.Setenv(string(onDisk), "") // on disk there is no memory to free
-	n := run(t)
-	p := n.peer(t)
-	p.metadata("s", `{"$maxCount":200}`)
-	heap := func() int64 {
-		for range 3 { // a pool, and the server of an earlier test with it, is released by the second collection
-			runtime.GC()
+	synctest.Test(t, func(t *testing.T) {
+		t.Setenv(string(onDisk), "") // on disk there is no memory to free
+		n := run(t)
+		p := n.peer(t)
+		p.metadata("s", `{"$maxCount":200}`)
+		heap := func() int64 {
+			for range 3 { // a pool, and the server of an earlier test with it, is released by the second collection
+				runtime.GC()
+			}
+			var m runtime.MemStats
+			runtime.ReadMemStats(&m)
+			return int64(m.HeapAlloc)
 		}
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
-	empty := heap()
-	batch := make([]messages.NewEvent, 500)
-	for range 40 {
+		empty := heap()
+		batch := make([]messages.NewEvent, 500)
+		for range 40 {
+			for i := range batch {
+				batch[i] = messages.NewEvent{ID: uuid.New(), Type: "t", Data: make([]byte, 1000)}
+			}
+			p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: batch})
+		}
 		for i := range batch {
-			batch[i] = messages.NewEvent{ID: uuid.New(), Type: "t", Data: make([]byte, 1000)}
+			batch[i] = messages.NewEvent{}
 		}
-		p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: batch})
-	}
-	for i := range batch {
-		batch[i] = messages.NewEvent{}
-	}
-	full := heap() - empty
-	require.Greater(t, full, int64(20_000_000))
-	p.scavenge("admin", "changeit")
-	require.Equal(t, int64(19_800), p.forward("s", 0, 1).next)
-	ids := int64(20_000 * 150) // they are still remembered
-	require.Less(t, heap()-empty, full/20+ids+1<<20)
+		full := heap() - empty
+		require.Greater(t, full, int64(20_000_000))
+		p.scavenge("admin", "changeit")
+		require.Equal(t, int64(19_800), p.forward("s", 0, 1).next)
+		ids := int64(20_000 * 150) // they are still remembered
+		require.Less(t, heap()-empty, full/20+ids+1<<20)
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"runtime"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
@@ -195,51 +196,55 @@ func TestNoEventIsLostBehindTheConfirmation(t *testing.T) {
 // TestASlowSubscriberIsNotCut checks that a subscriber that does not read stays connected, however much is written, and
 // gets all events in order when it reads again.
 func TestASlowSubscriberIsNotCut(t *testing.T) {
-	const count, size = 2000, 16 << 10 // three times as much as replies may have pending
-	n := run(t)
-	p, w := n.peer(t), n.peer(t)
-	id, _ := p.subscribe("s")
-	data := make([]byte, size)
-	for range count / 10 {
-		batch := make([]messages.NewEvent, 10)
-		for i := range batch {
-			batch[i] = messages.NewEvent{ID: uuid.New(), Type: "t", Data: data}
+	synctest.Test(t, func(t *testing.T) {
+		const count, size = 2000, 16 << 10 // three times as much as replies may have pending
+		n := run(t)
+		p, w := n.peer(t), n.peer(t)
+		id, _ := p.subscribe("s")
+		data := make([]byte, size)
+		for range count / 10 {
+			batch := make([]messages.NewEvent, 10)
+			for i := range batch {
+				batch[i] = messages.NewEvent{ID: uuid.New(), Type: "t", Data: data}
+			}
+			w.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: batch})
 		}
-		w.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: batch})
-	}
-	for i := range int64(count) {
-		require.Equal(t, i, p.event(id).Event.Number)
-	}
-	p.quiet()
+		for i := range int64(count) {
+			require.Equal(t, i, p.event(id).Event.Number)
+		}
+		p.quiet()
+	})
 }
 
 // TestManySubscriptions makes 5,000 subscriptions on one connection, each with its own events.
 func TestManySubscriptions(t *testing.T) {
-	const count = 5000
-	n := run(t, memnet.WithBuffer(4<<20))
-	p, w := n.peer(t), n.peer(t)
-	goroutines := runtime.NumGoroutine()
-	streams := make(map[messages.ID]string)
-	for i := range count {
-		stream := fmt.Sprintf("s-%d", i%500) // ten subscriptions to each stream
-		id, _ := p.subscribe(stream)
-		streams[id] = stream
-	}
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+2)
-	for i := range 500 {
-		w.appended(fmt.Sprintf("s-%d", i), core.ExpectAny, "a")
-	}
-	seen := make(map[messages.ID]bool)
-	for range count {
-		a := p.next()
-		var e messages.ResolvedEvent
-		require.NoError(t, messages.DecodeAppeared(a.body, nil, &e))
-		require.Equal(t, streams[a.id], e.Event.Stream)
-		require.False(t, seen[a.id])
-		seen[a.id] = true
-	}
-	p.quiet()
-	require.NoError(t, p.conn.Close())
+	synctest.Test(t, func(t *testing.T) {
+		const count = 5000
+		n := run(t, memnet.WithBuffer(4<<20))
+		p, w := n.peer(t), n.peer(t)
+		goroutines := runtime.NumGoroutine()
+		streams := make(map[messages.ID]string)
+		for i := range count {
+			stream := fmt.Sprintf("s-%d", i%500) // ten subscriptions to each stream
+			id, _ := p.subscribe(stream)
+			streams[id] = stream
+		}
+		require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+2)
+		for i := range 500 {
+			w.appended(fmt.Sprintf("s-%d", i), core.ExpectAny, "a")
+		}
+		seen := make(map[messages.ID]bool)
+		for range count {
+			a := p.next()
+			var e messages.ResolvedEvent
+			require.NoError(t, messages.DecodeAppeared(a.body, nil, &e))
+			require.Equal(t, streams[a.id], e.Event.Stream)
+			require.False(t, seen[a.id])
+			seen[a.id] = true
+		}
+		p.quiet()
+		require.NoError(t, p.conn.Close())
+	})
 }
 
 // TestFairness checks that a subscription with many events does not delay the others.

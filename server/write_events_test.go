@@ -260,33 +260,35 @@ func TestWriteContents(t *testing.T) {
 }
 
 func TestRefusedWrites(t *testing.T) {
-	event := messages.NewEvent{ID: eventID("a"), Type: "t", Data: []byte("x")}
-	with := func(change func(*messages.NewEvent)) []messages.NewEvent {
-		e := event
-		change(&e)
-		return []messages.NewEvent{e}
-	}
-	tests := map[string]messages.Append{
-		"no stream":            {Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
-		"the stream $$":        {Stream: "$$", Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
-		"expected -3":          {Stream: "s", Expected: -3, Events: []messages.NewEvent{event}},
-		"expected -5":          {Stream: "s", Expected: -5, Events: []messages.NewEvent{event}},
-		"no type":              {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Type = "" })},
-		"no id":                {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.ID = uuid.UUID{} })},
-		"an event too large":   {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-1) })},
-		"its metadata counted": {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Metadata = make([]byte, maxEventSize-2) })},
-		"the second of two":    {Stream: "s", Expected: core.ExpectAny, Events: append(events("b"), with(func(e *messages.NewEvent) { e.Type = "" })...)},
-	}
-	p := run(t).peer(t)
-	for name, request := range tests {
-		a := p.call(&request)
-		require.Equal(t, messages.BadRequest, a.command, name)
-		require.Equal(t, "Could not unwrap network package for command WriteEvents.\n", string(a.body), name)
-	}
-	require.Equal(t, messages.ReadStreamNoStream, p.forward("s", 0, 1).result)
-	largest := with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-2) })
-	a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: largest})
-	require.Equal(t, messages.WriteEventsCompleted, a.command)
+	synctest.Test(t, func(t *testing.T) {
+		event := messages.NewEvent{ID: eventID("a"), Type: "t", Data: []byte("x")}
+		with := func(change func(*messages.NewEvent)) []messages.NewEvent {
+			e := event
+			change(&e)
+			return []messages.NewEvent{e}
+		}
+		tests := map[string]messages.Append{
+			"no stream":            {Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
+			"the stream $$":        {Stream: "$$", Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
+			"expected -3":          {Stream: "s", Expected: -3, Events: []messages.NewEvent{event}},
+			"expected -5":          {Stream: "s", Expected: -5, Events: []messages.NewEvent{event}},
+			"no type":              {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Type = "" })},
+			"no id":                {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.ID = uuid.UUID{} })},
+			"an event too large":   {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-1) })},
+			"its metadata counted": {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Metadata = make([]byte, maxEventSize-2) })},
+			"the second of two":    {Stream: "s", Expected: core.ExpectAny, Events: append(events("b"), with(func(e *messages.NewEvent) { e.Type = "" })...)},
+		}
+		p := run(t).peer(t)
+		for name, request := range tests {
+			a := p.call(&request)
+			require.Equal(t, messages.BadRequest, a.command, name)
+			require.Equal(t, "Could not unwrap network package for command WriteEvents.\n", string(a.body), name)
+		}
+		require.Equal(t, messages.ReadStreamNoStream, p.forward("s", 0, 1).result)
+		largest := with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-2) })
+		a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: largest})
+		require.Equal(t, messages.WriteEventsCompleted, a.command)
+	})
 }
 
 // TestNamesAloneDeny checks writes that no access list can allow, and those that the built-in lists do not allow.

@@ -56,6 +56,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 // A server whose log is removed ends with an error. The next one says that it has made a new log.
 func TestServeARemovedFolder(t *testing.T) {
+	t.Parallel() // it mostly waits
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows does not remove open files")
 	}
@@ -75,6 +76,7 @@ func TestServeARemovedFolder(t *testing.T) {
 
 // The error about a damaged log names the file and the command that saves the events that can be read.
 func TestSalvageADamagedLog(t *testing.T) {
+	t.Parallel() // it mostly waits
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}

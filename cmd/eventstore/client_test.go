@@ -115,9 +115,10 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 		"\xff\xfe{\x00}\x00\n\x00{":         "standard input: line 2: the input ends in the middle of a character",
 		"1\n" + strings.Repeat("x", 64<<20): "line 2 is longer than 64 MiB: write each event on one line; earlier lines are stored",
 	} {
-		code, _, stderr := runWith(t, input, "append", "wrong", to)
+		var stderr bytes.Buffer // in this process, because a long line takes seconds through a pipe
+		code := run(t.Context(), []string{"append", "wrong", to}, streams{strings.NewReader(input), io.Discard, &stderr})
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, stderr, want)
+		require.Contains(t, stderr.String(), want)
 	}
 }
 

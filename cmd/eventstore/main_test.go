@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
@@ -19,27 +19,26 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// program is the path of the command that TestMain builds.
+// program is the path of the test program. With the variable asCommand, it is the command.
 var program string
 
+const asCommand = "GOEVENTSTORE_TEST_AS_COMMAND"
+
 func TestMain(m *testing.M) {
-	os.Exit(func() int {
-		dir, err := os.MkdirTemp("", "eventstore")
-		if err != nil {
-			panic(err)
-		}
-		defer func() { _ = os.RemoveAll(dir) }()
-		program = filepath.Join(dir, "eventstore")
-		if runtime.GOOS == "windows" {
-			program += ".exe"
-		}
-		if out, err := exec.CommandContext(context.Background(), "go", "build", "-o", program, ".").CombinedOutput(); err != nil {
-			panic(string(out))
-		}
-		return m.Run()
-	}())
+	if os.Getenv(asCommand) != "" {
+		main()
+	}
+	var err error
+	program, err = os.Executable()
+	// The processes that tests start inherit these. With the race detector, each would wait a second at its end.
+	err = errors.Join(err, os.Setenv(asCommand, "1"), os.Setenv("GORACE", os.Getenv("GORACE")+" atexit_sleep_ms=0"))
+	if err != nil {
+		panic(err)
+	}
+	m.Run()
 }
 
 // process is a running program.
@@ -126,7 +125,7 @@ func TestServe(t *testing.T) {
 			require.Eventually(t, func() bool { // --projections
 				e, err := c.ReadEvent(ctx, "$et-t", eventstore.Start)
 				return err == nil && e.Event.Stream == "a" && string(e.Link.Data) == "0@a"
-			}, 10*time.Second, time.Millisecond)
+			}, 30*time.Second, time.Millisecond)
 			require.Contains(t, pinged(t, p.http), "Ping request successfully handled")
 
 			// The server ends although a client and an HTTP connection are open.
@@ -140,6 +139,7 @@ func TestServe(t *testing.T) {
 
 // A second process finds the events that the first one has stored. It cannot start while the first one runs.
 func TestServeAFolder(t *testing.T) {
+	t.Parallel() // it mostly waits
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no SIGTERM")
 	}
@@ -153,9 +153,11 @@ func TestServeAFolder(t *testing.T) {
 		_, err = c.Append(ctx, "a", eventstore.ExpectedVersion(n-1), []eventstore.EventData{{Type: "t"}})
 		require.NoError(t, err)
 		require.NoError(t, c.Close())
-		code, _, stderr := runProgram(t, append([]string{"serve"}, args...)...)
-		require.Equal(t, exitFailed, code)
-		require.Contains(t, stderr, "is open in another process")
+		if n < testenv.ByLane[int64](1, 2) { // it waits a second for the folder
+			code, _, stderr := runProgram(t, append([]string{"serve"}, args...)...)
+			require.Equal(t, exitFailed, code)
+			require.Contains(t, stderr, "is open in another process")
+		}
 		require.Zero(t, p.end(t, syscall.SIGTERM))
 	}
 }

@@ -162,6 +162,7 @@ func TestServeOtherMachinesInsecurely(t *testing.T) {
 
 // A cluster prints the addresses of each node, and then a target that finds the leader.
 func TestServeCluster(t *testing.T) {
+	t.Parallel() // it mostly waits
 	p := start(t, "--cluster", "3", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 	var more []string
 	for range 5 {

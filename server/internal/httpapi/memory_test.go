@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // TestTransfersShareTheMemory checks which transfers end to make room for another one.
@@ -49,11 +51,11 @@ func TestTransfersShareTheMemory(t *testing.T) {
 
 // memoryServer returns the address of a server that replies to a GET with 32 MiB, and to other requests with the length
 // of their body. It has memory for one of them.
-func memoryServer(t *testing.T) string {
+func memoryServer(t *testing.T, network *memnet.Network) string {
 	t.Helper()
 	a := &api{memory: memory{limit: 1}}
-	page := make([]byte, 32<<20) // more than the system buffers
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	page := make([]byte, 32<<20) // more than the network buffers
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
 			a.send(w, r, &response{status: http.StatusOK, body: page})
 			return
@@ -67,6 +69,11 @@ func memoryServer(t *testing.T) string {
 		a.send(w, r, refusal)
 	}))
 	a.server = &Server{}
+	require.NoError(t, s.Listener.Close())
+	var err error
+	s.Listener, err = network.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	s.Start()
 	t.Cleanup(s.Close)
 	return s.Listener.Addr().String()
 }
@@ -79,28 +86,33 @@ func TestIdleClientsGiveWay(t *testing.T) {
 		"reply": "GET / HTTP/1.1\r\nHost: s\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			addr := memoryServer(t)
-			idle, err := new(net.Dialer).DialContext(t.Context(), "tcp", addr)
-			require.NoError(t, err)
-			defer idle.Close() //nolint:errcheck // the test is over
-			_, err = io.WriteString(idle, request)
-			require.NoError(t, err)
-			time.Sleep(100 * time.Millisecond) // the server begins with it
-			for _, size := range []int{heldBlock - 1, heldBlock, heldBlock + 1, 1_000_000, maxPost} {
-				for _, body := range []io.Reader{bytes.NewReader(make([]byte, size)), io.MultiReader(bytes.NewReader(make([]byte, size)))} {
-					r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr, body) // the second one has no length
-					require.NoError(t, err)
-					a, err := http.DefaultClient.Do(r)
-					require.NoError(t, err)
-					got, err := io.ReadAll(a.Body)
-					require.NoError(t, err)
-					require.NoError(t, a.Body.Close())
-					require.Equal(t, fmt.Sprint(size), string(got))
+			synctest.Test(t, func(t *testing.T) {
+				network := memnet.New()
+				addr := memoryServer(t, network)
+				client := &http.Client{Transport: &http.Transport{DialContext: network.Dial}}
+				defer client.CloseIdleConnections()
+				idle, err := network.Dial(t.Context(), "tcp", addr)
+				require.NoError(t, err)
+				defer idle.Close() //nolint:errcheck // the test is over
+				_, err = io.WriteString(idle, request)
+				require.NoError(t, err)
+				synctest.Wait() // the server begins with it
+				for _, size := range []int{heldBlock - 1, heldBlock, heldBlock + 1, 1_000_000, maxPost} {
+					for _, body := range []io.Reader{bytes.NewReader(make([]byte, size)), io.MultiReader(bytes.NewReader(make([]byte, size)))} {
+						r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr, body) // the second one has no length
+						require.NoError(t, err)
+						a, err := client.Do(r)
+						require.NoError(t, err)
+						got, err := io.ReadAll(a.Body)
+						require.NoError(t, err)
+						require.NoError(t, a.Body.Close())
+						require.Equal(t, fmt.Sprint(size), string(got))
+					}
 				}
-			}
-			require.NoError(t, idle.SetReadDeadline(time.Now().Add(5*time.Second)))
-			_, err = io.Copy(io.Discard, idle)
-			require.False(t, isTimeout(err), "the server has closed the connection")
+				require.NoError(t, idle.SetReadDeadline(time.Now().Add(5*time.Second)))
+				_, err = io.Copy(io.Discard, idle)
+				require.False(t, isTimeout(err), "the server has closed the connection")
+			})
 		})
 	}
 }

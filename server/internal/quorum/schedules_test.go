@@ -9,6 +9,8 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // do does one of several things to a node, or writes an event.
@@ -86,7 +88,7 @@ func TestWhatIsCommittedStays(t *testing.T) {
 // TestElectionsInARow checks the milliseconds around elections, in which messages of old leaders may still arrive.
 // Messages are slow here, and things happen while promises are requested, sent and counted.
 func TestElectionsInARow(t *testing.T) {
-	for seed := range uint64(800) {
+	for seed := range testenv.ByLane[uint64](80, 800) {
 		random := rand.New(rand.NewPCG(seed, 7))
 		size := []int{3, 3, 5}[random.IntN(3)]
 		b := newBench(t, size, seed)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestAClusterStarts(t *testing.T) {
@@ -51,7 +53,7 @@ func TestAKilledLeaderIsReplaced(t *testing.T) {
 // until the first node knows the new leader, and until all do.
 func TestTimesOfAFailover(t *testing.T) {
 	var dead, somewhere, everywhere []time.Duration
-	for seed := range uint64(200) {
+	for seed := range testenv.ByLane[uint64](30, 200) {
 		b := newBench(t, 3, seed)
 		b.run(5*time.Second + time.Duration(seed)*7*time.Millisecond)
 		old := b.leader()

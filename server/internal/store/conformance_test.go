@@ -12,17 +12,18 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestMemory(t *testing.T) {
-	Conformance(t, 500, func(testing.TB) store.Store { return store.NewMemory(100) })
+	Conformance(t, testenv.ByLane(100, 500), func(testing.TB) store.Store { return store.NewMemory(100) })
 }
 
 func TestDisk(t *testing.T) {
-	Conformance(t, 60, func(tb testing.TB) store.Store { tb.Helper(); return openDisk(tb, tb.TempDir()) })
+	Conformance(t, testenv.ByLane(25, 60), func(tb testing.TB) store.Store { tb.Helper(); return openDisk(tb, tb.TempDir()) })
 }
 
 func openDisk(tb testing.TB, folder string) *store.Disk {

@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"bytes"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // TestADamagedIndexLosesNoEventsSilently alters each entry of the index of streams, except the last one of each stream.
-// Then a read of the stream returns an error, and never fewer events.
+// Then a read of the stream returns an error, and never fewer events. The fast lane alters the first entries only.
 func TestADamagedIndexLosesNoEventsSilently(t *testing.T) {
 	m := newImage(t, fullImage)
 	path := filepath.Join(t.TempDir(), store.DiskFile)
@@ -33,6 +35,9 @@ func TestADamagedIndexLosesNoEventsSilently(t *testing.T) {
 	})
 	altered := 0
 	for i, key := range keys {
+		if altered >= testenv.ByLane(21, math.MaxInt) {
+			break
+		}
 		if i+1 == len(keys) || !bytes.Equal(key[:8], keys[i+1][:8]) {
 			continue
 		}

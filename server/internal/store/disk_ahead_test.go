@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -133,7 +134,7 @@ func TestEventsWrittenAheadCanBeDropped(t *testing.T) {
 			a.finish()
 			a.portion(20)
 			a.other()
-			a.portion(5000) // more blocks than one step removes
+			a.portion(testenv.ByLane(100, 13_000)) // in the full lane, more blocks than one step removes
 			a.other()
 			end(a, folder)
 			a.all = nil

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -214,7 +215,7 @@ func TestASlowBackupDelaysNobody(t *testing.T) {
 	wrote := make(chan struct{})
 	go func() {
 		defer close(wrote)
-		l.fill("b", 0, 20_000)
+		l.fill("b", 0, testenv.ByLane[int64](4000, 20_000))
 	}()
 	select {
 	case <-wrote:

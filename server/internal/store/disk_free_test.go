@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -16,10 +17,11 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	folder := t.TempDir()
 	d := openDisk(t, folder)
 	l := &log{t: t, Store: d, end: 100}
-	const events, size = 600, 100_000
+	const size = 100_000
+	events := testenv.ByLane[int64](400, 600) // the list is long if 32 MiB are free
 	fill := func() {
 		first := l.head("a", d.Tip().Commit).Last + 1
-		for n := range int64(events) {
+		for n := range events {
 			r := store.Record{Stream: "a", Number: first + n, Commit: l.end, Prepare: l.end}
 			if n < events-1 { // the next commit writes the page of the last event again
 				r.Encoded = make([]byte, size)
@@ -33,7 +35,7 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	fill()
 	l.scavenge(func(r *store.Record) bool { return r.Number < events-1 })
 	written := d.Measure()
-	for n := range int64(100) {
+	for n := range testenv.ByLane[int64](40, 100) {
 		l.stage("b", n)
 		l.commit()
 		require.Less(t, written(), int64(64<<10), "commit %d", n)
@@ -49,7 +51,7 @@ func TestCommitsStaySmallAfterALargeScavenge(t *testing.T) {
 	require.NoError(t, d.Close())
 	require.NoError(t, openDisk(t, killed).Close())
 	require.True(t, store.HasFreeList(t, killed), "only the first start after the end of a process has to find the free pages")
-	for _, folder := range []string{folder, killed} {
+	for _, folder := range testenv.ByLane([]string{killed}, []string{folder, killed}) {
 		d = openDisk(t, folder)
 		l.Store, l.end = d, end
 		require.Equal(t, want, everything(t, d, d.Tip().Commit, "a", "b"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -97,10 +98,10 @@ func TestAScavengeMakesRoom(t *testing.T) {
 		require.NoError(t, err)
 		return info.Size()
 	}
-	const events = 5000
+	events := testenv.ByLane[int64](1200, 5000)
 	l.fill("a", 0, events)
 	full := size()
-	require.Greater(t, full, int64(events*1000))
+	require.Greater(t, full, events*1000)
 	for round := int64(1); round <= 3; round++ {
 		l.scavenge(func(r *store.Record) bool { return r.Number < round*events-1 })
 		l.fill("a", round*events, events)

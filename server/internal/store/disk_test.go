@@ -11,10 +11,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -47,7 +49,7 @@ func everything(tb testing.TB, s store.Store, at int64, streams ...string) []str
 // TestDiskAndMemoryDoTheSame does the same random things with a store in memory and one on disk, and compares them.
 // Sometimes the one on disk is closed and opened again, or its commit fails.
 func TestDiskAndMemoryDoTheSame(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range testenv.ByLane[uint64](1, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			random := rand.New(rand.NewPCG(seed, 7))
@@ -218,15 +220,17 @@ func TestACommitWhoseEndIsNotKnown(t *testing.T) {
 }
 
 func TestOneProcessOpensAFolder(t *testing.T) {
-	folder := t.TempDir()
-	d := openDisk(t, folder)
-	_, err := store.OpenDisk(folder, 100)
-	require.EqualError(t, err, "the folder "+folder+" is open in another process, or twice in this one")
-	require.NoError(t, d.Close())
-	require.NoError(t, openDisk(t, folder).Close())
-	files, err := filepath.Glob(filepath.Join(folder, "*"))
-	require.NoError(t, err)
-	require.Equal(t, []string{filepath.Join(folder, store.DiskFile)}, files, "nothing else is left in the folder")
+	synctest.Test(t, func(t *testing.T) {
+		folder := t.TempDir()
+		d := openDisk(t, folder)
+		_, err := store.OpenDisk(folder, 100)
+		require.EqualError(t, err, "the folder "+folder+" is open in another process, or twice in this one")
+		require.NoError(t, d.Close())
+		require.NoError(t, openDisk(t, folder).Close())
+		files, err := filepath.Glob(filepath.Join(folder, "*"))
+		require.NoError(t, err)
+		require.Equal(t, []string{filepath.Join(folder, store.DiskFile)}, files, "nothing else is left in the folder")
+	})
 }
 
 // TestUnknownFilesAreRefused checks the errors, and that the files do not change.

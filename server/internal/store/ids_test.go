@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -37,7 +38,7 @@ func (m *knownIDs) add(id uuid.UUID, p store.Place) {
 // TestIDsFollowTheirModel adds ids, some of them again, until old ones are forgotten. The names of their streams have
 // different lengths, and one is larger than the limit.
 func TestIDsFollowTheirModel(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testenv.ByLane[uint64](4, 20) {
 		r := rand.New(rand.NewPCG(seed, seed))
 		limit := 1 << (8 + r.IntN(10))
 		ids := store.NewIDs(limit)

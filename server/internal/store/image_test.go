@@ -3,13 +3,16 @@ package store_test
 import (
 	"fmt"
 	"math"
+	"math/bits"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/bbolt"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -108,9 +111,48 @@ func newImage(t *testing.T, kind imageKind) image {
 	return m
 }
 
+// pages returns the numbers of the pages to damage, and those of the others. The full lane damages all pages. The fast
+// lane damages both meta pages and the first page of each other kind.
+func (m *image) pages(t *testing.T) (chosen, spare []int) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), store.DiskFile)
+	require.NoError(t, os.WriteFile(path, m.file, 0o600))
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, db.Close()) }()
+	tx, err := db.Begin(false)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, tx.Rollback()) }()
+	seen, overflow := make(map[string]bool), 0
+	for page := range len(m.file) / m.pageSize {
+		info, err := tx.Page(page)
+		require.NoError(t, err)
+		var kind string
+		switch {
+		case info == nil:
+			kind = "after the end"
+		case overflow > 0:
+			kind = "overflow"
+			overflow--
+		case info.Type == "free":
+			kind = info.Type
+		default: // the leaves of small buckets have many keys, and those of the log have few
+			kind, overflow = fmt.Sprint(info.Type, info.OverflowCount > 0, bits.Len(uint(info.Count))), info.OverflowCount
+		}
+		if page < 2 || testenv.ByLane(!seen[kind], true) {
+			chosen = append(chosen, page)
+		} else {
+			spare = append(spare, page)
+		}
+		seen[kind] = true
+	}
+	return chosen, spare
+}
+
 // TestDamagedFilesAreNeverReadHalf fills each page of a file with zeros, and cuts the file before each page. Then the
 // file is refused, or it has the content of its last commit or the one before, except reads that return an error. No
-// record is left out silently, nothing panics, and writes cause no more damage.
+// record is left out silently, nothing panics, and writes cause no more damage. The fast lane damages one page of each
+// kind.
 func TestDamagedFilesAreNeverReadHalf(t *testing.T) {
 	t.Run("closed", func(t *testing.T) { damageEachPage(t, newImage(t, closedImage)) })
 	t.Run("killed", func(t *testing.T) { damageEachPage(t, newImage(t, killedImage)) })
@@ -119,17 +161,21 @@ func TestDamagedFilesAreNeverReadHalf(t *testing.T) {
 func damageEachPage(t *testing.T, m image) {
 	t.Helper()
 	t.Parallel()
-	pages := len(m.file) / m.pageSize
-	require.Greater(t, pages, 50)
+	pages, spare := m.pages(t)
+	require.Greater(t, len(pages)+len(spare), 50)
 	outcomes := make(map[string]int)
-	for page := range pages {
+	for i, page := range slices.Concat(pages, spare) {
+		// bbolt does not always put the same data on the same page, so an outcome may need spare pages.
+		if i >= len(pages) && outcomes["zeroed: whole"] > 0 && outcomes["zeroed: errors"] > 0 && outcomes["zeroed: refused"] > 0 {
+			break
+		}
 		zeroed := slices.Clone(m.file)
 		clear(zeroed[page*m.pageSize : (page+1)*m.pageSize])
 		outcomes["zeroed: "+m.open(t, zeroed)]++
 		outcomes["cut: "+m.open(t, m.file[:page*m.pageSize])]++
 		require.False(t, t.Failed(), "page %d", page)
 	}
-	t.Logf("%d pages of %d bytes, %v", pages, m.pageSize, outcomes)
+	t.Logf("pages of %d bytes: %v", m.pageSize, outcomes)
 	require.Positive(t, outcomes["zeroed: whole"], "pages that are free")
 	require.Positive(t, outcomes["zeroed: errors"])
 	require.Positive(t, outcomes["zeroed: refused"])

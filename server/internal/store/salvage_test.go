@@ -54,7 +54,7 @@ func eventsOf(t *testing.T, d *store.Disk) map[string]string {
 }
 
 // TestSalvageSavesWhatCanBeRead damages each page of a file in three ways. Salvage saves no wrong events. It loses only
-// the events whose own bytes are damaged, and reports them.
+// the events whose own bytes are damaged, and reports them. The fast lane damages one page of each kind.
 func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 	t.Parallel()
 	m := newImage(t, closedImage)
@@ -98,7 +98,8 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 		}
 		return lost, unreported
 	}
-	for page := range len(m.file) / m.pageSize {
+	pages, _ := m.pages(t)
+	for i, page := range pages {
 		zeroed, flipped := slices.Clone(m.file), slices.Clone(m.file)
 		clear(zeroed[page*m.pageSize : (page+1)*m.pageSize])
 		flipped[page*m.pageSize+random.IntN(m.pageSize)] ^= 1 << random.IntN(8)
@@ -108,7 +109,7 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 			require.LessOrEqual(t, lost, len(all)/4, what)
 			require.Zero(t, unreported, what)
 		}
-		if page%10 == 0 {
+		if i%10 == 0 || i == len(pages)-1 {
 			check(m.file[:page*m.pageSize], fmt.Sprint("cut before page ", page))
 		}
 	}
