@@ -27,13 +27,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long the tests wait for something that takes a second or two.
+// patience is how long the tests wait in virtual time for something that takes a second or two.
 const patience = 30 * time.Second
 
-// run starts a server. It is always the embedded one, because the tests use the same streams again.
+// run starts an embedded server in memory, for a test in virtual time.
 func run(t *testing.T) *eventstoretest.Server {
 	t.Helper()
-	return eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	return eventstoretest.Run(t, eventstoretest.InMemory())
 }
 
 func pack(t *testing.T, m proto.Message) *anypb.Any {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -33,158 +34,168 @@ func (p *process) untilShares(t *testing.T, want map[string]int) {
 
 // The processes share the shards. When one ends, the others continue, and no event is handled twice.
 func TestProcessesShareTheShards(t *testing.T) {
-	srv := run(t)
-	client := srv.Client(t)
-	all := ids(30)
-	events(t, client, 2, all...)
-	var got received
-	var mu sync.Mutex
-	by := make(map[string]int) // events that each process has handled
-	side := func(name string) readside.Config {
-		return readside.Config{Process: name, Sides: []readside.Side{{ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
-			mu.Lock()
-			by[name]++
-			mu.Unlock()
-			return got.handle(ctx, r)
-		}}}}
-	}
-	a, b := start(t, srv.Client(t), side("a")), start(t, srv.Client(t), side("b"))
-	a.untilShares(t, map[string]int{"a": 8, "b": 8})
-	for _, id := range all {
-		got.until(t, id, 1, 2)
-	}
-	want := []uint32{1, 2}
-	for isShared := false; !isShared; { // The second process waits until the first one has released the leases.
-		events(t, client, 1, all...)
-		want = append(want, uint32(len(want)+1))
-		for _, id := range all {
-			got.until(t, id, want...)
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		all := ids(30)
+		events(t, client, 2, all...)
+		var got received
+		var mu sync.Mutex
+		by := make(map[string]int) // events that each process has handled
+		side := func(name string) readside.Config {
+			return readside.Config{Process: name, Sides: []readside.Side{{ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
+				mu.Lock()
+				by[name]++
+				mu.Unlock()
+				return got.handle(ctx, r)
+			}}}}
 		}
-		mu.Lock()
-		isShared = by["a"] > 0 && by["b"] > 0
-		mu.Unlock()
-	}
-	start(t, srv.Client(t), side("c"))
-	a.untilShares(t, map[string]int{"a": 6, "b": 5, "c": 5})
-	b.stop()
-	events(t, client, 1, all...)
-	for _, id := range all {
-		got.until(t, id, append(want, uint32(len(want)+1))...)
-	}
-	a.untilShares(t, map[string]int{"a": 8, "c": 8})
+		a, b := start(t, srv.Client(t), side("a")), start(t, srv.Client(t), side("b"))
+		a.untilShares(t, map[string]int{"a": 8, "b": 8})
+		for _, id := range all {
+			got.until(t, id, 1, 2)
+		}
+		want := []uint32{1, 2}
+		for isShared := false; !isShared; { // The second process waits until the first one has released the leases.
+			events(t, client, 1, all...)
+			want = append(want, uint32(len(want)+1))
+			for _, id := range all {
+				got.until(t, id, want...)
+			}
+			mu.Lock()
+			isShared = by["a"] > 0 && by["b"] > 0
+			mu.Unlock()
+		}
+		start(t, srv.Client(t), side("c"))
+		a.untilShares(t, map[string]int{"a": 6, "b": 5, "c": 5})
+		b.stop()
+		events(t, client, 1, all...)
+		for _, id := range all {
+			got.until(t, id, append(want, uint32(len(want)+1))...)
+		}
+		a.untilShares(t, map[string]int{"a": 8, "c": 8})
+	})
 }
 
 // A process that loses its connection counts as dead after the lease time. Its shards go to the others.
 func TestTakeover(t *testing.T) {
-	srv := run(t)
-	client := srv.Client(t)
-	all := ids(20)
-	var got received
-	cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: time.Second}
-	cfg.Process = "lost"
-	lostClient := srv.Client(t)
-	start(t, lostClient, cfg)
-	cfg.Process = "other"
-	other := start(t, client, cfg)
-	other.untilShares(t, map[string]int{"lost": 8, "other": 8})
-	require.NoError(t, lostClient.Close()) // like a crash: nothing is released
-	events(t, client, 1, all...)
-	for _, id := range all {
-		got.until(t, id, 1)
-	}
-	other.untilShares(t, map[string]int{"other": 16})
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		all := ids(20)
+		var got received
+		cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: time.Second}
+		cfg.Process = "lost"
+		lostClient := srv.Client(t)
+		start(t, lostClient, cfg)
+		cfg.Process = "other"
+		other := start(t, client, cfg)
+		other.untilShares(t, map[string]int{"lost": 8, "other": 8})
+		require.NoError(t, lostClient.Close()) // like a crash: nothing is released
+		events(t, client, 1, all...)
+		for _, id := range all {
+			got.until(t, id, 1)
+		}
+		other.untilShares(t, map[string]int{"other": 16})
+	})
 }
 
 // Processes with another number of shards wait until the old ones have ended. No event is lost, and each entity gets its events
 // in order.
 func TestAnotherNumberOfShards(t *testing.T) {
-	srv := run(t)
-	client := srv.Client(t)
-	all := ids(20)
-	events(t, client, 2, all...)
-	var got, after received
-	cfg := readside.Config{Process: "old", Shards: 4, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
-	old := start(t, client, cfg)
-	for _, id := range all {
-		got.until(t, id, 1, 2)
-	}
-	cfg.Process, cfg.Shards, cfg.Sides = "new", 7, []readside.Side{{ID: "accounts", Handler: after.handle}}
-	waiting := start(t, srv.Client(t), cfg)
-	require.Eventually(t, func() bool {
-		err := waiting.Pause(t.Context(), "accounts", 0)
-		return err != nil && strings.Contains(err.Error(), `until the process "old" has ended`)
-	}, patience, 10*time.Millisecond)
-	events(t, client, 1, all...)
-	for _, id := range all {
-		got.until(t, id, 1, 2, 3)
-	}
-	require.Empty(t, after.of(all[0]))
-	old.stop()
-	events(t, client, 1, all...)
-	for _, id := range all {
-		deadline := time.Now().Add(patience)
-		for r := after.of(id); (len(r) == 0 || r[len(r)-1] != 4) && time.Now().Before(deadline); r = after.of(id) {
-			time.Sleep(10 * time.Millisecond)
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		all := ids(20)
+		events(t, client, 2, all...)
+		var got, after received
+		cfg := readside.Config{Process: "old", Shards: 4, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
+		old := start(t, client, cfg)
+		for _, id := range all {
+			got.until(t, id, 1, 2)
 		}
-		r := after.of(id)
-		require.NotEmpty(t, r)
-		for i := range r {
-			require.Equal(t, 4-uint32(len(r))+uint32(i)+1, r[i], "%s: %v", id, r)
+		cfg.Process, cfg.Shards, cfg.Sides = "new", 7, []readside.Side{{ID: "accounts", Handler: after.handle}}
+		waiting := start(t, srv.Client(t), cfg)
+		require.Eventually(t, func() bool {
+			err := waiting.Pause(t.Context(), "accounts", 0)
+			return err != nil && strings.Contains(err.Error(), `until the process "old" has ended`)
+		}, patience, 10*time.Millisecond)
+		events(t, client, 1, all...)
+		for _, id := range all {
+			got.until(t, id, 1, 2, 3)
 		}
-	}
+		require.Empty(t, after.of(all[0]))
+		old.stop()
+		events(t, client, 1, all...)
+		for _, id := range all {
+			deadline := time.Now().Add(patience)
+			for r := after.of(id); (len(r) == 0 || r[len(r)-1] != 4) && time.Now().Before(deadline); r = after.of(id) {
+				time.Sleep(10 * time.Millisecond)
+			}
+			r := after.of(id)
+			require.NotEmpty(t, r)
+			for i := range r {
+				require.Equal(t, 4-uint32(len(r))+uint32(i)+1, r[i], "%s: %v", id, r)
+			}
+		}
+	})
 }
 
 // A process that starts long after others have crashed does not wait for them.
 func TestProcessesThatCrashedLongAgo(t *testing.T) {
-	srv := run(t)
-	client := srv.Client(t)
-	var got received
-	cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: time.Second}
-	for range 3 {
-		crashed := srv.Client(t)
-		start(t, crashed, cfg)
-		time.Sleep(100 * time.Millisecond)
-		require.NoError(t, crashed.Close())
-	}
-	time.Sleep(1100 * time.Millisecond)
-	cfg.Process = "new"
-	p := start(t, client, cfg)
-	shares := p.shares(t)
-	for ; shares[""] > 0; shares = p.shares(t) { // The process has not begun yet.
-		time.Sleep(time.Millisecond)
-	}
-	require.Equal(t, map[string]int{"new": 16}, shares)
-	events(t, client, 1, ids(20)...)
-	for _, id := range ids(20) {
-		got.until(t, id, 1)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		var got received
+		cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: time.Second}
+		for range 3 {
+			crashed := srv.Client(t)
+			start(t, crashed, cfg)
+			time.Sleep(100 * time.Millisecond)
+			require.NoError(t, crashed.Close())
+		}
+		time.Sleep(1100 * time.Millisecond)
+		cfg.Process = "new"
+		p := start(t, client, cfg)
+		shares := p.shares(t)
+		for ; shares[""] > 0; shares = p.shares(t) { // The process has not begun yet.
+			time.Sleep(time.Millisecond)
+		}
+		require.Equal(t, map[string]int{"new": 16}, shares)
+		events(t, client, 1, ids(20)...)
+		for _, id := range ids(20) {
+			got.until(t, id, 1)
+		}
+	})
 }
 
 // Connections break again and again. The read sides lose no event, and each entity gets its events in order.
 func TestLostConnections(t *testing.T) {
-	srv := run(t)
-	all := ids(20)
-	var got received
-	cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: 5 * time.Second}
-	start(t, srv.Client(t), cfg)
-	start(t, srv.Client(t), cfg)
-	client := srv.Client(t)
-	for range 30 {
-		events(t, client, 1, all...)
-		srv.Cut()
-		time.Sleep(20 * time.Millisecond)
-	}
-	for _, id := range all {
-		deadline := time.Now().Add(patience)
-		for r := got.of(id); (len(r) == 0 || r[len(r)-1] != 30) && time.Now().Before(deadline); r = got.of(id) {
-			time.Sleep(10 * time.Millisecond)
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		all := ids(20)
+		var got received
+		cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}, LeaseTTL: 5 * time.Second}
+		start(t, srv.Client(t), cfg)
+		start(t, srv.Client(t), cfg)
+		client := srv.Client(t)
+		for range 30 {
+			events(t, client, 1, all...)
+			srv.Cut()
+			time.Sleep(20 * time.Millisecond)
 		}
-		r := got.of(id)
-		require.NotEmpty(t, r)
-		require.Equal(t, uint32(1), r[0])
-		require.Equal(t, uint32(30), r[len(r)-1], "%s: %v", id, r)
-		for i := 1; i < len(r); i++ {
-			require.LessOrEqual(t, r[i], r[i-1]+1, "%s: %v", id, r)
+		for _, id := range all {
+			deadline := time.Now().Add(patience)
+			for r := got.of(id); (len(r) == 0 || r[len(r)-1] != 30) && time.Now().Before(deadline); r = got.of(id) {
+				time.Sleep(10 * time.Millisecond)
+			}
+			r := got.of(id)
+			require.NotEmpty(t, r)
+			require.Equal(t, uint32(1), r[0])
+			require.Equal(t, uint32(30), r[len(r)-1], "%s: %v", id, r)
+			for i := 1; i < len(r); i++ {
+				require.LessOrEqual(t, r[i], r[i-1]+1, "%s: %v", id, r)
+			}
 		}
-	}
+	})
 }

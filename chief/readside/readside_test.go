@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -30,49 +31,53 @@ func TestShardOf(t *testing.T) {
 // Each event comes once and in order, also after a restart. Events of other services, links and deleted entities do not
 // matter.
 func TestDelivery(t *testing.T) {
-	srv := run(t)
-	client := srv.Client(t)
-	all := ids(20)
-	events(t, client, 3, all...)
-	_, err := client.Delete(t.Context(), "bank-ann-7", 2)
-	require.NoError(t, err)
-	var got received
-	cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
-	p := start(t, client, cfg)
-	for _, id := range all {
-		got.until(t, id, 1, 2, 3)
-	}
-	p.stop()
-	events(t, client, 1, all[:3]...)
-	start(t, client, cfg)
-	events(t, client, 1, all[:3]...)
-	for _, id := range all[:3] {
-		got.until(t, id, 1, 2, 3, 4, 5)
-	}
-	time.Sleep(100 * time.Millisecond)
-	for _, id := range all[3:] {
-		require.Equal(t, []uint32{1, 2, 3}, got.of(id))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		client := srv.Client(t)
+		all := ids(20)
+		events(t, client, 3, all...)
+		_, err := client.Delete(t.Context(), "bank-ann-7", 2)
+		require.NoError(t, err)
+		var got received
+		cfg := readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
+		p := start(t, client, cfg)
+		for _, id := range all {
+			got.until(t, id, 1, 2, 3)
+		}
+		p.stop()
+		events(t, client, 1, all[:3]...)
+		start(t, client, cfg)
+		events(t, client, 1, all[:3]...)
+		for _, id := range all[:3] {
+			got.until(t, id, 1, 2, 3, 4, 5)
+		}
+		time.Sleep(100 * time.Millisecond)
+		for _, id := range all[3:] {
+			require.Equal(t, []uint32{1, 2, 3}, got.of(id))
+		}
+	})
 }
 
 // While the read handler cannot be reached, and while a circuit breaker makes no calls, the events wait, also with a policy
 // that skips them.
 func TestWithBreaker(t *testing.T) {
-	client := run(t).Client(t)
-	events(t, client, 5, "ann")
-	var calls atomic.Int64
-	var got received
-	handler := func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
-		if calls.Add(1) <= 2 {
-			return status.Error(codes.Unavailable, "not reachable")
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		events(t, client, 5, "ann")
+		var calls atomic.Int64
+		var got received
+		handler := func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
+			if calls.Add(1) <= 2 {
+				return status.Error(codes.Unavailable, "not reachable")
+			}
+			return got.handle(ctx, r)
 		}
-		return got.handle(ctx, r)
-	}
-	start(t, client, readside.Config{Sides: []readside.Side{{
-		ID: "accounts", Handler: readside.WithBreaker(handler, chief.BreakerConfig{Failures: 2, Reset: 500 * time.Millisecond}), OnFailure: readside.Skip,
-	}}})
-	got.until(t, "ann", 1, 2, 3, 4, 5)
-	require.Equal(t, int64(7), calls.Load())
+		start(t, client, readside.Config{Sides: []readside.Side{{
+			ID: "accounts", Handler: readside.WithBreaker(handler, chief.BreakerConfig{Failures: 2, Reset: 500 * time.Millisecond}), OnFailure: readside.Skip,
+		}}})
+		got.until(t, "ann", 1, 2, 3, 4, 5)
+		require.Equal(t, int64(7), calls.Load())
+	})
 }
 
 // application is a read handler for Chief of State.
@@ -86,36 +91,38 @@ func (a application) HandleReadSide(ctx context.Context, r *cospb.HandleReadSide
 }
 
 func TestRemoteHandler(t *testing.T) {
-	client := run(t).Client(t)
-	events(t, client, 1, "ann")
-	type call struct {
-		*cospb.HandleReadSideRequest
-		headers metadata.MD
-	}
-	calls := make(chan call, 10)
-	results := make(chan *cospb.HandleReadSideResponse, 2)
-	results <- &cospb.HandleReadSideResponse{} // not successful
-	results <- &cospb.HandleReadSideResponse{Successful: true}
-	conn := serve(t, func(s *grpc.Server) {
-		cospb.RegisterReadSideHandlerServiceServer(s, application{handle: func(ctx context.Context, r *cospb.HandleReadSideRequest) (*cospb.HandleReadSideResponse, error) {
-			headers, _ := metadata.FromIncomingContext(ctx)
-			calls <- call{r, headers}
-			return <-results, nil
-		}})
-	})
-	start(t, client, readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: readside.RemoteHandler(conn)}}})
-	for range 2 {
-		select {
-		case r := <-calls:
-			require.Equal(t, "accounts", r.GetReadSideId())
-			require.Equal(t, "ann", r.GetMeta().GetEntityId())
-			require.Equal(t, uint32(1), r.GetMeta().GetRevisionNumber())
-			require.Equal(t, "type.googleapis.com/google.protobuf.UInt32Value", r.GetEvent().GetTypeUrl())
-			require.Equal(t, r.GetEvent().GetValue(), r.GetState().GetValue())
-			require.Equal(t, []string{"ann"}, r.headers["x-cos-entity-id"])
-			require.Equal(t, []string{strconv.Itoa(readside.ShardOf("ann", 16))}, r.headers["x-cos-event-tag"])
-		case <-time.After(patience):
-			t.Fatal("no event")
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		events(t, client, 1, "ann")
+		type call struct {
+			*cospb.HandleReadSideRequest
+			headers metadata.MD
 		}
-	}
+		calls := make(chan call, 10)
+		results := make(chan *cospb.HandleReadSideResponse, 2)
+		results <- &cospb.HandleReadSideResponse{} // not successful
+		results <- &cospb.HandleReadSideResponse{Successful: true}
+		conn := serve(t, func(s *grpc.Server) {
+			cospb.RegisterReadSideHandlerServiceServer(s, application{handle: func(ctx context.Context, r *cospb.HandleReadSideRequest) (*cospb.HandleReadSideResponse, error) {
+				headers, _ := metadata.FromIncomingContext(ctx)
+				calls <- call{r, headers}
+				return <-results, nil
+			}})
+		})
+		start(t, client, readside.Config{Sides: []readside.Side{{ID: "accounts", Handler: readside.RemoteHandler(conn)}}})
+		for range 2 {
+			select {
+			case r := <-calls:
+				require.Equal(t, "accounts", r.GetReadSideId())
+				require.Equal(t, "ann", r.GetMeta().GetEntityId())
+				require.Equal(t, uint32(1), r.GetMeta().GetRevisionNumber())
+				require.Equal(t, "type.googleapis.com/google.protobuf.UInt32Value", r.GetEvent().GetTypeUrl())
+				require.Equal(t, r.GetEvent().GetValue(), r.GetState().GetValue())
+				require.Equal(t, []string{"ann"}, r.headers["x-cos-entity-id"])
+				require.Equal(t, []string{strconv.Itoa(readside.ShardOf("ann", 16))}, r.headers["x-cos-event-tag"])
+			case <-time.After(patience):
+				t.Fatal("no event")
+			}
+		}
+	})
 }
