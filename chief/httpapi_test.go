@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
+	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
 // httpReply is a response of the HTTP API.
@@ -268,14 +270,18 @@ func TestTheEndOfAnHTTPRequest(t *testing.T) {
 		ended <- ctx.Err()
 		return ctx.Err()
 	}}
-	es := run(t).Client(t)
 	body := commandJSON(t, wrapperspb.String("1"))
-	r := serveHTTP(t, start(t, es, chief.Config{Writer: slow, Timeout: 50 * time.Millisecond}))(http.MethodPost, "/v1/commands/7/process", body)
-	require.Equal(t, http.StatusGatewayTimeout, r.status, r.Error)
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, run(t, eventstoretest.InMemory()).Client(t), chief.Config{Writer: slow, Timeout: 50 * time.Millisecond})
+		r, w := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/commands/7/process", strings.NewReader(body)), httptest.NewRecorder()
+		r.Header.Set("Content-Type", "application/json")
+		n.service.HTTPHandler().ServeHTTP(w, r)
+		require.Equal(t, http.StatusGatewayTimeout, w.Code, w.Body)
+	})
 	require.ErrorIs(t, <-ended, context.DeadlineExceeded)
 	<-entered
 
-	srv := httptest.NewServer(start(t, es, chief.Config{Writer: slow, Timeout: time.Minute}).service.HTTPHandler())
+	srv := httptest.NewServer(start(t, run(t).Client(t), chief.Config{Writer: slow}).service.HTTPHandler())
 	defer srv.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

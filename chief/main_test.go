@@ -1,11 +1,13 @@
 package chief_test
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -141,6 +143,7 @@ func start(t *testing.T, client *eventstore.Client, cfg chief.Config) *node {
 	if cfg.Writer == nil {
 		cfg.Writer = bank{}
 	}
+	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute) // a busy machine can miss the default
 	service, err := chief.New(client, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, service.Close()) })

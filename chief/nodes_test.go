@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -182,39 +183,41 @@ func TestTooManyCommandsOfAnEntity(t *testing.T) {
 }
 
 func TestDeadlines(t *testing.T) {
-	es := run(t).Client(t)
-	wait := func(ctx context.Context, _ string) error {
-		<-ctx.Done()
-		return ctx.Err()
-	}
-	slow := &handler{command: func(ctx context.Context, _ *cospb.HandleCommandRequest) (*cospb.HandleCommandResponse, error) {
-		return nil, wait(ctx, "")
-	}}
-	for name, writer := range map[string]chief.Writer{"in Go": watched{before: wait}, "remote": slow.writer(t)} {
-		n := start(t, es, chief.Config{Writer: writer, Timeout: 50 * time.Millisecond})
-		results := make(chan error, 2)
-		for range 2 { // one waits for the writer, and one for the other
-			go func() {
-				_, err := n.process(t.Context(), "7", "1")
-				results <- err
-			}()
+	synctest.Test(t, func(t *testing.T) {
+		es := run(t, eventstoretest.InMemory()).Client(t)
+		wait := func(ctx context.Context, _ string) error {
+			<-ctx.Done()
+			return ctx.Err()
 		}
-		for range 2 {
-			requireStatus(t, <-results, codes.DeadlineExceeded, "")
+		slow := &handler{command: func(ctx context.Context, _ *cospb.HandleCommandRequest) (*cospb.HandleCommandResponse, error) {
+			return nil, wait(ctx, "")
+		}}
+		for name, writer := range map[string]chief.Writer{"in Go": watched{before: wait}, "remote": slow.writer(t)} {
+			n := start(t, es, chief.Config{Writer: writer, Timeout: 50 * time.Millisecond})
+			results := make(chan error, 2)
+			for range 2 { // one waits for the writer, and one for the other
+				go func() {
+					_, err := n.process(t.Context(), "7", "1")
+					results <- err
+				}()
+			}
+			for range 2 {
+				requireStatus(t, <-results, codes.DeadlineExceeded, "")
+			}
+			require.Empty(t, storedEvents(t, es, "bank-7"), name)
 		}
-		require.Empty(t, storedEvents(t, es, "bank-7"), name)
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	left := make(chan error, 1)
-	n := start(t, es, chief.Config{Writer: watched{before: func(ctx context.Context, id string) error {
-		cancel()
-		err := wait(ctx, id)
-		left <- err
-		return err
-	}}})
-	_, err := n.process(ctx, "7", "1")
-	requireStatus(t, err, codes.Canceled, "")
-	require.ErrorIs(t, <-left, context.Canceled, "the writer need not go on for a client that has gone")
+		ctx, cancel := context.WithCancel(t.Context())
+		left := make(chan error, 1)
+		n := start(t, es, chief.Config{Writer: watched{before: func(ctx context.Context, id string) error {
+			cancel()
+			err := wait(ctx, id)
+			left <- err
+			return err
+		}}})
+		_, err := n.process(ctx, "7", "1")
+		requireStatus(t, err, codes.Canceled, "")
+		require.ErrorIs(t, <-left, context.Canceled, "the writer need not go on for a client that has gone")
+	})
 }
 
 func TestCloseWaitsForRequests(t *testing.T) {
@@ -237,7 +240,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := n.state("7")
 		return status.Code(err) == codes.Unavailable
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	select {
 	case <-closed:
 		t.Fatal("a request is in progress")

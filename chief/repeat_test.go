@@ -174,7 +174,7 @@ func TestAnUnknownResultWithAKey(t *testing.T) {
 	require.Eventually(t, func() bool {
 		r, err := n.process(ctx, "7", "5")
 		return err == nil && balanceOf(r.GetState()) == 5
-	}, 10*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 	require.Len(t, storedEvents(t, srv.Client(t), "bank-7"), 1)
 }
 

@@ -3,6 +3,7 @@ package chief_test
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -196,23 +197,25 @@ func TestACommandWithAnUnknownResult(t *testing.T) {
 		"after the timeout":      {nil, 200 * time.Millisecond, codes.DeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
-			srv := run(t)
-			n := start(t, srv.Client(t, test.options...), chief.Config{Timeout: test.timeout})
-			n.ok("7", "1")
-			remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-				if f.Command == messages.WriteEventsCompleted {
-					return eventstoretest.Cut
-				}
-				return eventstoretest.Pass
+			synctest.Test(t, func(t *testing.T) {
+				srv := run(t, eventstoretest.InMemory())
+				n := start(t, srv.Client(t, test.options...), chief.Config{Timeout: test.timeout})
+				n.ok("7", "1")
+				remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+					if f.Command == messages.WriteEventsCompleted {
+						return eventstoretest.Cut
+					}
+					return eventstoretest.Pass
+				})
+				_, err := n.process(t.Context(), "7", "5")
+				requireStatus(t, err, test.code, "the events of the command may have been stored")
+				requireReason(t, err, chief.ReasonMaybeStored)
+				remove()
+				require.Eventually(t, func() bool {
+					state, err := n.state("7")
+					return err == nil && balanceOf(state.GetState()) == 6
+				}, 10*time.Second, 10*time.Millisecond)
 			})
-			_, err := n.process(t.Context(), "7", "5")
-			requireStatus(t, err, test.code, "the events of the command may have been stored")
-			requireReason(t, err, chief.ReasonMaybeStored)
-			remove()
-			require.Eventually(t, func() bool {
-				state, err := n.state("7")
-				return err == nil && balanceOf(state.GetState()) == 6
-			}, 10*time.Second, 10*time.Millisecond)
 		})
 	}
 }

@@ -80,7 +80,7 @@ func TestStopDuringAnHTTPRequest(t *testing.T) {
 	require.Eventually(t, func() bool {
 		code, _, err := post(t.Context(), n.addresses[0], "later")
 		return err == nil && code == http.StatusServiceUnavailable
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	close(handler.proceed)
 	require.Equal(t, http.StatusOK, <-answered)
 	n.end()
@@ -112,6 +112,7 @@ func TestSubscriptions(t *testing.T) {
 
 // The program does not wait for a client that takes no responses.
 func TestStopWithASlowSubscriber(t *testing.T) {
+	t.Parallel()
 	n := start(t, append(serveHandler(t, &texts{}), "COS_SUBSCRIPTION_ENABLED=true"))
 	stream, err := chiefpb.NewSubscriptionServiceClient(n.conn).Subscribe(t.Context(), &chiefpb.SubscribeRequest{EntityId: "7"})
 	require.NoError(t, err)

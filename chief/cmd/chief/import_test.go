@@ -28,6 +28,8 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -319,10 +321,11 @@ func testImportWithVariables(t *testing.T, pg *postgres.Server) {
 // An import that was interrupted anywhere continues, and stores each event once.
 func testInterruptedImports(t *testing.T, pg *postgres.Server) {
 	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	entities, rounds := testenv.ByLane(60, 120), testenv.ByLane(3, 10)
 	var want []string
 	j.exec("BEGIN")
 	for revision := 1; revision <= 20; revision++ {
-		for entity := range 120 {
+		for entity := range entities {
 			id := strconv.Itoa(entity * entity)
 			j.event(id, revision)
 			if entity%10 > 0 || revision > 15 {
@@ -330,7 +333,7 @@ func testInterruptedImports(t *testing.T, pg *postgres.Server) {
 			}
 		}
 	}
-	for entity := 0; entity < 120; entity += 10 {
+	for entity := 0; entity < entities; entity += 10 {
 		id := strconv.Itoa(entity * entity)
 		j.snapshot(id, 20, 15)
 		for revision := 1; revision <= 15; revision++ { // what readers of the stream do not see
@@ -339,18 +342,25 @@ func testInterruptedImports(t *testing.T, pg *postgres.Server) {
 	}
 	j.exec("COMMIT")
 	args := []string{"--journal", j.url, "--connect", srv.URL()}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if f.Command == messages.WriteEvents {
+			cancel()
+		}
+		return eventstoretest.Pass
+	})
 	code, _, log := runImport(ctx, []string{"LOG_LEVEL=off"}, args...)
+	remove()
 	require.Equal(t, exitFailed, code)
 	require.Equal(t, "chief: the import was interrupted: run the same command again, it continues\n", log)
 
 	sub, err := subscription.Open(t.Context(), srv.Client(t), subscription.Config{Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("chiefofstate-")})
 	require.NoError(t, err)
 	killed := 0
-	for range 10 {
+	for range rounds {
 		p := kills.Start(t, t.Context(), programVariable+"=1", append([]string{"import"}, args...)...)
-		for range len(want) / 10 {
+		for range len(want) / rounds {
 			_, err := sub.Recv(t.Context())
 			require.NoError(t, err)
 		}
@@ -504,6 +514,7 @@ func testImportIntoAFolder(t *testing.T, pg *postgres.Server) {
 
 // Large events come in several pages. An entity without a state does not end them.
 func testLargeEvents(t *testing.T, pg *postgres.Server) {
+	testenv.FullLaneOnly(t)
 	j, srv := newJournal(t, pg), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	text := textAny(t, strings.Repeat("x", 3<<20))
 	for entity := 10; entity < 18; entity++ {

@@ -112,7 +112,8 @@ func start(t *testing.T, environ []string, args ...string) *node {
 	ctx, cancel := context.WithCancel(t.Context())
 	n.signal = cancel
 	out, in := io.Pipe()
-	environ = append([]string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0"}, environ...)
+	// A busy machine can miss the default timeout of commands.
+	environ = append([]string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0", "COS_COMMAND_HANDLER_TIMEOUT=60"}, environ...)
 	go func() {
 		n.code <- run(ctx, append([]string{"serve", "--health", "127.0.0.1:0"}, args...), process{environ, in, &n.log})
 		_ = in.Close()

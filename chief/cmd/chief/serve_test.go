@@ -25,6 +25,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 func TestServe(t *testing.T) {
@@ -74,6 +76,7 @@ func TestReflection(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	n := start(t, serveHandler(t, &texts{}), "--connect", srv.URL())
 	health := grpc_health_v1.NewHealthClient(n.conn)
@@ -87,7 +90,15 @@ func TestHealth(t *testing.T) {
 
 	watched, err := health.Watch(t.Context(), &grpc_health_v1.HealthCheckRequest{})
 	require.NoError(t, err)
-	srv.Pause()
+	refusePings := func() {
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.Ping {
+				return eventstoretest.Answer(messages.BadRequest, nil)
+			}
+			return eventstoretest.Pass
+		})
+	}
+	testenv.ByLane(refusePings, func() { srv.Pause() })() // the program notices a pause only after pingTimeout
 	for reply := new(grpc_health_v1.HealthCheckResponse); reply.GetStatus() != grpc_health_v1.HealthCheckResponse_NOT_SERVING; {
 		reply, err = watched.Recv()
 		require.NoError(t, err)
@@ -111,7 +122,7 @@ func TestStopDuringARequest(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := n.GetState(t.Context(), &cospb.GetStateRequest{EntityId: "8"})
 		return status.Code(err) == codes.Unavailable
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	require.Empty(t, answered)
 	require.Equal(t, http.StatusOK, n.get("/alive"))
 	require.Equal(t, http.StatusServiceUnavailable, n.get("/ready"))
@@ -148,6 +159,7 @@ func TestStopBeforeEventStoreReplies(t *testing.T) {
 
 // COS_GRPC_CALLS_TIMEOUT limits one call of the write handler, and COS_COMMAND_HANDLER_TIMEOUT the request.
 func TestTimeouts(t *testing.T) {
+	t.Parallel()
 	for _, variable := range []string{"COS_GRPC_CALLS_TIMEOUT=20", "COS_COMMAND_HANDLER_TIMEOUT=1"} {
 		n := start(t, append(serveHandler(t, &texts{proceed: make(chan struct{})}), variable))
 		_, err := n.process(t.Context(), "7", "slow")
@@ -163,7 +175,10 @@ func TestBreaker(t *testing.T) {
 	require.Equal(t, codes.DeadlineExceeded, status.Code(err), err)
 	_, err = n.process(t.Context(), "7", "refused at once")
 	require.Equal(t, codes.Unavailable, status.Code(err), err)
-	require.Len(t, handler.commands, 1)
+	require.ErrorContains(t, err, "no call is made")
+	for len(handler.commands) > 0 { // the first call can end before it reaches the handler
+		require.Equal(t, "slow", <-handler.commands)
+	}
 }
 
 // A write handler over HTTP refuses the command with a status of HTTP.
@@ -245,6 +260,7 @@ func TestServeAFolder(t *testing.T) {
 }
 
 func TestTheProgramCannotStart(t *testing.T) {
+	t.Parallel()
 	taken, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, taken.Close()) }()

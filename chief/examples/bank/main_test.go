@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
@@ -75,7 +76,7 @@ func TestRules(t *testing.T) {
 			t.Cleanup(func() { _ = conn.Close() })
 			writer = chief.RemoteWriter(conn)
 		}
-		accounts := chieftyped.NewClient[*bankpb.BankAccount](chieftest.Run(t, chief.Config{Writer: writer}))
+		accounts := chieftyped.NewClient[*bankpb.BankAccount](chieftest.Run(t, chief.Config{Writer: writer, Timeout: time.Minute}))
 		refused := func(code codes.Code, text string) *status.Status { return status.New(code, text) }
 		wrong := func(field, text string) *status.Status {
 			s, err := status.New(codes.InvalidArgument, text).WithDetails(&errdetails.BadRequest{

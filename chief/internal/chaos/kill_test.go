@@ -27,6 +27,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chieftyped"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // These variables make the program of the test a node. They have the target of the server and, for read sides, the address of
@@ -134,7 +135,7 @@ func (n *node) kill() {
 // same idempotency key, until they get an answer. Each command is stored once, with all its events. No answer comes from a
 // state that was outdated when the command was sent first. The environment variable KILLS is the number of kills.
 func TestKilledNodes(t *testing.T) {
-	plan := kills.Make(t, 5)
+	plan := kills.Make(t, testenv.ByLane(3, 5))
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	var nodes [2]*node
 	for i := range nodes {

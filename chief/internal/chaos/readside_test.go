@@ -23,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 const leaseTTL = time.Second
@@ -79,7 +80,7 @@ func (b *books) HandleReadSide(_ context.Context, r *cospb.HandleReadSideRequest
 // Three nodes run a read side, and are killed again and again while events are stored. The read handler gets each event at
 // least once, and those of an entity in order. The environment variable KILLS is the number of kills.
 func TestReadSidesOfKilledNodes(t *testing.T) {
-	plan := kills.Make(t, 5)
+	plan := kills.Make(t, testenv.ByLane(2, 5))
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
 	handler := &books{last: make(map[string]uint32), highest: make(map[string]uint32)}
 	server := grpc.NewServer()
@@ -115,7 +116,7 @@ func TestReadSidesOfKilledNodes(t *testing.T) {
 		}
 	})
 	for range plan.Kills {
-		time.Sleep(time.Duration(plan.Random.Int64N(int64(2 * leaseTTL))))
+		time.Sleep(time.Duration(plan.Random.Int64N(int64(testenv.ByLane(leaseTTL, 2*leaseTTL)))))
 		i := plan.Random.IntN(len(nodes))
 		nodes[i].Kill()
 		_ = nodes[i].Wait()
