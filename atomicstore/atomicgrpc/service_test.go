@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -17,11 +18,10 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc"
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc/atomicpb"
-	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -30,12 +30,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // serve starts the service, and returns a function that opens a stream.
 func serve(t *testing.T, timeout time.Duration) (open func() *client) {
 	t.Helper()
-	srv, err := server.Start(server.Config{})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, srv.Close()) })
-	es, err := eventstore.Connect(t.Context(), srv.URL())
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, es.Close()) })
+	es := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
 	store, err := atomicstore.New(es, atomicstore.Config[typed.Raw]{Category: "lot", Events: typed.NewRawRegistry(), Timeout: timeout})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
@@ -122,17 +117,19 @@ func TestTheClientDecides(t *testing.T) {
 
 // A late decision does not count, also while the same event is validated again. Other scopes do not wait.
 func TestALateDecisionDoesNotCount(t *testing.T) {
-	c := serve(t, 300*time.Millisecond)()
-	c.store("1", "", "same")
-	late := c.next().GetValidationRequest()
-	result := c.next().GetResult()
-	require.False(t, result.GetWasAccepted())
-	require.Contains(t, result.GetReason(), atomicstore.ErrValidationTimeout.Error())
-	c.store("1", "", "same")
-	again := c.next().GetValidationRequest()
-	c.decide(late, true, "", nil)
-	c.decide(again, false, "no", nil)
-	require.Equal(t, "no", c.next().GetResult().GetReason())
+	synctest.Test(t, func(t *testing.T) {
+		c := serve(t, 300*time.Millisecond)()
+		c.store("1", "", "same")
+		late := c.next().GetValidationRequest()
+		result := c.next().GetResult()
+		require.False(t, result.GetWasAccepted())
+		require.Contains(t, result.GetReason(), atomicstore.ErrValidationTimeout.Error())
+		c.store("1", "", "same")
+		again := c.next().GetValidationRequest()
+		c.decide(late, true, "", nil)
+		c.decide(again, false, "no", nil)
+		require.Equal(t, "no", c.next().GetResult().GetReason())
+	})
 }
 
 // A request is repeated on another connection, because its result was lost.
