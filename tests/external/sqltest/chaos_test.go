@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/tests/internal/followers"
@@ -57,10 +58,12 @@ func sound(s *sqlstore.Store) listener.TxStore[*sql.Tx] { return s }
 // not mixed when the lease changes its owner. The test uses the real clock, because a database cannot use virtual
 // time.
 func TestSQLiteUnderFire(t *testing.T) {
+	t.Parallel()
 	followers.Test(t, []*followers.Kind{underFire(someSQLite, sound)}, 1)
 }
 
 func TestPostgresUnderFire(t *testing.T) {
+	t.Parallel()
 	postgres(t) // skips the test if there is no PostgreSQL
 	followers.Test(t, []*followers.Kind{underFire(postgres, sound)}, 1)
 }
@@ -72,5 +75,6 @@ func someSQLite(t *testing.T) database {
 
 // The same plans must find a store that saves the checkpoint in a separate transaction.
 func TestRandomFaultsFindABrokenStore(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	followers.RequireCaught(t, underFire(someSQLite, func(s *sqlstore.Store) listener.TxStore[*sql.Tx] { return apartStore{s} }), "effect")
 }

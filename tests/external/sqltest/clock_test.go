@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
 )
 
 // The clock of the database is an hour ahead when an instance acquires the lease. The instance is killed, and the clock
 // is corrected. The lease then seems to last for another hour. Nobody renews it, so another instance can acquire it.
 func TestALeaseEndsAlthoughTheClockWasSetBack(t *testing.T) {
+	t.Parallel()
 	d := sqlite(t, usual...)
 	s, db := d.store(t), d.open(t)
 	const ttl = 300 * time.Millisecond
@@ -24,15 +26,18 @@ func TestALeaseEndsAlthoughTheClockWasSetBack(t *testing.T) {
 	_, err := s.Acquire(t.Context(), "a", "killed", ttl)
 	require.NoError(t, err)
 	setBack()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute) // much less than the hour
+	defer stop()
 	began := time.Now()
-	l, err := s.Acquire(t.Context(), "a", "next", ttl)
+	l, err := s.Acquire(ctx, "a", "next", ttl)
 	require.NoError(t, err)
 	require.Greater(t, time.Since(began), ttl)
-	require.Less(t, time.Since(began), 5*ttl)
 
-	// The next owner is alive, and keeps its lease.
-	setBack()
+	// The next owner is alive, and keeps its lease. It may lose the lease only if a busy machine delays a renewal.
 	third := d.store(t)
+	renewed := time.Now()
+	require.NoError(t, l.Renew(t.Context()))
+	setBack()
 	short, cancel := context.WithTimeout(t.Context(), 3*ttl)
 	defer cancel()
 	refused := make(chan error, 1)
@@ -40,21 +45,24 @@ func TestALeaseEndsAlthoughTheClockWasSetBack(t *testing.T) {
 		_, err := third.Acquire(short, "a", "another", ttl)
 		refused <- err
 	}()
-	for ticker := time.NewTicker(ttl / 5); ; {
-		select {
-		case <-ticker.C:
-			require.NoError(t, l.Renew(t.Context()))
-			continue
-		case err := <-refused:
-			require.ErrorIs(t, err, context.DeadlineExceeded)
+	for ticker := time.NewTicker(ttl / 5); len(refused) == 0; <-ticker.C {
+		requested := time.Now()
+		if err := l.Renew(t.Context()); err != nil {
+			require.ErrorIs(t, err, listener.ErrFenced)
+			break
 		}
-		break
+		renewed = requested
 	}
+	if err := <-refused; err != nil {
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		return
+	}
+	require.Greater(t, time.Since(renewed), ttl-2*time.Millisecond, "the lease was renewed in time") // the store rounds to milliseconds
 }
 
 // SQLite waits up to its busy_timeout and ignores the context of the caller. The store must not do that.
 func TestSQLiteCallsEndWithTheirContext(t *testing.T) {
-	d := sqlite(t, usual...)
+	d := sqlite(t, "busy_timeout(60000)", "journal_mode(wal)", "synchronous(off)")
 	s, other := d.store(t), d.store(t)
 	l, err := s.Acquire(t.Context(), "a", "me", time.Minute)
 	require.NoError(t, err)
@@ -63,10 +71,10 @@ func TestSQLiteCallsEndWithTheirContext(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		require.ErrorIs(t, l.Renew(short), context.DeadlineExceeded)
-		require.Less(t, time.Since(began), time.Second)
+		require.Less(t, time.Since(began), time.Minute, "the call has waited for the busy_timeout")
 		return eventstore.After(1), nil
 	}))
 	var timeout int
 	require.NoError(t, d.open(t).QueryRowContext(t.Context(), `PRAGMA busy_timeout`).Scan(&timeout))
-	require.Equal(t, 5000, timeout)
+	require.Equal(t, 60000, timeout)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/sqlstorage"
 	"github.com/goeventstore/eventstore/eventsrc/storagetest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
@@ -57,7 +58,9 @@ func TestEventsInPostgres(t *testing.T) {
 }
 
 func TestEventsInPostgresBehindAPooler(t *testing.T) {
-	for _, settings := range []string{"", " default_query_exec_mode=exec", " default_query_exec_mode=simple_protocol"} {
+	t.Parallel()
+	all := []string{"", " default_query_exec_mode=exec", " default_query_exec_mode=simple_protocol"}
+	for _, settings := range testenv.ByLane(all[:1], all) {
 		t.Run("settings"+settings, func(t *testing.T) {
 			t.Parallel()
 			d := behindPooler(t, postgres(t), 3)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -29,21 +30,24 @@ func TestKilledOwnersPostgres(t *testing.T) { killedOwners(t, postgres(t)) }
 
 func killedOwners(t *testing.T, d database) {
 	t.Helper()
-	g := newKillTest(t, d, kills.Make(t, 6), leased)
-	for range g.plan.Kills {
+	t.Parallel()
+	g := newKillTest(t, d, kills.Make(t, testenv.ByLane(3, 6)), leased)
+	owners := func() (n int) {
+		require.NoError(t, g.db.QueryRowContext(g.ctx, `SELECT count(DISTINCT owner) FROM effects`).Scan(&n))
+		return n
+	}
+	for n := 0; n < g.plan.Kills || owners() < 2; n++ { // an owner can be killed before its first commit
 		g.round(t)
 		require.NoError(t, g.check(t, false))
 	}
 	g.finish(t)
 	require.NoError(t, g.check(t, true))
-	owners := 0
-	require.NoError(t, g.db.QueryRowContext(t.Context(), `SELECT count(DISTINCT owner) FROM effects`).Scan(&owners))
-	require.Greater(t, owners, 1)
-	t.Logf("seed %d: %d processes killed, %d suspended; %d events by %d owners", g.plan.Seed, g.killed, g.suspended, g.written, owners)
+	t.Logf("seed %d: %d processes killed, %d suspended; %d events by %d owners", g.plan.Seed, g.killed, g.suspended, g.written, owners())
 }
 
 // The test must find listeners without leases.
 func TestKillsFindMissingLeases(t *testing.T) {
+	t.Parallel()
 	const enough = 20
 	plan := kills.Make(t, enough)
 	plan.Kills = enough

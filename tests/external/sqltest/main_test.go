@@ -2,6 +2,7 @@ package sqltest
 
 import (
 	"database/sql"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -22,6 +23,11 @@ import (
 func TestMain(m *testing.M) {
 	if os.Getenv(projectorVariable) != "" {
 		projectorMain()
+	}
+	// The parallel tests mostly wait for leases, so more of them can run than there are processors. The flag -parallel
+	// overrides this.
+	if err := flag.Set("test.parallel", "16"); err != nil {
+		panic(err)
 	}
 	code := m.Run()
 	if shared != nil {

@@ -141,15 +141,23 @@ func brokenConstraint(t *testing.T, d database) {
 	require.ErrorIs(t, err, listener.ErrCommitRefused)
 }
 
+// isCommit reports whether a message to PostgreSQL has the statement COMMIT. The zero byte ends a statement, so "begin
+// isolation level read committed" does not count.
+func isCommit(b []byte) bool { return bytes.Contains(bytes.ToLower(b), []byte("commit\x00")) }
+
 // vanishing is a connection of a machine that fails before its COMMIT is sent. The server does not notice.
 type vanishing struct {
 	net.Conn
-	armed *atomic.Bool
-	gone  chan struct{}
+	armed   *atomic.Bool
+	limited *atomic.Bool // the transaction has asked PostgreSQL to end it after 500 ms without a statement
+	gone    chan struct{}
 }
 
 func (c vanishing) Write(b []byte) (int, error) {
-	if c.armed.Load() && bytes.Contains(bytes.ToLower(b), []byte("commit")) {
+	if c.armed.Load() && bytes.Contains(b, []byte("\x00\x00\x00\x03500")) { // a parameter, after its length
+		c.limited.Store(true)
+	}
+	if c.armed.Load() && isCommit(b) {
 		<-c.gone
 		return 0, net.ErrClosed
 	}
@@ -158,6 +166,7 @@ func (c vanishing) Write(b []byte) (int, error) {
 
 // A machine fails while it renews its lease or saves the checkpoint. Its transaction must not keep the row locked.
 func TestAMachineFailsWhileItChangesItsLease(t *testing.T) {
+	t.Parallel()
 	const ttl = 500 * time.Millisecond
 	for name, change := range map[string]func(ctx context.Context, l listener.Lease) error{
 		"Renew": func(ctx context.Context, l listener.Lease) error { return l.Renew(ctx) },
@@ -168,12 +177,12 @@ func TestAMachineFailsWhileItChangesItsLease(t *testing.T) {
 			other := d.store(t)
 			cfg, err := pgx.ParseConfig(d.source)
 			require.NoError(t, err)
-			var armed atomic.Bool
+			var armed, limited atomic.Bool
 			gone := make(chan struct{})
 			dial := cfg.DialFunc
 			cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				c, err := dial(ctx, network, addr)
-				return vanishing{c, &armed, gone}, err
+				return vanishing{c, &armed, &limited, gone}, err
 			}
 			db := stdlib.OpenDB(*cfg)
 			defer func() { _ = db.Close() }()
@@ -184,13 +193,14 @@ func TestAMachineFailsWhileItChangesItsLease(t *testing.T) {
 			armed.Store(true)
 			failed := make(chan error, 1)
 			go func() { failed <- change(t.Context(), l) }()
-			began := time.Now()
-			next, err := other.Acquire(t.Context(), "a", "next", ttl)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			next, err := other.Acquire(ctx, "a", "next", time.Hour)
 			require.NoError(t, err)
-			require.Less(t, time.Since(began), 6*ttl)
 			require.NoError(t, next.Release(t.Context()))
 			close(gone)
 			require.Error(t, <-failed)
+			require.True(t, limited.Load(), "the row may stay locked for longer than the lease")
 		})
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 // A listener that waits for its lease says who has it.
 func TestAWaitingListenerNamesTheOwner(t *testing.T) {
+	t.Parallel()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	srv, err := server.Start(server.Config{})

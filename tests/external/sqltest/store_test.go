@@ -41,6 +41,7 @@ func effects(t *testing.T, d database, db *sql.DB) storetest.Effects[*sql.Tx] {
 }
 
 func TestStoresSQLite(t *testing.T) {
+	t.Parallel()
 	for name, pragmas := range map[string][]string{
 		"as recommended":          usual,
 		"without busy_timeout":    {"busy_timeout(0)", "journal_mode(wal)", "synchronous(off)"},
@@ -68,6 +69,7 @@ func TestStoresSQLite(t *testing.T) {
 }
 
 func TestStoresPostgres(t *testing.T) {
+	t.Parallel()
 	d := postgres(t)
 	e := effects(t, d, d.open(t))
 	storetest.TxStore(t, d.store(t), e)
@@ -77,6 +79,7 @@ func TestStoresPostgres(t *testing.T) {
 // With a stricter default isolation level of the database, a transaction that has waited for the row must still
 // succeed.
 func TestStoresPostgresSerializable(t *testing.T) {
+	t.Parallel()
 	d := postgres(t)
 	d.source += " default_transaction_isolation=serializable"
 	e := effects(t, d, d.open(t))
@@ -163,17 +166,18 @@ func TestTokensGrowAfterTheRowIsDeleted(t *testing.T) {
 
 // A machine fails during a transaction. PostgreSQL has its locks and does not notice that it is gone.
 func TestLockOfAFailedMachineIsReleased(t *testing.T) {
+	t.Parallel()
 	d := postgres(t)
-	const ttl = 500 * time.Millisecond
+	const ttl = 5 * time.Second // PostgreSQL also ends the transaction if a busy machine pauses for this time
 	l, err := d.store(t).Acquire(t.Context(), "a", "vanished", ttl)
 	require.NoError(t, err)
 	tx, ok := l.(listener.TxStore[*sql.Tx])
 	require.True(t, ok)
 	other := d.store(t)
 	err = tx.InTx(t.Context(), "a", func(tx *sql.Tx, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		began := time.Now()
 		_, err := tx.ExecContext(t.Context(), `CREATE TABLE lost (n INT)`)
 		require.NoError(t, err)
-		began := time.Now()
 		next, err := other.Acquire(t.Context(), "a", "next", time.Hour)
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, time.Since(began), ttl-ttl/10)

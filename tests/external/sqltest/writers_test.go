@@ -1,7 +1,6 @@
 package sqltest
 
 import (
-	"bytes"
 	"context"
 	"database/sql"
 	"log/slog"
@@ -21,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc/sqlstorage"
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
 	pg "github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -115,7 +115,7 @@ func updateAtOnce(t *testing.T, writers []*eventWriter, seed uint64) {
 	for i, w := range writers {
 		group.Go(func() {
 			rnd := rand.New(rand.NewPCG(seed, uint64(i)+1))
-			for range 100 {
+			for range testenv.ByLane(40, 100) {
 				ctx, cancel := context.WithCancel(t.Context())
 				if rnd.IntN(8) == 0 {
 					ctx, cancel = context.WithTimeout(t.Context(), time.Duration(rnd.IntN(10_000))*time.Microsecond)
@@ -155,7 +155,7 @@ type cutting struct {
 }
 
 func (c cutting) Write(b []byte) (int, error) {
-	before, after := c.cut(bytes.Contains(bytes.ToLower(b), []byte("commit")))
+	before, after := c.cut(isCommit(b))
 	if before {
 		_ = c.Close()
 		return 0, net.ErrClosed
@@ -211,7 +211,7 @@ func TestEventsWithLostConnections(t *testing.T) {
 // twice, and each writer sees the right state. The environment variable KILLS is the number of restarts.
 func TestEventsWithRestartsOfPostgres(t *testing.T) {
 	c := pg.Run(t)
-	d, plan := database{sqlstore.Postgres, "pgx", c.Source("postgres")}, kills.Make(t, 6)
+	d, plan := database{sqlstore.Postgres, "pgx", c.Source("postgres")}, kills.Make(t, testenv.ByLane(2, 6))
 	writers, stored, stop := make([]*eventWriter, 4), make(chan struct{}), make(chan struct{})
 	var group sync.WaitGroup
 	for i := range writers {
