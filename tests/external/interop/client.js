@@ -143,8 +143,9 @@ class Session {
       {
         defaultUserCredentials: this.credentials,
         failOnNoServerResponse: true, // a request without a reply fails, instead of being sent again until there is one
-        operationTimeout: 5000,
-        clientConnectionTimeout: 5000,
+        operationTimeout: 30_000,
+        clientConnectionTimeout: 30_000,
+        heartbeatTimeout: 30_000,
         verboseLogging: true, // otherwise the log does not see the packages
         ...settings,
         log,

@@ -15,6 +15,7 @@ import (
 
 // TestNodeClient runs each scenario of the foreign client as a subtest.
 func TestNodeClient(t *testing.T) {
+	t.Parallel()
 	s := newScript(t)
 	srv := eventstoretest.Run(t)
 	restore := func() {}
@@ -91,6 +92,7 @@ func sameEvents(t *testing.T, srv *eventstoretest.Server, r *report) {
 
 // The scenarios must fail when the server makes mistakes.
 func TestScenariosNotice(t *testing.T) {
+	t.Parallel()
 	s := newScript(t)
 	for _, c := range []struct {
 		name, scenario string
@@ -132,6 +134,7 @@ func TestScenariosNotice(t *testing.T) {
 
 // A run of the script that goes wrong must fail the test.
 func TestRunnerNotices(t *testing.T) {
+	t.Parallel()
 	s := newScript(t)
 	for _, c := range []struct {
 		name      string
@@ -172,7 +175,7 @@ func TestRunnerNotices(t *testing.T) {
 		{
 			name:      "a script that hangs",
 			scenarios: []string{"selftest-stuck"},
-			problems:  []string{"killed: it has not ended within 2s", `planned ["selftest-stuck"], but got results of []`},
+			problems:  []string{"killed: it has not ended within 100ms", `planned ["selftest-stuck"], but got results of []`},
 		},
 		{
 			name:      "an unknown scenario",
@@ -183,7 +186,7 @@ func TestRunnerNotices(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			limit := time.Minute
 			if c.scenarios[0] == "selftest-stuck" {
-				limit = 2 * time.Second
+				limit = 100 * time.Millisecond
 			}
 			r, err := s.run(t.Context(), limit, "tcp://admin:changeit@127.0.0.1:1", nil, c.scenarios...)
 			require.NoError(t, err)

@@ -26,7 +26,7 @@ const {
 const hardDeleted = '9223372036854775807'; // the last event number of a hard-deleted stream
 
 const scenarios = [];
-const scenario = (name, seconds, body) => scenarios.push({ name, seconds, body });
+const scenario = (name, body) => scenarios.push({ name, seconds: 60, body }); // the limit only catches a hang
 
 // Numbers are objects of the package long. num converts small ones.
 const num = (n) => {
@@ -74,7 +74,7 @@ const isStreamDeleted = (err) => err instanceof StreamDeletedError && err.name =
 const isAccessDenied = (err) => err instanceof AccessDeniedError && err.name === 'AccessDeniedError';
 const isNotAuthenticated = (err) => /Not Authenticated/.test(err.message);
 
-scenario('connect', 10, async (s) => {
+scenario('connect', async (s) => {
   const c = await s.connect();
   // The package emits connected after ClientIdentified, and with credentials after Authenticated.
   assert.deepEqual(c.log.packages, { Authenticated: 1, ClientIdentified: 1 });
@@ -91,7 +91,7 @@ scenario('connect', 10, async (s) => {
   await assert.rejects(c.readEvent(s.stream(), 0), /is closed/);
 });
 
-scenario('write', 10, async (s) => {
+scenario('write', async (s) => {
   const c = await s.connect();
   const [any, none, several] = [s.stream('any'), s.stream('none'), s.stream('several')];
 
@@ -116,7 +116,7 @@ scenario('write', 10, async (s) => {
   page(await c.readStreamEventsForward(several, 0, 4096), { status: 'success', numbers: range(0, 10), next: 10, last: 9, end: true });
 });
 
-scenario('event fields', 10, async (s) => {
+scenario('event fields', async (s) => {
   const c = await s.connect();
   const stream = s.stream('grün-€');
   const bytes = Buffer.from(range(0, 256));
@@ -163,7 +163,7 @@ scenario('event fields', 10, async (s) => {
   }));
 });
 
-scenario('idempotent writes', 10, async (s) => {
+scenario('idempotent writes', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   const [a, b, d] = [s.many(3), s.many(2, 3), s.many(1, 5)];
@@ -183,7 +183,7 @@ scenario('idempotent writes', 10, async (s) => {
   assert.deepEqual(idsOf(slice.events), [...a, ...b].map((e) => e.eventId));
 });
 
-scenario('read one event', 10, async (s) => {
+scenario('read one event', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   const events = s.many(3);
@@ -206,7 +206,7 @@ scenario('read one event', 10, async (s) => {
   }
 });
 
-scenario('read pages', 10, async (s) => {
+scenario('read pages', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   const events = s.many(50);
@@ -240,7 +240,7 @@ scenario('read pages', 10, async (s) => {
   page(await c.readStreamEventsBackward(s.stream('missing'), -1, 20), none);
 });
 
-scenario('soft delete', 10, async (s) => {
+scenario('soft delete', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   await c.appendToStream(stream, expected.noStream, s.many(3));
@@ -272,7 +272,7 @@ scenario('soft delete', 10, async (s) => {
   await c.deleteStream(s.stream('never'), expected.any);
 });
 
-scenario('hard delete', 10, async (s) => {
+scenario('hard delete', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   await c.appendToStream(stream, expected.noStream, s.many(3));
@@ -307,7 +307,7 @@ scenario('hard delete', 10, async (s) => {
   await assert.rejects(caughtUp, /catchUpError: Stream deleted/);
 });
 
-scenario('live subscription', 15, async (s) => {
+scenario('live subscription', async (s) => {
   const [c, other] = [await s.connect(), await s.connect()];
   const stream = s.stream();
   const [first, second, dropped] = [s.received(), s.received(), s.received()];
@@ -359,7 +359,7 @@ scenario('live subscription', 15, async (s) => {
   s.details.events = total;
 });
 
-scenario('catch-up subscription', 20, async (s) => {
+scenario('catch-up subscription', async (s) => {
   const [c, other] = [await s.connect(), await s.connect()];
   const stream = s.stream();
   await other.appendToStream(stream, expected.noStream, s.many(60));
@@ -421,7 +421,7 @@ scenario('catch-up subscription', 20, async (s) => {
   s.details.whenLive = atStart; // how many events each subscription had then
 });
 
-scenario('persistent subscription', 20, async (s) => {
+scenario('persistent subscription', async (s) => {
   const [c, other] = [await s.connect(), await s.connect()];
   const stream = s.stream();
   await other.appendToStream(stream, expected.noStream, s.many(20));
@@ -474,7 +474,7 @@ scenario('persistent subscription', 20, async (s) => {
   s.details.messages = got.items.length;
 });
 
-scenario('metadata', 10, async (s) => {
+scenario('metadata', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   assert.equal(num((await c.getStreamMetadataRaw(stream)).metastreamVersion), -1);
@@ -499,7 +499,7 @@ scenario('metadata', 10, async (s) => {
   assert.equal((await c.readEvent(stream, 0)).status, 'success', 'all events are visible again');
 });
 
-scenario('transaction', 10, async (s) => {
+scenario('transaction', async (s) => {
   const c = await s.connect();
   const stream = s.stream();
   const tx = await c.startTransaction(stream, expected.noStream);
@@ -515,7 +515,7 @@ scenario('transaction', 10, async (s) => {
   await assert.rejects(late.commit(), isWrongVersion);
 });
 
-scenario('read all', 15, async (s) => {
+scenario('read all', async (s) => {
   const c = await s.connect();
   const [a, b] = [s.stream('a'), s.stream('b')];
   const mine = (events) => events.filter((e) => [a, b].includes(e.originalStreamId)).map((e) => `${e.originalEventNumber}@${e.originalStreamId}`);
@@ -541,7 +541,7 @@ scenario('read all', 15, async (s) => {
   await assert.rejects(anonymous.readAllEventsForward(first.logPosition, 1, false), isAccessDenied);
 });
 
-scenario('wrong password', 15, async (s) => {
+scenario('wrong password', async (s) => {
   const wrong = new UserCredentials(s.server.login, 'not-' + s.server.password);
   const c = await s.connect();
   const stream = s.stream();
@@ -570,7 +570,7 @@ scenario('wrong password', 15, async (s) => {
   s.details.authenticationFailed = bad.emitted.includes('authenticationFailed');
 });
 
-scenario('reconnect', 20, async (s) => {
+scenario('reconnect', async (s) => {
   // A request that is lost with its connection is sent again on the next one, as in the official 4.x client.
   const [c, other] = [await s.connect(), await s.connect()];
   const stream = s.stream();
@@ -608,7 +608,7 @@ scenario('reconnect', 20, async (s) => {
   s.details.emitted = c.emitted;
 });
 
-scenario('pipelined writes', 15, async (s) => {
+scenario('pipelined writes', async (s) => {
   const c = await s.connect();
   const [any, exact] = [s.stream('any'), s.stream('exact')];
   // The replies are in the order of the calls, because a server handles the writes of a connection in order.
@@ -626,7 +626,7 @@ scenario('pipelined writes', 15, async (s) => {
   assert.deepEqual(reads.map((r) => num(r.event.event.eventNumber)), range(0, 200));
 });
 
-scenario('large event', 15, async (s) => {
+scenario('large event', async (s) => {
   const [c, other] = [await s.connect(), await s.connect()];
   const stream = s.stream();
   const live = s.received();
@@ -646,10 +646,10 @@ scenario('large event', 15, async (s) => {
   s.details.bytes = data.length + metadata.length;
 });
 
-scenario('idle', 20, async (s) => {
+scenario('idle', async (s) => {
   // One connection sends heartbeats (after 750 ms by default, and at least 1.5 s apart). The other one only answers
   // those of the server, which sends one after two to four seconds without data.
-  const asking = await s.connect();
+  const asking = await s.connect({ heartbeatTimeout: 1500 });
   const asked = await s.connect({ heartbeatInterval: 60_000 });
   const stream = s.stream();
   const live = s.received();
@@ -657,10 +657,10 @@ scenario('idle', 20, async (s) => {
   await new Promise((resolve) => {
     setTimeout(resolve, 6000);
   });
+  await asking.log.saw('HeartbeatResponseCommand', 2);
+  await asked.log.saw('HeartbeatRequestCommand');
   s.details.answers = asking.log.count('HeartbeatResponseCommand');
   s.details.requests = asked.log.count('HeartbeatRequestCommand');
-  assert.ok(s.details.answers >= 2, `${s.details.answers} replies to heartbeats`);
-  assert.ok(s.details.requests >= 1, `${s.details.requests} heartbeats from the server`);
   for (const [i, c] of [asking, asked].entries()) {
     assert.deepEqual(c.emitted, ['connected']);
     appended(await c.appendToStream(stream, i - 1, s.json(i)), i);
@@ -670,12 +670,12 @@ scenario('idle', 20, async (s) => {
 
 // These scenarios show that the test of the script finds errors.
 const selftests = [
-  { name: 'selftest-ok', seconds: 5, body: async () => {} },
-  { name: 'selftest-fail', seconds: 5, body: async () => assert.equal(1, 2, 'one is not two') },
+  { name: 'selftest-ok', seconds: 30, body: async () => {} },
+  { name: 'selftest-fail', seconds: 30, body: async () => assert.equal(1, 2, 'one is not two') },
   { name: 'selftest-late', seconds: 0.1, body: () => new Promise(() => {}) },
-  { name: 'selftest-stray', seconds: 5, body: () => new Promise(() => setImmediate(() => { throw new Error('unhandled error'); })) },
-  { name: 'selftest-exit', seconds: 5, body: () => process.exit(0) },
-  { name: 'selftest-crash', seconds: 5, body: () => process.kill(process.pid, 'SIGKILL') },
+  { name: 'selftest-stray', seconds: 30, body: () => new Promise(() => setImmediate(() => { throw new Error('unhandled error'); })) },
+  { name: 'selftest-exit', seconds: 30, body: () => process.exit(0) },
+  { name: 'selftest-crash', seconds: 30, body: () => process.kill(process.pid, 'SIGKILL') },
   { name: 'selftest-stuck', seconds: 1, body: () => { for (;;); } },
 ];
 

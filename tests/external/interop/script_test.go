@@ -22,7 +22,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/npm"
 )
 
-const scriptTime = 210 * time.Second // longer than the limits of all scenarios together; they take about ten seconds
+const scriptTime = 5 * time.Minute // catches a hang; the scenarios take about ten seconds
 
 // script is client.js with its packages, ready to run.
 type script struct {
@@ -78,8 +78,8 @@ func newScript(t *testing.T) *script {
 	return &script{modules: npm.Modules(t, ".")}
 }
 
-// run runs the script with the server at target, and with the given scenarios or all of them. After the limit it
-// kills the script. serve handles the requests of the script.
+// run runs the script with the server at target, and with the given scenarios or all of them. It kills the script
+// after the limit, which begins when the script prints its plan. serve handles the requests of the script.
 func (s *script) run(ctx context.Context, limit time.Duration, target string, serve func(what string) error, scenarios ...string) (*report, error) {
 	u, err := url.Parse(target)
 	if err != nil {
@@ -92,8 +92,10 @@ func (s *script) run(ctx context.Context, limit time.Duration, target string, se
 	password, _ := u.User.Password()
 	args := []string{"client.js", "--host", host, "--port", port, "--login", u.User.Username(), "--password", password}
 
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	timer := time.AfterFunc(time.Minute, cancel) // for the start of node
+	defer timer.Stop()
 	cmd := exec.CommandContext(ctx, "node", append(args, scenarios...)...) // kills the processes that node has started too
 	cmd.Env = append(os.Environ(), "NODE_PATH="+s.modules)
 	cmd.WaitDelay = 5 * time.Second
@@ -111,7 +113,7 @@ func (s *script) run(ctx context.Context, limit time.Duration, target string, se
 		return nil, err
 	}
 	r := &report{}
-	r.read(stdout, func(what string) {
+	r.read(stdout, func() { timer.Reset(limit) }, func(what string) {
 		answer := "ok"
 		if err := serve(what); err != nil {
 			answer = strings.ReplaceAll(err.Error(), "\n", " ")
@@ -125,7 +127,7 @@ func (s *script) run(ctx context.Context, limit time.Duration, target string, se
 }
 
 // read reads all lines of the script.
-func (r *report) read(stdout io.Reader, ask func(what string)) {
+func (r *report) read(stdout io.Reader, planned func(), ask func(what string)) {
 	lines := bufio.NewScanner(stdout)
 	lines.Buffer(nil, 16<<20)
 	for lines.Scan() {
@@ -141,6 +143,7 @@ func (r *report) read(stdout io.Reader, ask func(what string)) {
 			r.problem("a line is not a JSON object: %q", lines.Text())
 		case line.Plan != nil:
 			r.plan, r.versions = line.Plan, line.Versions
+			planned()
 		case line.Ask != "":
 			ask(line.Ask)
 		case line.Name != "":
