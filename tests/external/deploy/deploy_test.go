@@ -28,6 +28,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // repository is the root folder of the repository.
@@ -150,6 +151,8 @@ func instruction(t *testing.T, name string) string {
 // pods, and sends the requests of the probes. If the test runs as root, the program finds only its own file, as in the
 // image.
 func TestTheProgramRunsInThePods(t *testing.T) {
+	testenv.FullLaneOnly(t) // without cgo, the build compiles every package again
+
 	// Build it.
 	root := t.TempDir()
 	_, command, _ := strings.Cut(instruction(t, "RUN"), " go ")
