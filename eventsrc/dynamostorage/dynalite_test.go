@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,6 +23,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -28,18 +31,37 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/npm"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	code := m.Run()
+	if shared.kill != nil {
+		shared.kill()
+	}
+	if err := goleak.Find(); err != nil && code == 0 {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
 
-// table is the table that each server has.
-const table = "events"
+// dynalite is the process of a DynamoDB for tests. It ends at the latest with this process.
+type dynalite struct {
+	data    string // the folder of its items; without one they are in memory
+	address atomic.Pointer[string]
+	kill    func()
+}
 
-// server is dynalite, a DynamoDB for tests, behind a proxy that can cut connections.
+// shared is the dynalite of all tests that do not restart it. It saves them the start of node.
+var (
+	shared   dynalite
+	sharedMu sync.Mutex // held while shared starts
+)
+
+// server is a table in a dynalite, behind a proxy that can cut connections.
 type server struct {
-	modules, data string // the folders of its packages and of its items
-	address       atomic.Pointer[string]
-	url           string // of the proxy
-	faults        atomic.Pointer[func(op string) fault]
-	kill          func()
+	*dynalite
+	table  string
+	url    string // of the proxy
+	faults atomic.Pointer[func(op string) fault]
 }
 
 // fault is what the proxy does with a request.
@@ -51,28 +73,50 @@ const (
 	cutAfter // the server has handled the request, and its reply is lost
 )
 
-// start starts dynalite with an empty table. Without node and npm, the test is skipped, or fails in CI.
+// start creates an empty table in the shared dynalite, and makes the test parallel. Without node and npm, the test is
+// skipped, or fails in CI.
 func start(t *testing.T) *server {
 	t.Helper()
-	s := &server{modules: npm.Modules(t, filepath.Join("testdata", "dynalite")), data: t.TempDir()}
+	t.Parallel()
+	func() {
+		sharedMu.Lock()
+		defer sharedMu.Unlock()
+		if shared.address.Load() == nil {
+			shared.restart(t)
+		}
+	}()
+	return newServer(t, &shared)
+}
+
+// startOwn is start for a test that restarts dynalite.
+func startOwn(t *testing.T) *server {
+	t.Helper()
+	t.Parallel()
+	d := &dynalite{data: t.TempDir()}
+	d.restart(t)
+	t.Cleanup(func() { d.kill() })
+	return newServer(t, d)
+}
+
+func newServer(t *testing.T, d *dynalite) *server {
+	t.Helper()
+	s := &server{dynalite: d, table: uuid.NewString()}
 	s.inject(func(string) fault { return none })
-	s.restart(t)
-	t.Cleanup(func() { s.kill() })
 	proxy := httptest.NewServer(s)
 	t.Cleanup(proxy.Close)
 	s.url = proxy.URL
-	require.NoError(t, dynamostorage.CreateTable(t.Context(), s.client(t), table))
+	require.NoError(t, dynamostorage.CreateTable(t.Context(), s.client(t), s.table))
 	return s
 }
 
 // restart kills dynalite, if it runs, and starts it again with its items.
-func (s *server) restart(t *testing.T) {
+func (d *dynalite) restart(t *testing.T) {
 	t.Helper()
-	if s.kill != nil {
-		s.kill()
+	if d.kill != nil {
+		d.kill()
 	}
-	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), "node", filepath.Join("testdata", "dynalite", "server.js"), s.data)
-	cmd.Env = append(os.Environ(), "NODE_PATH="+s.modules)
+	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), "node", filepath.Join("testdata", "dynalite", "server.js"), d.data)
+	cmd.Env = append(os.Environ(), "NODE_PATH="+npm.Modules(t, filepath.Join("testdata", "dynalite")))
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
@@ -80,19 +124,19 @@ func (s *server) restart(t *testing.T) {
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
-	s.kill = func() {
-		s.kill = func() {}
+	d.kill = func() {
+		d.kill = func() {}
 		_ = cmd.Process.Kill()
 		_ = in.Close()
 		_ = cmd.Wait()
 	}
 	port, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
-		s.kill()
+		d.kill()
 		require.NoError(t, err, "dynalite has ended: %s", &stderr)
 	}
 	address := "127.0.0.1:" + strings.TrimSpace(port)
-	s.address.Store(&address)
+	d.address.Store(&address)
 }
 
 // inject says what the proxy does with the following requests. op is such as PutItem.
@@ -134,5 +178,5 @@ func (s *server) client(t *testing.T) *dynamodb.Client {
 
 func (s *server) open(t *testing.T) *dynamostorage.Storage {
 	t.Helper()
-	return dynamostorage.New(s.client(t), table, dynamostorage.PollInterval(10*time.Millisecond))
+	return dynamostorage.New(s.client(t), s.table, dynamostorage.PollInterval(10*time.Millisecond))
 }

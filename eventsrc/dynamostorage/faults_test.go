@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/dynamostorage"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func newEvents(count int) []eventstore.EventData {
@@ -193,7 +194,7 @@ func TestReadsSkipDeletedEvents(t *testing.T) {
 // Several writers use a stream while connections are lost and the server is killed. Each append is stored once, and in
 // one piece.
 func TestWritersUnderFire(t *testing.T) {
-	s := start(t)
+	s := startOwn(t)
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	var mu sync.Mutex
@@ -206,7 +207,8 @@ func TestWritersUnderFire(t *testing.T) {
 		}
 		return []fault{cutBefore, cutAfter}[rnd.IntN(2)]
 	})
-	const writers, appends = 3, 15
+	const writers = 3
+	appends, restarts := testenv.ByLane(5, 15), testenv.ByLane(1, 3)
 	var running sync.WaitGroup
 	var stored atomic.Int32
 	results := make([]map[int64][]eventstore.EventData, writers)
@@ -231,8 +233,8 @@ func TestWritersUnderFire(t *testing.T) {
 			}
 		})
 	}
-	for kills := range int32(3) {
-		for stored.Load() < (kills+1)*writers*appends/5 && t.Context().Err() == nil {
+	for kills := range restarts {
+		for int(stored.Load()) < (kills+1)*writers*appends/5 && t.Context().Err() == nil {
 			_, _ = s.open(t).ReadPage(t.Context(), "a", 0, 1)
 		}
 		s.restart(t)

@@ -30,7 +30,7 @@ func TestItemsOfEarlierVersions(t *testing.T) {
 			`eyJzZXF1ZW5jZSI6MSwiZXZlbnQiOiIyMjIyMjIyMi0yMjIyLTIyMjItMjIyMi0yMjIyMjIyMjIyMjIiLCJ0aW1lIjoiMjAyNi0xMi0yM1QxOTowMDowMFoiLCJ2` +
 			`ZXJzaW9uIjoiMy4wM2NkOWQ4MyIsInZhbHVlcyI6eyIiOnsidmFsdWUiOnsiQ2VudHMiOjEwMH0sInNlcXVlbmNlIjoxLCJ0aW1lIjoiMjAyNi0xMi0yM1QxOTowMDowMFoifX19"}}}]}}`,
 	} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url, strings.NewReader(`{"TableName":"events","Item":`+item+`}`))
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.url, strings.NewReader(`{"TableName":"`+s.table+`","Item":`+item+`}`))
 		require.NoError(t, err)
 		r.Header = http.Header{
 			"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"DynamoDB_20120810.PutItem"}, "X-Amz-Date": {"20261223T190000Z"},

@@ -25,13 +25,13 @@ func TestATableThatExistsStaysAsItIs(t *testing.T) {
 	s := start(t)
 	_, err := s.open(t).Append(t.Context(), "a", -1, newEvents(1))
 	require.NoError(t, err)
-	require.NoError(t, dynamostorage.CreateTable(t.Context(), s.client(t), table))
+	require.NoError(t, dynamostorage.CreateTable(t.Context(), s.client(t), s.table))
 	require.Len(t, read(t, s.open(t), "a"), 1)
 }
 
 // Several programs change an account. Then most of its events are deleted, and the server starts again.
 func TestViews(t *testing.T) {
-	s := start(t)
+	s := startOwn(t)
 	newAccounts := func() *eventsrc.View[AccountEvent, Account] {
 		storage := s.open(t)
 		return eventsrc.NewView(eventsrc.NewStream(storage, "account", accountEvents), eventsrc.ViewConfig[AccountEvent, Account]{
