@@ -2,7 +2,10 @@ package redissnapshots_test
 
 import (
 	"bytes"
+	"context"
 	"log/slog"
+	"net"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -101,10 +104,34 @@ func (p *program) deposit(t *testing.T, times int) (cents int64) {
 	return cents
 }
 
+// impatient is a connection with a short timeout for reads while Redis is suspended. At other times a busy machine
+// could miss that timeout.
+type impatient struct {
+	*net.UnixConn
+	suspended *atomic.Bool
+}
+
+func (c impatient) SetReadDeadline(deadline time.Time) error {
+	if c.suspended.Load() {
+		deadline = time.Now().Add(20 * time.Millisecond)
+	}
+	return c.UnixConn.SetReadDeadline(deadline)
+}
+
 // Redis is killed, and later it does not answer. Views work in both cases. Afterwards they use the snapshots again.
 func TestOutages(t *testing.T) {
 	s, events := start(t), eventsrc.Memory()
-	options := func() *redis.Options { return &redis.Options{ReadTimeout: 50 * time.Millisecond, MaxRetries: -1} }
+	var suspended atomic.Bool
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return impatient{c.(*net.UnixConn), &suspended}, nil
+	}
+	options := func() *redis.Options {
+		return &redis.Options{Dialer: dial, DialerRetryTimeout: time.Millisecond, MaxRetries: -1}
+	}
 	connected := newProgram(events, s.client(t, options()))
 	require.Equal(t, int64(20), connected.deposit(t, 20))
 	require.Empty(t, connected.log.String())
@@ -123,10 +150,12 @@ func TestOutages(t *testing.T) {
 	require.Equal(t, int64(62), connected.deposit(t, 20), "the client connects again")
 
 	require.NoError(t, syscall.Kill(s.pid, syscall.SIGSTOP))
+	suspended.Store(true)
 	started = newProgram(events, s.client(t, options()))
 	require.Equal(t, int64(63), started.deposit(t, 1))
 	require.Equal(t, int64(83), connected.deposit(t, 20))
 	require.NoError(t, syscall.Kill(s.pid, syscall.SIGCONT))
+	suspended.Store(false)
 	require.NoError(t, s.client(t, nil).Ping(t.Context()).Err())
 	connected.log.Reset()
 	connected.deposit(t, 20)

@@ -62,7 +62,7 @@ func (s *server) run(t *testing.T) {
 	_, err = fmt.Fscanln(out, &s.pid)
 	require.NoError(t, err)
 	client := s.client(t, nil)
-	require.Eventually(t, func() bool { return client.Ping(t.Context()).Err() == nil }, 20*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return client.Ping(t.Context()).Err() == nil }, time.Minute, 10*time.Millisecond)
 }
 
 func (s *server) socket() string { return filepath.Join(s.folder, "socket") }
@@ -73,6 +73,7 @@ func (s *server) client(t *testing.T, options *redis.Options) *redis.Client {
 	if options == nil {
 		options = &redis.Options{}
 	}
+	options.ReadTimeout, options.DialTimeout = time.Minute, time.Minute // a busy machine can miss the defaults
 	options.Network, options.Addr = "unix", s.socket()
 	client := redis.NewClient(options)
 	t.Cleanup(func() { _ = client.Close() })
