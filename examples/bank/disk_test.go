@@ -17,6 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // When this variable is set, the test binary runs the bank until its standard input ends. The tests that kill the bank
@@ -53,6 +54,7 @@ func TestASecondStartHasNothingToDo(t *testing.T) {
 }
 
 func TestTheNextRunFinishesAnInterruptedOne(t *testing.T) {
+	t.Parallel()
 	target, folder := startServer(t), t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -120,34 +122,39 @@ func TestTheFolderAlsoHasTheEvents(t *testing.T) {
 // The bank is killed again and again until it finishes. Its table is the same as without kills. KILLS sets the highest
 // number of kills, and SEED their times.
 func TestAKilledRunEndsWithTheSameTable(t *testing.T) {
+	t.Parallel()
 	t.Run("another server", func(t *testing.T) { killedRun(t, "-connect", startServer(t)) })
 	t.Run("embedded server", func(t *testing.T) { killedRun(t) })
 }
 
 func killedRun(t *testing.T, args ...string) {
 	t.Helper()
-	plan := kills.Make(t, 10)
+	plan := kills.Make(t, testenv.ByLane(4, 10))
+	require.Greater(t, plan.Kills, 1, "KILLS: only the second process continues a run")
 	events := strconv.Itoa(2000 * plan.Kills) // more than a process writes in a few milliseconds
-	args = append(args, "-db", t.TempDir(), "-events", events, "-seed", fmt.Sprint(plan.Seed))
+	args = append(args, "-events", events, "-seed", fmt.Sprint(plan.Seed), "-db", "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute+2*time.Second*time.Duration(plan.Kills))
 	defer cancel()
 
 	var progress []string
-	longest := 20 * time.Millisecond
-	for range plan.Kills {
-		if len(progress) == 0 { // on a slow machine the process needs more time to begin
-			longest += 20 * time.Millisecond
-		}
-		out, killed := runProcess(t, ctx, plan.Random, longest, args)
-		if !killed {
-			break
-		}
-		if _, line, ok := strings.Cut(out, "continue: "); ok {
-			line, _, _ = strings.Cut(line, "\n")
-			progress = append(progress, line)
+	// A run can finish before its second process is killed. Then the test begins again in a new folder, until ctx ends.
+	for len(progress) == 0 {
+		args[len(args)-1] = t.TempDir()
+		longest := 20 * time.Millisecond
+		for range plan.Kills {
+			if len(progress) == 0 { // on a slow machine the process needs more time to begin
+				longest += 20 * time.Millisecond
+			}
+			out, killed := runProcess(t, ctx, plan.Random, longest, args)
+			if !killed {
+				break
+			}
+			if _, line, ok := strings.Cut(out, "continue: "); ok {
+				line, _, _ = strings.Cut(line, "\n")
+				progress = append(progress, line)
+			}
 		}
 	}
-	require.NotEmpty(t, progress, "no killed process has continued an earlier run")
 	out, _ := runProcess(t, ctx, nil, 0, args)
 	require.Equal(t, table(t, "-events", events, "-seed", fmt.Sprint(plan.Seed)), cut(out))
 	t.Logf("seed %d: %d processes continued a run and were killed:\n%s", plan.Seed, len(progress), strings.Join(progress, "\n"))

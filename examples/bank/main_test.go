@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"regexp"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -69,7 +71,9 @@ func TestErrorWithoutProjections(t *testing.T) {
 
 func TestErrorWithoutServer(t *testing.T) {
 	var out bytes.Buffer
-	err := run(t.Context(), []string{"-connect", "tcp://admin:s3cret@127.0.0.1:1"}, &out)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.ByLane(50*time.Millisecond, time.Minute)) // or until connectTimeout
+	defer cancel()
+	err := run(ctx, []string{"-connect", "tcp://admin:s3cret@127.0.0.1:1"}, &out)
 	require.ErrorContains(t, err, "127.0.0.1:1")
 	require.NotContains(t, err.Error(), "s3cret")
 	require.ErrorContains(t, run(t.Context(), []string{"-events", "0"}, &out), "-events must be at least 1, got 0")

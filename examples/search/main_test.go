@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -73,10 +75,12 @@ func TestArticlesAreFound(t *testing.T) {
 func TestSearchesDuringARebuild(t *testing.T) {
 	folder := t.TempDir()
 	p := start(t, "-data", folder)
-	for i := range 300 {
+	articles := testenv.ByLane(100, 300)
+	for i := range articles {
 		require.Equal(t, "inserted", p.ask(fmt.Sprintf("write %d article number n%d", i, i)))
 	}
-	p.wait("find n299", "299: article number n299")
+	last := articles - 1
+	p.wait(fmt.Sprint("find n", last), fmt.Sprintf("%d: article number n%d", last, last))
 	for generation := 2; generation <= 4; generation++ {
 		require.Equal(t, fmt.Sprint("building generation ", generation), p.ask("rebuild"))
 		if generation == 3 {
@@ -84,7 +88,7 @@ func TestSearchesDuringARebuild(t *testing.T) {
 			p = start(t, "-data", folder)
 		}
 		for live := ""; live != fmt.Sprintf("generation %d answers searches", generation); live = p.ask("status") {
-			for _, n := range []int{0, 150, 299} {
+			for _, n := range []int{0, articles / 2, last} {
 				require.Equal(t, fmt.Sprintf("%d: article number n%d", n, n), p.ask(fmt.Sprint("find n", n)))
 			}
 		}
