@@ -2,13 +2,14 @@
 // requests:
 //
 //	go run -C bench ./servercost               # prints a table
-//	go run -C bench ./servercost -gate         # also fails when a ratio is 25% over its limit
+//	go run -C bench ./servercost -gate         # only the rows with a limit
 //	go run -C bench ./servercost -profile DIR  # also writes CPU profiles of the embedded server
 //
 // Each server runs in its own process. A load generator in another process sends requests that it has encoded before.
 // The cost of a server is the CPU time of its process, user and system. The absolute numbers depend on the machine. The
 // ratio compares the cheapest round of each server, because other work on the machine can only make a round more
-// expensive. The other columns are from the same round.
+// expensive. The other columns are from the same round. A limit is the highest ratio that an idle machine should show.
+// The command only prints it, because a busy machine can exceed it.
 //
 // The cost of the canned server depends mostly on how many requests arrive with one read. One row with a limit has the
 // client of this library with 1,024 callers, which sends their requests together. Other rows have a fixed number of
@@ -19,13 +20,11 @@
 package main
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -35,7 +34,7 @@ import (
 func main() {
 	var o options
 	flag.IntVar(&o.rounds, "rounds", 5, "how often each server is measured in each case")
-	flag.BoolVar(&o.gate, "gate", false, "measure only the cases with a limit, and fail when a ratio is 25% over its limit")
+	flag.BoolVar(&o.gate, "gate", false, "measure only the cases with a limit; a ratio over its limit is no error")
 	flag.StringVar(&o.profile, "profile", "", "folder for CPU profiles of the embedded server")
 	child := flag.String("child", "", "for internal use: run the server with this name")
 	memory := flag.Bool("memory", false, "for internal use, with -child: use the in-memory network")
@@ -73,46 +72,22 @@ type samples [len(servers)]sample
 
 func (s *samples) ratio() float64 { return float64(s[1].perOp()) / float64(s[0].perOp()) }
 
-const (
-	// noise is the factor that -gate allows for other work on the machine, which costs the embedded server more than
-	// the canned one.
-	noise = 1.25
-	// tries is how often -gate measures a case that is over its limit, because other work on the machine may end.
-	tries = 4
-)
-
 // compare measures all cases and prints them.
 func compare(o *options, out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprintln(w, "case\tserver\tCPU/op\tops/s\tallocs/op\tB/op\tratio\tlimit\t")
-	var over []string
 	for i := range cases {
 		c := &cases[i]
 		if o.gate && c.Limit == 0 {
 			continue
 		}
 		best, err := c.best(o)
-		for try := 1; err == nil && o.gate && try < tries && best.ratio() > noise*c.Limit; try++ {
-			var again samples
-			if again, err = c.best(o); err == nil && again.ratio() < best.ratio() {
-				best = again
-			}
-		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", c.Name, err)
 		}
 		c.print(w, &best)
-		if ratio := best.ratio(); c.Limit > 0 && ratio > noise*c.Limit {
-			over = append(over, fmt.Sprintf("%s: %.1f times the CPU time of the canned server, want at most %.0f", c.Name, ratio, c.Limit))
-		}
 	}
-	if err := w.Flush(); err != nil {
-		return err
-	}
-	if o.gate && len(over) > 0 {
-		return errors.New(strings.Join(over, "; "))
-	}
-	return nil
+	return w.Flush()
 }
 
 // best measures a case and returns the cheapest round of each server.
