@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/bench/contend"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // The program starts itself as a server or contender. In a test that is the test binary.
@@ -27,13 +28,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Every contender that can be built runs every case, first with the embedded server and then with the canned one.
+// Every contender that can be built runs every case, first with the embedded server and then with the canned one. The
+// fast lane has one case of each kind, and does not build the other client.
 func TestEveryContenderDoesEveryCase(t *testing.T) {
+	t.Chdir(testenv.ByLane(t.TempDir(), ".")) // the program builds the other client only in its own folder
+	names := testenv.ByLane("append1,async1024,read256borrowed,persistent", "")
+	chosen, err := choose(names)
+	require.NoError(t, err)
 	var progress, out strings.Builder
-	require.NoError(t, run([]string{"-strict", "-json", "-rounds", "1", "-time", "20ms"}, &out, &progress))
+	require.NoError(t, run([]string{"-strict", "-json", "-rounds", "1", "-time", "20ms", "-case", names}, &out, &progress))
 	var rows []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
-	require.Len(t, rows, len(cases)*len(contenders))
+	require.Len(t, rows, len(chosen)*len(contenders))
 	for _, r := range rows {
 		if r["error"] != nil {
 			require.Equal(t, peer, r["contender"])
@@ -103,6 +109,7 @@ func TestSpread(t *testing.T) {
 }
 
 func TestArguments(t *testing.T) {
+	t.Chdir(t.TempDir()) // so that the other client is not built
 	for args, want := range map[string]string{
 		"-case nothing": `unknown case "nothing"`,
 		"-rounds 0":     "must be more than 0, got 0",

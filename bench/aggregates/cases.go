@@ -131,14 +131,15 @@ func seed(ctx context.Context, s storage, p program, account string, events int,
 	return nil
 }
 
-// parallel calls f with the numbers below n, until the time end if there is one.
+// parallel calls f with the numbers below n, until the time end if there is one. Each caller makes at least one call,
+// also if a busy machine starts it after the end.
 func parallel(n int, end time.Time, f func(i int) error) (done int64, err error) {
 	var next, succeeded atomic.Int64
 	var all sync.WaitGroup
 	failed := make(chan error, callers)
 	for range callers {
 		all.Go(func() {
-			for end.IsZero() || time.Now().Before(end) {
+			for first := true; first || end.IsZero() || time.Now().Before(end); first = false {
 				i := int(next.Add(1)) - 1
 				if i >= n {
 					return

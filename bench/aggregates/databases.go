@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -57,7 +58,8 @@ const connections = 16
 
 // startDynalite installs and starts dynalite, a DynamoDB for tests.
 func startDynalite(ctx context.Context, folder string) (url string, stop func() error, err error) {
-	const source = "../../eventsrc/dynamostorage/testdata/dynalite"
+	_, file, _, _ := runtime.Caller(0) // the program can run in any folder
+	source := filepath.Join(filepath.Dir(file), "../../eventsrc/dynamostorage/testdata/dynalite")
 	modules, err := npm.Install(ctx, source)
 	if err != nil {
 		return "", nil, fmt.Errorf("cannot install dynalite; install node and npm first: %w", err)

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"math"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // The program starts itself as a server. In a test that is the test binary.
@@ -20,9 +23,10 @@ func TestMain(m *testing.M) {
 
 func TestEveryCase(t *testing.T) {
 	var out strings.Builder
-	// The long account has more than one page, and the number of events in the others passes a snapshot. PostgreSQL and
-	// dynalite may not be installed.
-	require.NoError(t, run(t.Context(), strings.Fields("-case server,memory,bolt,sqlite -rounds 1 -time 50ms -accounts 10 -events 5000"), &out))
+	// In the full lane, the long account has more than one page. The number of events in the others passes a snapshot.
+	// PostgreSQL and dynalite may not be installed.
+	size := testenv.ByLane("-time 5ms -accounts 3 -events 600", "-time 50ms -accounts 10 -events 5000")
+	require.NoError(t, run(t.Context(), strings.Fields("-case server,memory,bolt,sqlite -rounds 1 "+size), &out))
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")[1:]
 	for _, kind := range []string{"server", "memory", "bolt", "sqlite"} {
 		for _, load := range loads {
@@ -31,10 +35,13 @@ func TestEveryCase(t *testing.T) {
 				fields := strings.Fields(lines[0])
 				require.Len(t, fields, 7, lines[0])
 				require.Equal(t, []string{kind + "/" + load, l.name}, fields[:2])
-				for _, figure := range fields[2:] {
+				for i, figure := range fields[2:] {
 					n, err := strconv.ParseFloat(figure, 64)
 					require.NoError(t, err, lines[0])
-					require.Positive(t, n, lines[0])
+					require.False(t, math.IsNaN(n) || math.IsInf(n, 0), lines[0])
+					if i >= 2 { // on a busy machine, the rate and the ratio can be rounded to 0
+						require.Positive(t, n, lines[0])
+					}
 				}
 				lines = lines[1:]
 			}

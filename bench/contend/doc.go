@@ -68,7 +68,8 @@ type Load interface {
 // Turn limits one call of Load.Run, and collects the times of single appends.
 type Turn struct {
 	over  atomic.Bool
-	count bool // left is the number of steps
+	began atomic.Bool // Next was called
+	count bool        // left is the number of steps
 	left  atomic.Int64
 	times []time.Duration // of appends, with one in flight
 }
@@ -81,9 +82,10 @@ func newTurn(most int64) *Turn {
 }
 
 // Next reports whether to make another step: an append, a message, or a read of the whole stream. It is safe for
-// concurrent use.
+// concurrent use. The first step is always allowed, because on a busy machine the time can be over before it.
 func (t *Turn) Next() bool {
-	return !t.over.Load() && (!t.count || t.left.Add(-1) >= 0)
+	first := !t.began.Load() && !t.began.Swap(true)
+	return (first || !t.over.Load()) && (!t.count || t.left.Add(-1) >= 0)
 }
 
 // Took records the time of one append, for loads with one in flight. It ignores further times when its memory is full.
