@@ -1,9 +1,6 @@
-// Package compat holds what a later release must not break: programs that use the exported API of earlier commits, and
-// the command lines and HTTP routes of these commits. It has tests alone. The packages formats and sqlformats hold the
-// data that these commits stored. The section "Compatibility" of CONTRIBUTING.md says what is promised.
+// Package compat checks what a later release must not break: the exported names, command lines, environment variables,
+// keys of targets and HTTP routes of each released commit. It has only tests. Their data is in files that are named
+// after the commit, and these files never change.
 //
-// The files api_*_test.go use every exported name of the texts in the folder api. After a new text was added there,
-// this writes them:
-//
-//	go run ./tests/compat/apiuse
+// The package formats opens the data that these commits stored. docs/maintainers/compatibility.md says what is promised.
 package compat

@@ -1,15 +1,16 @@
 package compat
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/server"
@@ -17,19 +18,39 @@ import (
 
 // The files of routes have a request in each line, in the order in which the test makes them: the status that the
 // server of the commit answers with, the route, the path, the media type ("-" for none) and the body, with tabs between
-// them. All routes of the commit are there.
+// them. The first line can name a dialect, with or without AtomPub. The files of a commit have the routes that those of
+// earlier commits do not have. SCAVENGE in a path stands for the id of the last scavenge.
 func TestRoutes(t *testing.T) {
 	for _, name := range files(t, "routes") {
 		t.Run(name, func(t *testing.T) {
-			srv, err := server.Start(server.Config{Projections: true})
+			requests := lines(t, "routes/"+name)
+			cfg := server.Config{Projections: true, DB: t.TempDir()}
+			var err error
+			if dialect, ok := strings.CutPrefix(requests[0], "dialect "); ok {
+				dialect, cfg.EnableAtomPubOverHTTP = strings.CutSuffix(dialect, " with AtomPub")
+				cfg.Dialect, err = server.ParseDialect(dialect)
+				require.NoError(t, err)
+				cfg.Dialect.TLS, requests = false, requests[1:]
+			}
+			srv, err := server.Start(cfg)
 			require.NoError(t, err)
 			defer func() { require.NoError(t, srv.Close()) }()
-			for _, line := range lines(t, "routes/"+name) {
+			var scavenge struct {
+				ID string `json:"scavengeId"`
+			}
+			for _, line := range requests {
 				fields := append(strings.Split(line, "\t"), "") // many have no body
 				require.GreaterOrEqual(t, len(fields), 5, line)
 				method, _, _ := strings.Cut(fields[1], " ")
-				status, body := ask(t, srv.HTTPURL(), method, fields[2], fields[3], fields[4])
-				assert.Equal(t, fields[0], strconv.Itoa(status), "%s\n%s", line, body)
+				path := strings.ReplaceAll(fields[2], "SCAVENGE", scavenge.ID)
+				status, body := ask(t, srv.HTTPURL(), method, path, fields[3], fields[4])
+				// A scavenge writes its streams after the server has replied that it has begun.
+				for end := time.Now().Add(time.Minute); status == http.StatusNotFound && strings.Contains(path, "$scavenges") && time.Now().Before(end); {
+					<-time.After(5 * time.Millisecond)
+					status, body = ask(t, srv.HTTPURL(), method, path, fields[3], fields[4])
+				}
+				require.Equal(t, fields[0], strconv.Itoa(status), "%s\n%s", line, body)
+				_ = json.Unmarshal([]byte(body), &scavenge) // other replies leave it as it is
 			}
 			<-srv.Done() // the last request was to shut it down
 		})

@@ -11,7 +11,7 @@
 // tests/external/sqlformats does the same for listener/sqlstore. A cluster has its logs in memory only.
 //
 // Samples show what a certain commit stored, so they are written by the code of that commit. They never change
-// afterwards. The section "Compatibility" of CONTRIBUTING.md says when a new sample is due and how to write it.
+// afterwards. docs/maintainers/compatibility.md says when a new sample is due and how to write it.
 package main
 
 import (

@@ -1,10 +1,11 @@
-// Command apidump writes the exported names of each package to a file in the folder api. The diff of a change then
-// shows what users gain and lose:
+// Command apidump writes the exported names of each public package to a file in the folder api. The diff of a change
+// then shows what users gain and lose:
 //
 //	go run ./tests/repo/apidump
 //
-// A test fails if a file is out of date. Packages in the folders internal, examples and cmd and in nested modules
-// have no file, because users do not import them.
+// It covers the nested modules too. With a folder as its argument, it does the same for another checkout.
+//
+// A test in each module fails if a file is out of date, see internal/testkit/apicheck.
 package main
 
 import (
@@ -15,14 +16,17 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
+
+	"github.com/goeventstore/eventstore/internal/testkit/apicheck"
 )
 
-const module = "github.com/goeventstore/eventstore"
-
 func main() {
+	root := "."
+	if len(os.Args) > 1 {
+		root = os.Args[1]
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := write(ctx, ".")
+	err := write(ctx, root)
 	stop()
 	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, "apidump:", err)
@@ -30,55 +34,28 @@ func main() {
 	}
 }
 
-// write updates the files in the folder api.
+// write replaces the texts in the folder api.
 func write(ctx context.Context, root string) error {
-	want, err := dumps(ctx, root)
+	texts, err := apicheck.Texts(ctx, root)
 	if err != nil {
 		return err
 	}
-	have, err := files(root)
+	folder, err := os.OpenRoot(filepath.Join(root, "api"))
 	if err != nil {
 		return err
 	}
-	for name := range have {
-		if _, ok := want[name]; !ok {
-			if err := os.Remove(filepath.Join(root, "api", name)); err != nil {
-				return err
-			}
-		}
-	}
-	for name, text := range want {
-		if err := os.WriteFile(filepath.Join(root, "api", name), []byte(text), 0o644); err != nil { //nolint:gosec // as readable as the code
-			return err
-		}
-	}
-	return nil
-}
-
-// files returns the content of the files in the folder api by their names.
-func files(root string) (map[string]string, error) {
-	entries, err := os.ReadDir(filepath.Join(root, "api"))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, os.Mkdir(filepath.Join(root, "api"), 0o755) //nolint:gosec // as readable as the code
-	}
+	defer func() { _ = folder.Close() }()
+	old, err := fs.Glob(folder.FS(), "*.txt")
 	if err != nil {
-		return nil, err
+		return err
 	}
-	have := make(map[string]string, len(entries))
-	for _, e := range entries {
-		b, err := os.ReadFile(filepath.Join(root, "api", e.Name())) // #nosec G304 -- of this repository
-		if err != nil {
-			return nil, err
+	for _, name := range old {
+		if _, ok := texts[name]; !ok {
+			err = errors.Join(err, folder.Remove(name))
 		}
-		have[e.Name()] = string(b)
 	}
-	return have, nil
-}
-
-// fileName returns the name of the file for the package in this folder.
-func fileName(dir string) string {
-	if dir == "." {
-		return "eventstore.txt"
+	for name, text := range texts {
+		err = errors.Join(err, folder.WriteFile(name, []byte(text), 0o644))
 	}
-	return strings.ReplaceAll(dir, "/", "-") + ".txt"
+	return err
 }
