@@ -32,6 +32,9 @@ func TestComposeIsWhatContributingSays(t *testing.T) {
 	list, _, _ = strings.Cut(list, "\n\n")
 	require.Equal(t, profiles, all(list, "`([0-9.]+)`"))
 
+	nightly := all(read(".github/workflows/nightly.yml"), `(?m)^ +profile: \[(.*)\]$`)
+	require.Equal(t, []string{`"` + strings.Join(profiles, `", "`) + `"`}, nightly, "the workflow tests each server")
+
 	require.Equal(t, profiles, all(compose, `(?m)^  eventstore-(\S+):$`))
 	images := all(compose, `(?m)^    image: eventstore/eventstore:(\S+)$`)
 	require.Len(t, images, len(profiles))

@@ -1,0 +1,21 @@
+# CONTRIBUTING.md explains these targets.
+.PHONY: test check full lint fmt generate
+
+test: # the tests that need only Go
+	go test ./... ./chief/... ./plugin/otel/... ./atomicstore/atomicgrpc/...
+
+check: # the fast lane, which every change must pass
+	.ci/run
+
+full: # the full lane
+	.ci/run full
+
+lint:
+	.ci/run lint
+
+fmt:
+	"$$(go tool -C internal/tools -n golangci-lint)" fmt
+
+generate: # the code for .proto files, and api/
+	go generate work
+	go run ./tests/repo/apidump
