@@ -25,9 +25,9 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The files of commands have command lines of cmd/eventstore. Together with those of earlier commits, they
-// use every command and every flag of the commit that the file is named after. The test replaces the words in capitals.
-// After a tab, a line can have a regular expression that the output must match.
+// The files of commands have command lines of cmd/eventstore. Together with those of earlier commits, they use every
+// command and every flag of the commit that the file is named after. The test replaces the words in capitals. After a
+// tab, a line can have a regular expression that the output must match.
 func TestCommandLines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
