@@ -147,6 +147,9 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 	err = lease.Renew(first)
 	cancel()
 	if err != nil {
+		if ctx.Err() != nil { // the listener was stopped, and another instance should not wait for the lease to expire
+			release(ctx, lease)
+		}
 		return fmt.Errorf("%w: renew the lease: %w", errNoLease, err)
 	}
 	l.solved(leaseFails)
@@ -157,12 +160,16 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 	}
 	stopRenewing()
 	if !errors.Is(err, errNoLease) {
-		// If Release fails, the lease expires.
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
-		defer cancel()
-		_ = lease.Release(last)
+		release(ctx, lease)
 	}
 	return err
+}
+
+// release makes a lease free, also if ctx has ended. If that fails, the lease expires.
+func release(ctx context.Context, lease Lease) {
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
+	defer cancel()
+	_ = lease.Release(last)
 }
 
 // shortWait is how long a listener waits for the lease before it says so. The wait after another instance has stopped

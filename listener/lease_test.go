@@ -23,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/storetest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -73,6 +74,33 @@ func (l severableLease) Release(ctx context.Context) error {
 		return err
 	}
 	return l.Lease.Release(ctx)
+}
+
+// stoppingStore calls stop as soon as it has acquired a lease.
+type stoppingStore struct {
+	storetest.LeaserStore
+	stop func()
+}
+
+func (s stoppingStore) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+	defer s.stop()
+	return s.LeaserStore.Acquire(ctx, name, owner, ttl)
+}
+
+func TestAStopRightAfterAcquireReleasesTheLease(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		store, ok := listener.StreamStore(c, "checkpoint-").(storetest.LeaserStore)
+		require.True(t, ok)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: stoppingStore{store, stop}}, new(seen).handle)
+		require.NoError(t, err)
+		require.NoError(t, l.Run(ctx))
+		began := time.Now()
+		_, err = store.Acquire(t.Context(), "l", "next", time.Minute)
+		require.NoError(t, err)
+		require.Zero(t, time.Since(began))
+	})
 }
 
 // instance is a listener with the name l, as it would run in its own process.
@@ -479,7 +507,7 @@ func TestACheckpointsStreamStaysShort(t *testing.T) {
 // event must be applied exactly once and in order, and the events of two owners must not be mixed. The environment
 // variable SEEDS is the number of seeds, and SEED runs only one.
 func TestLeasesWithRandomFaults(t *testing.T) {
-	for seed := range faultnet.Seeds(t, 20) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(4, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 				const events = 200
