@@ -51,6 +51,10 @@ func TestAPersistentGroup(t *testing.T) {
 
 	a, err := admin.New(strings.Replace(srv.HTTPURL(), "//", "//admin:changeit@", 1))
 	require.NoError(t, err)
+	require.Eventually(t, func() bool { // a server parks a message some time after the consumer has asked for it
+		parked, err := a.Parked(ctx, "orders", "billing", 10)
+		return err != nil || len(parked) > 0
+	}, time.Minute, time.Millisecond)
 	parked, err := a.Parked(ctx, "orders", "billing", 10)
 	require.NoError(t, err)
 	require.Len(t, parked, 1)
