@@ -126,7 +126,7 @@ linters:
       - path: (^|/)(examples/|example_test\.go$)
         linters: [depguard, errcheck, contextcheck]
       # These tests use deprecated names, to check that older programs still compile and run.
-      - path: (^|/)tests/compat/
+      - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/
         linters: [staticcheck]
         text: SA1019
       # A sample closes its server and its client also when their context has ended.

@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -100,7 +101,7 @@ func (w *writer) check(t *testing.T, stored []int64, counts map[string]int) {
 // each writer sees the right state. The environment variable SEEDS is the number of runs, and SEED selects one.
 func TestWritersWithLostConnections(t *testing.T) {
 	counts := make(map[string]int)
-	for seed := range faultnet.Seeds(t, 10) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 10)) {
 		synctest.Test(t, func(t *testing.T) {
 			srv := eventstoretest.Run(t, eventstoretest.InMemory())
 			var mu sync.Mutex

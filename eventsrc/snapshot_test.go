@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -58,7 +59,7 @@ func ownerOf(e typed.Event[AccountEvent]) []string {
 // Several processes change accounts. Whatever they have in memory, and whatever snapshots they have stored, each state is
 // the same as one that is computed from all events.
 func TestASnapshotEqualsAReplay(t *testing.T) {
-	for seed := range faultnet.Seeds(t, 5) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 5)) {
 		onEachStorage(t, func(t *testing.T, storage eventsrc.Storage, snapshots eventsrc.SnapshotStorage) {
 			rnd := rand.New(rand.NewPCG(seed, 0))
 			type process struct {

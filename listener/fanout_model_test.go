@@ -447,7 +447,7 @@ func TestAFanoutFollowsItsModel(t *testing.T) {
 		return
 	}
 	set("rapid.checks", "5")
-	for seed := range faultnet.Seeds(t, 10) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(3, 10)) {
 		set("rapid.seed", strconv.FormatUint(seed<<20|1, 10)) // rapid uses the seeds after this one, and 0 means a random seed
 		rapid.Check(t, property)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -215,6 +216,7 @@ func TestRetryForeverGoesOnWhenTheBackoffStops(t *testing.T) {
 
 // A handler fails for a day. The log says so at once and then ever more rarely, and says when it works again.
 func TestALastingProblemIsLoggedAfterGrowingPauses(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
 		var log bytes.Buffer
 		c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))

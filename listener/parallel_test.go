@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -382,7 +383,7 @@ func TestTheDefaultKeyIsTheStream(t *testing.T) {
 // Handlers fail, panic and take long, connections are lost, and the listener pauses and restarts. The events of each
 // key must be handled in order and without a gap, and no checkpoint may be after an event that was not handled.
 func TestParallelWithRandomFaults(t *testing.T) {
-	for seed := range faultnet.Seeds(t, 20) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(4, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 				const events = 400

@@ -243,10 +243,10 @@ func TestACheckpointThatIsOlderThanItsMaxAge(t *testing.T) {
 		run()
 		m, err := c.Metadata(t.Context(), "checkpoint-l")
 		require.NoError(t, err)
-		m.MaxAge = 24 * time.Hour
+		m.MaxAge = time.Minute
 		_, err = c.SetMetadata(t.Context(), "checkpoint-l", m.Version, m)
 		require.NoError(t, err)
-		time.Sleep(48 * time.Hour)
+		time.Sleep(2 * time.Minute)
 		write(t, c, 3, 2)
 		run()
 		got.want(t, 0, 5)

@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -177,7 +178,7 @@ func TestTxStartIsSavedWhenTheStoreWorksAgain(t *testing.T) {
 // again. The environment variable SEEDS is the number of seeds, and SEED runs only one. A seed fixes the plan, but
 // not the order in which goroutines run, so use -count=100 to repeat a failure.
 func TestExactlyOnceUnderFire(t *testing.T) {
-	for seed := range faultnet.Seeds(t, 20) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(5, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 				const events = 300

@@ -203,6 +203,9 @@ func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
 // The leader of a cluster is killed twice while appends are pending.
 func TestTheOrderOfAppendsSurvivesNewLeaders(t *testing.T) {
 	forOrderCases(t, func(t *testing.T, o orderCase) {
+		if o.exact {
+			testenv.FullLaneOnly(t)
+		}
 		synctest.Test(t, func(t *testing.T) {
 			nodes := eventstoretest.Cluster(t, 3, reorderingServer()...)
 			c := nodes.Client(t, o.options(nodes)...)

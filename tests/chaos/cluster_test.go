@@ -95,7 +95,7 @@ func (p *clusterPlan) String() string {
 // after the run.
 func TestAClusterUnderFire(t *testing.T) {
 	var all clusterCount
-	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 20)) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 20)) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			p := newClusterPlan(seed)
 			h, trace := p.run(t, realClient)
