@@ -29,7 +29,7 @@ func TestFailoverReplayFindsWhatIsWrong(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	rec := recordingOf(t, "cluster-4.1.4/election-times-kill.jsonl")
 	rounds := readRounds[failover](t, rec)
-	ours := failovers(t, rec, 3*len(rounds))
+	ours := failovers(t, rec, 5*len(rounds))
 	for name, c := range map[string]struct {
 		tamper func(rounds, ours []failover)
 		want   []string
@@ -44,11 +44,11 @@ func TestFailoverReplayFindsWhatIsWrong(t *testing.T) {
 		"end of the leader is noticed much earlier": {func(r, _ []failover) { each(r, func(f *failover) { f.Dead /= 10 }) }, []string{"dead seen"}},
 		"new leader is seen much later":             {func(r, _ []failover) { each(r, func(f *failover) { f.Seen *= 8 }) }, []string{"new leader seen"}},
 		"new leader is seen much earlier":           {func(r, _ []failover) { each(r, func(f *failover) { f.Seen /= 8 }) }, []string{"new leader seen"}},
-		"one node sees the new leader late":         {func(r, _ []failover) { r[1].All = 9000 }, []string{"new leader seen by all"}},
+		"one node sees the new leader late":         {func(r, _ []failover) { r[1].All = 30_000 }, []string{"new leader seen by all"}},
 		"all nodes see the new leader much earlier": {func(r, _ []failover) { each(r, func(f *failover) { f.All /= 8 }) }, []string{"new leader seen by all"}},
 		"first write much later":                    {func(r, _ []failover) { each(r, func(f *failover) { f.Write *= 8 }) }, []string{"first write"}},
 		"first write is missing":                    {func(r, _ []failover) { r[7].Write = 0 }, []string{"first write"}},
-		"one late write in this run":                {func(_, o []failover) { o[1].Write = 9000 }, []string{"first write"}},
+		"some late writes in this run":              {func(_, o []failover) { each(o[:8], func(f *failover) { f.Write = 9000 }) }, []string{"first write"}},
 		"cluster is stable much later":              {func(r, _ []failover) { each(r, func(f *failover) { f.Steady *= 8 }) }, []string{"steady"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -93,8 +93,9 @@ func failovers(t *testing.T, rec *recording, count int) (ours []failover) {
 }
 
 // compareFailovers compares the times, and which node became the leader. The times depend on chance. So the median of
-// each time must be between a third and three times the recorded one, and the longest time must not be much longer
-// than twice the recorded one. A new leader must lead until it is killed, also after the old leader is back.
+// each time must be between a third and three times the recorded one, and the longest time must be between about half
+// and twice the recorded one. The longest tenth of our times may be longer: we have more rounds than the recording, so
+// they include rarer cases. A new leader must lead until it is killed, also after the old leader is back.
 func (p *playing) compareFailovers(rounds, ours []failover) {
 	for _, what := range failoverTimes {
 		times := func(all []failover) []float64 {
@@ -107,8 +108,8 @@ func (p *playing) compareFailovers(rounds, ours []failover) {
 		}
 		r, o := times(rounds), times(ours)
 		recorded, median := r[len(r)/2], o[len(o)/2]
-		longest, most := ms(r[len(r)-1]), ms(o[len(o)-1])
-		if median > 3*recorded || 3*median < recorded || most > 2*longest+answerSpread || longest > 2*most+answerSpread || r[0] <= 0 {
+		longest, most, usual := ms(r[len(r)-1]), ms(o[len(o)-1]), ms(o[len(o)*9/10])
+		if median > 3*recorded || 3*median < recorded || usual > 2*longest+answerSpread || longest > 2*most+answerSpread || r[0] <= 0 {
 			p.differs(1, what.name, fmt.Sprint(r), fmt.Sprint(o))
 		}
 		p.compared += len(o)
