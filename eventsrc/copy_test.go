@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -15,9 +16,13 @@ import (
 
 // Accounts move from a server to another one while programs change them.
 func TestCopyStreamsWhileProgramsRun(t *testing.T) {
-	t.Parallel() // two programs can append the same events at once, and then one waits for a timeout of the server
-	from := eventsrc.On(eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)).(eventsrc.Lister)
-	to := eventsrc.On(eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t))
+	// Two programs can append the same events at once, and then one waits for a timeout of the server.
+	synctest.Test(t, copyStreamsWhileProgramsRun)
+}
+
+func copyStreamsWhileProgramsRun(t *testing.T) {
+	from := eventsrc.On(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)).(eventsrc.Lister)
+	to := eventsrc.On(eventstoretest.Run(t, eventstoretest.InMemory()).Client(t))
 	const accounts, deposits = 20, 5
 	_, old := newAccounts(from, accountConfig{})
 	for i := range accounts {

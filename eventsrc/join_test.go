@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func newEvents(count int) []eventstore.EventData {
@@ -134,8 +136,10 @@ func TestAppendsToJoin(t *testing.T) {
 }
 
 func TestProgramsMoveToANewStorageWhileTheyRun(t *testing.T) {
-	t.Parallel() // two programs can append the same events at once, and then one waits for a timeout of the server
 	onEachStorage(t, func(t *testing.T, next eventsrc.Storage, _ eventsrc.SnapshotStorage) {
+		if strings.HasSuffix(t.Name(), "/server") { // of two equal appends, one waits for a timeout of the server
+			testenv.FullLaneOnly(t)
+		}
 		const programs, updates = 4, 10
 		events := newEvents(1200) // several pages
 		old := storageWith(t, events)

@@ -12,11 +12,13 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
 // The client gives up its calls after two attempts, and the server is away for a minute. No event may be missing.
 func TestAFanoutGoesOnWhenTheAttemptsOfTheClientAreSpent(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, writer *eventstore.Client) {
 		f := fanOut(t, srv.Client(t, eventstore.WithMaxAttempts(2)))
 		one := f.Attach(listener.AttachOptions{})

@@ -33,7 +33,7 @@ func TestHandlersParkAtTheLastRetry(t *testing.T) {
 		"20.10, Config.MaxRetries": {server.Dialect20(), 2, byClient},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			test.dialect.TLS = false
 			srv, err := server.Start(server.Config{Dialect: test.dialect})

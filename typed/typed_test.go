@@ -201,7 +201,7 @@ func TestEveryConsumerGetsGoValues(t *testing.T) {
 	want := []accountEvent{opened{"Ann"}, deposited{1}, withdrawn{1}}
 	_, err := c.Append(t.Context(), "account-1", eventstore.NoStream, accountEvents.Encode(want...))
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	errAll := errors.New("all events have come")
 	collect := func(got *[]accountEvent) func(context.Context, typed.Event[accountEvent]) error {

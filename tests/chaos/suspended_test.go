@@ -26,8 +26,9 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// suspendTime is how long a process is suspended. It is longer than the timeout of heartbeats.
-const suspendTime = 5 * time.Second
+// suspendTime is how long a process is suspended. It is longer than the timeout of heartbeats, which is shorter in the
+// fast lane.
+var suspendTime = testenv.ByLane(1500*time.Millisecond, 5*time.Second)
 
 // startProcess starts this program again to run one test, which does nothing unless it is started in this way.
 func startProcess(t *testing.T, test, argument string) (p *exec.Cmd, lines *bufio.Scanner) {
@@ -88,7 +89,7 @@ func countDials(dials *atomic.Int64) eventstore.Option {
 	})
 }
 
-// The process of the server is suspended for 5 s while a client appends. The client must notice that the server is
+// The process of the server is suspended while a client appends. The client must notice that the server is
 // silent and connect again, and each event must be stored once.
 func TestAServerThatStandsStill(t *testing.T) {
 	t.Parallel()
@@ -96,7 +97,8 @@ func TestAServerThatStandsStill(t *testing.T) {
 	var dials atomic.Int64
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c, err := eventstore.Connect(ctx, nextLine(t, lines, "serves "), countDials(&dials))
+	short := []eventstore.Option{eventstore.WithHeartbeat(100*time.Millisecond, 400*time.Millisecond)}
+	c, err := eventstore.Connect(ctx, nextLine(t, lines, "serves "), append(testenv.ByLane(short, nil), countDials(&dials))...)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
 	var want []uuid.UUID

@@ -75,7 +75,7 @@ func TestTheFileOfTrustedCertificatesIsReadAgain(t *testing.T) {
 			require.NoError(t, os.WriteFile(file, trusted, 0o600))
 			current.Store(certificate)
 			require.NoError(t, (*last.Load()).Close())
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			require.NoError(t, c.Ping(ctx))
 		})

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -205,6 +206,7 @@ func TestRawFramesCanBeLeftOut(t *testing.T) {
 // Requests that the recording only describes in words are left out, or sent as the bytes in the manifest. An entry
 // that does neither fails.
 func TestRequestsDescribedInWords(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel() // the test waits for a frame that does not come
 	lines, err := parseJSONL([]byte(`{"n": 1, "ms": 0, "event": "connected", "conn": "a"}
 {"n": 2, "ms": 1, "event": "step", "what": "a ping, byte by byte"}
@@ -237,6 +239,7 @@ func TestRequestsDescribedInWords(t *testing.T) {
 // Replies that depend on chance are not compared, but each request must have a reply of the right kind. An entry
 // without such replies fails.
 func TestRaces(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel() // the test waits for a frame that does not come
 	lines, err := parseJSONL([]byte(`{"n": 1, "event": "connected", "conn": "a"}
 {"n": 2, "conn": "a", "dir": "c2s", "cmd": 3, "name": "Ping", "flags": 0, "corr": "546981117bad09518ba015d6de3970f1", "auth": null, "payload": "01"}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -67,6 +68,9 @@ func TestReplayNewer(t *testing.T) {
 		rec.path = path.Join(newerName, rec.path)
 		rec.list, rec.rules = list, m.rules
 		t.Run(rec.path, func(t *testing.T) {
+			if base := path.Base(rec.path); (base == "slow-reader.jsonl" || base == "writes.jsonl") && !strings.Contains(rec.path, "23.10") {
+				testenv.FullLaneOnly(t) // these take seconds, and the newest version has the same cases
+			}
 			t.Parallel() // most of the time goes into waiting
 			replay(t, rec)
 			played.Add(1)

@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -290,6 +291,7 @@ func TestPersistentTimeout(t *testing.T) {
 
 // Acks must use the id of the link, also when its target does not exist.
 func TestPersistentLinks(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel() // the test mostly waits
 	_, client, stream := clientWithEvents(t, 3)
 	links := newStream("persistent-links")

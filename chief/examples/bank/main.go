@@ -1,12 +1,12 @@
 // Command bank keeps accounts with package chief. It starts everything that it needs, opens an account, and prints what
 // happens:
 //
-//	go run ./examples/bank
+//	go run ./chief/examples/bank
 //
 // The rules are in the folder rules. The folder node has the same rules in JavaScript. To use them, start
 // "node handler.js 50051" there, and then:
 //
-//	go run ./examples/bank -handler 127.0.0.1:50051
+//	go run ./chief/examples/bank -handler 127.0.0.1:50051
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Command readside fills two tables in PostgreSQL with the accounts of a bank and their bookings:
 //
-//	DATABASE_URL=postgres://postgres:secret@127.0.0.1/postgres go run ./examples/readside
+//	DATABASE_URL=postgres://postgres:secret@127.0.0.1/postgres go run ./chief/examples/readside
 //
 // If you have no database, start this one in another terminal. Ctrl-C removes it:
 //

@@ -11,6 +11,6 @@
 // After a change of package.json, run npm install to update package-lock.json. The file .npmrc keeps the names of
 // registries out of it.
 //
-// If GOEVENTSTORE_TEST_TCP has the target of a real server, the scenarios use that server. ".ci/run program" runs them
+// If GOEVENTSTORE_TEST_TCP has the target of a real server, the scenarios use that server. ".ci/run programs" runs them
 // with the embedded server in its own process, with its log on disk.
 package interop

@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/storetest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
@@ -79,6 +80,7 @@ func TestStoresPostgres(t *testing.T) {
 // With a stricter default isolation level of the database, a transaction that has waited for the row must still
 // succeed.
 func TestStoresPostgresSerializable(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel()
 	d := postgres(t)
 	d.source += " default_transaction_isolation=serializable"
@@ -166,6 +168,7 @@ func TestTokensGrowAfterTheRowIsDeleted(t *testing.T) {
 
 // A machine fails during a transaction. PostgreSQL has its locks and does not notice that it is gone.
 func TestLockOfAFailedMachineIsReleased(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	t.Parallel()
 	d := postgres(t)
 	const ttl = 5 * time.Second // PostgreSQL also ends the transaction if a busy machine pauses for this time
