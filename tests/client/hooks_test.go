@@ -111,13 +111,13 @@ func TestHooksAreCalledInOrder(t *testing.T) {
 		lines := w.take()
 		require.Len(t, lines, 6)
 		require.Equal(t, "start WriteEvents", lines[0])
-		require.ElementsMatch(t, []string{
+		require.ElementsMatch(t, []string{ // these come from different goroutines
 			"retry WriteEvents after 1 and 0s: connection lost: " + at + ": closed by the server",
 			"disconnect " + at + ": connection lost: " + at + ": closed by the server",
 			"dial " + at + " 0s: <nil>",
 			"connect " + at,
-		}, lines[1:5])
-		require.Contains(t, lines[5], "end WriteEvents at "+at+", attempts 2, sent 9, received ")
+			"end WriteEvents at " + at + ", attempts 2, sent 9, received 12, 0s: <nil>",
+		}, lines[1:])
 		s := c.Stats()
 		require.EqualValues(t, 1, s.Reconnects)
 		require.EqualValues(t, 1, s.LateFrames, "of both connections")

@@ -379,13 +379,20 @@ func (p *player) finish(conn string) {
 	p.extra(conn)
 }
 
-// sendUntilClosed sends until the server closes the connection of a client that does not read.
+// sendUntilClosed sends until the server closes the connection of a client that does not read. It repeats the last
+// read, as the recorded client did: how many replies fit before the server closes depends on the schedule.
 func (p *player) sendUntilClosed(l *line) {
 	p.t.Helper()
 	c := p.peer(l.conn)
-	pace := time.NewTicker(time.Millisecond)
+	frame := c.frame(c.id(), ping(""))
+	for i := range p.lines {
+		if last := &p.lines[i]; last.n == p.lastOf[l.conn] && last.command == messages.ReadStreamEventsForward {
+			frame = last.encode(last.body)
+		}
+	}
+	pace := time.NewTicker(20 * time.Millisecond)
 	defer pace.Stop()
-	for end := time.Now().Add(p.wait); c.tryWrite(c.frame(c.id(), ping(""))) == nil; <-pace.C {
+	for end := time.Now().Add(p.wait); c.tryWrite(frame) == nil; <-pace.C {
 		if time.Now().After(end) {
 			p.differs(l.n, "connection", "closed", "open")
 			return
