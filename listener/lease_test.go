@@ -238,10 +238,10 @@ func TestShortDisconnectKeepsTheLease(t *testing.T) {
 		require.Equal(t, listener.StateFollowing, first.Status().State)
 		require.Zero(t, first.Status().Failures, "the handler was not interrupted")
 		require.Equal(t, listener.StateWaiting, second.Status().State)
+		require.Empty(t, second.numbers)
 		for _, stop := range stops {
 			require.NoError(t, stop())
 		}
-		require.Empty(t, second.numbers)
 	})
 }
 
