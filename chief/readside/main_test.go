@@ -132,6 +132,17 @@ func (r *received) until(t *testing.T, id string, want ...uint32) {
 	require.Equal(t, want, r.of(id), id)
 }
 
+// upTo waits until the last revision of an entity that was received is last, and returns all of them.
+func (r *received) upTo(t *testing.T, id string, last uint32) (got []uint32) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
+		if got = r.of(id); len(got) > 0 && got[len(got)-1] == last {
+			return got
+		}
+		require.True(t, time.Now().Before(deadline), "%s has the revisions %v, and the last one must be %d", id, got, last)
+	}
+}
+
 // process runs the read sides of one process until stop is called.
 type process struct {
 	*readside.ReadSides

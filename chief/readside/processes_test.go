@@ -128,12 +128,7 @@ func TestAnotherNumberOfShards(t *testing.T) {
 		old.stop()
 		events(t, client, 1, all...)
 		for _, id := range all {
-			deadline := time.Now().Add(patience)
-			for r := after.of(id); (len(r) == 0 || r[len(r)-1] != 4) && time.Now().Before(deadline); r = after.of(id) {
-				time.Sleep(10 * time.Millisecond)
-			}
-			r := after.of(id)
-			require.NotEmpty(t, r)
+			r := after.upTo(t, id, 4)
 			for i := range r {
 				require.Equal(t, 4-uint32(len(r))+uint32(i)+1, r[i], "%s: %v", id, r)
 			}
@@ -185,14 +180,8 @@ func TestLostConnections(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		for _, id := range all {
-			deadline := time.Now().Add(patience)
-			for r := got.of(id); (len(r) == 0 || r[len(r)-1] != 30) && time.Now().Before(deadline); r = got.of(id) {
-				time.Sleep(10 * time.Millisecond)
-			}
-			r := got.of(id)
-			require.NotEmpty(t, r)
+			r := got.upTo(t, id, 30)
 			require.Equal(t, uint32(1), r[0])
-			require.Equal(t, uint32(30), r[len(r)-1], "%s: %v", id, r)
 			for i := 1; i < len(r); i++ {
 				require.LessOrEqual(t, r[i], r[i-1]+1, "%s: %v", id, r)
 			}

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -21,21 +22,21 @@ import (
 
 // The size of the load. Each connection has several subscriptions and one consumer of a group.
 const (
-	loadConnections   = 200
-	loadSubscriptions = 2000
-	loadGroups        = 50
-	loadStreams       = 20
-	loadEvents        = 50 // in each stream
-	loadData          = 4 << 10
-	loadBuffer        = 4  // the buffer and the page size of a subscription, in events
-	loadSlow          = 10 // one of so many consumers is fast; the others wait until all events are written
-	loadWindow        = 5
+	loadGroups  = 50
+	loadStreams = 20
+	loadEvents  = 50 // in each stream
+	loadData    = 4 << 10
+	loadBuffer  = 4  // the buffer and the page size of a subscription, in events
+	loadSlow    = 10 // one of so many consumers is fast; the others wait until all events are written
+	loadWindow  = 5
 )
+
+var loadConnections, loadSubscriptions = testenv.ByLane(100, 200), testenv.ByLane(1000, 2000)
 
 // heapBound is the highest allowed size of the heap while most consumers wait and the streams are much longer than
 // their buffers. It is the sum of what each part may hold.
 func heapBound() uint64 {
-	const (
+	var (
 		event   = loadData + 256 // with the frame and the data structures
 		twice   = 2              // a slice that grows can be twice as long as its content
 		log     = loadStreams * loadEvents * event * twice
@@ -48,10 +49,10 @@ func heapBound() uint64 {
 		reads      = 16<<10 + 64<<10    // the read buffers of both ends
 		goroutines = 16 << 10           // the goroutines of a connection
 	)
-	return log + readers + members + loadConnections*(pump+chunks+reads+goroutines)
+	return uint64(log + readers + members + loadConnections*(pump+chunks+reads+goroutines))
 }
 
-// 200 connections have 2,000 subscriptions and consume 50 groups at the same time. Some consumers are fast, and the
+// Many connections have ten subscriptions each, and consume 50 groups at the same time. Some consumers are fast, and the
 // others wait until all events are written. Each consumer must get each event once, and the memory must depend on the
 // buffers and not on the number of events.
 func TestManySubscriptionsAndGroupsAtOnce(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/scripted"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -134,7 +135,7 @@ func TestAllocReadPage(t *testing.T) {
 	page = (&messages.StreamPage{Next: 500, Last: 499, EndOfStream: true}).AppendTo(page)
 	c := canned(t, page)
 	ctx := context.Background()
-	got := mallocs(2_000, func() {
+	got := mallocs(testenv.ByLane(500, 2_000), func() {
 		slice, err := c.ReadPage(ctx, "stream", eventstore.Start, 500)
 		if err != nil || len(slice.Events) != 500 {
 			t.Fatal(len(slice.Events), err)
@@ -157,7 +158,7 @@ func TestAllocReadBorrowed(t *testing.T) {
 	c := canned(t, (&messages.StreamPage{Next: first, Last: first << 5}).AppendTo(page), offset)
 	ctx := context.Background()
 	const pages = 50
-	got := mallocs(20, func() {
+	got := mallocs(testenv.ByLane(5, 20), func() {
 		n := 0
 		for e, err := range c.ReadStream(ctx, "stream", eventstore.At(first), eventstore.Borrowed(), eventstore.PageSize(500), eventstore.Limit(500*pages)) {
 			if err != nil {

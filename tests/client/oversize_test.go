@@ -323,6 +323,7 @@ func TestPageThatTimesOutIsHalved(t *testing.T) {
 // Like a real server, the embedded server closes the connection when a page is larger than a frame. The client then
 // halves the page.
 func TestPagesOfTheEmbeddedServerLargerThanAFrame(t *testing.T) {
+	testenv.FullLaneOnly(t) // TestPageLargerThanAFrameIsHalved has the same with a scripted server
 	for name, read := range map[string]func(ctx context.Context, c *eventstore.Client) iter.Seq2[eventstore.ResolvedEvent, error]{
 		"forward": func(ctx context.Context, c *eventstore.Client) iter.Seq2[eventstore.ResolvedEvent, error] {
 			return c.ReadStream(ctx, "s", eventstore.Start)
@@ -335,9 +336,6 @@ func TestPagesOfTheEmbeddedServerLargerThanAFrame(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "forward" {
-				testenv.FullLaneOnly(t)
-			}
 			synctest.Test(t, func(t *testing.T) {
 				c := embedded(t)
 				for range 6 { // of which four fit a frame

@@ -71,6 +71,9 @@ func TestReplayNewer(t *testing.T) {
 			if base := path.Base(rec.path); (base == "slow-reader.jsonl" || base == "writes.jsonl") && !strings.Contains(rec.path, "23.10") {
 				testenv.FullLaneOnly(t) // these take seconds, and the newest version has the same cases
 			}
+			if strings.Contains(rec.path, "21.10") || strings.Contains(rec.path, "22.10") {
+				testenv.FullLaneOnly(t) // the fast lane has the oldest and the newest version
+			}
 			t.Parallel() // most of the time goes into waiting
 			replay(t, rec)
 			played.Add(1)

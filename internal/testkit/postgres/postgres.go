@@ -30,11 +30,14 @@ type Server struct {
 	in         io.Closer // ends the server when it is closed, also when this process ends
 }
 
-// Need skips the test if PostgreSQL is not installed. In CI the test fails instead.
+// Need skips the test unless the variable testenv.Postgres is set. Then the test fails if PostgreSQL is not installed.
 func Need(tb testing.TB) {
 	tb.Helper()
+	if testenv.Postgres.Get() == "" {
+		tb.Skipf("NOT TESTED: install PostgreSQL and set %s=1, as .ci/run does", testenv.Postgres)
+	}
 	if _, err := programs(); err != nil {
-		testenv.Missing(tb, err)
+		tb.Fatal(err)
 	}
 }
 

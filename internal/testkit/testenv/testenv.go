@@ -32,6 +32,8 @@ const (
 	ClusterControl Variable = "GOEVENTSTORE_TEST_CLUSTER_CTL"
 	// Full selects the full lane: long tests run too, and other tests use more events, seeds and faults.
 	Full Variable = "GOEVENTSTORE_TEST_FULL"
+	// Postgres makes the tests that start PostgreSQL run. Otherwise they are skipped.
+	Postgres Variable = "GOEVENTSTORE_TEST_POSTGRES"
 	// Node makes the tests that need the program node fail if it is missing. Otherwise they are skipped.
 	Node Variable = "GOEVENTSTORE_TEST_NODE"
 )

@@ -88,7 +88,7 @@ var databases atomic.Int32 // number of PostgreSQL databases
 // usual are the settings of an SQLite database that several processes use.
 var usual = []string{"busy_timeout(5000)", "journal_mode(wal)", "synchronous(off)"}
 
-// postgres creates a database. Without PostgreSQL, the test is skipped, or fails in CI.
+// postgres creates a database. See pg.Need for when the test is skipped.
 func postgres(t *testing.T) database {
 	t.Helper()
 	pg.Need(t)
