@@ -201,7 +201,7 @@ func (c *Client) exec(ctx context.Context, op string, r messages.Request, o call
 }
 
 // Close ends the client at once. Calls fail with ErrClosed, and subscriptions end. When Close returns, all goroutines
-// of the client have ended, except those that are calling a Hook or the function of WithCredentialsFunc. Close can be
+// of the client have ended, unless a Hook, the logger or the function of WithCredentialsFunc is being called. Close can be
 // called several times, and from such a function too.
 func (c *Client) Close() error {
 	c.transport.Close()

@@ -46,7 +46,7 @@ type (
 	OnCallEnd interface{ OnCallEnd(info CallEndInfo) }
 	// OnHeartbeat is called when the server has replied to a heartbeat of the client.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
-	// OnRetry is called before a call is sent again.
+	// OnRetry is called for each time that a call is sent again. The call does not wait for it, and may have ended by then.
 	OnRetry interface{ OnRetry(info RetryInfo) }
 	// OnLateFrame is called when a reply arrives after its call has ended.
 	OnLateFrame interface{ OnLateFrame(info LateFrameInfo) }

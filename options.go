@@ -70,8 +70,9 @@ func WithTLS(c *tls.Config) Option {
 // WithName sets the name of the connection, which the server shows in its statistics. Default: the name of the program.
 func WithName(name string) Option { return option(func(o *options) { o.Name = name }) }
 
-// WithLogger sets the logger for changes of the connection and for retries. The client never logs data or passwords.
-// Default: no log.
+// WithLogger sets the logger of the client, and of the listeners, workers and subscriptions that use the client. It gets
+// all records, also those below the level Warn. For no log, pass slog.New(slog.DiscardHandler). The client never logs data
+// or passwords. Default: warnings and errors go to slog.Default(), at most 10 a minute with the same message.
 func WithLogger(l *slog.Logger) Option { return option(func(o *options) { o.Logger = l }) }
 
 // WithTimeout sets how long one attempt of a call may wait for its reply, and how long each step of connecting may
@@ -203,7 +204,8 @@ func defaultOptions() *options {
 		MaxInFlightBytes:  64 << 20,
 		MaxWaiting:        -1,
 		GossipTimeout:     time.Second,
-		Logger:            slog.New(slog.DiscardHandler),
+		Logger:            transport.DefaultLogger(),
+		Workers:           new(transport.Workers),
 	}
 	return o
 }
@@ -220,8 +222,12 @@ func configure(t Target, opts []Option) (*options, error) {
 		}
 		option.apply(o)
 	}
-	err := o.check()
-	if err == nil && o.TLS == nil && o.TargetTLS.On {
+	if err := o.check(); err != nil {
+		return nil, err
+	}
+	o.Logger = o.Workers.Logger(o.Logger)
+	var err error
+	if o.TLS == nil && o.TargetTLS.On {
 		o.TLS, err = o.TargetTLS.Config()
 		o.LoadTLS = o.TargetTLS.Loader(o.TLS)
 	}
@@ -261,7 +267,7 @@ func (o *options) check() error {
 	case o.Backoff == nil:
 		return argument("WithBackoff: the function is nil")
 	case o.Logger == nil:
-		return argument("WithLogger: the logger is nil; for no log, leave the option out")
+		return argument("WithLogger: the logger is nil; for no log, pass slog.New(slog.DiscardHandler)")
 	case o.Dial == nil:
 		o.Dial = (&net.Dialer{}).DialContext
 	}

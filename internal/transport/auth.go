@@ -49,7 +49,7 @@ func (t *Transport) supplyCredentials(ctx context.Context) error {
 	defer cancel()
 	var user, password string
 	var err error
-	t.goroutines.CallFrom(ctx, func() { user, password, err = t.Supply(ctx) })
+	t.Workers.CallFrom(ctx, func() { user, password, err = t.Supply(ctx) })
 	if err != nil {
 		return fmt.Errorf("WithCredentialsFunc: %w", err)
 	}

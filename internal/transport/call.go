@@ -327,7 +327,7 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 }
 
 // finishLater is finish for a goroutine that holds a lock. finish needs the locks to send the next append.
-func (c *Call) finishLater(err error) { c.t.goroutines.Go(func() { c.finish(err) }) }
+func (c *Call) finishLater(err error) { c.t.Workers.Go(func() { c.finish(err) }) }
 
 // finish settles the call. The goroutine that makes the next step calls it once. The end of the context may settle an
 // async call at the same time.
@@ -364,7 +364,7 @@ func (c *Call) cancel() (last error) {
 	if timer := t.delayed[c]; timer != nil {
 		delete(t.delayed, c)
 		if timer.Stop() {
-			t.goroutines.Done()
+			t.Workers.Done()
 		}
 	}
 	t.mu.Unlock()

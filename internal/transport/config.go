@@ -22,7 +22,8 @@ type Config struct {
 	TLS      *tls.Config        // optional: nil connects without TLS
 	LoadTLS  func() *tls.Config // optional: returns the configuration for each connection, instead of TLS
 	Name     string             // the server shows it in its statistics
-	Logger   *slog.Logger
+	Logger   *slog.Logger       // from Workers.Logger
+	Workers  *Workers           // waits for the goroutines of the transport
 
 	User, Password string                                                       // optional: requests are anonymous without
 	Supply         func(ctx context.Context) (user, password string, err error) // optional: replaces User and Password

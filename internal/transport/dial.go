@@ -155,7 +155,7 @@ func (t *Transport) dialAddr(
 		}
 	}
 	if t.Observer.Dialed != nil {
-		t.goroutines.CallFrom(ctx, func() { t.Observer.Dialed(addr, time.Since(begun), err) })
+		t.Workers.CallFrom(ctx, func() { t.Observer.Dialed(addr, time.Since(begun), err) })
 	}
 	return c, err
 }

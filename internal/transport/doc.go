@@ -11,6 +11,7 @@
 //	failover.go      moving to another node when the current one does not lead
 //	leader_check.go  checking whether the connected node is still the leader
 //	workers.go       waiting for goroutines, while functions of the user may call Close
+//	log.go           the default logger
 //	call.go          Call: one request, its attempts and its result
 //	streams.go       how appends enter and leave the queues of their streams
 //	stream_queue.go  the pending appends to one stream, and their order

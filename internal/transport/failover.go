@@ -97,7 +97,7 @@ func (t *Transport) postHint(h hint) {
 func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *conn.Conn {
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t.goroutines.Go(func() { // when the old connection ends, the supervisor must reconnect instead
+	t.Workers.Go(func() { // when the old connection ends, the supervisor must reconnect instead
 		select {
 		case <-old.Done():
 			cancel()
@@ -118,7 +118,7 @@ func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *con
 	}
 	t.reconnects.Add(1)
 	t.publish(next)
-	t.goroutines.Go(func() {
+	t.Workers.Go(func() {
 		cause := fmt.Errorf("replaced by the connection to %s", next.Addr())
 		old.Retire(ctx, cause)
 		t.mu.Lock()

@@ -190,7 +190,7 @@ func (q *streamQueue) startTimer(d time.Duration) {
 		return
 	}
 	q.timerRuns = true
-	q.s.t.goroutines.Add(1)
+	q.s.t.Workers.Add(1)
 	if q.timer == nil {
 		q.timer = time.AfterFunc(d, q.timerEnded)
 	} else {
@@ -201,13 +201,13 @@ func (q *streamQueue) startTimer(d time.Duration) {
 func (q *streamQueue) stopTimer() {
 	if q.timerRuns && q.timer.Stop() {
 		q.timerRuns = false
-		q.s.t.goroutines.Done()
+		q.s.t.Workers.Done()
 	}
 }
 
 // timerEnded runs on the goroutine of the timer, without a lock.
 func (q *streamQueue) timerEnded() {
-	defer q.s.t.goroutines.Done()
+	defer q.s.t.Workers.Done()
 	q.s.mu.Lock()
 	q.timerRuns, q.pipeline.due, q.returning = false, true, 0
 	q.sendAndUnlock()

@@ -47,7 +47,7 @@ func (t *Transport) hold(c *Call) bool {
 	c.watchContext()
 	if !comparing {
 		r.streams.Add(1)
-		t.goroutines.Go(func() { t.compareAppends(stream) })
+		t.Workers.Go(func() { t.compareAppends(stream) })
 	}
 	return true
 }

@@ -216,7 +216,7 @@ func (c *Call) delay(calls, attempts int, cause error, from *conn.Conn) {
 	t.mu.Lock()
 	closed, moved := t.closed, t.live.Load() != from
 	if !closed && !moved {
-		t.goroutines.Add(1)
+		t.Workers.Add(1)
 		t.delayed[c] = time.AfterFunc(d, func() { t.submitDelayed(c) })
 	}
 	t.mu.Unlock()
@@ -230,7 +230,7 @@ func (c *Call) delay(calls, attempts int, cause error, from *conn.Conn) {
 
 // submitDelayed is called by the timer of a delayed call.
 func (t *Transport) submitDelayed(c *Call) {
-	defer t.goroutines.Done()
+	defer t.Workers.Done()
 	t.mu.Lock()
 	_, delayed := t.delayed[c]
 	delete(t.delayed, c)
@@ -247,7 +247,7 @@ func (t *Transport) queueDelayed() {
 			continue // submitDelayed is running already, and waits for mu
 		}
 		delete(t.delayed, c)
-		t.goroutines.Done()
+		t.Workers.Done()
 		t.queue.insert(c, true)
 		c.watchContext()
 	}

@@ -190,7 +190,7 @@ func (q *streamQueue) sendAndUnlock() {
 	for sent := 0; !q.sending; sent++ {
 		if sent == maxSends {
 			q.sending = true
-			s.t.goroutines.Go(func() {
+			s.t.Workers.Go(func() {
 				s.mu.Lock()
 				q.sending = false
 				q.sendAndUnlock()

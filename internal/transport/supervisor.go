@@ -182,7 +182,7 @@ func (t *Transport) publish(c *conn.Conn) {
 	t.mu.Unlock()
 	t.logState(state)
 	if t.Observer.Connected != nil {
-		t.goroutines.Call(func() { t.Observer.Connected(c.Addr()) })
+		t.Workers.Call(func() { t.Observer.Connected(c.Addr()) })
 	}
 }
 
@@ -213,7 +213,7 @@ func (t *Transport) markDisconnected(c *conn.Conn, cause error) {
 
 func (t *Transport) reportDisconnected(c *conn.Conn, cause error) {
 	if t.Observer.Disconnected != nil {
-		t.goroutines.Call(func() { t.Observer.Disconnected(c.Addr(), cause) })
+		t.Workers.Call(func() { t.Observer.Disconnected(c.Addr(), cause) })
 	}
 }
 

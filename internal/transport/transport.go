@@ -39,7 +39,6 @@ type Transport struct {
 	repeated    repeated           // appends that the server may have stored
 	running     context.Context    //nolint:containedctx // for work that serves several calls; Close ends it
 	stop        context.CancelFunc // ends the supervisor and its dials
-	goroutines  Workers            // the supervisor and the timers of delayed calls
 	authRefused bool               // the last server rejected the credentials; for the supervisor only
 	reconnects  atomic.Int64
 	draining    atomic.Bool // Shutdown was called
@@ -105,7 +104,7 @@ func Connect(ctx context.Context, cfg Config) (*Transport, error) {
 	supervised, stop := context.WithCancel(withWorker(ctx)) // ctx is for Connect only
 	t.stop, t.running = stop, supervised
 	t.publish(first)
-	t.goroutines.Go(func() { t.supervise(supervised, first) })
+	t.Workers.Go(func() { t.supervise(supervised, first) })
 	return t, nil
 }
 
@@ -196,7 +195,7 @@ func (t *Transport) Close() {
 	waiting := t.queue.takeAll()
 	for c, timer := range t.delayed {
 		if timer.Stop() {
-			t.goroutines.Done()
+			t.Workers.Done()
 		}
 		waiting = append(waiting, c)
 	}
@@ -214,7 +213,7 @@ func (t *Transport) Close() {
 	}
 	t.repeated.close()
 	t.stop()
-	t.goroutines.Wait()
+	t.Workers.Wait()
 }
 
 // Shutdown refuses new calls with ErrClosed. It waits until the calls in flight have ended, or until ctx ends, and
@@ -240,7 +239,11 @@ func (t *Transport) setState(s State) {
 }
 
 func (t *Transport) logState(s State) {
-	t.Logger.Info("connection state", slog.String("target", t.Target), slog.String("state", s.String()))
+	level := slog.LevelInfo
+	if s.Phase == Reconnecting {
+		level = slog.LevelWarn
+	}
+	t.Logger.LogAttrs(t.running, level, "connection state", slog.String("target", t.Target), slog.String("state", s.String()))
 }
 
 // errNoMoreWaits says that a backoff allows no further attempt.
