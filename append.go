@@ -2,13 +2,9 @@ package eventstore
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"unicode/utf16"
 	"unicode/utf8"
-
-	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -65,7 +61,7 @@ func (c *Client) AppendOne(ctx context.Context, stream string, expected Expected
 }
 
 // newAppend returns a call that is ready to be sent.
-func (c *Client) newAppend(stream string, expected ExpectedVersion, events []EventData, opts []CallOption) (*transport.Call, error) {
+func (c *Client) newAppend(stream string, expected ExpectedVersion, events []EventData, opts []CallOption) (*transport.Write, error) {
 	o, err := c.callOptions(opts)
 	if err != nil {
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
@@ -80,24 +76,24 @@ func (c *Client) newAppend(stream string, expected ExpectedVersion, events []Eve
 }
 
 // appendResult returns the result of an append that has ended with err.
-func (c *Client) appendResult(ctx context.Context, call *transport.Call, err error, opts []CallOption) (WriteResult, error) {
+func (c *Client) appendResult(ctx context.Context, call *transport.Write, err error, opts []CallOption) (WriteResult, error) {
 	stream, expected := call.Append.Stream, ExpectedVersion(call.Append.Expected)
 	if err != nil {
-		return WriteResult{}, callError(call, "append", stream, err)
+		return WriteResult{}, callError(&call.Call, "append", stream, err)
 	}
 	m := &call.Completed
 	switch m.Result {
 	case messages.Success:
 		return WriteResult{First: ExpectedVersion(m.First), Last: ExpectedVersion(m.Last), Position: Position{Commit: m.Commit, Prepare: m.Prepare}}, nil
 	case messages.WrongExpectedVersion:
-		failed := callError(call, "append", stream, wrongVersion(stream, expected, m.HasCurrent, m.CurrentVersion))
+		failed := callError(&call.Call, "append", stream, wrongVersion(stream, expected, m.HasCurrent, m.CurrentVersion))
 		if !failed.Unknown {
 			return WriteResult{}, failed
 		}
 		// The last event may be another one because an earlier attempt was stored.
 		return c.readBack(ctx, failed, expected, call.Append.Events, opts)
 	}
-	return WriteResult{}, callError(call, "append", stream, resultError(m.Result, m.Message))
+	return WriteResult{}, callError(&call.Call, "append", stream, resultError(m.Result, m.Message))
 }
 
 func wrongVersion(stream string, expected ExpectedVersion, known bool, actual int64) error {
@@ -108,7 +104,7 @@ func wrongVersion(stream string, expected ExpectedVersion, known bool, actual in
 	return e
 }
 
-func fillAppend(call *transport.Call, stream string, expected ExpectedVersion, events []EventData) error {
+func fillAppend(call *transport.Write, stream string, expected ExpectedVersion, events []EventData) error {
 	if err := checkStream(stream); err != nil {
 		return err
 	}
@@ -123,12 +119,8 @@ func fillAppend(call *transport.Call, stream string, expected ExpectedVersion, e
 		if err := e.check(); err != nil {
 			return fmt.Errorf("events[%d]: %w", i, err)
 		}
-		id := e.ID
-		if id == (uuid.UUID{}) {
-			id = newEventID()
-		} else {
-			call.OwnIDs = true
-		}
+		id, kind := e.useID()
+		call.IDs = max(call.IDs, kind)
 		contentType := int32(0)
 		if e.JSON {
 			contentType = 1
@@ -183,14 +175,4 @@ func utf16Length(s string) int {
 		n += utf16.RuneLen(r)
 	}
 	return n
-}
-
-// newEventID returns a random id. The generator of math/rand takes a fifth of the time of the system's generator. It is
-// good enough, because an event id is not a secret.
-func newEventID() (id uuid.UUID) {
-	binary.LittleEndian.PutUint64(id[:8], rand.Uint64())
-	binary.LittleEndian.PutUint64(id[8:], rand.Uint64())
-	id[6] = id[6]&0x0f | 0x40
-	id[8] = id[8]&0x3f | 0x80
-	return id
 }

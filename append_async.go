@@ -10,7 +10,7 @@ import (
 // PendingWrite is an append that AppendAsync has started. Only one goroutine at a time may use it.
 type PendingWrite struct {
 	c      *Client
-	call   *transport.Call // nil when the result is known
+	call   *transport.Write // nil when the result is known
 	result WriteResult
 	err    error
 }

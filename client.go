@@ -161,7 +161,7 @@ func (c *Client) Ping(ctx context.Context) error {
 // credentials.
 func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	o, err := c.callOptions(opts)
-	if err == nil && o.credentials == nil {
+	if err == nil && o.credentials == nil && c.transport.Credentials() == nil {
 		err = argument("no credentials to check: use WithCredentials for the client, or As for one call")
 	}
 	if err != nil {

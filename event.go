@@ -23,7 +23,8 @@ type EventData struct {
 	JSON           bool      // says that Data is JSON. Data is not validated
 	Data, Metadata []byte
 
-	err error // from JSONEvent or WithMetadata
+	err  error   // from JSONEvent or WithMetadata
+	made *madeID // from WithNewID
 }
 
 // JSONEvent returns an event with a new id and with v, encoded as JSON, as its data. If v cannot be encoded, the append
@@ -33,7 +34,7 @@ func JSONEvent(eventType string, v any) EventData {
 	if err != nil {
 		err = fmt.Errorf("encode event %q as JSON: %w", eventType, err)
 	}
-	return EventData{ID: uuid.New(), Type: eventType, JSON: true, Data: data, err: err}
+	return EventData{Type: eventType, JSON: true, Data: data, err: err}.WithNewID()
 }
 
 // WithMetadata returns the event with v, encoded as JSON, as its metadata. The projections of the server use the keys

@@ -106,6 +106,11 @@ func WithMaxInFlight(n int) Option { return option(func(o *options) { o.MaxInFli
 // larger than the limit is sent when no other append is in flight. Default: 64 MiB.
 func WithMaxInFlightBytes(n int) Option { return option(func(o *options) { o.MaxInFlightBytes = n }) }
 
+// WithBatches sets whether pending appends to one stream may share a request, which makes them several times faster.
+// A cluster before 23.10 can keep only the first part of a request when its leader fails. docs/appending.md says when
+// to use this option. Default: yes with a single node, and with a cluster whose gossip reports 23.10 or later.
+func WithBatches(yes bool) Option { return option(func(o *options) { o.Batches = &yes }) }
+
 // WithQueue limits how many calls may wait because of WithMaxInFlight or WithMaxInFlightBytes, or for a connection.
 // Further calls fail with ErrQueueFull. A call that was already sent, and waits for its next attempt, does not fail for
 // this reason. Default: no limit.
@@ -284,7 +289,7 @@ type CallOption interface {
 type ReadOption interface{ applyRead(*readOptions) }
 
 type callOptions struct {
-	credentials []byte
+	credentials []byte // nil for those of the client
 	anyNode     bool
 	nested      bool // the call belongs to an operation that is in flight already
 	err         error
@@ -379,7 +384,7 @@ func nestedRead(opts []CallOption, more ...ReadOption) []ReadOption {
 
 // defaultCall returns the options for a call without any.
 func (c *Client) defaultCall() callOptions {
-	return callOptions{credentials: c.transport.Credentials(), anyNode: c.anyNode}
+	return callOptions{anyNode: c.anyNode}
 }
 
 // callOptions returns the options for a call. It allocates nothing for a call without options, because the result

@@ -69,7 +69,7 @@ func (c *Client) startsWith(ctx context.Context, stream string, from int64, even
 			first = o.Number
 		}
 		if o.ID != events[n].ID {
-			if first > from { // earlier events are truncated
+			if first > from || n > 0 { // earlier events are truncated, or the server has stored only the first ones
 				return 0, false, errUndecided
 			}
 			return 0, false, nil
@@ -91,7 +91,7 @@ func (c *Client) findInLastEvents(ctx context.Context, stream string, events []m
 			return 0, false, err
 		}
 		if s.add(e.Original()); s.left == 0 {
-			return s.first[0], true, nil
+			return s.found[0].First, true, nil
 		}
 	}
 	return 0, false, errUndecided
@@ -103,7 +103,7 @@ const clockDifference = time.Minute
 
 // findStored looks for appends that the server may have stored; see transport.Config.FindStored. It reads backward to
 // the time when the oldest of them was first sent. It reads at most readBackLimit events more than the appends have.
-func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*transport.Call) []int64 {
+func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*transport.Write) []transport.Found {
 	var since time.Time
 	limit := int64(readBackLimit)
 	wanted := make([][]messages.NewEvent, len(appends))
@@ -120,7 +120,7 @@ func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*
 	}
 	s := newStoredSearch(wanted)
 	if s.left == 0 {
-		return s.first
+		return s.found
 	}
 	since = since.Add(-clockDifference)
 	call := callOption(func(o *callOptions) {
@@ -129,33 +129,32 @@ func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*
 	var oldest *Event
 	for e, err := range c.ReadStream(ctx, appends[0].Append.Stream, End, call, RawLinks(), Backward(), PageSize(100), Limit(limit)) {
 		if err != nil {
-			return s.first // the server must recognize the others
+			return s.found // the server must recognize the others
 		}
 		oldest = e.Original()
 		if s.add(oldest); s.left == 0 || oldest.Created.Before(since) {
-			return s.first
+			return s.found
 		}
 	}
 	if oldest != nil && int64(len(s.read)) < limit {
 		s.findTruncated(oldest.Number)
 	}
-	return s.first
+	return s.found
 }
 
 // storedSearch finds appends in a stream that is read backward.
 type storedSearch struct {
 	appends [][]messages.NewEvent
-	first   []int64             // of each append: the number of its first event, or -1 if it was not found yet
-	left    int                 // how many appends were not found yet
+	found   []transport.Found   // of each append: its longest part so far
+	left    int                 // how many appends were not found whole yet
 	starts  map[uuid.UUID][]int // indexes of the appends that begin with this id
 	read    []uuid.UUID         // the ids of the events that were read, from the last one on
 }
 
 // newStoredSearch returns a search for appends. It ignores those without events.
 func newStoredSearch(appends [][]messages.NewEvent) *storedSearch {
-	s := &storedSearch{appends: appends, first: make([]int64, len(appends)), starts: make(map[uuid.UUID][]int)}
+	s := &storedSearch{appends: appends, found: make([]transport.Found, len(appends)), starts: make(map[uuid.UUID][]int)}
 	for i, events := range appends {
-		s.first[i] = -1
 		if len(events) > 0 {
 			s.left++
 			s.starts[events[0].ID] = append(s.starts[events[0].ID], i)
@@ -168,10 +167,7 @@ func newStoredSearch(appends [][]messages.NewEvent) *storedSearch {
 func (s *storedSearch) add(e *Event) {
 	s.read = append(s.read, e.ID)
 	for _, i := range s.starts[e.ID] {
-		if s.first[i] < 0 && s.endsWith(s.appends[i]) {
-			s.first[i] = e.Number
-			s.left--
-		}
+		s.compare(i, 0, e.Number)
 	}
 }
 
@@ -179,24 +175,23 @@ func (s *storedSearch) add(e *Event) {
 // first event that can be read.
 func (s *storedSearch) findTruncated(oldest int64) {
 	for i, events := range s.appends {
-		for gone := 1; s.first[i] < 0 && gone < len(events) && int64(gone) <= oldest; gone++ {
-			if s.endsWith(events[gone:]) {
-				s.first[i] = oldest - int64(gone)
-				s.left--
-			}
+		for gone := 1; gone < len(events) && int64(gone) <= oldest; gone++ {
+			s.compare(i, gone, oldest)
 		}
 	}
 }
 
-// endsWith reports whether the event that was added last and those after it in the stream are the events of an append.
-func (s *storedSearch) endsWith(events []messages.NewEvent) bool {
-	if len(events) > len(s.read) {
-		return false
+// compare compares the events of append i, from the index from on, with the event that was added last and those after
+// it in the stream. number is that of this event.
+func (s *storedSearch) compare(i, from int, number int64) {
+	events, n := s.appends[i], from
+	for last := len(s.read) - 1; n < len(events) && last >= 0 && events[n].ID == s.read[last]; last-- {
+		n++
 	}
-	for i := range events {
-		if events[i].ID != s.read[len(s.read)-1-i] {
-			return false
+	if n > from && n > s.found[i].Events {
+		s.found[i] = transport.Found{First: number - int64(from), Events: n}
+		if n == len(events) {
+			s.left--
 		}
 	}
-	return true
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/transport"
@@ -88,13 +87,7 @@ func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
 	if err := e.check(); err != nil {
 		return to, err
 	}
-	id := e.ID
-	if id == (uuid.UUID{}) {
-		var err error
-		if id, err = uuid.NewRandom(); err != nil {
-			return to, fmt.Errorf("make an event id: %w", err)
-		}
-	}
+	id, _ := e.useID()
 	contentType := int32(0)
 	if e.JSON {
 		contentType = 1

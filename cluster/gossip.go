@@ -60,6 +60,7 @@ type Gossip struct {
 	port string
 
 	tcpNeedsOption atomic.Bool // see TCPNeedsOption
+	whole, ordered atomic.Bool // see WriteGuarantees
 
 	mu       sync.Mutex
 	known    []seed              // the members in the last document
@@ -187,6 +188,11 @@ func (g *Gossip) Failed(addr string, connected bool) {
 // TCPNeedsOption reports whether the nodes accept TCP connections only with an option. That is so from 20.6 on, and
 // some of these versions advertise the TCP port even when it is closed. It is false before a node has replied.
 func (g *Gossip) TCPNeedsOption() bool { return g.tcpNeedsOption.Load() }
+
+// WriteGuarantees reports how the cluster handles writes, according to the last gossip. whole says that a request is
+// stored completely or not at all, also when the leader fails. That is so from 23.10 on. ordered says that the requests
+// of a connection are handled in their order. That is so up to 5.0. Both are false before a node has replied.
+func (g *Gossip) WriteGuarantees() (whole, ordered bool) { return g.whole.Load(), g.ordered.Load() }
 
 // Members returns the members of the cluster, including dead ones, as the first node that replies describes them.
 func (g *Gossip) Members(ctx context.Context) (members []Member, err error) {

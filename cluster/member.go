@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,7 +29,7 @@ const (
 	maxMembers  = 256
 )
 
-// document is the reply to GET /gossip?format=json. It has only the keys that Member needs, so that a change of others
+// document is the reply to GET /gossip?format=json. It has only the keys that the client needs, so that a change of others
 // does no harm.
 type gossipDocument struct {
 	Members []struct {
@@ -37,6 +38,7 @@ type gossipDocument struct {
 		ExternalTCPIP         string `json:"externalTcpIp"`
 		ExternalTCPPort       int    `json:"externalTcpPort"`
 		ExternalSecureTCPPort int    `json:"externalSecureTcpPort"`
+		Version               string `json:"esVersion"` // from 23.10 on
 		gossipdoc.HTTP
 	} `json:"members"`
 }
@@ -64,6 +66,28 @@ func parse(b []byte) ([]Member, error) {
 		}
 	}
 	return members, nil
+}
+
+// writeGuarantees returns what all nodes of a document that are alive guarantee; see Gossip.WriteGuarantees.
+func writeGuarantees(b []byte) (whole, ordered bool) {
+	var d gossipDocument
+	if json.Unmarshal(b, &d) != nil {
+		return false, false
+	}
+	nodes, newer, older := 0, 0, 0
+	for _, m := range d.Members {
+		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet counts as a manager
+			continue
+		}
+		nodes++
+		var major, minor int
+		if _, err := fmt.Sscanf(m.Version, "%d.%d", &major, &minor); err == nil && (major > 23 || major == 23 && minor >= 10) {
+			newer++
+		} else if m.EndPointIP == "" && !slices.Contains([]string{"Leader", "PreLeader", "Follower"}, m.State) {
+			older++ // it has the keys and the states of the versions that say Master
+		}
+	}
+	return nodes > 0 && newer == nodes, nodes > 0 && older == nodes
 }
 
 // address returns host:port, or "" when the two are not a valid address.

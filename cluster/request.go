@@ -93,6 +93,9 @@ func (g *Gossip) fetchMembers(ctx context.Context, s seed, address string) ([]Me
 		return nil, fmt.Errorf("the reply has more than %d bytes", maxDocument)
 	}
 	g.tcpNeedsOption.Store(bytes.Contains(b, []byte(`"httpEndPointIp"`))) // servers before 20.6 do not have this key
+	whole, ordered := writeGuarantees(b)
+	g.whole.Store(whole)
+	g.ordered.Store(ordered)
 	return parse(b)
 }
 

@@ -8,8 +8,6 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/google/uuid"
-
 	"github.com/goeventstore/eventstore"
 )
 
@@ -100,7 +98,7 @@ func (r *Registry[E]) encodeAll(keys keyring, values []E) NewEvents {
 }
 
 func (r *Registry[E]) encode(keys keyring, v E) eventstore.EventData {
-	e := eventstore.EventData{ID: uuid.New()}
+	e := eventstore.EventData{}.WithNewID()
 	if r.toRaw != nil {
 		raw := r.toRaw(v)
 		e.Type, e.JSON, e.Data = raw.Type, raw.JSON, raw.Data

@@ -35,6 +35,11 @@ var keys = []key{
 	{"maxInFlight", number(func(o *Options) *int { return &o.MaxInFlight }, 1)},
 	{"maxInFlightBytes", number(func(o *Options) *int { return &o.MaxInFlightBytes }, 1)},
 	{"queue", number(func(o *Options) *int { return &o.MaxWaiting }, 0)},
+	{"batches", func(o *Options, v string) error {
+		yes, err := parseBool(v)
+		o.Batches = &yes
+		return err
+	}},
 	{"failFast", boolean(func(o *Options) *bool { return &o.FailFast })},
 	{"readOnly", boolean(func(o *Options) *bool { return &o.ReadOnly })},
 	{"authenticate", boolean(func(o *Options) *bool { return &o.Authenticate })},

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/pause"
@@ -58,9 +57,6 @@ func (c *Call) Wait(ctx context.Context) bool {
 	if c.t.Observer.CallEnded != nil {
 		c.reportEnd(c.async.ctx, c.err) //nolint:contextcheck // the context of the call, not that of Wait
 	}
-	if errors.Is(c.err, ErrNotAuthenticated) {
-		c.t.tryRenewCredentials(ctx, c.credentials) // for the next calls
-	}
 	return true
 }
 
@@ -98,7 +94,11 @@ func (c *Call) finishAsync(err error) {
 	if c.async.stopWatching != nil {
 		c.async.stopWatching()
 	}
-	c.t.LeaveAppend(c)
+	if c.write != nil {
+		c.t.LeaveAppend(c.write)
+	} else {
+		c.t.Leave(false)
+	}
 	c.err = err
 	if c.async.state.Or(settled)&awaited != 0 {
 		c.done <- struct{}{}
@@ -106,8 +106,14 @@ func (c *Call) finishAsync(err error) {
 }
 
 // watchContext makes the end of the context settle an async call. It is called before the call may have to wait for
-// long, with the lock of the transport, of streams or of the call held.
+// long.
 func (c *Call) watchContext() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.watchContextLocked()
+}
+
+func (c *Call) watchContextLocked() {
 	if c.async.ctx != nil && c.async.stopWatching == nil {
 		c.async.stopWatching = context.AfterFunc(c.async.ctx, c.expire)
 	}
@@ -117,4 +123,4 @@ func (c *Call) watchContext() {
 func (c *Call) expired() bool { return c.async.ctx != nil && c.async.ctx.Err() != nil }
 
 // expire settles an async call whose context has ended, unless it is settled already.
-func (c *Call) expire() { c.finish(pause.ContextError(c.async.ctx, c.cancel())) }
+func (c *Call) expire() { c.wake(pause.ContextError(c.async.ctx, c.cancel())) }

@@ -28,6 +28,14 @@ func (t *Transport) Credentials() []byte {
 	return nil
 }
 
+// orOwn returns the credentials of a call, or those of the client if the call has none.
+func (t *Transport) orOwn(credentials []byte) []byte {
+	if credentials != nil {
+		return credentials
+	}
+	return t.Credentials()
+}
+
 // encodeCredentials encodes a user name and password. It returns nil for two empty strings.
 func encodeCredentials(user, password string) ([]byte, error) {
 	if user == "" && password == "" {

@@ -30,6 +30,7 @@ import (
 //	sent     the reply, or an error from the server             settled        Reply
 //	sent     NotHandled, or the server reports a write timeout  delayed        Reply, retry, delay
 //	sent     the attempt times out, or the connection is lost   sent [queued]  End, retry, submit
+//	sent     the credentials are rejected, and can be renewed   sent [queued]  Reply, renew, submit
 //	sent     the attempt times out before it is written         sent           Unsent
 //	held     the events are stored                              settled        compareAppends
 //	held     they are not found, or cannot be read              sent [queued]  compareAppends, submit
@@ -42,7 +43,8 @@ import (
 // if the queue is full. An append with Any or StreamExists is held instead of sent if the server may have stored it
 // already. Later appends to the same stream are held with it; see repeated.
 //
-// An append first enters the queue of its stream, which submits it alone or in a batch; see streamQueue.
+// The roles that only some calls have are types of their own: Write for an append, page for the read of a page, and
+// async for a call without a goroutine that waits.
 //
 // A queued call is in Transport.queue, a sent one in the table of a connection, a delayed one in Transport.delayed, and
 // a held one in Transport.repeated. The goroutine that removes the call from there makes the next step, so there is
@@ -54,20 +56,12 @@ import (
 type Call struct {
 	t            *Transport
 	request      messages.Request
-	credentials  []byte
+	credentials  []byte           // nil for those that the client has at each attempt
 	replyCommand messages.Command // the command of the reply; 0 for any
 	repeatable   bool             // the request may be sent again although the server may have carried it out; see replyTo
 
 	// Untimed removes the timeout of an attempt.
 	Untimed bool
-
-	// Append is the request of a call from BeginAppend, and Completed is the decoded reply. They are fields, so that an
-	// append needs no allocations.
-	Append    messages.Append
-	Completed messages.AppendCompleted
-
-	// OwnIDs says that the caller has chosen the id of an event in Append.
-	OwnIDs bool
 
 	// Stream is the stream of a request that does not name it, such as a commit. It is optional.
 	Stream string
@@ -77,23 +71,17 @@ type Call struct {
 	Answer messages.Reply
 	page   page
 
-	// Caller is for the package that makes the call. A pending append keeps its options here, so that it stays small.
-	Caller any
-
 	sequence   uint64
 	prev, next *Call  // neighbours in the queue
-	place      place  // of an append or a batch
-	batch      *batch // set if the call is the request of a batch
+	write      *Write // the append that the call is part of, or nil
 
-	mu          sync.Mutex // guards the fields up to history
-	abandoned   bool
-	ticket      conn.Ticket
-	compared    bool // the append may be sent again; see repeated
-	comparisons int  // how often it was compared with the stored events since the last attempt
+	mu        sync.Mutex // guards the fields up to history
+	abandoned bool
+	ticket    conn.Ticket
+	sentWith  []byte // the credentials of the last attempt
 	history
 
 	waits     backoff.BackOff // nil before the first pause
-	size      int64           // bytes that an append takes of Config.MaxInFlightBytes
 	startedAt time.Time       // for the observer
 	async     async
 
@@ -107,54 +95,31 @@ type Call struct {
 type history struct {
 	conn           *conn.Conn // of the last attempt
 	attempts       int
-	awaitsReply    bool      // the last attempt has no reply yet
-	replied        bool      // the last attempt has a reply, which may not have reached the caller yet
-	outcomeUnknown bool      // the server may have carried out an earlier attempt, and no reply says whether
-	sentAfter      time.Time // see SentAfter
-	lastErr        error     // why the last attempt has failed
-	received       int       // bytes in the body of the reply
-	extensions     int       // how often the timeout was extended, because the request was not written yet
+	awaitsReply    bool       // the last attempt has no reply yet
+	replied        bool       // the last attempt has a reply, which may not have reached the caller yet
+	outcomeUnknown bool       // the server may have carried out an earlier attempt, and no reply says whether
+	sentAfter      time.Time  // see SentAfter
+	lastErr        error      // why the last attempt has failed
+	received       int        // bytes in the body of the reply
+	extensions     int        // how often the timeout was extended, because the request was not written yet
+	renewed        bool       // Config.Supply has replaced credentials that the server rejected
+	comparedOn     *conn.Conn // the append may be sent again on this connection; see repeated
+	comparisons    int        // how often it was compared with the stored events since the last attempt
 }
 
-// page has the additional fields of a call that reads a page of events.
-type page struct {
-	count    *int32 // the field of the request with the number of events
-	buffer   []byte // optional memory for the body of the reply
-	timeouts int    // attempts that timed out while much data arrived; see conn.SlowError
-	losses   int    // attempts that ended with the connection, before the reply began to arrive
-	wanted   int32  // the number of events before it was halved because of these; 0 if it was not
-	cleared  bool   // the page is not the cause of lost connections
+// setHistory gives c the history of another call.
+func (c *Call) setHistory(h *history) {
+	c.mu.Lock()
+	c.history, c.ticket = *h, 0 // no ticket, so that cancelling c does not cancel the other call
+	c.mu.Unlock()
 }
 
-// Page says that the request is for a page of events. If the page is larger than a frame may be, or does not arrive in
-// time, the call is repeated with half of count. buffer is optional memory for the body of the reply. The caller must
-// not use either before the call is settled.
-func (c *Call) Page(count *int32, buffer []byte) { c.page.count, c.page.buffer = count, buffer }
-
-// Begin returns a new call for a request.
+// Begin returns a new call for a request. credentials is nil for those of the client.
 func (t *Transport) Begin(r messages.Request, credentials []byte) *Call {
 	c := t.calls.Get().(*Call)
 	c.request, c.credentials = r, credentials
 	c.replyCommand, c.repeatable = replyTo(r.Command())
 	return c
-}
-
-// BeginAppend returns a new call whose request is its field Append.
-func (t *Transport) BeginAppend(credentials []byte) *Call {
-	c := t.calls.Get().(*Call)
-	c.beginAppend(credentials)
-	return c
-}
-
-func (c *Call) beginAppend(credentials []byte) {
-	c.request, c.credentials = &c.Append, credentials
-	c.replyCommand, c.repeatable = messages.WriteEventsCompleted, true
-}
-
-// isAppend reports whether the call is from BeginAppend, or is the request of a batch.
-func (c *Call) isAppend() bool {
-	request, _ := c.request.(*messages.Append)
-	return request == &c.Append
 }
 
 // Recycle allows the transport to use a settled call again. The caller must not use the call any more, and may keep
@@ -172,18 +137,13 @@ func (c *Call) reset() bool {
 	if c.abandoned || c.async.stopWatching != nil {
 		return false
 	}
-	clear(c.Append.Events)
-	c.Append = messages.Append{Events: c.Append.Events[:0]}
-	c.request, c.credentials, c.waits, c.err = nil, nil, nil, nil
-	c.Answer, c.page, c.Untimed, c.Caller = messages.Reply{}, page{}, false, nil
-	c.OwnIDs, c.Stream, c.place, c.history = false, "", place{}, history{}
-	c.size, c.ticket, c.compared, c.comparisons = 0, 0, false, 0
+	c.request, c.credentials, c.sentWith, c.waits, c.err = nil, nil, nil, nil, nil
+	c.Answer, c.page, c.Untimed, c.Stream, c.history, c.ticket = messages.Reply{}, page{}, false, "", history{}, 0
 	c.async.reset()
 	return true
 }
 
-// Do sends the request and waits until the call is settled or ctx ends. If the server rejects the credentials, and the
-// transport can get others, the request is sent once more.
+// Do sends the request and waits until the call is settled or ctx ends.
 func (c *Call) Do(ctx context.Context) (err error) {
 	t := c.t
 	if t.ReadOnly && mayChange(c.request.Command()) {
@@ -193,25 +153,10 @@ func (c *Call) Do(ctx context.Context) (err error) {
 		ctx = c.reportStart(ctx)
 		defer func() { c.reportEnd(ctx, err) }()
 	}
-	err = c.settle(ctx)
-	switch {
-	case !errors.Is(err, ErrNotAuthenticated):
-	case t.renewCredentials(ctx, c.credentials):
-		c.mu.Lock()
-		c.credentials, c.err, c.replied = t.Credentials(), nil, false
-		c.mu.Unlock()
-		err = c.settle(ctx)
-	case t.running.Err() != nil:
-		err = ErrClosed
-	}
-	return err
-}
-
-func (c *Call) settle(ctx context.Context) error {
-	if err := c.t.checkCallCredentials(ctx, c.credentials); err != nil {
-		return err
-	}
-	if !c.isAppend() {
+	if c.write == nil { // EnterAppend has checked the credentials of an append
+		if err := t.checkCallCredentials(ctx, t.orOwn(c.credentials)); err != nil {
+			return err
+		}
 		if err := c.stayBehindAppends(ctx); err != nil {
 			return err
 		}
@@ -236,9 +181,8 @@ func (c *Call) settle(ctx context.Context) error {
 
 // send gives a new call its sequence number and submits it. An append may have to wait for earlier ones first.
 func (c *Call) send(ctx context.Context) {
-	if c.isAppend() {
-		c.place.ctxDone = ctx.Done()
-		c.t.streams.add(c)
+	if c.write != nil {
+		c.write.enqueue(ctx)
 		return
 	}
 	c.sequence = c.t.sequence.Add(1)
@@ -261,7 +205,7 @@ func (t *Transport) submit(c *Call) {
 	case c.isAbandoned(): // cancel would not find it in the queue any more
 	case t.FailFast:
 		refused = c.disconnected(t.state.Err)
-	case !t.queue.insert(c, c.place.admitted || c.wasSent()):
+	case !t.queue.insert(c, c.write != nil && c.write.admitted || c.wasSent()):
 		refused = ErrQueueFull
 	default:
 		c.watchContext() // the call may stay in the queue for long
@@ -303,17 +247,22 @@ func (c *Call) disconnected(cause error) error {
 func (c *Call) sendOn(on *conn.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.abandoned || c.t.hold(c) {
+	if c.abandoned {
 		return true
 	}
-	if c.batch != nil && c.batch.outdated {
-		c.finishLater(errOutdated)
-		return true
+	if w := c.write; w != nil {
+		if c.t.hold(w, on) {
+			return true
+		}
+		if err := w.refusal(); err != nil {
+			c.finishLater(err)
+			return true
+		}
 	}
-	c.conn, c.ticket = on, on.NextTicket()
+	c.conn, c.ticket, c.sentWith = on, on.NextTicket(), c.t.orOwn(c.credentials)
 	c.attempts++
 	c.awaitsReply = true
-	err := on.Call(c.ticket, c.request, c.credentials, c, c.Untimed)
+	err := on.Call(c.ticket, c.request, c.sentWith, c, c.Untimed)
 	if err == nil {
 		return true
 	}
@@ -332,8 +281,8 @@ func (c *Call) finishLater(err error) { c.t.Workers.Go(func() { c.finish(err) })
 // finish settles the call. The goroutine that makes the next step calls it once. The end of the context may settle an
 // async call at the same time.
 func (c *Call) finish(err error) {
-	if c.isAppend() {
-		c.t.streams.finish(c, err)
+	if c.write != nil {
+		c.t.streams.finish(c.write, err)
 		return
 	}
 	c.wake(err)
@@ -368,8 +317,8 @@ func (c *Call) cancel() (last error) {
 		}
 	}
 	t.mu.Unlock()
-	if c.isAppend() {
-		t.streams.remove(c)
+	if c.write != nil {
+		t.streams.remove(c.write)
 	}
 	return c.lastFailure()
 }
@@ -382,14 +331,20 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 	c.mu.Lock()
 	c.awaitsReply, c.replied = false, true
 	c.received = len(body)
+	on := c.conn
 	c.mu.Unlock()
 	if err := c.t.refusal(command, body); err != nil {
-		if command == messages.NotHandled {
-			c.t.reportHint(err)
+		switch command {
+		case messages.NotHandled:
+			if on != c.t.replaced.Load() { // otherwise the client would leave the node that it has just found
+				c.t.reportHint(err)
+			}
 			c.retry(err, false, true)
-			return
+		case messages.NotAuthenticated:
+			c.renew(err)
+		default:
+			c.finish(err)
 		}
-		c.finish(err)
 		return
 	}
 	if c.replyCommand != 0 && command != c.replyCommand && !refusesFilter(c.request.Command(), command) {
@@ -400,23 +355,15 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 		c.t.submit(c)
 		return
 	}
-	if !c.isAppend() {
-		c.Answer = messages.Reply{Command: command, Body: append(c.page.buffer, body...)}
-		c.finish(nil)
-		if len(body) >= largeReply {
-			runtime.Gosched() // without this, the caller would wait until the read loop has read the next reply
-		}
+	if c.write != nil {
+		c.write.decode(body)
 		return
 	}
-	if err := c.Completed.Decode(body); err != nil {
-		c.finishUnknown(fmt.Errorf("%w: %w", ErrProtocol, err))
-		return
-	}
-	if err := ResultTimeout(c.Completed.Result); err != nil {
-		c.retry(err, true, true)
-		return
-	}
+	c.Answer = messages.Reply{Command: command, Body: append(c.page.buffer, body...)}
 	c.finish(nil)
+	if len(body) >= largeReply {
+		runtime.Gosched() // without this, the caller would wait until the read loop has read the next reply
+	}
 }
 
 // finishUnknown settles the call with an error that does not say whether the server has carried out the request.
@@ -450,8 +397,8 @@ func (c *Call) reportStart(ctx context.Context) context.Context {
 
 func (c *Call) reportEnd(ctx context.Context, err error) {
 	end := CallEnd{Took: time.Since(c.startedAt), Err: err}
-	if c.isAppend() {
-		end.Sent = c.countBytes()
+	if c.write != nil {
+		end.Sent = c.write.countBytes()
 	} else if b, err := c.request.AppendTo(nil); err == nil {
 		end.Sent = len(b)
 	}

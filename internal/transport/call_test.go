@@ -12,7 +12,7 @@ import (
 // The context ends while the read loop handles the reply. The caller gets the error of the context, although the server
 // has stored the events.
 func TestAReplyThatTheCallerMissesLeavesTheResultUnknown(t *testing.T) {
-	transport, err := newTransport(Config{})
+	transport, err := newTransport(Config{Workers: new(Workers)})
 	require.NoError(t, err)
 	success, err := new(messages.AppendCompleted).AppendTo(nil)
 	require.NoError(t, err)

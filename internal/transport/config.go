@@ -39,18 +39,25 @@ type Config struct {
 	Backoff           func() backoff.BackOff
 	MaxInFlight       int
 	MaxInFlightBytes  int
-	MaxWaiting        int // calls that wait for a slot or a connection; -1 for any number
+	MaxWaiting        int   // calls that wait for a slot or a connection; -1 for any number
+	Batches           *bool // optional: nil lets describeServer decide
 	FailFast          bool
 	ReadOnly          bool
 	Authenticate      bool
 	Preference        cluster.Preference
 
-	// FindStored looks for appends among the last events of their stream, which is the same for all. For each append it
-	// returns the number of its first event, or -1. The credentials are those of the first append.
-	FindStored func(ctx context.Context, credentials []byte, appends []*Call) []int64
+	// FindStored looks for appends among the last events of their stream, which is the same for all. The credentials are
+	// those of the first append.
+	FindStored func(ctx context.Context, credentials []byte, appends []*Write) []Found
 
 	Observer Observer
 	Errors   Errors
+}
+
+// Found says where an append is in its stream.
+type Found struct {
+	First  int64 // the number of its first event
+	Events int   // how many of its events are there, from the first one on. 0 if it was not found
 }
 
 // Errors has functions that make errors whose types the caller defines.

@@ -13,14 +13,11 @@
 //	workers.go       waiting for goroutines, while functions of the user may call Close
 //	log.go           the default logger
 //	call.go          Call: one request, its attempts and its result
-//	streams.go       how appends enter and leave the queues of their streams
-//	stream_queue.go  the pending appends to one stream, and their order
-//	append_list.go   the lists of such a queue
-//	lone.go          appends that need no queue
-//	plan.go          which appends can share a request
+//	page.go          the part of a call that reads a page, and makes it smaller if necessary
+//	write.go         Write: a call that appends events
+//	streams.go       the queues of the streams, their lock and their timer
 //	batch.go         a request for several appends, and the result for each
-//	pipeline.go      several requests for one stream, when the server is distant
-//	reply_time.go    how distant the server is
+//	server.go        whether the server gets batches, and whether it keeps the order
 //	barrier.go       calls that stay behind earlier appends
 //	retry.go         when a call is sent again, and after which pause
 //	repeated.go      comparing appends with the stored events before they are sent again
@@ -36,7 +33,8 @@
 //
 // # States
 //
-// The comments of Call, streamQueue, Exchange and the method supervise list the states and their transitions.
+// The comments of Call, Exchange and the method supervise list the states and their transitions. Package appendqueue has the
+// rules for pending appends.
 //
 // # Locks
 //

@@ -65,6 +65,7 @@ func (t *Transport) reportHint(err error) {
 	h := hint{needsLeader: t.Preference == cluster.Leader}
 	switch {
 	case errors.As(err, &leader):
+		t.noteCluster()
 		h = hint{addr: leader.tcp, needsLeader: true}
 		if t.TLS != nil {
 			h.addr = leader.secure // even if it is "": a client with TLS never dials a plain port
@@ -117,6 +118,7 @@ func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *con
 		return nil
 	}
 	t.reconnects.Add(1)
+	t.replaced.Store(old)
 	t.publish(next)
 	t.Workers.Go(func() {
 		cause := fmt.Errorf("replaced by the connection to %s", next.Addr())

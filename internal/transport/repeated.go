@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/appendqueue"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -20,19 +22,22 @@ type repeated struct {
 
 	mu      sync.Mutex // taken last
 	closed  bool
-	waiting map[string][]*Call // by stream. While a stream has an entry, a goroutine compares its appends
+	waiting map[string][]*Write // by stream. While a stream has an entry, a goroutine compares its appends
 }
+
+// expectNoStream is the lowest exact version. Any and StreamExists are lower.
+const expectNoStream = -1
 
 // maxComparisons bounds how often an append is compared before it is sent, because the read itself may be why the
 // connections are lost.
 const maxComparisons = 3
 
 // hold keeps a call that must not be sent yet, and returns true. It is called with the lock of the call held.
-func (t *Transport) hold(c *Call) bool {
-	if c.compared || !c.isAppend() {
+func (t *Transport) hold(c *Write, on *conn.Conn) bool {
+	if c.comparedOn == on || c.comparisons >= maxComparisons {
 		return false
 	}
-	compare := c.outcomeUnknown && !c.hasExactVersion() && len(c.Append.Events) > 0
+	compare := c.outcomeUnknown && c.Append.Expected < expectNoStream && len(c.Append.Events) > 0
 	if !compare && t.repeated.streams.Load() == 0 {
 		return false
 	}
@@ -44,7 +49,7 @@ func (t *Transport) hold(c *Call) bool {
 		return false
 	}
 	r.waiting[stream] = append(others, c)
-	c.watchContext()
+	c.watchContextLocked()
 	if !comparing {
 		r.streams.Add(1)
 		t.Workers.Go(func() { t.compareAppends(stream) })
@@ -66,30 +71,31 @@ func (t *Transport) compareAppends(stream string) {
 		}
 		r.waiting[stream] = nil
 		r.mu.Unlock()
-		slices.SortFunc(calls, func(a, b *Call) int { return cmp.Compare(a.sequence, b.sequence) })
+		slices.SortFunc(calls, func(a, b *Write) int { return cmp.Compare(a.sequence, b.sequence) })
 		live := t.live.Load()
-		first := t.findStored(calls)
-		for i, c := range calls {
-			if first[i] >= 0 {
-				last := first[i] + int64(len(c.Append.Events)) - 1
+		for i, found := range t.findStored(calls) {
+			c := calls[i]
+			// Only new ids show that a request was cut. Others may be those of an earlier append.
+			if missing := len(c.Append.Events) - found.Events; found.Events > 0 && (missing == 0 || c.IDs == appendqueue.NewIDs) {
 				// The positions are those in the reply of a server that recognizes an append.
-				c.Completed = messages.AppendCompleted{Result: messages.Success, First: first[i], Last: last, Commit: -1, Prepare: -1}
+				last := found.First + int64(found.Events) - 1
+				c.Completed = messages.AppendCompleted{Result: messages.Success, First: found.First, Last: last, Commit: -1, Prepare: -1}
+				c.missing = missing
 				c.finish(nil)
 				continue
 			}
 			c.mu.Lock()
 			c.comparisons++
-			// If the connection was lost meanwhile, the next one begins with another comparison.
-			c.compared = live == t.live.Load() || c.comparisons >= maxComparisons
+			c.comparedOn = live // if the connection was lost meanwhile, the next one begins with another comparison
 			c.mu.Unlock()
-			t.submit(c)
+			t.submit(&c.Call)
 		}
 	}
 }
 
 // findStored calls Config.FindStored. It takes no longer than an attempt, because the server may recognize the appends
 // even if it is too slow for this read.
-func (t *Transport) findStored(calls []*Call) []int64 {
+func (t *Transport) findStored(calls []*Write) []Found {
 	ctx, cancel := context.WithTimeout(t.running, t.Timeout)
 	defer cancel()
 	return t.FindStored(ctx, calls[0].credentials, calls)

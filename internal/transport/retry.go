@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -99,60 +100,6 @@ func (c *Call) Unsent(ticket conn.Ticket, err *conn.UnsentError) bool {
 	return true
 }
 
-// halvePage halves the number of events for the next attempt. It returns false if the call does not read a page, or if
-// the page has only one event.
-func (c *Call) halvePage() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.abandoned || c.page.count == nil || *c.page.count <= 1 {
-		return false
-	}
-	*c.page.count /= 2
-	return true
-}
-
-// suspectPage is called when the connection was lost before the first byte of a page. After the second time it halves the
-// page, which may be the cause.
-func (c *Call) suspectPage() {
-	if c.page.losses++; c.page.losses < 2 || c.page.cleared {
-		return
-	}
-	c.mu.Lock()
-	if !c.abandoned && c.page.count != nil && c.page.wanted == 0 {
-		c.page.wanted = *c.page.count
-	}
-	c.mu.Unlock()
-	c.halvePage()
-}
-
-// clearPage is called with the size of a page. It returns true if the page was halved although it was not the cause of
-// the lost connections. Then the whole page must be requested again, because the caller wants so many events.
-func (c *Call) clearPage(size int) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	wanted := c.page.wanted
-	if c.abandoned || wanted == 0 || int64(size)*int64(wanted) > PageBytes*int64(*c.page.count) {
-		return false
-	}
-	*c.page.count, c.page.wanted, c.page.cleared = wanted, 0, true
-	return true
-}
-
-// PageBytes is how large a page of events should be at most. Servers close a connection when a reply is due while more
-// than 10 MiB wait to be sent on it. Two pages of this size leave room for other replies.
-const PageBytes = 4 << 20
-
-// shrinkPage is halvePage for a page that had size bytes. It leaves as many events as PageBytes has room for, but at
-// most half of them.
-func (c *Call) shrinkPage(size int) {
-	if !c.halvePage() || size <= 2*PageBytes {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	*c.page.count = max(1, int32(int64(*c.page.count)*2*PageBytes/int64(size)))
-}
-
 // retry makes another attempt, if that is allowed. With wait it pauses first, to give the server time. unknown says
 // that the server may have carried out the last attempt.
 func (c *Call) retry(cause error, unknown, wait bool) {
@@ -160,17 +107,14 @@ func (c *Call) retry(cause error, unknown, wait bool) {
 	c.awaitsReply, c.replied = false, false
 	c.lastErr = cause
 	if unknown {
-		c.outcomeUnknown, c.compared, c.comparisons = true, false, 0
+		c.outcomeUnknown, c.comparedOn, c.comparisons = true, nil, 0
 		if c.sentAfter.IsZero() {
 			c.sentAfter = time.Now().Add(-time.Duration(1+c.extensions) * c.t.Timeout)
 		}
 	}
 	attempts, abandoned, from := c.attempts+c.extensions, c.abandoned, c.conn
 	c.mu.Unlock()
-	calls := 1
-	if c.isAppend() {
-		calls = c.t.streams.beforeRetry(c)
-	}
+	calls, withdraw := c.interrupt(cause)
 	switch limit := c.t.MaxAttempts; {
 	case abandoned || calls == 0:
 	case c.expired():
@@ -179,12 +123,62 @@ func (c *Call) retry(cause error, unknown, wait bool) {
 		c.finish(cause)
 	case limit > 0 && attempts >= limit:
 		c.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, cause))
+	case withdraw:
+		c.reportRetry(calls, attempts, 0, cause)
+		c.finish(errWithdrawn)
 	case wait:
 		c.delay(calls, attempts, cause, from)
 	default:
 		c.reportRetry(calls, attempts, 0, cause)
 		c.t.submit(c)
 	}
+}
+
+// interrupt is streams.interrupt for any call.
+func (c *Call) interrupt(cause error) (calls int, withdraw bool) {
+	if c.write == nil {
+		return 1, false
+	}
+	return c.t.streams.interrupt(c.write, cause)
+}
+
+// renew is called when the server has rejected the credentials. If these are the client's, and the client can get
+// others, it makes another attempt. A call fails when credentials are rejected that it has got from Config.Supply itself.
+func (c *Call) renew(cause error) {
+	t := c.t
+	c.mu.Lock()
+	rejected := c.sentWith
+	isCurrent := bytes.Equal(rejected, t.Credentials())
+	possible := t.Supply != nil && c.credentials == nil && !c.renewed
+	if possible {
+		c.replied, c.lastErr = false, cause
+	}
+	c.mu.Unlock()
+	if !possible {
+		c.finish(cause)
+		return
+	}
+	if _, withdraw := c.interrupt(cause); withdraw {
+		c.finish(errWithdrawn)
+		return
+	}
+	t.Workers.Go(func() {
+		err := cause
+		if !isCurrent || t.renewCredentials(t.running, rejected) {
+			err = t.checkCallCredentials(t.running, t.Credentials())
+		}
+		switch {
+		case t.running.Err() != nil:
+			c.finish(ErrClosed)
+		case err != nil:
+			c.finish(err)
+		default:
+			c.mu.Lock()
+			c.renewed = isCurrent
+			c.mu.Unlock()
+			t.submit(c)
+		}
+	})
 }
 
 // reportRetry calls the observer once for each of the calls that share the request.

@@ -10,8 +10,8 @@ import (
 // Session opens exchanges with the credentials of one subscription.
 type Session struct {
 	t           *Transport
-	credentials []byte
-	err         error // the credentials or options are invalid
+	credentials []byte // nil for those of the client
+	err         error  // the credentials or options are invalid
 
 	// AfterTimeout is called when an attempt of Open has timed out. If it returns an error, Open returns that instead
 	// of trying again. It is optional.
@@ -30,6 +30,7 @@ func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Excha
 	if s.err != nil {
 		return nil, s.t.Errors.Failed("open "+r.Command().String(), Failure{Err: s.err})
 	}
+	s.credentials = s.t.orOwn(s.credentials)
 	return s.open(ctx, r, w)
 }
 

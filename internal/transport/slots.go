@@ -34,7 +34,7 @@ func (t *Transport) Leave(nested bool) {
 
 // EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
 // not occupy a slot that a read could use.
-func (t *Transport) EnterAppend(ctx context.Context, c *Call) error {
+func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
 	switch {
 	case t.ReadOnly:
 		return ErrReadOnly
@@ -43,10 +43,10 @@ func (t *Transport) EnterAppend(ctx context.Context, c *Call) error {
 	case t.draining.Load():
 		return ErrClosed
 	}
-	if err := t.checkCallCredentials(ctx, c.credentials); err != nil {
+	if err := t.checkCallCredentials(ctx, t.orOwn(w.credentials)); err != nil {
 		return err
 	}
-	n := int64(c.countBytes())
+	n := int64(w.countBytes())
 	if err := t.bytes.acquire(ctx, n); err != nil {
 		return slotError(ctx, err)
 	}
@@ -54,24 +54,14 @@ func (t *Transport) EnterAppend(ctx context.Context, c *Call) error {
 		t.bytes.release(n)
 		return err
 	}
-	c.size = n
+	w.size = n
 	return nil
 }
 
 // LeaveAppend gives back what EnterAppend has taken.
-func (t *Transport) LeaveAppend(c *Call) {
+func (t *Transport) LeaveAppend(w *Write) {
 	t.inFlight.release(1)
-	t.bytes.release(c.size)
-}
-
-// countBytes returns the size of an append: data, metadata and types.
-func (c *Call) countBytes() int {
-	n := 0
-	for i := range c.Append.Events {
-		e := &c.Append.Events[i]
-		n += len(e.Type) + len(e.Data) + len(e.Metadata)
-	}
-	return n
+	t.bytes.release(w.size)
 }
 
 // slotError returns the error of an operation that got no slot.

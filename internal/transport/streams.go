@@ -1,43 +1,49 @@
 package transport
 
 import (
-	"cmp"
-	"hash/maphash"
-	"log/slog"
+	"context"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/spin"
-	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/internal/appendqueue"
+	"github.com/goeventstore/eventstore/internal/pause"
 )
 
-// streams has a queue for each stream with several pending appends. The methods in this file are how calls enter and
-// leave these queues.
+// streams has a queue for each stream with pending appends. Package appendqueue makes the decisions. This file has the
+// lock and the timer, and submits the requests.
 type streams struct {
-	t       *Transport
-	batches sync.Pool // of *batch
+	t *Transport
 
-	mu        sync.Mutex // guards the fields below, all queues, and the field place of all calls
-	queues    map[string]*streamQueue
-	unused    []*streamQueue // for other streams, so that an append allocates nothing
-	kept      []*streamQueue // they stay in queues while they are empty; the oldest is first
-	replyTime replyTime
+	mu     sync.Mutex // guards the fields below, and all queues
+	server appendqueue.Server
+	queues map[string]*streamQueue
+	unused []*streamQueue // for other streams, so that an append allocates nothing
+
+	gathering []*streamQueue // they wait for the timer
+	timer     *time.Timer    // runs while gathering is not empty
 
 	disconnected bool
-	appends      int64 // in all queues
-	requests     int64 // active ones, in all queues
+	appends      int64 // in all queues, without abandoned ones
+	requests     int64 // that are under way
 	counted      int64 // what countWaiting has added to Transport.waiting
-
-	lone loneAppends
 }
 
-func newStreams(t *Transport) *streams {
-	return &streams{t: t, queues: make(map[string]*streamQueue), lone: loneAppends{seed: maphash.MakeSeed()}}
+// streamQueue has the pending appends to one stream.
+type streamQueue struct {
+	appendqueue.Queue[*Write]
+	s    *streams
+	name string
+
+	submitting uint64        // the sequence number of the request that sendAndUnlock submits, or 0
+	gathering  bool          // the queue is in streams.gathering
+	watched    bool          // its appends may wait for long, so their contexts are watched
+	failure    error         // why the last attempt has failed, or nil
+	changed    chan struct{} // made by waitFor, and closed by the next change
 }
 
-// maxKept is how many empty queues may keep what they have learned about their streams.
-const maxKept = 1024
+// gatherTime is how long an append waits for further ones at most, if it need not wait for a reply.
+const gatherTime = time.Millisecond
 
 // MetadataPrefix begins the name of the stream that has the metadata of another stream.
 const MetadataPrefix = "$$"
@@ -47,44 +53,47 @@ const MetadataPrefix = "$$"
 func queueName(stream string) string { return strings.TrimPrefix(stream, MetadataPrefix) }
 
 // add sends a new append, or lets it wait in the queue of its stream.
-func (s *streams) add(c *Call) {
-	s.lock()
-	c.sequence = s.t.sequence.Add(1)
-	name := queueName(c.Append.Stream)
-	if s.addLone(c, name) {
+func (s *streams) add(w *Write) {
+	name := queueName(w.Append.Stream)
+	s.mu.Lock()
+	q := s.queues[name]
+	isFirst := q == nil
+	switch {
+	case isFirst:
+		q = s.newQueue(name)
+	case s.disconnected && (s.t.FailFast || !s.t.waiting.enter(false)):
 		s.mu.Unlock()
-		s.t.submit(c)
+		w.wake(s.t.cannotWait())
 		return
-	}
-	q := s.queueOf(name)
-	if q.sendsAtOnce(c) {
-		s.replyTime.start(c, q.active.empty())
-		q.enter(c)
-		q.activate(c, c.async.ctx != nil, false)
-		s.mu.Unlock()
-		s.t.submit(c)
-		return
-	}
-	if s.disconnected {
-		if s.t.FailFast || !s.t.waiting.enter(false) {
-			s.mu.Unlock()
-			c.wake(s.t.cannotWait())
-			return
-		}
+	case s.disconnected:
 		s.counted++
-		c.watchContext()
 	}
-	q.enter(c)
-	q.wait(c)
+	w.sequence = s.t.sequence.Add(1)
+	w.queue, w.entry.Sequence = q, w.sequence
+	q.Add(&w.entry)
+	s.appends++
+	if isFirst {
+		q.newRequest(&w.entry, 1)
+		s.mu.Unlock()
+		s.t.submit(&w.Call)
+		return
+	}
+	if w.admitted = true; q.watched || s.disconnected {
+		w.watchContext()
+	}
 	q.sendAndUnlock()
 }
 
-// lockTries is how often lock tries to take mu before it waits. mu is usually held for less time than it takes to park
-// a goroutine.
-const lockTries = 100
-
-// lock locks mu for appends and replies, which are frequent.
-func (s *streams) lock() { spin.Lock(&s.mu, lockTries) }
+func (s *streams) newQueue(name string) (q *streamQueue) {
+	if n := len(s.unused); n > 0 {
+		q, s.unused = s.unused[n-1], s.unused[:n-1]
+	} else {
+		q = new(streamQueue)
+	}
+	q.Server, q.s, q.name = &s.server, s, name
+	s.queues[name] = q
+	return q
+}
 
 // cannotWait returns the error of a new call that must not wait for a connection.
 func (t *Transport) cannotWait() error {
@@ -94,143 +103,230 @@ func (t *Transport) cannotWait() error {
 	return ErrQueueFull
 }
 
-// finish is called when an append or a batch has its result. It sends the next request before it wakes the callers, so
-// that the server does not wait for them.
-func (s *streams) finish(c *Call, err error) {
-	s.lock()
-	q, b := c.place.queue, c.batch
-	if q == nil { // it is a lone append, or abandoned
-		s.removeLone(c, c.succeeded(err))
-		s.mu.Unlock()
-		if b == nil {
-			c.wake(err)
-		}
-		return
-	}
-	stream, misplaced := q.name, q.noteResult(c, err)
-	q.deactivate(c)
-	q.failure = nil
-	if err != nil {
-		q.failure = c.lastFailure()
-	}
-	again := false
-	if b == nil {
-		q.leave(c)
-	} else {
-		again = q.resolve(b, err)
-	}
-	q.sendAndUnlock()
-	if misplaced {
-		s.t.Logger.Warn("appends with Any were stored after later ones, because another writer has appended to the stream",
-			slog.String("stream", stream))
-	}
-	switch {
-	case b == nil:
-		c.wake(err)
-	case !again:
-		b.wakeAndRecycle(err)
-	}
-}
-
-// succeeded reports whether an append or a batch that has ended with err is stored.
-func (c *Call) succeeded(err error) bool { return err == nil && c.Completed.Result == messages.Success }
-
-// remove takes an abandoned append out of its queue. The other appends of its batch go on.
-func (s *streams) remove(c *Call) {
+// finish is called when a request has its result. It sends the next request before it wakes the callers, so that the
+// server does not wait for them.
+func (s *streams) finish(w *Write, err error) {
 	s.mu.Lock()
-	q := c.place.queue
-	if q == nil {
-		s.removeLone(c, false)
+	q, isBatch := w.queue, w.appends > 1
+	if q == nil { // it is abandoned
 		s.mu.Unlock()
 		return
 	}
-	if b := c.place.batch; b != nil {
-		b.drop(c)
-		q.leave(c)
-		if b.members.empty() {
-			s.mu.Unlock()
-			_ = b.call.cancel() // it calls remove for the batch
-			return
-		}
-		q.keepOrderBehind(&b.call)
-		q.sendAndUnlock()
-		return
-	}
-	if c.place.list == &q.active {
-		q.deactivate(c)
-		q.pipeline.forgetEnd()
-		q.failure = cmp.Or(c.lastFailure(), q.failure)
-	} else {
-		q.stopWaiting(c)
-	}
-	q.leave(c)
+	settled := q.resolve(w, err)
+	q.watched = q.watched && err != nil
 	q.sendAndUnlock()
+	if isBatch {
+		w.Recycle()
+	}
+	for settled != nil {
+		m := settled
+		settled = m.nextSettled
+		m.wake(m.result)
+	}
 }
 
-// beforeRetry is called before an append or a batch gets another attempt. It settles the async appends of a batch whose
-// contexts have ended. The others may now have to wait for long, so their contexts are watched. It returns how many
-// appends the request has left.
-func (s *streams) beforeRetry(c *Call) (appends int) {
-	var expired []*Call
+// interrupt is called before a request gets another attempt. It settles the async appends whose contexts have ended. It
+// returns how many appends the request has left, and whether it must be withdrawn instead.
+func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
+	var expired []*Write
 	s.mu.Lock()
-	if q := c.place.queue; q != nil {
-		watchContexts(&q.waiting)
-	}
-	if c.batch == nil {
-		appends = 1
-	} else {
-		watchContexts(&c.batch.members)
-		for m := range c.batch.members.all {
-			if m.expired() {
-				expired = append(expired, m)
-			} else {
-				appends++
+	if q := w.queue; q != nil {
+		q.failure = cause
+		q.watch()
+		for a, n := w.first, w.appends; n > 0; a, n = a.Next(), n-1 {
+			if a.Owner.queue != nil && a.Owner.expired() {
+				expired = append(expired, a.Owner)
 			}
 		}
+		appends, withdraw = w.callers-len(expired), q.Interrupt(w.first, w.appends)
 	}
 	s.mu.Unlock()
 	for _, m := range expired {
 		m.expire()
 	}
-	return appends
+	return appends, withdraw
 }
 
-// watchContexts calls watchContext for the appends of a list, also for those in its batches.
-func watchContexts(l *appendList) {
-	for c := range l.all {
-		if c.batch != nil {
-			watchContexts(&c.batch.members)
-		}
-		c.watchContext()
+// remove takes an abandoned append out of its queue. The other members of its batch go on.
+func (s *streams) remove(w *Write) {
+	s.mu.Lock()
+	q, b := w.queue, w.batch
+	if q == nil {
+		s.mu.Unlock()
+		return
+	}
+	q.abandon(w)
+	isEmpty := b != nil && b.callers == 0
+	if isEmpty {
+		q.resolve(b, context.Canceled)
+	}
+	q.sendAndUnlock()
+	if isEmpty {
+		_ = b.cancel()
 	}
 }
 
-// connected is called before the transport begins to use a new connection.
-func (s *streams) connected(roundTrip time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.disconnected, s.replyTime = false, replyTime{estimate: roundTrip}
-	s.countWaiting()
+func (q *streamQueue) abandon(w *Write) {
+	w.queue = nil
+	q.s.appends--
+	switch {
+	case w.batch != nil:
+		q.drop(w)
+		return
+	case w.first != nil:
+		q.s.requests--
+	case q.failure != nil: // its error will say why it has waited
+		w.mu.Lock()
+		w.lastErr = q.failure
+		w.mu.Unlock()
+	}
+	q.Remove(&w.entry)
 }
 
-// connectionLost is called when the transport has lost its connection. The appends may now wait for a long time.
-func (s *streams) connectionLost() {
+// maxSends is how many requests a caller or the read loop sends for others. A new goroutine sends the rest.
+const maxSends = 64
+
+// sendAndUnlock sends the requests that may be sent now, and unlocks streams.mu. It does not hold the lock while it
+// submits a request. Only one goroutine at a time sends, so that the requests stay in order.
+func (q *streamQueue) sendAndUnlock() {
+	s := q.s
+	for sent := 0; q.submitting == 0; sent++ {
+		w := q.next()
+		if w == nil {
+			q.rest()
+			break
+		}
+		q.submitting = w.sequence
+		if sent == maxSends {
+			s.t.Workers.Go(func() {
+				q.submit(w)
+				q.sendAndUnlock()
+			})
+			break
+		}
+		s.countWaiting()
+		s.mu.Unlock()
+		q.submit(w)
+	}
+	if q.changed != nil {
+		close(q.changed)
+		q.changed = nil
+	}
+	s.countWaiting()
+	s.mu.Unlock()
+}
+
+// submit submits a request, and then locks streams.mu.
+func (q *streamQueue) submit(w *Write) {
+	q.s.t.submit(&w.Call)
+	q.s.mu.Lock()
+	q.submitting = 0
+}
+
+// next returns the request that is to be sent now, or nil. It leaves out appends whose contexts have ended.
+func (q *streamQueue) next() *Write {
+	for {
+		first, n := q.Plan()
+		if n == 0 {
+			return nil
+		}
+		if !q.dropExpired(first, n) {
+			return q.newRequest(first, n)
+		}
+	}
+}
+
+func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
+	for ; n > 0; n-- {
+		w := a.Owner
+		a = a.Next()
+		select {
+		case <-w.ctxDone:
+			dropped = true
+			q.abandon(w)
+			if w.async.ctx != nil { // Do watches the context itself
+				w.wake(pause.ContextError(w.async.ctx, w.lastFailure()))
+			}
+		default:
+		}
+	}
+	return dropped
+}
+
+// rest is called when the queue has nothing to send. It starts the timer if appends gather, and removes an empty queue.
+func (q *streamQueue) rest() {
+	switch s := q.s; {
+	case q.First() == nil && q.name != "":
+		delete(s.queues, q.name)
+		*q = streamQueue{s: s, gathering: q.gathering, changed: q.changed}
+		s.unused = append(s.unused, q)
+	case !q.gathering && q.Gathers():
+		q.gathering = true
+		if s.gathering = append(s.gathering, q); len(s.gathering) == 1 {
+			s.t.Workers.Add(1)
+			s.timer = time.AfterFunc(gatherTime, s.endGathering)
+		}
+	}
+}
+
+// endGathering is called by the timer.
+func (s *streams) endGathering() {
+	defer s.t.Workers.Done()
+	s.mu.Lock()
+	queues := s.gathering
+	s.gathering = nil
+	for _, q := range queues {
+		q.gathering = false
+		q.Due()
+		q.sendAndUnlock()
+		s.mu.Lock()
+	}
+	s.mu.Unlock()
+}
+
+// close stops the timer, so that Close does not wait for it.
+func (s *streams) close() {
+	s.mu.Lock()
+	stopped := s.timer != nil && s.timer.Stop()
+	s.mu.Unlock()
+	if stopped {
+		s.endGathering()
+	}
+}
+
+// watch makes the end of their contexts settle the async appends.
+func (q *streamQueue) watch() {
+	for a := q.First(); a != nil && !q.watched; a = a.Next() {
+		if w := a.Owner; w.queue != nil {
+			w.watchContext()
+		}
+	}
+	q.watched = true
+}
+
+// updateServer is called before the transport uses a new connection, and when it learns more about the server.
+func (s *streams) updateServer() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.disconnected = true
+	s.server = s.t.describeServer()
+	s.t.batches.Store(s.server.Batches)
+}
+
+// setDisconnected says whether the transport has no connection. The appends may then wait for a long time.
+func (s *streams) setDisconnected(disconnected bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.disconnected = disconnected
 	s.countWaiting()
-	for _, q := range s.queues {
-		watchContexts(&q.waiting)
-		for c := range q.active.all {
-			if c.batch != nil {
-				watchContexts(&c.batch.members)
-			}
+	if disconnected {
+		for _, q := range s.queues {
+			q.watch()
 		}
 	}
 }
 
 // countWaiting makes Transport.waiting count each append while there is no connection. Transport.queue counts only one
-// for each active request.
+// for each request.
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
@@ -240,44 +336,4 @@ func (s *streams) countWaiting() {
 		s.t.waiting.n.Add(n - s.counted)
 		s.counted = n
 	}
-}
-
-// queueOf returns the queue with this name, and creates it if necessary.
-func (s *streams) queueOf(name string) *streamQueue {
-	q := s.queues[name]
-	if q != nil {
-		return q
-	}
-	if n := len(s.unused); n > 0 {
-		q, s.unused = s.unused[n-1], s.unused[:n-1]
-	} else {
-		q = &streamQueue{s: s}
-	}
-	q.name, q.gathered, q.returning, q.failure = name, false, 0, nil
-	q.pipeline = pipeline{last: unknownNumber, end: unknownNumber}
-	s.queues[name] = q
-	return q
-}
-
-// release removes a queue if it is idle. It keeps a queue that has gathered appends for a distant server,
-// because the next appends would need two round trips to learn the same again.
-func (s *streams) release(q *streamQueue) {
-	if q.kept || q.sending || q.timerRuns || !q.active.empty() || !q.waiting.empty() {
-		return
-	}
-	if !q.gathered || s.replyTime.estimate < pipelineFrom {
-		delete(s.queues, q.name)
-		q.name = ""
-		s.unused = append(s.unused, q)
-		return
-	}
-	q.kept = true
-	if len(s.kept) < maxKept {
-		s.kept = append(s.kept, q)
-		return
-	}
-	oldest := s.kept[0]
-	s.kept[copy(s.kept, s.kept[1:])] = q
-	oldest.kept, oldest.gathered = false, false
-	s.release(oldest)
 }

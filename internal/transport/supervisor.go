@@ -160,7 +160,8 @@ func (t *Transport) reconnect(ctx context.Context, waits backoff.BackOff) *conn.
 // time.
 func (t *Transport) publish(c *conn.Conn) {
 	state := State{Phase: Connected, Addr: c.Addr()}
-	t.streams.connected(c.RoundTrip())
+	t.streams.updateServer()
+	t.streams.setDisconnected(false)
 	t.mu.Lock()
 	if t.closed {
 		t.mu.Unlock()
@@ -201,7 +202,7 @@ func (t *Transport) markDisconnected(c *conn.Conn, cause error) {
 	}
 	t.mu.Unlock()
 	if c != nil {
-		t.streams.connectionLost()
+		t.streams.setDisconnected(true)
 	}
 	if !closed {
 		t.logState(state)

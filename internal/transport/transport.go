@@ -24,6 +24,7 @@ type Transport struct {
 	credentials atomic.Pointer[credentials] // for requests without their own; nil until Config.Supply has returned some
 	givenUp     atomic.Pointer[[]byte]      // rejected credentials for which Config.Supply had no others in time
 	live        atomic.Pointer[conn.Conn]   // the present connection; nil if there is none
+	replaced    atomic.Pointer[conn.Conn]   // the last connection that moveToNode has left
 	unfiltered  atomic.Pointer[conn.Conn]   // the last connection whose server cannot filter $all
 	members     memberResolver              // the resolver of a cluster; nil for a single node
 	hints       chan hint                   // from calls to the supervisor; has room for the newest one
@@ -31,6 +32,7 @@ type Transport struct {
 	sequence  atomic.Uint64 // number of the last call; calls are repeated in the order of their numbers
 	PageSizes PageSizes
 	calls     sync.Pool // of *Call; not global, since testing/synctest forbids sharing channels between tests
+	writes    sync.Pool // of *Write
 	inFlight  limiter   // operations
 	bytes     limiter   // bytes of appends
 	waiting   waitLimit // calls that wait for one of the limiters, or for a connection
@@ -41,6 +43,8 @@ type Transport struct {
 	stop        context.CancelFunc // ends the supervisor and its dials
 	authRefused bool               // the last server rejected the credentials; for the supervisor only
 	reconnects  atomic.Int64
+	hasCluster  atomic.Bool // a reply has shown that the node belongs to a cluster
+	batches     atomic.Bool // a copy of streams.server.Batches, which can be read without the lock
 	draining    atomic.Bool // Shutdown was called
 
 	mu      sync.Mutex // guards the fields below
@@ -115,8 +119,8 @@ func newTransport(cfg Config) (*Transport, error) {
 		changed: make(chan struct{}),
 		delayed: make(map[*Call]*time.Timer),
 	}
-	t.repeated.waiting = make(map[string][]*Call)
-	t.streams = newStreams(t)
+	t.repeated.waiting = make(map[string][]*Write)
+	t.streams = &streams{t: t, queues: make(map[string]*streamQueue)}
 	t.members, _ = cfg.Resolver.(memberResolver)
 	if t.Supply == nil {
 		block, err := encodeCredentials(t.User, t.Password)
@@ -212,6 +216,7 @@ func (t *Transport) Close() {
 		c.finish(ErrClosed)
 	}
 	t.repeated.close()
+	t.streams.close()
 	t.stop()
 	t.Workers.Wait()
 }

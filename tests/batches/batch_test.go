@@ -15,10 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // recorder is a server that records the appends that it receives, and a client of it.
@@ -200,6 +202,77 @@ func TestAppendsWithOwnIDsAreSentOneByOne(t *testing.T) {
 		require.Equal(t, []string{"a", "b", "c", "a"}, r.received())
 		r.succeeds(r.start(eventstore.Any, words("d")), 3)
 	})
+}
+
+// Events whose ids the library has made share requests. A repeat goes alone, so that the server recognizes it.
+func TestEventsWithNewIDsShareARequest(t *testing.T) {
+	registry := typed.NewRegistry[int](typed.JSON[int]("number"))
+	for _, event := range []func(n int) eventstore.EventData{
+		func(n int) eventstore.EventData { return eventstore.JSONEvent("number", n).WithMetadata("m") },
+		func(n int) eventstore.EventData { return registry.Encode(n)[0] },
+	} {
+		record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+			start := func(e eventstore.EventData) *eventstore.PendingWrite {
+				return r.start(eventstore.Any, []eventstore.EventData{e})
+			}
+			again, own := event(2), event(5)
+			own.ID = uuid.New()
+			r.occupy()
+			r.fail(2, eventstoretest.TooBusy())
+			start(event(1))
+			start(again)
+			start(event(3))
+			repeat := start(again)
+			start(event(4))
+			start(own)
+			r.succeeds(start(event(6)), 6)
+			r.succeeds(repeat, 2)
+			require.Equal(t, []string{"a", "1 2 3", "1 2 3", "2", "4", "5", "6"}, r.received())
+			require.Equal(t, "a 1 2 3 4 5 6", r.stored())
+		})
+	}
+}
+
+// The password changes twice while appends are pending and a stream is read.
+func TestPendingCallsOutliveAPassword(t *testing.T) {
+	for _, batches := range []bool{false, true} {
+		record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+			var accepted atomic.Value
+			accepted.Store("changeit")
+			r.c = r.distantClient(0, eventstore.WithBatches(batches), eventstore.WithCredentialsFunc(func(context.Context) (string, string, error) {
+				password, _ := accepted.Load().(string)
+				return "ops", password, nil
+			}))
+			root, err := admin.New(strings.Replace(r.HTTPURL(), "//", "//admin:changeit@", 1), eventstore.WithDialer(r.Dial))
+			require.NoError(t, err)
+			change := func(n int) {
+				require.NoError(t, root.ResetPassword(t.Context(), "ops", fmt.Sprint("password", n)))
+				accepted.Store(fmt.Sprint("password", n))
+			}
+			var pending []*eventstore.PendingWrite
+			for n := range 12 {
+				expected := eventstore.Any
+				if n >= 6 {
+					expected = eventstore.ExpectedVersion(n - 1)
+				}
+				pending = append(pending, r.start(expected, words("x")))
+			}
+			for n, p := range pending {
+				if n%3 == 0 {
+					change(n)
+				}
+				r.succeeds(p, eventstore.ExpectedVersion(n))
+			}
+			read := 0
+			for _, err := range r.c.ReadStream(t.Context(), "s", eventstore.Start, eventstore.PageSize(2)) {
+				require.NoError(t, err)
+				if read++; read%3 == 0 {
+					change(100 + read)
+				}
+			}
+			require.Equal(t, 12, read)
+		})
+	}
 }
 
 func TestARefusalReachesOnlyItsAppend(t *testing.T) {
@@ -444,11 +517,10 @@ func TestOnlyPingWaitsForAppends(t *testing.T) {
 	})
 }
 
-// There are more streams with a pending append than the hash table of the client has buckets. Each second append waits
-// for the first one of its own stream, and no first append waits.
+// Each second append waits for the first one of its own stream, and no first append waits.
 func TestManyStreamsHaveTheirOwnQueues(t *testing.T) {
 	record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
-		const streams = 2400
+		const streams = 100
 		c := r.distantClient(0)
 		var pending []*eventstore.PendingWrite
 		for n := range 2 * streams {

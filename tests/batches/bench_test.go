@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,30 +20,28 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// appendLoad keeps a number of appends pending. Each has one event.
+// appendLoad keeps a number of appends pending. Each has one event of JSONEvent, with 256 bytes.
 type appendLoad struct {
 	pending  int
-	callers  bool          // a goroutine for each pending append, instead of one that calls AppendAsync
-	exact    bool          // exact versions instead of Any; not with callers
-	oneByOne bool          // Any and ids of the caller, so that each append is a request and is sent at once
-	spread   bool          // each pending append is for another stream
-	size     int           // of the data
-	pause    time.Duration // before each AppendAsync
+	callers  bool // a goroutine for each pending append, instead of one that calls AppendAsync
+	exact    bool // exact versions instead of Any; not with callers
+	oneByOne bool // Any and ids of the caller, so that each append is a request and is sent at once
+	spread   bool // each pending append is for another stream
 }
 
 // run makes n appends, and returns how long they took.
 func (l appendLoad) run(tb testing.TB, c *eventstore.Client, stream string, n int) time.Duration {
 	tb.Helper()
-	ctx, data := tb.Context(), make([]byte, l.size)
+	ctx, text := tb.Context(), any(strings.Repeat("x", 254))
 	streams, events := make([]string, l.pending), make([]eventstore.EventData, l.pending)
 	for i := range streams {
-		streams[i], events[i] = stream, eventstore.EventData{Type: "happened", Data: data}
+		streams[i] = stream
 		if l.spread {
 			streams[i] = fmt.Sprint(stream, "-", i)
 		}
 	}
 	next := func(slot int) []eventstore.EventData {
-		if l.oneByOne {
+		if events[slot] = eventstore.JSONEvent("happened", text); l.oneByOne {
 			binary.LittleEndian.PutUint64(events[slot].ID[:], rand.Uint64())
 		}
 		return events[slot : slot+1]
@@ -76,7 +75,6 @@ func (l appendLoad) run(tb testing.TB, c *eventstore.Client, stream string, n in
 			expected = eventstore.ExpectedVersion(i - 1)
 		}
 		if i < n {
-			time.Sleep(l.pause)
 			writes[slot] = c.AppendAsync(ctx, streams[slot], expected, next(slot))
 		}
 	}
@@ -127,8 +125,8 @@ func startEmbedded(b *testing.B) string {
 	return srv.URL()
 }
 
-// BenchmarkPendingAppends compares appends that can share requests with appends that are sent one by one. The server
-// runs in the same process. Events have 256 bytes.
+// BenchmarkPendingAppends compares appends in batches with appends without them, and with appends that have ids of the
+// caller. These are sent at once, without order. The server runs in the same process.
 func BenchmarkPendingAppends(b *testing.B) {
 	for _, s := range []struct {
 		name      string
@@ -153,18 +151,17 @@ func BenchmarkPendingAppends(b *testing.B) {
 			{"streams128", appendLoad{pending: 128, callers: true, spread: true}},
 			{"streams1024", appendLoad{pending: 1024, spread: true}},
 		} {
-			for _, way := range []string{"oneByOne", "together"} {
+			for _, way := range []string{"noBatches", "ownIDs", "batches"} {
 				b.Run(s.name+"/"+l.name+"/"+way, func(b *testing.B) {
 					distance := faultnet.Distance{Inner: faultnet.TCP{}, RoundTrip: s.roundTrip}
-					c, err := eventstore.Connect(b.Context(), s.start(b), eventstore.WithDialer(distance.Dial))
+					c, err := eventstore.Connect(b.Context(), s.start(b), eventstore.WithDialer(distance.Dial), eventstore.WithBatches(way == "batches"))
 					require.NoError(b, err)
 					b.Cleanup(func() { _ = c.Close() })
-					l.size, l.oneByOne = 256, way == "oneByOne"
-					l.run(b, c, "bench", 3*l.pending) // the client learns the last event number, and buffers grow
+					l.oneByOne = way == "ownIDs"
+					l.run(b, c, "bench", min(b.N, l.pending)) // buffers grow
 					b.ReportAllocs()
 					b.ResetTimer()
-					n := (b.N + l.pending - 1) / l.pending * l.pending // whole round trips
-					b.ReportMetric(float64(n)/l.run(b, c, "bench", n).Seconds(), "appends/s")
+					b.ReportMetric(float64(b.N)/l.run(b, c, "bench", b.N).Seconds(), "appends/s")
 				})
 			}
 		}

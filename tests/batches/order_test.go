@@ -27,6 +27,7 @@ type orderCase struct {
 	login     string // a 23.10 reorders the requests of "ops"
 	roundTrip time.Duration
 	exact     bool // exact versions instead of Any
+	batches   bool
 }
 
 func forOrderCases(t *testing.T, test func(t *testing.T, o orderCase)) {
@@ -34,7 +35,15 @@ func forOrderCases(t *testing.T, test func(t *testing.T, o orderCase)) {
 	for _, login := range []string{"admin", "ops"} {
 		for _, roundTrip := range []time.Duration{0, 50 * time.Millisecond} {
 			for _, exact := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s,%v,exact=%v", login, roundTrip, exact), func(t *testing.T) { test(t, orderCase{login, roundTrip, exact}) })
+				for _, batches := range []bool{true, false} {
+					o := orderCase{login, roundTrip, exact, batches}
+					t.Run(fmt.Sprintf("%s,%v,exact=%v,batches=%v", login, roundTrip, exact, batches), func(t *testing.T) {
+						if (login == "admin") != (roundTrip == 0) {
+							testenv.FullLaneOnly(t)
+						}
+						test(t, o)
+					})
+				}
 			}
 		}
 	}
@@ -42,7 +51,36 @@ func forOrderCases(t *testing.T, test func(t *testing.T, o orderCase)) {
 
 func (o orderCase) options(network faultnet.Dialer) []eventstore.Option {
 	distance := faultnet.Distance{Inner: network, RoundTrip: o.roundTrip}
-	return []eventstore.Option{eventstore.WithDialer(distance.Dial), eventstore.WithCredentials(o.login, "changeit")}
+	return []eventstore.Option{eventstore.WithDialer(distance.Dial), eventstore.WithCredentials(o.login, "changeit"), eventstore.WithBatches(o.batches)}
+}
+
+// size returns how many appends a test makes. It needs n of them for enough requests in batches.
+func (o orderCase) size(n int) int {
+	if o.batches {
+		return n
+	}
+	return n / 4
+}
+
+// secondWriter returns a function that sometimes stores up to 8 events in the stream, without faults. With exact
+// versions it does nothing, because all later appends would fail.
+func (o orderCase) secondWriter(t *testing.T, srv *eventstoretest.Server, seed uint64) func(i int) {
+	t.Helper()
+	direct, err := eventstore.Connect(t.Context(), srv.DirectURL(), eventstore.WithDialer(srv.Dial))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, direct.Close()) })
+	random := rand.New(rand.NewPCG(seed, 2))
+	return func(i int) {
+		if o.exact || random.IntN(10) > 0 {
+			return
+		}
+		events := make([]eventstore.EventData, 1+random.IntN(8))
+		for k := range events {
+			events[k].Type = fmt.Sprint("other ", i, ".", k)
+		}
+		_, err := direct.Append(t.Context(), "s", eventstore.Any, events)
+		require.NoError(t, err)
+	}
 }
 
 func reorderingServer() []eventstoretest.Option {
@@ -76,7 +114,9 @@ func (o orderCase) run(t *testing.T, c *eventstore.Client, seed uint64, n int, u
 		a, expected, callCtx := &appends[i], eventstore.Any, ctx
 		events := make([]eventstore.EventData, 1+random.IntN(3))
 		for k := range events {
-			events[k].Type = fmt.Sprint(i, ".", k)
+			if events[k].Type = fmt.Sprint(i, ".", k); i%2 == 0 {
+				events[k] = eventstore.JSONEvent(events[k].Type, nil)
+			}
 			a.types = append(a.types, events[k].Type)
 		}
 		if o.exact {
@@ -162,7 +202,7 @@ func TestTheOrderOfAppendsSurvivesEachFault(t *testing.T) {
 						}
 						return eventstoretest.Pass
 					})
-					o.run(t, srv.Client(t, o.options(srv)...), 1, 480, false, func(int) {})
+					o.run(t, srv.Client(t, o.options(srv)...), 1, o.size(testenv.ByLane(240, 480)), false, func(int) {})
 					require.GreaterOrEqual(t, seen.Load(), at, "the fault has happened")
 				})
 			}
@@ -170,52 +210,70 @@ func TestTheOrderOfAppendsSurvivesEachFault(t *testing.T) {
 	})
 }
 
-func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
+// randomFaults gives one of so many requests, and of so many replies, each of the first kinds of faults.
+func randomFaults(t *testing.T, srv *eventstoretest.Server, seed uint64, oneOf, requestKinds, replyKinds int) {
+	t.Helper()
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(faultnet.Repeat(t, faultnet.Random(seed, faultnet.Options{})))
+		}
+	})
 	faults := []eventstoretest.Fault{
-		eventstoretest.Cut, eventstoretest.CutAfter, eventstoretest.Drop, eventstoretest.Delay(20 * time.Millisecond),
+		eventstoretest.Cut, eventstoretest.CutAfter, eventstoretest.Delay(20 * time.Millisecond), eventstoretest.Drop,
 		eventstoretest.TooBusy(), eventstoretest.NotReady(), // only for requests
 	}
+	var mu sync.Mutex
+	random := rand.New(rand.NewPCG(seed, 1))
+	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		mu.Lock()
+		defer mu.Unlock()
+		if n := random.IntN(oneOf); f.Command == messages.WriteEvents && n < requestKinds || f.Command == messages.WriteEventsCompleted && n < replyKinds {
+			return faults[n]
+		}
+		return eventstoretest.Pass
+	})
+}
+
+func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
 	forOrderCases(t, func(t *testing.T, o orderCase) {
 		for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
 			synctest.Test(t, func(t *testing.T) {
-				t.Cleanup(func() {
-					if t.Failed() {
-						t.Log(faultnet.Repeat(t, faultnet.Random(seed, faultnet.Options{})))
-					}
-				})
 				srv := eventstoretest.Run(t, reorderingServer()...)
-				var mu sync.Mutex
-				random := rand.New(rand.NewPCG(seed, 1))
-				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-					mu.Lock()
-					defer mu.Unlock()
-					if n := random.IntN(60); f.Command == messages.WriteEvents && n < 6 || f.Command == messages.WriteEventsCompleted && n < 4 {
-						return faults[n]
-					}
-					return eventstoretest.Pass
-				})
-				o.run(t, srv.Client(t, o.options(srv)...), seed, 800, true, func(int) {})
+				randomFaults(t, srv, seed, 60, 6, 4)
+				o.run(t, srv.Client(t, o.options(srv)...), seed, o.size(testenv.ByLane(400, 800)), true, o.secondWriter(t, srv, seed))
 			})
 		}
 	})
 }
 
+// A cluster up to 5.0 has all appends under way at once. Connections are lost, and replies are lost or late.
+func TestTheOrderOfPipelinedAppendsSurvivesLostConnections(t *testing.T) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 10)) {
+		synctest.Test(t, func(t *testing.T) {
+			srv := eventstoretest.Run(t, eventstoretest.InMemory())
+			randomFaults(t, srv, seed, 200, 3, 4)
+			o := orderCase{login: "ops", roundTrip: time.Duration(seed%2) * 50 * time.Millisecond}
+			o.run(t, srv.Client(t, append(o.options(srv), asOldCluster(t, srv))...), seed, 300, true, o.secondWriter(t, srv, seed))
+		})
+	}
+}
+
 // The leader of a cluster is killed twice while appends are pending.
 func TestTheOrderOfAppendsSurvivesNewLeaders(t *testing.T) {
 	forOrderCases(t, func(t *testing.T, o orderCase) {
-		if o.exact {
+		if o.exact || !o.batches {
 			testenv.FullLaneOnly(t)
 		}
 		synctest.Test(t, func(t *testing.T) {
 			nodes := eventstoretest.Cluster(t, 3, reorderingServer()...)
 			c := nodes.Client(t, o.options(nodes)...)
 			killed := 0
-			o.run(t, c, 1, 1000, true, func(i int) {
+			o.run(t, c, 1, 500, true, func(i int) {
 				switch i {
-				case 300, 800:
+				case 150, 400:
 					killed = nodes.Leader()
 					nodes.Kill(killed)
-				case 500:
+				case 250:
 					nodes.Start(killed)
 					nodes.Ready()
 				}

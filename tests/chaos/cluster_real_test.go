@@ -130,7 +130,7 @@ func (p *clusterPlan) adaptToRealCluster() {
 }
 
 // This test runs the plans of TestAClusterUnderFire in real time on the cluster that the environment names. It kills
-// its nodes and starts them again.
+// its nodes and starts them again. Before that, a writer with many pending appends loses the leader ten times.
 func TestARealClusterUnderFire(t *testing.T) {
 	named := realcluster.Named(t)
 	switch {
@@ -145,10 +145,11 @@ func TestARealClusterUnderFire(t *testing.T) {
 			s := realTarget{named, t}
 			t.Cleanup(s.heal)
 			s.Ready()
-			p := newClusterPlan(seed)
-			p.adaptToRealCluster()
 			h := newClusterHistory()
 			h.lost = new(lost)
+			writeUnderFire(t, s, s.Client(t), h, 10)
+			p := newClusterPlan(seed)
+			p.adaptToRealCluster()
 			var faultLog strings.Builder
 			begun := time.Now()
 			p.play(t, h, s, realClient, &faultLog, func() {

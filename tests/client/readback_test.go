@@ -67,7 +67,7 @@ func TestResentAppendIsComparedWithStoredEvents(t *testing.T) {
 		{"exact: it is there", 3, 0, join(other, own), stored, 4},
 		{"exact: it is there, and more", 3, 0, join(other, own, other), stored, 4},
 		{"exact: other events are there", 3, 0, join(other, other), refused, 0},
-		{"exact: only the first events are there", 3, 0, join(other, own[:2], other), refused, 0},
+		{"exact: only the first events are there", 3, 0, join(other, own[:2], other), unknown, 0},
 		{"exact: no events yet", 3, 0, other, unknown, 0},
 		{"exact: too few events", 3, 0, join(other, own[:1]), unknown, 0},
 		{"exact: truncated since", 3, 6, other, unknown, 0},

@@ -37,6 +37,7 @@ var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/pause"},
 	{pkg: "internal/spin"},
+	{pkg: "internal/appendqueue"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
 	{pkg: "internal/gossipdoc"},
@@ -47,10 +48,10 @@ var table = []row{
 	// connection
 	{pkg: "conn", imports: []string{"messages", "internal/spin"}},
 	// client
-	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/spin"}},
+	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/appendqueue"}},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
-		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause"},
+		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{"."}},

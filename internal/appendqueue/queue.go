@@ -1,0 +1,244 @@
+// Package appendqueue decides when the pending appends to one stream are sent, which of them share a request, and what
+// the result of a request means for each. It has no locks and no timers, and sends nothing: package transport does that.
+//
+// An append waits, or is under way in a request. The first append that waits is sent when one of these rules holds:
+//
+//  1. Nothing is under way.
+//  2. Its order does not matter: no append of AppendAsync is under way, or it and all of those have ids of the caller.
+//  3. It follows the append before it. Either it expects the last event of that append, so that the server refuses it
+//     if it arrives first. Or the server keeps the order of requests, and there are no batches.
+//
+// It takes the next appends with it, as far as they can share a request. Under rules 2 and 3 it first gathers such
+// appends, until Due is called. When appends go back to waiting, only rule 1 holds.
+package appendqueue
+
+import "bytes"
+
+// Server is what the client knows about its server. The queues of all streams share it.
+type Server struct {
+	Batches      bool // appends may share a request
+	KeepsOrder   bool // the server handles the requests of a connection in their order
+	HasReordered bool // a request has overtaken another one. Resolve sets it
+}
+
+// IDs says where the event ids of an append come from.
+type IDs uint8
+
+// An append with ids of several kinds has the last of these kinds.
+const (
+	NewIDs      IDs = iota // the library has made them, and no earlier append had them
+	RepeatedIDs            // the library has made them, and an earlier append had one of them
+	OwnIDs                 // the caller has chosen one of them
+)
+
+const (
+	// MaxBatch is the largest size of the frame of a batch.
+	MaxBatch = 256 << 10
+	// enough is the size from which appends do not gather any longer. More would hardly save the server any work.
+	enough = 64 << 10
+
+	noStream = -1 // the lowest exact version. Any and StreamExists are lower
+)
+
+// Append is what a queue knows of an append. The exported fields must not change while it is in a queue.
+type Append[T any] struct {
+	Owner         T
+	Sequence      uint64 // a later call has a higher number
+	Expected      int64
+	Events        int
+	Header, Size  int // how many bytes a frame needs at most without the events, and for the events
+	Login         []byte
+	RequireLeader bool
+	Metadata      bool // it is for the metadata of the stream
+	Async         bool // it must be stored before later appends
+	IDs           IDs
+
+	sent       bool
+	follows    bool   // it was sent under rule 3
+	retries    bool   // its request makes another attempt
+	group      uint64 // 0 until it goes back to waiting. Only appends of the same group share a request
+	prev, next *Append[T]
+}
+
+// Next returns the next append of the queue, or nil.
+func (a *Append[T]) Next() *Append[T] { return a.next }
+
+func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
+
+// isFree reports whether the append has no order among others of its kind.
+func (a *Append[T]) isFree() bool { return a.IDs == OwnIDs && !a.isExact() }
+
+// continues reports whether the expected version is right if the events directly follow those of prev.
+func (a *Append[T]) continues(prev *Append[T]) bool {
+	expected := prev.Expected
+	if prev.isExact() {
+		expected += int64(prev.Events)
+	}
+	return a.Expected == expected && a.Events > 0 && prev.Events > 0 && !a.Metadata && !prev.Metadata
+}
+
+func (a *Append[T]) hasSenderOf(b *Append[T]) bool {
+	return a.RequireLeader == b.RequireLeader && bytes.Equal(a.Login, b.Login)
+}
+
+// mayShare reports whether the append can be in one request with others. docs/appending.md has the reasons.
+func (a *Append[T]) mayShare() bool {
+	return a.Events > 0 && !a.Metadata && a.Expected != noStream && (a.IDs == NewIDs || a.isExact())
+}
+
+// Queue has the pending appends to one stream, in the order of the calls. Set Server before the first use.
+type Queue[T any] struct {
+	Server *Server
+
+	head, tail  *Append[T]
+	next        *Append[T] // the first append that waits. While draining, earlier ones wait too
+	waitingSize int
+	groups      uint64
+
+	sent  int // appends that are under way
+	async int // of these: those with Async
+	free  int // of these: those for which isFree is true
+
+	due       bool // the appends that wait have gathered for long enough
+	pipelined bool // rule 3 was used since rule 1 last held
+	draining  bool // appends have gone back to waiting, so only rule 1 holds
+	careful   bool // the last request has failed, so rule 3 does not hold
+
+	lastStored uint64 // the highest Sequence of an append that is stored
+	lastNumber int64  // the highest event number of a stored append for which reliesOnOrder is true
+}
+
+// First returns the oldest append, or nil if the queue is empty.
+func (q *Queue[T]) First() *Append[T] { return q.head }
+
+// Add adds a new append, which then waits.
+func (q *Queue[T]) Add(a *Append[T]) {
+	if a.prev = q.tail; q.tail == nil {
+		q.head = a
+	} else {
+		q.tail.next = a
+	}
+	if q.tail = a; q.next == nil {
+		q.next = a
+	}
+	q.waitingSize += a.Size
+}
+
+// Remove removes an append. If it is under way, its request must be given up.
+func (q *Queue[T]) Remove(a *Append[T]) {
+	if q.next == a {
+		q.next = a.next
+	}
+	if a.prev == nil {
+		q.head = a.next
+	} else {
+		a.prev.next = a.next
+	}
+	if a.next == nil {
+		q.tail = a.prev
+	} else {
+		a.next.prev = a.prev
+	}
+	a.prev, a.next = nil, nil
+	q.waitingSize -= a.Size
+	if a.sent {
+		q.setSent(a, false)
+	}
+}
+
+// Abandon is for an append whose caller has left while its batch goes on. The caller may append the events again, so
+// later appends stay behind the batch.
+func (q *Queue[T]) Abandon(a *Append[T]) {
+	if !a.Async {
+		a.Async = true
+		q.async++
+	}
+}
+
+// Due ends the gathering.
+func (q *Queue[T]) Due() { q.due = q.next != nil }
+
+// Gathers reports whether appends wait only for further appends, or for Due.
+func (q *Queue[T]) Gathers() bool {
+	a := q.next
+	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() && a.group == 0 && !q.due && q.waitingSize < enough
+}
+
+// Plan returns the appends that are to be sent now in one request: first and those after it, n in all. n can be 0.
+func (q *Queue[T]) Plan() (first *Append[T], n int) {
+	if first = q.next; !q.maySend(first) || q.Gathers() {
+		return nil, 0
+	}
+	if !q.Server.Batches || !first.mayShare() {
+		return first, 1
+	}
+	n, size := 1, first.Header+first.Size
+	for a := first.next; a != nil && a.group == first.group && a.mayShare() && a.continues(a.prev) && a.hasSenderOf(first); a = a.next {
+		if size += a.Size; size > MaxBatch {
+			break
+		}
+		n++
+	}
+	return first, n
+}
+
+// Send says that the n appends of Plan are under way.
+func (q *Queue[T]) Send(n int) {
+	follows := q.sent > 0 && !q.mayOvertake(q.next)
+	q.pipelined = q.pipelined || follows
+	for range n {
+		a := q.next
+		q.next, a.follows, a.retries = a.next, follows, false
+		q.setSent(a, true)
+	}
+	q.due = q.due && q.next != nil
+}
+
+func (q *Queue[T]) maySend(a *Append[T]) bool {
+	return a != nil && (q.sent == 0 || !q.draining && !a.Metadata && (q.mayOvertake(a) || q.mayFollow(a)))
+}
+
+// mayOvertake is rule 2.
+func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
+	return q.async == 0 || q.async == q.free && a.isFree()
+}
+
+// mayFollow is rule 3.
+func (q *Queue[T]) mayFollow(a *Append[T]) bool {
+	switch s := q.Server; {
+	case q.careful || a.prev.retries || !a.continues(a.prev):
+		return false
+	case a.isExact():
+		return !s.HasReordered
+	default:
+		return s.KeepsOrder && !s.Batches && !a.isFree() && !a.prev.isFree() && a.hasSenderOf(a.prev)
+	}
+}
+
+// setSent moves an append from waiting to under way, or back.
+func (q *Queue[T]) setSent(a *Append[T], sent bool) {
+	n := -1
+	if a.sent = sent; sent {
+		n = 1
+	}
+	q.waitingSize -= n * a.Size
+	if a.Async {
+		q.async += n
+		if a.isFree() {
+			q.free += n
+		}
+	}
+	if q.sent += n; q.sent == 0 {
+		q.next, q.draining, q.pipelined = q.head, false, false
+	}
+}
+
+// IsPast reports whether all appends up to a Sequence have their results. With sentOnly it is enough that they are
+// under way, and need no further request unless something fails.
+func (q *Queue[T]) IsPast(sequence uint64, sentOnly bool) bool {
+	oldest := q.head
+	if sentOnly && !q.pipelined && !q.draining {
+		oldest = q.next
+	}
+	return oldest == nil || oldest.Sequence > sequence
+}

@@ -1,0 +1,136 @@
+package appendqueue
+
+// Outcome is how a request has ended.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Failed       Outcome = iota // for a reason that applies to all its appends
+	Stored                      // the stream has its events, or the first of them
+	WrongVersion                // the server has refused the expected version
+	Invalid                     // the server has refused one of its events
+	Withdrawn                   // the client makes no further attempt with this request
+)
+
+// Result is the result of a request.
+type Result struct {
+	Outcome Outcome
+	Unknown bool // the server may have stored an earlier attempt
+
+	First  int64 // for Stored: the number of the first event
+	Events int   // for Stored: how many events the stream has
+
+	Current    int64 // for WrongVersion: the number of the last event of the stream
+	HasCurrent bool  // servers before 4.0 do not send it
+}
+
+// Verdict is what the result of a request means for one of its appends.
+type Verdict uint8
+
+// The verdicts. After Again the append waits, and after all others it has left the queue.
+const (
+	Done      Verdict = iota // the result is that of the append
+	Again                    // the append needs another request
+	Cut                      // the stream has only its first events
+	Misplaced                // the stream has its events before those of an earlier append
+
+	alone // Again, in a request of its own. Resolve does not return it
+)
+
+// Interrupt says that an attempt has failed, and that the request of the n appends from first on needs another one. If it
+// returns true, the request must end with Withdrawn instead, because its appends must keep their places among others.
+func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
+	withdraw = q.pipelined && (n == 1 || first.isExact())
+	for a := first; n > 0; a, n = a.next, n-1 {
+		a.retries = true
+	}
+	return withdraw
+}
+
+// IsOvertaken reports whether an append must not be sent again, because a later one is stored.
+func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
+	return a.reliesOnOrder() && a.group != 0 && a.Sequence < q.lastStored
+}
+
+// reliesOnOrder reports whether the append needs an order that the server does not check.
+func (a *Append[T]) reliesOnOrder() bool { return a.Async && !a.isExact() && !a.isFree() }
+
+// Resolve applies the result of the request of the n appends from first on. It calls each for them in their order.
+// offset is how many events of the request are before those of the append. each may remove the append.
+func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
+	// The stream has not reached the version yet. Either an earlier request has failed, or this one has overtaken it.
+	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {
+		r.Outcome = Withdrawn
+		if !q.careful && first.prev != nil && !first.prev.retries {
+			q.Server.HasReordered = true
+		}
+	}
+	q.careful = r.Outcome != Stored || q.draining
+	q.groups++
+	group, offset, again := q.groups, 0, false
+	for a := first; n > 0; n-- {
+		next, v := a.next, Done
+		switch {
+		case r.Outcome == Stored:
+			v = q.judgeStored(a, offset, &r)
+		case r.Outcome == Withdrawn && (a.isExact() || !r.Unknown):
+			v = Again
+		case r.Outcome == Withdrawn: // the server recognizes stored events only at the start of a request
+			v = alone
+		case a != first || n > 1:
+			v = judgeRefused(a, offset, again, &r)
+		}
+		if a.group = group; v == alone {
+			q.groups++
+			a.group, v = q.groups, Again
+		}
+		if v == Again {
+			again, q.draining = true, true
+			q.setSent(a, false)
+		} else {
+			q.Remove(a)
+		}
+		events := a.Events
+		each(a, offset, v)
+		a, offset = next, offset+events
+	}
+}
+
+func (q *Queue[T]) judgeStored(a *Append[T], offset int, r *Result) Verdict {
+	switch number := r.First + int64(offset); {
+	case offset+a.Events <= r.Events:
+		if a.reliesOnOrder() && a.IDs == NewIDs && a.Events > 0 {
+			if a.group != 0 && a.Sequence > q.lastStored && number < q.lastNumber {
+				return Misplaced
+			}
+			q.lastNumber = max(q.lastNumber, number)
+		}
+		q.lastStored = max(q.lastStored, a.Sequence)
+		return Done
+	case offset < r.Events:
+		return Cut
+	}
+	return Again
+}
+
+// judgeRefused gives an append of a batch that has failed the result that it would have got alone. again says that an
+// earlier append of the batch is sent again.
+func judgeRefused[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
+	switch {
+	case r.Outcome == Invalid && !r.Unknown: // the reply does not say which event is the cause
+		return alone
+	case r.Outcome != WrongVersion:
+		return Done
+	case r.Unknown: // the stream may have the first part of the batch
+		return alone
+	case !a.isExact():
+		return Done
+	case !r.HasCurrent, a.IDs != NewIDs && a.Expected < r.Current: // it succeeds if it repeats stored events
+		return alone
+	case a.Expected == r.Current && offset == 0: // the same batch would get the same reply
+		return alone
+	case a.Expected == r.Current || again:
+		return Again
+	}
+	return Done
+}

@@ -1,0 +1,23 @@
+package transport
+
+import "github.com/goeventstore/eventstore/internal/appendqueue"
+
+// describeServer returns how appends may be sent. A cluster before 23.10 can cut a request when its leader fails. So
+// there are no batches with a cluster, unless its gossip says that it is newer, or Config.Batches asks for them.
+func (t *Transport) describeServer() appendqueue.Server {
+	s := appendqueue.Server{Batches: t.members == nil && !t.hasCluster.Load()}
+	if nodes, ok := t.Resolver.(interface{ WriteGuarantees() (whole, ordered bool) }); ok { // a *cluster.Gossip
+		s.Batches, s.KeepsOrder = nodes.WriteGuarantees()
+	}
+	if t.Batches != nil {
+		s.Batches = *t.Batches
+	}
+	return s
+}
+
+// noteCluster is called for a reply that only a node of a cluster sends.
+func (t *Transport) noteCluster() {
+	if t.members == nil && !t.hasCluster.Swap(true) {
+		t.streams.updateServer()
+	}
+}
