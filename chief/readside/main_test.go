@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -25,7 +26,10 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // the warnings about faults would hide a failure
+	goleak.VerifyTestMain(m)
+}
 
 // patience is how long the tests wait in virtual time for something that takes a second or two.
 const patience = 30 * time.Second
