@@ -11,16 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
-// calls counts the calls of a handler.
+// calls counts the calls of a handler, or those of a store.
 type calls struct{ active, ended atomic.Int64 }
 
 // do calls a handler. If it returns ErrStoreUnavailable, the error is a storeError, which is no failure of an event.
 func (c *calls) do(handler func() error) error {
 	c.active.Add(1)
-	defer func() {
-		c.active.Add(-1)
-		c.ended.Add(1)
-	}()
+	defer c.end()
 	err := consumer.Call(handler)
 	if errors.Is(err, ErrStoreUnavailable) {
 		return storeError{err}
@@ -28,21 +25,30 @@ func (c *calls) do(handler func() error) error {
 	return err
 }
 
-// hangTime is how long no call of the handler may return before that is reported.
+func (c *calls) end() {
+	c.active.Add(-1)
+	c.ended.Add(1)
+}
+
+// hangTime is how long no call may return before that is reported.
 const hangTime = time.Minute
 
-var errHangs = fmt.Errorf("no call of the handler has returned for %v", hangTime)
+var (
+	errHangs     = fmt.Errorf("no call of the handler has returned for %v", hangTime)
+	errSaveHangs = fmt.Errorf("the store has not saved the checkpoint within %v", hangTime)
+)
 
-// watchCalls reports a handler that hangs, until ctx ends.
-func (l *Listener) watchCalls(ctx context.Context) {
-	for ended := l.calls.ended.Load(); pause.For(ctx, hangTime) == nil; {
-		now := l.calls.ended.Load()
-		if now == ended && l.calls.active.Load() > 0 {
-			l.update(func(s *Status) { s.LastError = errHangs })
-			l.report(handlerHangs, errHangs)
+// watchCalls reports the problem p with err while the calls hang, until ctx ends.
+func (l *Listener) watchCalls(ctx context.Context, c *calls, p problem, err error) {
+	defer l.solved(p)
+	for ended, wasActive := c.ended.Load(), false; pause.For(ctx, hangTime) == nil; {
+		now := c.ended.Load()
+		if now == ended && wasActive {
+			l.update(func(s *Status) { s.LastError = err })
+			l.report(p, err)
 		} else {
-			l.solved(handlerHangs)
+			l.solved(p)
 		}
-		ended = now
+		ended, wasActive = now, c.active.Load() > 0
 	}
 }

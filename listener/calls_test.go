@@ -115,3 +115,17 @@ func TestAHandlerThatHangsIsReported(t *testing.T) {
 		require.Equal(t, 5, strings.Count(log.String(), says), "after 1, 2, 4 and 8 minutes, and when it is over")
 	})
 }
+
+// The listener looks at its handler each minute. A call that has just begun then was taken for one that hangs.
+func TestACallThatHasJustBegunDoesNotHang(t *testing.T) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+		l, err := listener.New(c, listener.Config{Stream: "s"}, sleepy(2*time.Second))
+		require.NoError(t, err)
+		stop := start(t, l)
+		time.Sleep(59 * time.Second)
+		write(t, c, 0, 1)
+		time.Sleep(3 * time.Second)
+		require.NoError(t, stop())
+		require.Empty(t, log.String())
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"strings"
 
 	"github.com/google/uuid"
@@ -103,6 +104,39 @@ func (cfg *Config) replayName() string { return cfg.Name + "/failed" }
 // receives these links too.
 func (l *Listener) isOwnFailure(e *eventstore.ResolvedEvent) bool {
 	return e.Link != nil && e.Link.Stream == l.cfg.failureStream()
+}
+
+// giveUpAndSkip stores a link to an event that is given up on, calls skip, and logs the result.
+func (l *Listener) giveUpAndSkip(ctx context.Context, t *retryState, skip func() error) error {
+	err := l.storeFailure(ctx, t)
+	if err == nil {
+		err = skip()
+	}
+	if err != nil {
+		if finalError(ctx, err) == nil {
+			l.update(func(s *Status) { s.LastError = err })
+			l.report(storeFails, err)
+		}
+		return err
+	}
+	l.solved(storeFails)
+	l.solved(handlerFails)
+	o := t.event.Original()
+	l.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "a listener has given up on an event", slog.String("listener", l.cfg.Name),
+		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", t.attempts),
+		slog.Any("err", t.lastError), slog.String("recorded_in", l.cfg.failureStream()))
+	return nil
+}
+
+// noteAttempt notes the result of a call of the handler by a patch or by ReplayFailed.
+func (l *Listener) noteAttempt(ctx context.Context, err error) {
+	switch {
+	case err == nil:
+		l.solved(handlerFails)
+	case finalError(ctx, err) == nil:
+		l.update(func(s *Status) { s.Failures, s.LastError = s.Failures+1, err })
+		l.report(handlerFails, err)
+	}
 }
 
 // storeFailure stores a link to an event that is given up on, with the error and the number of attempts.

@@ -142,6 +142,7 @@ func (f *Fanout) Run(ctx context.Context) error {
 	defer func() { f.end(cause) }() // also if OnNotice panics
 	if err := unlessEnded(ctx, f.run(ctx)); err != nil {
 		cause = f.wrap(err)
+		logEnd(f.client.Transport().Logger(), cause)
 		return cause
 	}
 	return nil
@@ -174,10 +175,15 @@ func (f *Fanout) end(cause error) {
 // error that can end by itself.
 func (f *Fanout) run(ctx context.Context) error {
 	from, waits := eventstore.End, defaultBackoff()
+	var reminder pause.Reminder
 	for {
 		next, err := f.follow(ctx, from)
 		if !mayPass(err) || next.IsEnd() || ctx.Err() != nil {
 			return err
+		}
+		if due, since := reminder.Due(); due {
+			f.client.Transport().Logger().WarnContext(ctx, "a fan-out has lost its subscription and subscribes again",
+				slog.String("stream", f.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 		}
 		from = next
 		if pause.For(ctx, waits.NextBackOff()) != nil {

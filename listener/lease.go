@@ -153,6 +153,7 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 		return fmt.Errorf("%w: renew the lease: %w", errNoLease, err)
 	}
 	l.solved(leaseFails)
+	l.solved(renewFails)
 	held, stopRenewing := l.startRenewing(ctx, lease, requested)
 	err = l.followWithRestarts(held, lease)
 	if err == nil && errors.Is(context.Cause(held), errNoLease) {
@@ -233,14 +234,18 @@ func (l *Listener) startRenewing(ctx context.Context, lease Lease, requested tim
 			case errors.Is(err, ErrFenced):
 				lose(wrapFenced(err))
 				return
+			case err != nil && held.Err() != nil:
+				return
 			case err != nil:
 				wait = ttl / 15
 				l.update(func(s *Status) { s.LastError = fmt.Errorf("renew the lease: %w", err) })
+				l.report(renewFails, err)
 			case !timer.Stop():
 				return // the context has ended
 			default:
 				wait = ttl / 3
 				timer.Reset(safe - time.Since(requested))
+				l.solved(renewFails)
 			}
 		}
 	}()

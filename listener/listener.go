@@ -126,6 +126,7 @@ type Listener struct {
 
 	problems atomic.Uint32 // a bit for each problem that exists
 	calls    calls         // of the handler
+	saves    calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
 	hasFollowed bool             // the listener has subscribed since Run began
@@ -253,6 +254,7 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
 	}
+	logEnd(l.cfg.Logger, err)
 	l.end(err)
 	return err
 }
@@ -285,6 +287,9 @@ func (l *Listener) followWithRestarts(ctx context.Context, store Store) error {
 		began := time.Now()
 		err, saveErr := l.followOnce(ctx, deliveryCtx, store, to)
 		if l.endDelivery(ctx, err, saveErr) {
+			if saveErr != nil {
+				l.report(saveFails, saveErr)
+			}
 			continue
 		}
 		again, err := l.recheckPastEnd(ctx, errors.Join(err, saveErr), &pastEndSince)
@@ -333,7 +338,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	switch {
 	case fresh:
 		from = l.cfg.From
-		l.noteNoCheckpoint(err)
+		l.noteNoCheckpoint(ctx, err)
 	case err != nil:
 		err = fmt.Errorf("load the checkpoint: %w", err)
 		if _, isLeased := store.(Lease); isLeased || l.hasFollowed {
@@ -376,7 +381,8 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	l.sampleRate()
 	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
 	var watcher sync.WaitGroup
-	watcher.Go(func() { l.watchCalls(watching) })
+	watcher.Go(func() { l.watchCalls(watching, &l.calls, handlerHangs, errHangs) })
+	watcher.Go(func() { l.watchCalls(watching, &l.saves, saveHangs, errSaveHangs) })
 	defer func() { stopWatching(); watcher.Wait() }()
 	if fresh {
 		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from, r.checkpoint) })
@@ -414,15 +420,20 @@ func (l *Listener) open(ctx context.Context, cfg subscription.Config) (source, e
 }
 
 // noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
-// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between.
-func (l *Listener) noteNoCheckpoint(err error) {
+// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
+// warning if this run has had a checkpoint.
+func (l *Listener) noteNoCheckpoint(ctx context.Context, err error) {
 	l.mu.Lock()
 	at := l.status.Checkpoint
 	l.mu.Unlock()
 	if l.hasFollowed && at == l.cfg.From {
 		return
 	}
-	l.cfg.Logger.Info("a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
+	level := slog.LevelInfo
+	if l.hasFollowed {
+		level = slog.LevelWarn
+	}
+	l.cfg.Logger.LogAttrs(ctx, level, "a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
 		slog.String("from", l.cfg.From.String()), slog.Any("reason", err))
 }
 

@@ -250,9 +250,7 @@ func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h H
 		err := l.untilStoreWorks(ctx, ctx, func() error {
 			return l.calls.do(func() error { return h(ctx, e) })
 		})
-		if err != nil && finalError(ctx, err) == nil {
-			l.update(func(s *Status) { s.Failures, s.LastError = s.Failures+1, err })
-		}
+		l.noteAttempt(ctx, err)
 		return err
 	}
 	err := handle()
@@ -264,7 +262,7 @@ func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h H
 		if !t.isGivenUp {
 			return handle()
 		}
-		return l.storeFailure(ctx, t)
+		return l.giveUpAndSkip(ctx, t, func() error { return nil })
 	})
 }
 

@@ -141,6 +141,7 @@ func (l *Listener) pauseForReplay(ctx context.Context) (release func(), at event
 	l.finishDelivery()
 	l.mu.Unlock()
 	release = func() {
+		l.solved(handlerFails) // the handler of the patch or the replay is not called any more
 		l.mu.Lock()
 		l.activeReplays--
 		l.broadcast()

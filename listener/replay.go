@@ -116,21 +116,19 @@ func (r *failureReplay) replayEvent(ctx context.Context, e eventstore.ResolvedEv
 			p, _, err = r.sink.apply(ctx, ctx, r.checkpoint, []eventstore.ResolvedEvent{e})
 			return err
 		})
-		if err != nil && finalError(ctx, err) == nil {
-			r.update(func(s *Status) { s.Failures, s.LastError = s.Failures+1, err })
-		}
+		r.noteAttempt(ctx, err)
 		return err
 	}
 	if err := handle(); err != nil {
 		t := newRetryState(&r.cfg, e)
-		err = t.retry(ctx, ctx, err, func() (err error) {
+		err = t.retry(ctx, ctx, err, func() error {
 			if !t.isGivenUp {
 				return handle()
 			}
-			if err = r.storeFailure(ctx, t); err == nil {
+			return r.giveUpAndSkip(ctx, t, func() (err error) {
 				p, err = r.sink.skipTo(ctx, r.checkpoint, e.Checkpoint())
-			}
-			return err
+				return err
+			})
 		})
 		if err != nil {
 			return err

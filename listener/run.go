@@ -224,22 +224,15 @@ func (r *run) handleFailure(ctx context.Context, i int, failure error) error {
 }
 
 // giveUp stores a link to an event that is given up, and then skips the event.
-func (r *run) giveUp(ctx context.Context, t *retryState) (progress, error) {
-	err := r.storeFailure(ctx, t)
+func (r *run) giveUp(ctx context.Context, t *retryState) (p progress, err error) {
+	err = r.giveUpAndSkip(ctx, t, func() (err error) {
+		p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint())
+		return err
+	})
 	if err == nil {
-		var p progress
-		if p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint()); err == nil {
-			r.solved(storeFails)
-			r.solved(handlerFails)
-			r.update(func(s *Status) { s.GivenUp++ })
-			return p, nil
-		}
+		r.update(func(s *Status) { s.GivenUp++ })
 	}
-	if finalError(ctx, err) == nil {
-		r.update(func(s *Status) { s.LastError = err })
-		r.report(storeFails, err)
-	}
-	return progress{}, err
+	return p, err
 }
 
 // advance moves the checkpoint after the sink has handled events.
@@ -350,6 +343,8 @@ func (r *run) saveOrRetryLater(ctx context.Context) error {
 	switch {
 	case errors.Is(err, errNoLease):
 		return err
+	case err != nil && ctx.Err() != nil:
+		// The run ends, and saveAtTheEnd tries again.
 	case err != nil:
 		// The events are handled, and would be handled again only after a restart. So the run continues.
 		r.update(func(s *Status) { s.LastError = err })
@@ -381,6 +376,8 @@ func (r *run) save(ctx context.Context) error {
 	if !r.isUnsaved {
 		return nil
 	}
+	r.saves.active.Add(1)
+	defer r.saves.end()
 	if err := r.sink.save(ctx, r.checkpoint); err != nil {
 		return err
 	}

@@ -151,7 +151,7 @@ func TestAMissingCheckpointIsLogged(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, os.Remove(filepath.Join(dir, "l.checkpoint")))
 		require.NoError(t, l.Resume(t.Context()))
-		require.Equal(t, 2, strings.Count(log.String(), says))
+		require.Contains(t, log.String(), strings.Replace(says, "INFO", "WARN", 1), "the checkpoint was lost")
 		require.NoError(t, stop())
 	})
 }

@@ -109,8 +109,10 @@ const (
 	storeFails
 	streamFails
 	handlerHangs
+	saveHangs
 	handlerFails
 	saveFails
+	renewFails
 	streamEmpty
 	problemCount
 )
@@ -121,6 +123,8 @@ var problemTexts = [problemCount]struct{ what, next string }{
 	handlerHangs: {"the handler hangs", "the listener waits until it returns"},
 	storeFails:   {"the store cannot be used", "the listener waits, and tries again until the store works"},
 	saveFails:    {"the checkpoint cannot be saved", "the listener handles more events, and tries again until the store works"},
+	saveHangs:    {"the store hangs", "the listener waits until the checkpoint is saved"},
+	renewFails:   {"the lease cannot be renewed", "the listener tries again, and stops its work before the lease expires"},
 	leaseTaken:   {"the listener waits for the lease", "the listener begins when it has acquired the lease"},
 	leaseFails:   {"this instance has no lease", "the listener handles no events until it has acquired the lease"},
 	streamFails:  {"the stream cannot be followed", "the listener waits, and subscribes again until it succeeds"},
@@ -162,6 +166,14 @@ func (l *Listener) report(p problem, err error) {
 		return
 	}
 	log.Warn("a listener has a problem", name, what, slog.Time("since", since), slog.Any("err", err), slog.String("next", next))
+}
+
+// logEnd logs the error with which Run of a listener or a fan-out returns, because programs often call Run in a goroutine
+// and drop its result. A closed client is how programs end.
+func logEnd(log *slog.Logger, err error) {
+	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
+		log.Error("a listener or a fan-out has stopped", slog.Any("err", err))
+	}
 }
 
 // noteEmptyStream is called when the stream has no events, although a projection of the server writes it. The

@@ -8,7 +8,8 @@ import (
 )
 
 // quiet passes on the warnings of listeners to the logger of the client. The many listeners of a process have the same problems
-// at the same time, so it logs each problem once a minute. It leaves out failures of handlers, which workers log themselves.
+// at the same time, so it logs each problem once a minute. It leaves out what workers log themselves: failures of handlers,
+// skipped events, and the error that ends a listener.
 type quiet struct {
 	slog.Handler
 	mu     sync.Mutex
@@ -27,6 +28,9 @@ func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
+	if r.Message == "a listener has given up on an event" || r.Level >= slog.LevelError {
+		return nil
+	}
 	q.mu.Lock()
 	isDue := time.Since(q.logged[problem]) >= time.Minute && problem != "the handler fails"
 	if isDue {
