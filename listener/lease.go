@@ -136,7 +136,7 @@ func (l *Listener) runLeased(ctx context.Context, store Leaser) error {
 
 // holdLease acquires the lease and works until the lease is lost or the work ends.
 func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
-	l.update(func(s *Status) { s.State = StateWaiting })
+	l.update(func(s *Status) { s.State, l.backlog = StateWaiting, backlog{} })
 	lease, err := l.acquire(ctx, store)
 	if err != nil {
 		return l.wrapAcquireError(err)

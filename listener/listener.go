@@ -115,6 +115,7 @@ type Listener struct {
 	mu      sync.Mutex // guards the fields below
 	status  Status
 	rate    rate
+	backlog backlog
 	running bool
 	stop    context.CancelFunc // ends the context of Run; nil when Run is not running
 	sub     source             // nil when the listener is not subscribed
@@ -359,6 +360,8 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 				end(pastEndError{n.Checkpoint, caughtUp})
 			case n.Kind == subscription.NoticeCaughtUp:
 				caughtUp = true
+			case n.Kind == subscription.NoticeFellBehind && !errors.Is(n.Err, eventstore.ErrOverflow) && !errors.Is(n.Err, ErrSlow):
+				l.noteNoBacklog() // the last event can be much older than the loss of the connection
 			case n.Kind == subscription.NoticeNoStream && n.Err != nil:
 				l.noteEmptyStream(n.Err)
 			}
@@ -375,14 +378,15 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	l.solved(storeFails)
 	r.checkpoint = r.sub.Checkpoint()
 	l.update(func(s *Status) {
-		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed, l.sub = StateFollowing, r.checkpoint, true, true, r.sub
+		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed = StateFollowing, r.checkpoint, true, true
+		l.useSource(r.sub)
 	})
-	defer l.update(func(*Status) { l.sub = nil })
-	l.sampleRate()
+	defer l.update(func(*Status) { l.useSource(nil) })
 	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
 	var watcher sync.WaitGroup
 	watcher.Go(func() { l.watchCalls(watching, &l.calls, handlerHangs, errHangs) })
 	watcher.Go(func() { l.watchCalls(watching, &l.saves, saveHangs, errSaveHangs) })
+	watcher.Go(func() { l.watchEnd(watching) })
 	defer func() { stopWatching(); watcher.Wait() }()
 	if fresh {
 		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from, r.checkpoint) })
@@ -464,6 +468,7 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	}
 	l.running, l.hasCheckpoint, l.hasFollowed = true, false, false
 	l.problems.Store(0)
+	l.backlog = backlog{}
 	ctx, l.stop = context.WithCancel(l.markInside(ctx))
 	return ctx, nil
 }

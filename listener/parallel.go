@@ -38,6 +38,7 @@ type parallel struct {
 	completed int64 // received events that are handled, and all events before them too
 	queues    map[string]*keyQueue
 	ready     []*keyQueue
+	unhandled int // events in the queues
 	handling  int
 	delayed   int
 	failing   int // queues whose first event has failed
@@ -247,6 +248,8 @@ func (p *parallel) takeReceived(item receivedItem) {
 		p.ready = append(p.ready, l)
 	}
 	l.events = append(l.events, f)
+	p.unhandled++
+	p.notePending()
 }
 
 // fail ends the loop after the events that are being handled.
@@ -262,6 +265,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		return
 	}
 	f.done = true
+	p.unhandled--
 	handled := 1
 	if f.retry != nil {
 		p.failing--
@@ -276,7 +280,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		delete(p.queues, l.key)
 	}
 	p.update(func(s *Status) {
-		s.Handled += int64(handled)
+		p.countHandled(handled)
 		if p.failing == 0 {
 			s.State, s.LastError = StateFollowing, nil
 		}
@@ -296,6 +300,7 @@ func (p *parallel) completePending() {
 		p.pending = p.pending[1:]
 		cleared++
 	}
+	p.notePending()
 	if cleared == 0 {
 		return
 	}
@@ -303,6 +308,15 @@ func (p *parallel) completePending() {
 	p.completed += int64(cleared)
 	p.update(func(s *Status) { s.Checkpoint = p.checkpoint })
 	p.countUnsaved(cleared)
+}
+
+// notePending tells the status which events are not handled yet.
+func (p *parallel) notePending() {
+	var oldest *eventstore.ResolvedEvent
+	if len(p.pending) > 0 {
+		oldest = &p.pending[0].event
+	}
+	p.noteTaken(p.unhandled, oldest)
 }
 
 // scheduleRetry delays a queue whose first event has failed.

@@ -73,6 +73,7 @@ func (r *run) loop(ctx context.Context) error {
 func (r *run) gatherBatch() error {
 	clear(r.batch)
 	r.batch = r.batch[:0]
+	r.noteTaken(0, nil)
 	if err := r.gatherEvent(r.waitCtx); err != nil {
 		return err
 	}
@@ -115,6 +116,7 @@ func (r *run) gatherEvent(ctx context.Context) error {
 			continue
 		}
 		r.batch = append(r.batch, e)
+		r.noteTaken(len(r.batch), &r.batch[0])
 		return nil
 	}
 }
@@ -191,7 +193,7 @@ func (r *run) applyEvents(ctx context.Context, events []eventstore.ResolvedEvent
 	}
 	r.solved(handlerFails)
 	r.solved(streamEmpty)
-	r.advance(p)
+	r.advance(p, len(events))
 	return 0, nil
 }
 
@@ -217,7 +219,7 @@ func (r *run) handleFailure(ctx context.Context, i int, failure error) error {
 		}
 		p, err := r.giveUp(ctx, t)
 		if err == nil {
-			r.advance(p)
+			r.advance(p, 1)
 		}
 		return err
 	})
@@ -235,17 +237,17 @@ func (r *run) giveUp(ctx context.Context, t *retryState) (p progress, err error)
 	return p, err
 }
 
-// advance moves the checkpoint after the sink has handled events.
-func (r *run) advance(p progress) {
+// advance moves the checkpoint after the sink has handled or skipped a number of events.
+func (r *run) advance(p progress, events int) {
 	r.checkpoint = p.checkpoint
 	r.update(func(s *Status) {
-		s.State, s.Handled, s.Checkpoint, s.LastError = StateFollowing, s.Handled+int64(p.handled), r.checkpoint, nil
+		s.State, s.Checkpoint, s.LastError = StateFollowing, r.checkpoint, nil
+		r.countHandled(p.handled)
+		r.backlog.taken -= events
 	})
-	if p.saved {
-		r.sampleRate()
-		return
+	if !p.saved {
+		r.countUnsaved(p.events)
 	}
-	r.countUnsaved(p.events)
 }
 
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
@@ -277,6 +279,9 @@ func (r *run) reportHeldNotices(ctx context.Context) {
 }
 
 func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
+	if n.Kind == subscription.NoticeCaughtUp {
+		r.noteNoBacklog()
+	}
 	if r.cfg.OnNotice != nil {
 		r.cfg.OnNotice(n)
 	}
@@ -338,7 +343,6 @@ func (r *run) startSaveTimer(d time.Duration) {
 // next save retries.
 func (r *run) saveOrRetryLater(ctx context.Context) error {
 	r.sinceSave = 0
-	r.sampleRate()
 	err := r.save(ctx)
 	switch {
 	case errors.Is(err, errNoLease):

@@ -173,7 +173,9 @@ func (s *sharedSource) Stats() subscription.Stats {
 	}
 	stats := s.fanout.Stats().Subscription
 	buffered := s.consumer.Stats().Buffered
-	stats.Live, stats.Buffered, stats.Lag = true, buffered, int64(buffered)
+	if stats.Live, stats.Buffered = true, buffered; stats.Lag >= 0 {
+		stats.Lag += int64(buffered) // the fan-out has a lag too while it waits for another consumer
+	}
 	return stats
 }
 

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
 )
 
 // State is what a listener does at the moment. The package comment lists the states and what changes them.
@@ -69,11 +68,16 @@ type Status struct {
 	Handled    int64 // events, in this process; with NewTx those of committed transactions
 	GivenUp    int64 // events that were skipped or parked
 	Failures   int64 // failed calls of the handler; with NewTx also failed transactions
-	// Lag is how many events are not handled yet. For a single stream it is the difference of event numbers between
-	// the checkpoint and the end of the stream, which includes truncated events and those that the filter does not
-	// pick. For $all it is the number of events that wait in memory, see subscription.Stats. It is -1 if it is not
-	// known, for example while the listener is not subscribed.
-	Lag       int64
+	// Lag is how many events are not handled yet. It can include events that the filter does not pick and events that were
+	// deleted, until the listener has passed them. While the listener is behind, it can miss the events of the last 5 s.
+	// It is -1 if it is not known: while the listener is not subscribed, and while it reads stored events of $all, whose
+	// positions do not count events. For $all it counts only events in memory. Behind has a figure in these cases too.
+	Lag int64
+	// Behind is the age of the oldest event that is not handled yet, and 0 when the listener has caught up. If the
+	// listener does not have the next event yet, it is the age of the last one. If the listener had caught up before a
+	// pause or a lost connection, it is the time since then. It is 0 in the states stopped and waiting. The age of an
+	// event is the difference between the clock of this machine and that of the server.
+	Behind    time.Duration
 	Heard     time.Time // when something was last received from the server; zero while not subscribed
 	Rate      float64   // handled events per second, in the last 10 s
 	LastError error     // of the handler, the store or the subscription; nil after the next event is handled
@@ -94,17 +98,9 @@ func (l *Listener) Status() Status {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.status
-	s.Rate = l.rate.perSecond(s.Handled, time.Now())
+	s.Rate = l.rate.perSecond()
 	l.describeProblem(&s)
-	s.Lag = -1
-	if l.sub != nil {
-		stats := l.sub.Stats()
-		s.Heard, s.Lag = stats.Heard, stats.Lag
-		if l.cfg.Stream != eventstore.AllStreams && s.Lag >= 0 {
-			// Recv has returned some events that are not handled yet.
-			s.Lag += max(0, consumer.NextNumber(l.sub.Checkpoint())-consumer.NextNumber(s.Checkpoint))
-		}
-	}
+	l.describeBacklog(&s)
 	return s
 }
 
@@ -124,50 +120,38 @@ func (l *Listener) changeStatus(f func(*Status)) {
 	}
 }
 
-// sampleRate records the number of handled events for Status.Rate. It is not called for each event, because it reads
-// the clock.
-func (l *Listener) sampleRate() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.rate.add(l.status.Handled, time.Now())
+// countHandled adds events to Status.Handled and Status.Rate. l.mu must be locked.
+func (l *Listener) countHandled(events int) {
+	l.status.Handled += int64(events)
+	l.rate.add(events)
 }
 
-// rate holds the number of handled events at several times, about a second apart.
+// rate counts the handled events of each of the last seconds.
 type rate struct {
-	samples [12]sample
-	count   int
+	began   time.Time // when the listener first subscribed
+	seconds [10]struct{ number, events int64 }
 }
 
-type sample struct {
-	at      time.Time
-	handled int64
-}
-
-const rateWindow = 10 * time.Second
-
-func (r *rate) add(handled int64, now time.Time) {
-	if r.count > 0 && now.Sub(r.samples[r.count-1].at) < time.Second {
-		return
+func (r *rate) add(events int) {
+	number := int64(time.Since(r.began) / time.Second)
+	s := &r.seconds[number%int64(len(r.seconds))]
+	if s.number != number {
+		s.number, s.events = number, 0
 	}
-	if r.count == len(r.samples) {
-		copy(r.samples[:], r.samples[1:])
-		r.count--
-	}
-	r.samples[r.count] = sample{at: now, handled: handled}
-	r.count++
+	s.events += int64(events)
 }
 
-// perSecond returns the events per second since the newest sample that is older than rateWindow, or since the first
-// sample.
-func (r *rate) perSecond(handled int64, now time.Time) float64 {
-	var base sample
-	for i := range r.count {
-		if i == 0 || now.Sub(r.samples[i].at) >= rateWindow {
-			base = r.samples[i]
+func (r *rate) perSecond() float64 {
+	now := time.Since(r.began)
+	first := max(0, int64(now/time.Second)+1-int64(len(r.seconds)))
+	var events int64
+	for _, s := range r.seconds {
+		if s.number >= first {
+			events += s.events
 		}
 	}
-	if r.count == 0 || !now.After(base.at) {
+	if events == 0 || now == 0 {
 		return 0
 	}
-	return float64(handled-base.handled) / now.Sub(base.at).Seconds()
+	return float64(events) / (now.Seconds() - float64(first))
 }

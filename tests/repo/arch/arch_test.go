@@ -54,6 +54,7 @@ var table = []row{
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{"."}},
+	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},
@@ -61,7 +62,7 @@ var table = []row{
 	},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "subscription", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values

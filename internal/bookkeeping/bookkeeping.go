@@ -1,0 +1,13 @@
+// Package bookkeeping has what the packages share that keep checkpoints, leases and snapshots in streams.
+package bookkeeping
+
+import "context"
+
+type markKey struct{}
+
+// Mark returns a context for calls that a timer causes and not the program, such as the renewal of a lease. They get no
+// spans, because each of them would be a trace of its own.
+func Mark(ctx context.Context) context.Context { return context.WithValue(ctx, markKey{}, true) }
+
+// IsMarked reports whether ctx comes from Mark.
+func IsMarked(ctx context.Context) bool { return ctx.Value(markKey{}) != nil }
