@@ -13,8 +13,8 @@ type BatchHandler func(ctx context.Context, batch []eventstore.ResolvedEvent) er
 
 // NewBatch makes a listener that calls h with many events at a time. A batch has Config.SaveEvery events. It has
 // fewer when Config.SaveAfter has passed since its first event, or when the listener has caught up with the stream.
-// The checkpoint is saved after each batch. So batches are full while the listener catches up, and a new event waits
-// no longer than Config.SaveAfter.
+// So batches are full while the listener catches up, and a new event waits no longer than Config.SaveAfter. The
+// checkpoint is saved after each batch. Without Config.SaveEvery, it is saved once a second while the listener catches up.
 func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, error) {
 	if cfg.Store == nil {
 		cfg.Store = MemoryStore()

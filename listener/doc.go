@@ -47,8 +47,8 @@
 //
 // The checkpoint is saved only after the events before it were handled, or given up as Config.OnFailure says. After a
 // crash, the next run handles the events after the last saved checkpoint again. Config.SaveEvery and Config.SaveAfter
-// limit their number. With NewBatch it is one batch. With NewTx no result is stored twice, but what the handler does
-// outside the transaction can happen again.
+// limit their number. By default these are the events of up to a second. With NewBatch and Config.SaveEvery it is one
+// batch. With NewTx no result is stored twice, but what the handler does outside the transaction can happen again.
 //
 // # States
 //

@@ -52,7 +52,8 @@ type Config struct {
 	// when events are large. Default: 500, and fewer if the events are large.
 	PageSize int
 	// SaveEvery is how many events are handled between two saves of the checkpoint. With NewTx and NewBatch it is the
-	// largest number of events in a transaction or batch. Default: 100.
+	// largest number of events in a transaction or batch. Default: 100. While the listener catches up, the default also
+	// leaves a second between two saves, unless SaveAfter is shorter or the listener is one of NewTx.
 	SaveEvery int
 	// SaveAfter is the longest time between handling an event and saving the checkpoint. With NewTx and NewBatch it
 	// is how long they wait for more events. Default: 1 s.
@@ -107,6 +108,8 @@ type Listener struct {
 	client *eventstore.Client
 	cfg    Config
 	filter *eventstore.Filter // nil: all events
+	// savePause is the least time between two saves that a number of events causes while the listener catches up.
+	savePause time.Duration
 
 	// makeSink returns a sink that stores its checkpoint under this name.
 	makeSink   func(name string, s Store) (sink, error)
@@ -157,8 +160,9 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	if cfg.Name == "" {
 		cfg.Name = cfg.Stream
 	}
+	var savePause time.Duration
 	if cfg.SaveEvery == 0 {
-		cfg.SaveEvery = 100
+		cfg.SaveEvery, savePause = 100, time.Second
 	}
 	if cfg.SaveAfter == 0 {
 		cfg.SaveAfter = time.Second
@@ -211,7 +215,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = c.Transport().Logger()
 	}
-	l := &Listener{client: c, cfg: cfg, filter: filter, status: Status{Checkpoint: cfg.From}}
+	l := &Listener{client: c, cfg: cfg, filter: filter, savePause: savePause, status: Status{Checkpoint: cfg.From}}
 	l.replaySlot = make(chan struct{}, 1)
 	l.replaySlot <- struct{}{}
 	l.changed = make(chan struct{})
@@ -349,7 +353,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
-	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}}
+	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
 	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
 	caughtUp := false
 	r.sub, err = l.open(deliveryCtx, subscription.Config{

@@ -435,3 +435,36 @@ func TestBadConfigurationsAreRefused(t *testing.T) {
 		require.ErrorContains(t, err, "the handler is nil")
 	})
 }
+
+// The handler takes 5 ms, so that the 450 stored events take 2.25 s.
+func TestAListenerThatCatchesUpSavesByTime(t *testing.T) {
+	for name, tt := range map[string]struct {
+		kind  string
+		cfg   listener.Config
+		saves int
+	}{
+		"default":          {"plain", listener.Config{}, 2},
+		"parallel":         {"parallel", listener.Config{}, 2},
+		"batch":            {"batch", listener.Config{}, 2},
+		"a long SaveAfter": {"plain", listener.Config{SaveAfter: time.Hour}, 2},
+		"SaveEvery":        {"plain", listener.Config{SaveEvery: 100}, 4},
+		"batch, SaveEvery": {"batch", listener.Config{SaveEvery: 100}, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				write(t, c, 0, 450)
+				store := &counting{Store: listener.MemoryStore()}
+				tt.cfg.Stream, tt.cfg.Store = "s", store
+				l, err := kinds[tt.kind](c, tt.cfg, sleepy(5*time.Millisecond+time.Nanosecond))
+				require.NoError(t, err)
+				stop := start(t, l)
+				time.Sleep(2200 * time.Millisecond)
+				store.mu.Lock()
+				saves := len(store.saved)
+				store.mu.Unlock()
+				require.Equal(t, tt.saves, saves)
+				require.NoError(t, stop())
+			})
+		})
+	}
+}

@@ -110,7 +110,7 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 		}
 		p.reportNotices(ctx)
 		switch {
-		case p.isUnsaved && (p.sinceSave >= p.cfg.SaveEvery || !p.skipRetries && p.waitCtx.Err() != nil):
+		case p.isUnsaved && (p.hasEnoughToSave() || !p.skipRetries && p.waitCtx.Err() != nil):
 			if err := p.saveOrRetryLater(ctx); err != nil {
 				p.fail(err)
 			}

@@ -19,6 +19,8 @@ type run struct {
 	checkpoint eventstore.Checkpoint // after the last handled event
 	isUnsaved  bool                  // checkpoint is not saved
 	sinceSave  int                   // events handled since the last attempt to save
+	savedAt    time.Time             // of that attempt
+	isCaughtUp bool                  // as the last notice says
 
 	batch         []eventstore.ResolvedEvent // taken from the subscription, not handled yet
 	heldNotices   []subscription.Notice      // received after the events in batch, reported when these are handled
@@ -59,7 +61,7 @@ func (r *run) loop(ctx context.Context) error {
 		}
 		r.reportHeldNotices(ctx)
 		switch {
-		case r.isUnsaved && (r.sinceSave >= r.sink.batching(&r.cfg).saveEvery || r.waitCtx.Err() != nil):
+		case r.isUnsaved && (r.hasEnoughToSave() || r.waitCtx.Err() != nil):
 			if err := r.saveOrRetryLater(ctx); err != nil {
 				return err
 			}
@@ -250,6 +252,12 @@ func (r *run) advance(p progress, events int) {
 	}
 }
 
+// hasEnoughToSave reports whether so many events are handled that the checkpoint is saved before the timer expires. A save
+// to a disk takes longer than a hundred fast calls of a handler, so a listener that catches up saves less often.
+func (r *run) hasEnoughToSave() bool {
+	return r.sinceSave >= r.sink.batching(&r.cfg).saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.savePause)
+}
+
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
 func (r *run) countUnsaved(events int) {
 	if r.sinceSave += events; !r.isUnsaved {
@@ -280,7 +288,11 @@ func (r *run) reportHeldNotices(ctx context.Context) {
 
 func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 	if n.Kind == subscription.NoticeCaughtUp {
+		r.isCaughtUp = true
 		r.noteNoBacklog()
+	}
+	if n.Kind == subscription.NoticeFellBehind {
+		r.isCaughtUp = false
 	}
 	if r.cfg.OnNotice != nil {
 		r.cfg.OnNotice(n)
@@ -342,7 +354,7 @@ func (r *run) startSaveTimer(d time.Duration) {
 // saveOrRetryLater saves the checkpoint. It returns an error only if the lease is lost. After any other error the
 // next save retries.
 func (r *run) saveOrRetryLater(ctx context.Context) error {
-	r.sinceSave = 0
+	r.sinceSave, r.savedAt = 0, time.Now()
 	err := r.save(ctx)
 	switch {
 	case errors.Is(err, errNoLease):
