@@ -34,7 +34,7 @@ func FileStore(dir string) Store { return &fileStore{dir: dir} }
 type fileStore struct {
 	dir        string
 	preparing  sync.Mutex // guards isPrepared
-	isPrepared bool       // the folder exists, and old temporary files are removed
+	isPrepared bool       // old temporary files are removed
 }
 
 const (
@@ -186,14 +186,12 @@ func writeSynced(path, content string) (name string, err error) {
 	return f.Name(), nil
 }
 
-// prepareFolder creates the folder and removes temporary files that a crash has left.
+// prepareFolder creates the folder, also after somebody has removed it. The first call removes temporary files that a crash
+// has left.
 func (s *fileStore) prepareFolder() error {
 	s.preparing.Lock()
 	defer s.preparing.Unlock()
-	if s.isPrepared {
-		return nil
-	}
-	if err := makeFolder(s.dir); err != nil {
+	if err := makeFolder(s.dir); err != nil || s.isPrepared {
 		return err
 	}
 	entries, err := os.ReadDir(s.dir)

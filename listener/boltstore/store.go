@@ -77,11 +77,10 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 		return err
 	}
 	return s.db.Update(func(tx *bbolt.Tx) error {
-		bucket, err := s.getBucket(tx)
-		if err != nil {
-			return err
+		if bucket := tx.Bucket(s.bucket); bucket != nil {
+			return bucket.Delete([]byte(name))
 		}
-		return bucket.Delete([]byte(name))
+		return nil
 	})
 }
 
@@ -107,11 +106,10 @@ func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at 
 }
 
 func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err error) {
-	bucket, err := s.getBucket(tx)
-	if err != nil {
-		return at, err
+	var value []byte
+	if bucket := tx.Bucket(s.bucket); bucket != nil {
+		value = bucket.Get([]byte(name))
 	}
-	value := bucket.Get([]byte(name))
 	if value == nil {
 		return at, fmt.Errorf("%w %q in bucket %q", listener.ErrNoCheckpoint, name, s.bucket)
 	}
@@ -122,7 +120,7 @@ func (s *Store) read(tx *bbolt.Tx, name string) (at eventstore.Checkpoint, err e
 }
 
 func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error {
-	bucket, err := s.getBucket(tx)
+	bucket, err := tx.CreateBucketIfNotExists(s.bucket) // somebody may have deleted it
 	if err != nil {
 		return err
 	}
@@ -130,11 +128,4 @@ func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error
 		return fmt.Errorf("key %q in bucket %q: %w", name, s.bucket, err)
 	}
 	return nil
-}
-
-func (s *Store) getBucket(tx *bbolt.Tx) (*bbolt.Bucket, error) {
-	if b := tx.Bucket(s.bucket); b != nil {
-		return b, nil
-	}
-	return nil, fmt.Errorf("bucket %q does not exist", s.bucket)
 }

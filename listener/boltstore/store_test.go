@@ -100,8 +100,18 @@ func TestInvalidBucketsAndNames(t *testing.T) {
 	store, err := boltstore.New(db, "checkpoints")
 	require.NoError(t, err)
 	require.ErrorContains(t, store.Save(t.Context(), "", eventstore.After(1)), `key "" in bucket "checkpoints"`)
+}
+
+func TestADeletedBucketIsCreatedAgain(t *testing.T) {
+	db := open(t, filepath.Join(t.TempDir(), "test.db"))
+	store, err := boltstore.New(db, "checkpoints")
+	require.NoError(t, err)
 	require.NoError(t, db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket([]byte("checkpoints")) }))
-	require.ErrorContains(t, store.Save(t.Context(), "a", eventstore.After(1)), `bucket "checkpoints" does not exist`)
 	_, err = store.Load(t.Context(), "a")
-	require.ErrorContains(t, err, `bucket "checkpoints" does not exist`)
+	require.ErrorIs(t, err, listener.ErrNoCheckpoint)
+	require.NoError(t, store.Remove(t.Context(), "a"))
+	require.NoError(t, store.Save(t.Context(), "a", eventstore.After(1)))
+	at, err := store.Load(t.Context(), "a")
+	require.NoError(t, err)
+	require.Equal(t, eventstore.After(1), at)
 }
