@@ -181,3 +181,16 @@ func TestAStateThatSnapshotsCannotStoreIsRefused(t *testing.T) {
 		require.ErrorContains(t, err, "state.cents: export it")
 	})
 }
+
+func TestADeletedStreamOfSnapshotsGetsItsLimitBack(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		c, s := srv.Client(t), openFolded(t, srv, "lotsum")
+		placeFolded(t, s, 10)
+		_, err := c.Delete(t.Context(), "lotsum-1", eventstore.Any)
+		require.NoError(t, err)
+		placeFolded(t, s, 20)
+		m, err := c.Metadata(t.Context(), "lotsum-1")
+		require.NoError(t, err)
+		require.EqualValues(t, 1, m.MaxCount)
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
 
 const snapshotType = "snapshot"
@@ -75,11 +76,9 @@ func (e *engine[E, S]) saveSnapshot(ctx context.Context, scope string, s snapsho
 	ctx, cancel := context.WithTimeout(ctx, e.cfg.Timeout)
 	defer cancel()
 	stream := e.snapshotStream(scope)
-	written, err := e.client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(snapshotType, &s), e.calls)
-	if err == nil && written.First == 0 {
-		_, err = e.client.SetMetadata(ctx, stream, eventstore.NoStream, eventstore.StreamMetadata{MaxCount: 1}, e.calls)
-	}
-	if err != nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) { // the stream may have metadata
+	if _, err := e.client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(snapshotType, &s), e.calls); err != nil {
 		e.logger().WarnContext(ctx, "cannot store a snapshot", slog.String("stream", stream), slog.Any("err", err))
+		return
 	}
+	bookkeeping.Limit(ctx, e.client, stream, 1, e.calls)
 }

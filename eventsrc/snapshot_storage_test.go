@@ -179,3 +179,19 @@ func TestOldSnapshotsAreDeletedOnTheServer(t *testing.T) {
 		})
 	}
 }
+
+func TestADeletedStreamOfSnapshotsGetsItsLimitBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		snapshots := eventsrc.SnapshotsOn(c)
+		require.NoError(t, snapshots.Store(t.Context(), "s", eventsrc.Snapshot{}, 10))
+		_, err := c.Delete(t.Context(), "s", eventstore.Any)
+		require.NoError(t, err)
+		for range 10 {
+			require.NoError(t, snapshots.Store(t.Context(), "s", eventsrc.Snapshot{}, 10))
+		}
+		m, err := c.Metadata(t.Context(), "s")
+		require.NoError(t, err)
+		require.EqualValues(t, 10, m.MaxCount)
+	})
+}

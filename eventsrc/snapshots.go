@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/quickjson"
 )
@@ -71,13 +72,8 @@ func (c clientSnapshots) Store(ctx context.Context, name string, s Snapshot, kee
 	if err == nil && keep == 1 && written.First > 0 {
 		err = c.client.TruncateBefore(ctx, name, int64(written.First), c.calls)
 	}
-	if err != nil || int64(written.First)%int64(keep) != 0 {
-		return err
-	}
-	// The server deletes the others because of $maxCount. The first attempt to set it may have failed, so there are more.
-	_, err = c.client.SetMetadata(ctx, name, eventstore.NoStream, eventstore.StreamMetadata{MaxCount: int64(max(keep, keptSnapshots))}, c.calls)
-	if errors.Is(err, eventstore.ErrWrongExpectedVersion) { // the stream has metadata
-		err = nil
+	if err == nil && int64(written.First)%int64(keep) == 0 {
+		bookkeeping.Limit(ctx, c.client, name, int64(max(keep, keptSnapshots)), c.calls) // the server deletes the others
 	}
 	return err
 }

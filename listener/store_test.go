@@ -273,3 +273,41 @@ func TestATruncatedCheckpointIsNoCheckpoint(t *testing.T) {
 		require.Equal(t, eventstore.After(7), at)
 	})
 }
+
+func TestARemovedFolderIsCreatedAgain(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "checkpoints")
+	store := listener.FileStore(dir)
+	require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
+	require.NoError(t, os.RemoveAll(dir))
+	require.NoError(t, store.Save(t.Context(), "l", eventstore.After(2)))
+	require.FileExists(t, filepath.Join(dir, "l.checkpoint"))
+}
+
+func TestTheStreamOfACheckpointGetsItsLimitBack(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		store := listener.StreamStore(c, "checkpoint-")
+		metadataAfter := func(saves int) eventstore.StreamMetadata {
+			for range saves {
+				require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
+			}
+			m, err := c.Metadata(t.Context(), "checkpoint-l")
+			require.NoError(t, err)
+			return m
+		}
+		require.EqualValues(t, 10, metadataAfter(1).MaxCount)
+
+		_, err := c.Delete(t.Context(), "checkpoint-l", eventstore.Any)
+		require.NoError(t, err)
+		require.EqualValues(t, 10, metadataAfter(10).MaxCount)
+
+		_, err = c.SetMetadata(t.Context(), "checkpoint-l", eventstore.Any, eventstore.StreamMetadata{CacheControl: time.Second})
+		require.NoError(t, err)
+		m := metadataAfter(10)
+		require.EqualValues(t, 10, m.MaxCount)
+		require.Equal(t, time.Second, m.CacheControl, "other metadata is kept")
+
+		_, err = c.SetMetadata(t.Context(), "checkpoint-l", eventstore.Any, eventstore.StreamMetadata{MaxCount: 99})
+		require.NoError(t, err)
+		require.EqualValues(t, 99, metadataAfter(10).MaxCount, "another limit is kept")
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -22,7 +23,8 @@ import (
 // each of them, forever. So a listener of eventstore.AllStreams needs a filter that does not pick them. The prefix
 // must not be empty.
 //
-// If the stream of a checkpoint has a $maxAge, the store removes it when it hides the checkpoint.
+// The store gives the stream of a checkpoint a $maxCount whenever it has none, also after it was deleted. If the stream has
+// a $maxAge, the store removes it when it hides the checkpoint.
 //
 // The store appends each record with the exact expected version, so that of two concurrent changes one fails and is
 // tried again with the new record. An instance that waits for a lease measures, by its own clock, that the stream has
@@ -124,16 +126,12 @@ func (s *streamStore) uncoverLast(ctx context.Context, stream string) (eventstor
 // appendRecord stores next after the record seen, and replaces seen. If another record was stored since, it returns
 // ErrWrongExpectedVersion.
 func (s *streamStore) appendRecord(ctx context.Context, stream string, seen *storedRecord, next record) error {
-	if seen.version == eventstore.NoStream {
-		// If the stream has metadata already, it was set by a user or belongs to a deleted stream. It is kept.
-		_, err := s.client.SetMetadata(ctx, stream, eventstore.NoStream, eventstore.StreamMetadata{MaxCount: recordsKept})
-		if err != nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
-			return err
-		}
-	}
 	written, err := s.client.Append(ctx, stream, seen.version, []eventstore.EventData{eventstore.JSONEvent(recordType, next)})
 	if err != nil {
 		return err
+	}
+	if seen.version == eventstore.NoStream || written.Last%recordsKept == 0 {
+		bookkeeping.Limit(ctx, s.client, stream, recordsKept)
 	}
 	*seen = storedRecord{next, written.Last}
 	return nil

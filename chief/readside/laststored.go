@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
 
 // lastStored reads the value in the last event of a stream from the leader, because a follower can have an old one. Without the
@@ -29,23 +30,15 @@ func lastStored(ctx context.Context, c *eventstore.Client, stream string, value 
 func replaceStored(
 	ctx context.Context, c *eventstore.Client, stream string, version eventstore.ExpectedVersion, kind string, value any,
 ) (eventstore.ExpectedVersion, error) {
-	if version == eventstore.NoStream {
-		if err := keepEvents(ctx, c, stream, 10); err != nil {
-			return version, err
-		}
-	}
 	result, err := c.Append(ctx, stream, version, []eventstore.EventData{eventstore.JSONEvent(kind, value)}, eventstore.RequireLeader(true))
 	if err != nil {
 		return version, err
 	}
+	if version == eventstore.NoStream || result.Last%keptValues == 0 {
+		bookkeeping.Limit(ctx, c, stream, keptValues, eventstore.RequireLeader(true))
+	}
 	return result.Last, nil
 }
 
-// keepEvents limits the events of a new stream. If it has metadata already, that is kept.
-func keepEvents(ctx context.Context, c *eventstore.Client, stream string, count int64) error {
-	_, err := c.SetMetadata(ctx, stream, eventstore.NoStream, eventstore.StreamMetadata{MaxCount: count})
-	if errors.Is(err, eventstore.ErrWrongExpectedVersion) {
-		return nil
-	}
-	return err
-}
+// keptValues is the $maxCount of the streams of replaceStored.
+const keptValues = 10

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
 
 // processes knows which processes are alive. Each of them appends an event to the same stream every third of ttl. A process
@@ -119,14 +120,12 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 
 // say appends an event for this process.
 func (p *processes) say(ctx context.Context, ended bool) error {
-	if p.said.IsZero() {
-		if err := keepEvents(ctx, p.client, p.stream, 1000); err != nil {
-			return err
-		}
-	}
 	self := p.self
 	self.Ended = ended
-	_, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
+	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
+	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {
+		bookkeeping.Limit(ctx, p.client, p.stream, 1000)
+	}
 	return err
 }
 

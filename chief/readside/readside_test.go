@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
@@ -123,6 +124,30 @@ func TestRemoteHandler(t *testing.T) {
 			case <-time.After(patience):
 				t.Fatal("no event")
 			}
+		}
+	})
+}
+
+func TestDeletedStreamsGetTheirLimitsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		var got received
+		start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
+		events(t, client, 1, "ann")
+		got.until(t, "ann", 1)
+		limits := map[string]int64{"bank~readside~processes": 1000, "bank~readside~accounts~0~0": 10}
+		for stream := range limits {
+			_, err := client.Delete(t.Context(), stream, eventstore.Any)
+			require.NoError(t, err)
+		}
+		for range 12 {
+			events(t, client, 1, "ann")
+			time.Sleep(1100 * time.Millisecond) // the checkpoint is saved
+		}
+		for stream, limit := range limits {
+			m, err := client.Metadata(t.Context(), stream)
+			require.NoError(t, err)
+			require.Equal(t, limit, m.MaxCount, stream)
 		}
 	})
 }

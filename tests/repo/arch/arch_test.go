@@ -67,11 +67,13 @@ var table = []row{
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
 	{pkg: "typed", imports: []string{".", "listener", "internal/quickjson"}, tests: []string{"subscription", "persistent", "listener/boltstore"}},
-	{pkg: "atomicstore", imports: []string{".", "typed", "internal/pause", "internal/jsonshape"}},
+	{pkg: "atomicstore", imports: []string{".", "typed", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
-		pkg: "eventsrc", imports: []string{".", "subscription", "typed", "internal/pause", "internal/quickjson", "internal/jsonshape"},
+		pkg: "eventsrc", imports: []string{
+			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
+		},
 		tests: []string{"eventsrc/storagetest"},
 	},
 	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/pause"}},
@@ -174,7 +176,7 @@ var table = []row{
 		tests: []string{"chief/chieftyped", "chief/internal/cospb", "chief/examples/..."},
 	},
 	{
-		pkg: "chief/readside", imports: []string{".", "listener", "chief", "chief/chiefpb", "chief/internal/unary"},
+		pkg: "chief/readside", imports: []string{".", "listener", "internal/bookkeeping", "chief", "chief/chiefpb", "chief/internal/unary"},
 		tests: []string{"chief/internal/cospb", "eventstoretest"},
 	},
 	{pkg: "chief/deploy"},
