@@ -47,13 +47,15 @@ func (s *Subscription) Nack(_ context.Context, a Action, reason string, m ...*Me
 	if a < ActionPark || a > ActionStop {
 		return s.wrap("nack", argument("action must be ActionPark, ActionRetry, ActionSkip or ActionStop, got %d", int(a)))
 	}
+	var taken []*Message
+	defer func() { s.logGivenBack(a, reason, taken) }()
 	s.mu.Lock()
 	defer s.unlock()
 	c, err := s.newClaim("nack", m)
 	if err != nil {
 		return err
 	}
-	taken := slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
+	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
 	if err := s.sendNack(a, reason, taken); err != nil { //nolint:contextcheck // see send
 		c.notSent(taken, err)
 	}
@@ -69,13 +71,15 @@ func (s *Subscription) RetryAfter(ctx context.Context, d time.Duration, reason s
 	if d == 0 {
 		return s.Nack(ctx, ActionRetry, reason, m...)
 	}
+	var taken []*Message
+	defer func() { s.logGivenBack(ActionRetry, reason, taken) }()
 	s.mu.Lock()
 	defer s.unlock()
 	c, err := s.newClaim("nack", m)
 	if err != nil {
 		return err
 	}
-	taken := slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
+	taken = slices.DeleteFunc(slices.Clone(m), func(m *Message) bool { return !c.take(m) })
 	if len(taken) > 0 {
 		for _, m := range taken {
 			d = min(d, m.received+s.cfg.MessageTimeout*9/10-time.Since(s.epoch))

@@ -341,7 +341,10 @@ func (s *Subscription) beforeWaiting() time.Duration {
 	if s.acksBlockRecv() {
 		_ = s.sendAcks() // an error of the connection ends the wait
 	}
-	if s.cfg.OnNotice == nil || s.reportedFull || !s.windowFull() {
+	if !s.windowFull() {
+		return 0
+	}
+	if s.checkProgress(); s.reportedFull {
 		return 0
 	}
 	return max(s.cfg.StallAfter-time.Since(s.progress), 1)
@@ -358,6 +361,7 @@ func (s *Subscription) windowFull() bool {
 // reportFullWindow calls OnNotice when the window has been full for long enough.
 func (s *Subscription) reportFullWindow() {
 	s.mu.Lock()
+	s.checkProgress()
 	due := !s.reportedFull && s.windowFull() && time.Since(s.progress) >= s.cfg.StallAfter
 	s.reportedFull = s.reportedFull || due
 	n := s.window.n

@@ -1,6 +1,7 @@
 package persistent
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 )
@@ -111,22 +112,54 @@ func (n Notice) event() string {
 }
 
 // notify calls OnNotice, one call at a time. The caller must not hold mu. It also logs what keeps the subscription from
-// its work, at once and then after growing pauses.
+// its work.
 func (s *Subscription) notify(n Notice) {
 	n.Stream, n.Group = s.cfg.Stream, s.cfg.Group
-	s.noticeLock <- struct{}{}
-	defer func() { <-s.noticeLock }()
-	if n.Kind == NoticeNotJoined || n.Kind == NoticeWindowFull || n.Kind == NoticeFailed || n.Kind == NoticeNoStream && n.Err != nil {
-		if due, since := s.reminders[n.Kind].Due(); due {
-			log := s.client.Transport().Logger()
-			if event := n.event(); event != "" {
-				log = log.With(slog.String("event", event))
-			}
-			log.Warn("a persistent subscription has a problem", slog.String("stream", n.Stream),
-				slog.String("group", n.Group), slog.String("notice", n.Kind.String()), slog.Time("since", since), slog.Any("err", n.Err))
-		}
+	if n.Kind == NoticeLost || n.Kind == NoticeNotJoined || n.Kind == NoticeWindowFull || n.Kind == NoticeNoStream && n.Err != nil {
+		s.logProblem(n)
 	}
 	if s.cfg.OnNotice != nil {
+		s.noticeLock <- struct{}{}
+		defer func() { <-s.noticeLock }()
 		s.cfg.OnNotice(n)
 	}
+}
+
+// logProblem logs a notice at once, and then after growing pauses while more of its kind follow. After a minute without one,
+// the next one is logged at once. The caller must not hold mu.
+func (s *Subscription) logProblem(n Notice) {
+	s.mu.Lock()
+	due, since := s.reminders[n.Kind].Due()
+	s.reminders[n.Kind].Over()
+	s.mu.Unlock()
+	if due {
+		s.logger(n.Message).Warn("a persistent subscription has a problem",
+			slog.String("notice", n.Kind.String()), slog.Time("since", since), slog.Any("err", n.Err))
+	}
+}
+
+// logGivenBack logs each message that is parked, and reports the others as failed. The caller must not hold mu.
+func (s *Subscription) logGivenBack(a Action, reason string, all []*Message) {
+	for _, m := range all {
+		switch {
+		case a == ActionPark, a == ActionRetry && s.isLastRetry(m):
+			s.logger(m).Warn("a message is parked", slog.Int("retries", m.Retries), slog.String("err", reason))
+		case a == ActionRetry:
+			s.logProblem(Notice{Kind: NoticeFailed, Err: errors.New(reason), Message: m})
+		}
+	}
+}
+
+// isLastRetry reports whether the server parks the message when it is given back, as far as the client knows.
+func (s *Subscription) isLastRetry(m *Message) bool {
+	return s.cfg.MaxRetries > 0 && m.Retries >= s.cfg.MaxRetries
+}
+
+// logger returns the logger of the client with the names of the group, and that of the event if m is not nil.
+func (s *Subscription) logger(m *Message) *slog.Logger {
+	log := s.client.Transport().Logger()
+	if event := (Notice{Message: m}).event(); event != "" {
+		log = log.With(slog.String("event", event))
+	}
+	return log.With(slog.String("stream", s.cfg.Stream), slog.String("group", s.cfg.Group))
 }

@@ -100,7 +100,6 @@ func (s *Subscription) watch(ctx context.Context) {
 	for {
 		select {
 		case <-ticker.C:
-			s.checkProgress()
 			s.reportFullWindow()
 		case <-ctx.Done():
 			return
@@ -140,7 +139,7 @@ func (s *Subscription) ackOrNack(ctx context.Context, m *Message, err error) {
 	case !errors.As(err, &nack) && ctx.Err() != nil:
 		s.returnToRecv(m)
 	case nack == nil:
-		if s.cfg.MaxRetries > 0 && m.Retries >= s.cfg.MaxRetries {
+		if s.isLastRetry(m) {
 			_ = s.Nack(ctx, ActionPark, err.Error(), m) // the server would park it without the error
 		} else {
 			_ = s.RetryAfter(ctx, s.cfg.RetryDelay, err.Error(), m)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"math"
 	"slices"
 	"sync"
@@ -126,10 +127,9 @@ type Subscription struct {
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned
 	pending           []messages.Reply         // those of frames that are not decoded yet
 
-	// noticeLock holds a value while notify runs, and guards reminders. It is not a mutex, because OnNotice may wait, and
+	// noticeLock holds a value while OnNotice runs. It is not a mutex, because OnNotice may wait, and
 	// the time of testing/synctest stops while a goroutine waits for a mutex.
 	noticeLock chan struct{}
-	reminders  [NoticeNoStream + 1]pause.Reminder
 
 	timers sync.WaitGroup // that are set, and the functions that they call
 
@@ -157,6 +157,7 @@ type Subscription struct {
 	checkedSteps int64               // the value of steps when progress was set without OnNotice
 	reportedFull bool                // NoticeWindowFull, since progress
 	stats        Stats
+	reminders    [NoticeNoStream + 1]pause.Reminder
 }
 
 // Group is a Subscription.
@@ -276,11 +277,9 @@ func (s *Subscription) noteProgress() {
 	}
 }
 
-// checkProgress does without OnNotice what noteProgress does with it, but less often. Run calls it, so that a full
-// window is at least logged.
+// checkProgress does without OnNotice what noteProgress does with it, but less often, so that a full window is at least
+// logged. The caller holds mu.
 func (s *Subscription) checkProgress() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.cfg.OnNotice == nil && s.steps != s.checkedSteps {
 		s.checkedSteps, s.progress, s.reportedFull = s.steps, time.Now(), false
 	}
@@ -378,17 +377,22 @@ func (s *Subscription) ended() error {
 	return s.err
 }
 
-// fail returns the error for the caller of Recv. It ends the subscription, unless err is the end of ctx.
+// fail returns the error for the caller of Recv. It ends the subscription, unless err is the end of ctx. It logs the end,
+// because programs often call Run in a goroutine and drop its result.
 func (s *Subscription) fail(ctx context.Context, err error) error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.err != nil:
-		return s.err
-	case ctx.Err() != nil && errors.Is(err, ctx.Err()):
+	isEnd := s.err == nil && (ctx.Err() == nil || !errors.Is(err, ctx.Err()))
+	if isEnd {
+		s.err = s.wrap("receive", err)
+		s.leave()
+	}
+	ended := s.err
+	s.mu.Unlock()
+	if ended == nil {
 		return s.wrap("receive", err)
 	}
-	s.err = s.wrap("receive", err)
-	s.leave()
-	return s.err
+	if isEnd && !errors.Is(err, eventstore.ErrClosed) {
+		s.logger(nil).ErrorContext(ctx, "a persistent subscription has ended", slog.Any("err", err))
+	}
+	return ended
 }
