@@ -221,7 +221,7 @@ func TestGroups(t *testing.T) {
 			ReadBatch: 10, CheckpointAfter: 900 * time.Millisecond, MinCheckpoint: 2, MaxCheckpoint: 20, MaxSubscribers: 5, Strategy: "Pinned",
 		},
 	}, g)
-	require.EqualValues(t, 4, g.Lag())
+	require.EqualValues(t, 3+1+9, g.Lag())
 	require.NoError(t, a.ReplayParked(ctx, "s", "h"))
 	require.NoError(t, a.ReplayParkedUpTo(ctx, "s", "h", 12))
 	require.Equal(t, "POST /subscriptions/s/h/replayParked?stopAt=12", paths[len(paths)-1])

@@ -14,26 +14,38 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// Group is the present state of a persistent subscription.
+// Group is the present state of a persistent subscription. In a list, the fields that say so can be zero.
 type Group struct {
 	Stream, Name  string
 	Status        string        // "Live", "Behind", ...
-	Settings      GroupSettings // not in a list
+	Settings      GroupSettings // can be zero in a list
 	PerSecond     float64
 	Processed     int64 // total number of messages
 	LastProcessed int64 // event number of the last checkpoint, -1 before the first one
-	LastKnown     int64 // number of the last event of the stream that the group knows, -1 before the first one
-	ReadBuffer    int   // not in a list, like the fields below
+	LastKnown     int64 // number of the last event of the stream, -1 before the first one; see Lag
+	ReadBuffer    int   // can be zero in a list, like the next two fields
 	LiveBuffer    int64
 	RetryBuffer   int
-	InFlight      int // sent to consumers and not acknowledged yet; also in a list
+	InFlight      int // sent to consumers and not acknowledged yet
 	Connections   int
 	Consumers     []Consumer // not in a list
 }
 
-// Lag returns the number of events after the last checkpoint of the group. Events that were acknowledged after that
-// checkpoint are counted until the next one. It is 0 for a group on $all, whose checkpoints have no event numbers.
-func (g *Group) Lag() int64 { return max(g.LastKnown-max(g.LastProcessed, -1), 0) }
+// Lag returns the number of messages that are neither acknowledged nor parked. While the Status is "Live", the server has
+// all of them in memory, and the number is exact.
+//
+// Otherwise Lag is the number of events after the last checkpoint, and some of them may be acknowledged already. Such a
+// group knows only the events that it has read. So LastKnown is then read from the stream, if the server offers streams over
+// HTTP and the user may read it. If not, and for a group on $all, more events can wait than Lag says.
+func (g *Group) Lag() int64 {
+	inMemory := int64(g.ReadBuffer + g.RetryBuffer + g.InFlight) // the live buffer has copies of these and older events
+	if g.isLive() && g.Settings != (GroupSettings{}) {
+		return inMemory
+	}
+	return max(g.LastKnown-max(g.LastProcessed, g.Settings.StartFrom-1, -1), inMemory)
+}
+
+func (g *Group) isLive() bool { return strings.Contains(g.Status, "Live") }
 
 // GroupSettings are the settings of a group as the server reports them. To create or update a group, use
 // persistent.Settings, which ForCreate returns.
@@ -105,6 +117,7 @@ type group struct {
 	LiveBuffer    int64      `json:"liveBufferCount"`
 	RetryBuffer   int        `json:"retryBufferCount"`
 	InFlight      int        `json:"totalInFlightMessages"`
+	Outstanding   int        `json:"outstandingMessagesCount"` // from 20.6 on, when InFlight leaves out messages taken over HTTP
 	Connections   int        `json:"connectionCount"`
 	Consumers     []Consumer `json:"connections"`
 
@@ -149,7 +162,8 @@ func (g *group) toGroup() Group {
 		LastProcessed: g.eventNumber(g.LastProcessed, g.LastProcessedText, g.LastProcessedText6),
 		LastKnown:     g.eventNumber(g.LastKnown, g.LastKnownText),
 		ReadBuffer:    g.ReadBuffer, LiveBuffer: g.LiveBuffer,
-		RetryBuffer: g.RetryBuffer, InFlight: g.InFlight, Connections: max(g.Connections, len(g.Consumers)), Consumers: g.Consumers,
+		RetryBuffer: g.RetryBuffer, InFlight: max(g.InFlight, g.Outstanding),
+		Connections: max(g.Connections, len(g.Consumers)), Consumers: g.Consumers,
 		Settings: GroupSettings{
 			ResolveLinks: c.ResolveLinks, StartFrom: c.StartFrom, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
 			ExtraStatistics: c.ExtraStatistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
@@ -159,7 +173,8 @@ func (g *group) toGroup() Group {
 	}
 }
 
-// Groups returns the groups of all streams.
+// Groups returns the groups of all streams. The list of the server does not say how many messages wait. So Groups also calls
+// Group for each group whose checkpoint is not at the end of its stream.
 func (a *Admin) Groups(ctx context.Context) ([]Group, error) {
 	return a.groups(ctx, request{op: "list groups", path: "/subscriptions"})
 }
@@ -185,7 +200,17 @@ func (a *Admin) groups(ctx context.Context, r request) ([]Group, error) {
 	}
 	found := make([]Group, len(reply))
 	for i := range reply {
-		found[i] = reply[i].toGroup()
+		g := reply[i].toGroup()
+		if g.Lag() > 0 || !g.isLive() || g.Stream == eventstore.AllStreams {
+			whole, err := a.Group(ctx, g.Stream, g.Name)
+			if err == nil { // otherwise the group was just deleted, or it has a slash in its names
+				whole.PerSecond, whole.Consumers = g.PerSecond, nil // each request begins a new measurement of the rates
+				g = whole
+			} else if ctx.Err() != nil {
+				return nil, err
+			}
+		}
+		found[i] = g
 	}
 	return found, nil
 }
@@ -196,5 +221,13 @@ func (a *Admin) Group(ctx context.Context, stream, name string) (Group, error) {
 	err := a.do(ctx, request{
 		op: "get group " + name, stream: stream, method: http.MethodGet, path: segments("subscriptions", stream, name, "info"), into: &reply,
 	})
-	return reply.toGroup(), err
+	g := reply.toGroup()
+	if err == nil && !g.isLive() && stream != eventstore.AllStreams {
+		const op = "read the end of the stream"
+		if page, err := a.newestPage(ctx, op, stream, stream, 1, ""); err == nil { // see Lag for the errors
+			next, _ := a.nextNumber(op, stream, page)
+			g.LastKnown = max(g.LastKnown, next-1)
+		}
+	}
+	return g, err
 }

@@ -4,14 +4,17 @@ import (
 	"io"
 	"math"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -92,4 +95,41 @@ func TestLagBeforeTheFirstCheckpoint(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The server writes no checkpoint for fewer than 10 messages, and a group reads no more events than its buffer holds.
+func TestLagIsWhatIsNotAcknowledged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		c, a := srv.Client(t), srv.Admin(t)
+		_, err := c.Append(t.Context(), "orders", eventstore.NoStream, slices.Repeat([]eventstore.EventData{{Type: "placed"}}, 9))
+		require.NoError(t, err)
+		requireLag := func(name string, want int64) {
+			t.Helper()
+			time.Sleep(100 * time.Millisecond) // acknowledgements wait for others
+			g, err := a.Group(t.Context(), "orders", name)
+			require.NoError(t, err)
+			require.Equal(t, want, g.Lag(), name)
+			all, err := a.Groups(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, want, all[slices.IndexFunc(all, func(g admin.Group) bool { return g.Name == name })].Lag(), "%s in a list", name)
+		}
+		small := persistent.DefaultSettings()
+		small.From, small.Buffer, small.ReadBatch = eventstore.At(2), 3, 2
+		require.NoError(t, persistent.Create(t.Context(), c, "orders", "behind", small))
+		requireLag("behind", 7)
+
+		require.NoError(t, persistent.Create(t.Context(), c, "orders", "live", persistent.DefaultSettings()))
+		requireLag("live", 9)
+		s, err := persistent.Join(t.Context(), c, persistent.Config{Stream: "orders", Group: "live", Window: 4})
+		require.NoError(t, err)
+		for left := int64(8); left >= 0; left-- {
+			m, err := s.Recv(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, m.Ack(t.Context()))
+			requireLag("live", left)
+		}
+		require.NoError(t, s.Close())
+		requireLag("live", 0)
+	})
 }

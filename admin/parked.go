@@ -84,7 +84,7 @@ const maxParked = 1000
 // more than 1,000.
 func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]ParkedMessage, error) {
 	op := "read parked messages of group " + name
-	page, err := a.newestParked(ctx, op, stream, name, min(max(count, 1), maxParked), "?embed=body")
+	page, err := a.newestPage(ctx, op, stream, ParkedStream(stream, name), min(max(count, 1), maxParked), "?embed=body")
 	if errors.Is(err, ErrNotFound) {
 		page, err = a.viewParked(ctx, op, stream, name, "head", min(max(count, 1), maxParked), "?embed=body")
 	}
@@ -141,14 +141,14 @@ type parkedPage struct {
 	} `json:"entries"`
 }
 
-// newestParked reads the newest parked messages from their stream. It returns ErrNotFound when the group has never
-// parked a message. Servers from 20.6 on also return it for each stream, unless they run with EnableAtomPubOverHttp.
+// newestPage reads the newest events of the stream from. For parked messages, it returns ErrNotFound when the group has
+// never parked one. Servers from 20.6 on also return it for each stream, unless they run with EnableAtomPubOverHttp.
 // viewParked works on these servers.
-func (a *Admin) newestParked(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
+func (a *Admin) newestPage(ctx context.Context, op, stream, from string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
 		op: op, stream: stream, method: http.MethodGet, accept: "application/vnd.eventstore.atom+json", into: &page,
-		path: segments("streams", ParkedStream(stream, name), "head", "backward", strconv.Itoa(count)) + query,
+		path: segments("streams", from, "head", "backward", strconv.Itoa(count)) + query,
 	})
 	return page, err
 }
@@ -167,12 +167,12 @@ func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, c
 // parkedRange returns the number of the oldest parked message, and the number that the next one will have. They are
 // equal when no message is parked.
 func (a *Admin) parkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
-	page, err := a.newestParked(ctx, op, stream, name, 1, "")
+	page, err := a.newestPage(ctx, op, stream, ParkedStream(stream, name), 1, "")
 	if errors.Is(err, ErrNotFound) {
 		return a.viewParkedRange(ctx, op, stream, name)
 	}
 	if err == nil {
-		next, err = a.nextParked(op, stream, page)
+		next, err = a.nextNumber(op, stream, page)
 	}
 	if err != nil {
 		return 0, 0, err
@@ -193,7 +193,7 @@ func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (o
 		return 0, 0, a.checkPath(ctx, stream, name)
 	}
 	if err == nil {
-		next, err = a.nextParked(op, stream, page)
+		next, err = a.nextNumber(op, stream, page)
 	}
 	for oldest = next; err == nil; {
 		oldest -= int64(len(page.Entries))
@@ -205,8 +205,8 @@ func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (o
 	return 0, 0, err
 }
 
-// nextParked returns the number that the next parked message will have. page is the newest one.
-func (a *Admin) nextParked(op, stream string, page parkedPage) (int64, error) {
+// nextNumber returns the number that the next event of a stream will have. page is the newest one.
+func (a *Admin) nextNumber(op, stream string, page parkedPage) (int64, error) {
 	number, _, _ := strings.Cut(page.ETag, ";")
 	last, err := strconv.ParseInt(number, 10, 64)
 	if err != nil {
