@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// system is what the official clients of EventStore call the database.
+// system is what the official clients called the database before its name was KurrentDB.
 const system = "eventstoredb"
 
 var (
@@ -20,8 +20,14 @@ var (
 	messagingSystem = semconv.MessagingSystemKey.String(system)
 )
 
-// Attributes for which OpenTelemetry has no name. The official clients have the same prefix, and the same names for
-// events.
+// Attributes that the official clients have. Spans have them too, so that one query finds the spans of all clients.
+const (
+	officialStreamKey    = attribute.Key("db.kurrentdb.stream")
+	officialEventIDKey   = attribute.Key("db.kurrentdb.event.id")
+	officialEventTypeKey = attribute.Key("db.kurrentdb.event.type")
+)
+
+// Attributes for which OpenTelemetry has no name.
 const (
 	attemptsKey    = attribute.Key("db.eventstoredb.attempts")
 	sentKey        = attribute.Key("db.eventstoredb.request.size")

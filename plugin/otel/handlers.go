@@ -79,11 +79,13 @@ func (s *settings) process(ctx context.Context, e eventstore.ResolvedEvent, attr
 	name := process
 	attrs = append(attrs, messagingSystem, semconv.MessagingOperationName(process), semconv.MessagingOperationTypeProcess)
 	if o := e.Original(); o != nil {
-		attrs = append(attrs, semconv.MessagingDestinationName(o.Stream), eventNumberKey.Int64(o.Number))
+		attrs = append(attrs, semconv.MessagingDestinationName(o.Stream), officialStreamKey.String(o.Stream), eventNumberKey.Int64(o.Number))
 	}
 	if e.Event != nil {
 		name += " " + e.Event.Type
-		attrs = append(attrs, semconv.MessagingMessageID(e.Event.ID.String()), eventTypeKey.String(e.Event.Type))
+		id := e.Event.ID.String()
+		attrs = append(attrs, semconv.MessagingMessageID(id), officialEventIDKey.String(id),
+			eventTypeKey.String(e.Event.Type), officialEventTypeKey.String(e.Event.Type))
 	}
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(attrs...)}
 	switch {

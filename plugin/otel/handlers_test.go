@@ -129,8 +129,11 @@ func TestHandler(t *testing.T) {
 			"messaging.operation.name":     "process",
 			"messaging.operation.type":     "process",
 			"messaging.destination.name":   "orders",
+			"db.kurrentdb.stream":          "orders",
 			"messaging.message.id":         "00000000-0000-0000-0000-000000000007",
+			"db.kurrentdb.event.id":        "00000000-0000-0000-0000-000000000007",
 			"db.eventstoredb.event.type":   "happened",
+			"db.kurrentdb.event.type":      "happened",
 			"db.eventstoredb.event.number": "0",
 			"error.type":                   "*errors.errorString",
 		}, attributesOf(spans[0]))

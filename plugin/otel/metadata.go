@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"strings"
 
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
@@ -102,15 +103,24 @@ func (s *settings) extract(ctx context.Context, e eventstore.ResolvedEvent) (con
 // officialContext is the span context that an official client has written. It does not say whether the span was
 // sampled. Like those clients, officialContext takes it for sampled.
 func officialContext(keys propagation.MapCarrier) trace.SpanContext {
-	traceID, err := trace.TraceIDFromHex(keys[traceIDKey])
+	traceID, err := trace.TraceIDFromHex(paddedHex(keys[traceIDKey], 32))
 	if err != nil {
 		return trace.SpanContext{}
 	}
-	spanID, err := trace.SpanIDFromHex(keys[spanIDKey])
+	spanID, err := trace.SpanIDFromHex(paddedHex(keys[spanIDKey], 16))
 	if err != nil {
 		return trace.SpanContext{}
 	}
 	return trace.NewSpanContext(trace.SpanContextConfig{TraceID: traceID, SpanID: spanID, TraceFlags: trace.FlagsSampled, Remote: true})
+}
+
+// paddedHex returns an id as OpenTelemetry writes it. The Python client writes it with "0x" and without leading zeros.
+func paddedHex(id string, digits int) string {
+	id, isNumber := strings.CutPrefix(id, "0x")
+	if !isNumber {
+		return id
+	}
+	return strings.Repeat("0", max(0, digits-len(id))) + id
 }
 
 // stringsOf returns the members of the event's metadata whose values are strings.

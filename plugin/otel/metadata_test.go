@@ -159,3 +159,15 @@ func FuzzMetadata(f *testing.F) {
 		require.Equal(t, string(metadata), string(got))
 	})
 }
+
+func TestIDsOfThePythonClient(t *testing.T) {
+	extract := func(metadata string) trace.SpanContext {
+		e := eventstore.ResolvedEvent{Event: &eventstore.Event{Metadata: []byte(metadata)}}
+		return trace.SpanContextFromContext(record().Extract(t.Context(), e))
+	}
+	got := extract(`{"$spanId": "0xf067aa0ba902b7", "$traceId": "0xbf92f3577b34da6a3ce929d0e0e4736"}`)
+	require.Equal(t, "0bf92f3577b34da6a3ce929d0e0e4736", got.TraceID().String())
+	require.Equal(t, "00f067aa0ba902b7", got.SpanID().String())
+	require.False(t, extract(`{"$spanId": "0x", "$traceId": "0x1"}`).IsValid())
+	require.False(t, extract(`{"$spanId": "0x100f067aa0ba902b7", "$traceId": "0x1"}`).IsValid())
+}

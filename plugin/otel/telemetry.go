@@ -94,10 +94,10 @@ type spanKey struct{ *settings }
 func (t *Telemetry) TraceCallStart(ctx context.Context, info eventstore.CallStartInfo) context.Context {
 	s := t.settings()
 	operation := info.Command.String()
-	attrs := make([]attribute.KeyValue, 2, 3)
+	attrs := make([]attribute.KeyValue, 2, 4)
 	attrs[0], attrs[1] = dbSystem, semconv.DBOperationName(operation)
 	if info.Stream != "" {
-		attrs = append(attrs, semconv.DBCollectionName(info.Stream))
+		attrs = append(attrs, semconv.DBCollectionName(info.Stream), officialStreamKey.String(info.Stream))
 	}
 	ctx, span := s.tracer.Start(ctx, operation, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attrs...))
 	return context.WithValue(ctx, spanKey{s}, span)

@@ -130,6 +130,7 @@ func TestCallsHaveSpans(t *testing.T) {
 		"db.system.name":               "eventstoredb",
 		"db.operation.name":            "WriteEvents",
 		"db.collection.name":           "orders-1",
+		"db.kurrentdb.stream":          "orders-1",
 		"server.address":               host,
 		"server.port":                  port,
 		"db.eventstoredb.attempts":     "1",
