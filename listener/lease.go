@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -143,7 +144,7 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 	}
 	// Acquire does not say when the lease began. Renew does: the lease lasts at least for ttl from before the call.
 	requested := time.Now()
-	first, cancel := context.WithTimeout(ctx, l.cfg.LeaseTTL)
+	first, cancel := context.WithTimeout(bookkeeping.Mark(ctx), l.cfg.LeaseTTL)
 	err = lease.Renew(first)
 	cancel()
 	if err != nil {
@@ -192,7 +193,7 @@ func (l *Listener) acquire(ctx context.Context, store Leaser) (Lease, error) {
 			l.report(leaseTaken, nil)
 		}
 	})
-	lease, err := store.Acquire(ctx, l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
+	lease, err := store.Acquire(bookkeeping.Mark(ctx), l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
 	cancel()
 	reporter.Wait()
 	if err != nil {
@@ -227,7 +228,7 @@ func (l *Listener) startRenewing(ctx context.Context, lease Lease, requested tim
 		defer close(done)
 		for wait := ttl / 3; waitAwake(held, wait, time.Now) == nil; {
 			requested := time.Now()
-			try, cancel := context.WithTimeout(held, ttl/5)
+			try, cancel := context.WithTimeout(bookkeeping.Mark(held), ttl/5)
 			err := lease.Renew(try)
 			cancel()
 			switch {

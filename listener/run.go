@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
@@ -355,7 +356,7 @@ func (r *run) startSaveTimer(d time.Duration) {
 // next save retries.
 func (r *run) saveOrRetryLater(ctx context.Context) error {
 	r.sinceSave, r.savedAt = 0, time.Now()
-	err := r.save(ctx)
+	err := r.save(bookkeeping.Mark(ctx))
 	switch {
 	case errors.Is(err, errNoLease):
 		return err

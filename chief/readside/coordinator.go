@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -34,7 +35,7 @@ func (c *coordinator) step(ctx context.Context) error {
 	if err := c.checkpoints.tidy(ctx); err != nil {
 		return err
 	}
-	agreed, err := c.control.read(ctx)
+	agreed, err := c.control.read(bookkeeping.Mark(ctx))
 	if err != nil {
 		return err
 	}

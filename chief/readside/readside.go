@@ -16,6 +16,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -165,7 +166,7 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	working, stopWorking := context.WithCancel(context.WithoutCancel(ctx)) // until all workers have ended
 	var others sync.WaitGroup
 	others.Go(func() { r.follow(working) })
-	others.Go(func() { r.processes.run(working, r.wakeUp) })
+	others.Go(func() { r.processes.run(bookkeeping.Mark(working), r.wakeUp) })
 	c := newCoordinator(r)
 	var closed error
 	for ctx.Err() == nil {

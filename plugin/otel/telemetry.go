@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
 
 // scope is the name of the instrumentation scope of all spans and metrics.
@@ -92,6 +93,9 @@ type spanKey struct{ *settings }
 
 // TraceCallStart implements eventstore.TraceCall. It starts the span of a call.
 func (t *Telemetry) TraceCallStart(ctx context.Context, info eventstore.CallStartInfo) context.Context {
+	if bookkeeping.IsMarked(ctx) {
+		return ctx
+	}
 	s := t.settings()
 	operation := info.Command.String()
 	attrs := make([]attribute.KeyValue, 2, 4)

@@ -2,6 +2,7 @@ package eventstoreotel_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strconv"
@@ -23,6 +24,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/messages"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
@@ -401,4 +403,26 @@ func TestZeroAndNilValuesWork(t *testing.T) {
 			require.Nil(t, telemetry.MessageHandler(nil))
 		})
 	}
+}
+
+// One instance has the lease and renews it. The other one waits for it.
+func TestIdleListenersMakeNoTraces(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		r := record()
+		c := srv.Client(t, eventstore.WithHooks(r))
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 2)
+		for range cap(done) {
+			l, err := listener.New(c, listener.Config{Stream: "orders", Store: listener.StreamStore(c, "checkpoint-")},
+				func(context.Context, eventstore.ResolvedEvent) error { return nil })
+			require.NoError(t, err)
+			go func() { done <- l.Run(ctx) }()
+		}
+		time.Sleep(time.Second)
+		r.spans.Reset()
+		time.Sleep(20 * time.Second)
+		require.Empty(t, r.spans.GetSpans())
+		cancel()
+		require.NoError(t, errors.Join(<-done, <-done))
+	})
 }
