@@ -31,7 +31,7 @@ type instruments struct {
 	// ObserveListener reads these from a listener.
 	listenerState, listenerLag                         metric.Int64ObservableUpDownCounter
 	listenerHandled, listenerFailures, listenerGivenUp metric.Int64ObservableCounter
-	listenerProblem                                    metric.Float64ObservableGauge
+	listenerProblem, listenerBehind                    metric.Float64ObservableGauge
 
 	// answered has the attributes of calls without an error, a metric.MeasurementOption for each callKind.
 	answered sync.Map
@@ -68,6 +68,8 @@ func newInstruments(m metric.Meter) *instruments {
 		listenerGivenUp:  total(m, "eventstoredb.listener.given_up", "{event}", "Events that were skipped or parked."),
 		listenerProblem: report(m.Float64ObservableGauge("eventstoredb.listener.problem.duration", metric.WithUnit("s"),
 			metric.WithDescription("Time since when the listener has its problem, 0 without one."))),
+		listenerBehind: report(m.Float64ObservableGauge("eventstoredb.listener.behind", metric.WithUnit("s"),
+			metric.WithDescription("Age of the oldest event that is not handled yet, 0 when the listener has caught up."))),
 	}
 }
 
@@ -207,6 +209,7 @@ func (t *Telemetry) ObserveListener(l *listener.Listener, attrs ...attribute.Key
 		if status.Lag >= 0 { // otherwise it is not known
 			o.ObserveInt64(s.listenerLag, status.Lag, all)
 		}
+		o.ObserveFloat64(s.listenerBehind, status.Behind.Seconds(), all)
 		o.ObserveInt64(s.listenerHandled, status.Handled, all)
 		o.ObserveInt64(s.listenerFailures, status.Failures, all)
 		o.ObserveInt64(s.listenerGivenUp, status.GivenUp, all)
@@ -216,7 +219,7 @@ func (t *Telemetry) ObserveListener(l *listener.Listener, attrs ...attribute.Key
 		}
 		o.ObserveFloat64(s.listenerProblem, problem.Seconds(), all)
 		return nil
-	}, s.listenerState, s.listenerLag, s.listenerHandled, s.listenerFailures, s.listenerGivenUp, s.listenerProblem)
+	}, s.listenerState, s.listenerLag, s.listenerBehind, s.listenerHandled, s.listenerFailures, s.listenerGivenUp, s.listenerProblem)
 	if err != nil {
 		return nil, fmt.Errorf("observe a listener: register the callback with the meter: %w", err)
 	}

@@ -163,7 +163,7 @@ func TestObserveListener(t *testing.T) {
 			}
 			return all
 		}
-		require.Equal(t, with("idle", map[string]int64{"handled": 0, "failures": 0, "given_up": 0, "problem.duration": 0}), r.metrics(t),
+		require.Equal(t, with("idle", map[string]int64{"handled": 0, "failures": 0, "given_up": 0, "problem.duration": 0, "behind": 0}), r.metrics(t),
 			"the lag is not known before Run")
 		done := make(chan error, 1)
 		go func() { done <- l.Run(t.Context()) }()
@@ -171,8 +171,9 @@ func TestObserveListener(t *testing.T) {
 		synctest.Wait()
 		failures := l.Status().Failures
 		require.Positive(t, failures)
-		require.Equal(t, with("retrying", map[string]int64{"handled": 3, "failures": failures, "given_up": 0, "problem.duration": 90, "lag": 2}),
-			r.metrics(t))
+		require.Equal(t, with("retrying", map[string]int64{
+			"handled": 3, "failures": failures, "given_up": 0, "problem.duration": 90, "lag": 2, "behind": 90,
+		}), r.metrics(t))
 		l.Stop()
 		require.NoError(t, <-done)
 		require.NoError(t, registration.Unregister())
