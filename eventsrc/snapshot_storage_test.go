@@ -195,3 +195,14 @@ func TestADeletedStreamOfSnapshotsGetsItsLimitBack(t *testing.T) {
 		require.EqualValues(t, 10, m.MaxCount)
 	})
 }
+
+func TestAViewUsesTheLoggerOfItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		snapshots := &snapshotSpy{SnapshotStorage: eventsrc.MemorySnapshots(), before: refuse}
+		_, accounts := newAccounts(eventsrc.On(c), accountConfig{Snapshots: snapshots})
+		deposit(t, accounts, 1)
+		require.Contains(t, log.String(), "cannot use a snapshot")
+	})
+}

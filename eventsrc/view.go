@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 	"github.com/goeventstore/eventstore/internal/quickjson"
+	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -63,7 +64,8 @@ type ViewConfig[E, A any] struct {
 
 	// CacheSize is the number of streams whose values stay in memory. Default: 10,000.
 	CacheSize int
-	// Logger gets a warning when a snapshot cannot be stored or read. Default: slog.Default().
+	// Logger gets a warning when a snapshot cannot be stored or read. Default: the logger of the client of the events
+	// or of the snapshots. Without a client, slog.Default() gets at most 10 warnings a minute.
 	Logger *slog.Logger
 }
 
@@ -94,6 +96,9 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	}
 	if cfg.Name == "" {
 		cfg.Name = reflect.TypeFor[A]().Name()
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = defaultLogger(stream.storage, cfg.Snapshots)
 	}
 	if cfg.SnapshotEvery == 0 {
 		cfg.SnapshotEvery = 100
@@ -247,10 +252,17 @@ func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], e
 
 // warn logs why the view cannot read or store a snapshot. The caller does not get this error.
 func (v *View[E, A]) warn(ctx context.Context, operation, key string, err error) {
-	logger := v.cfg.Logger
-	if logger == nil {
-		logger = slog.Default()
-	}
-	logger.WarnContext(ctx, "cannot use a snapshot", slog.String("operation", operation), slog.String("view", v.cfg.Name),
+	v.cfg.Logger.WarnContext(ctx, "cannot use a snapshot", slog.String("operation", operation), slog.String("view", v.cfg.Name),
 		slog.String("stream", v.stream.name(key)), slog.Any("err", err))
+}
+
+// defaultLogger returns the default of ViewConfig.Logger.
+func defaultLogger(events Storage, snapshots SnapshotStorage) *slog.Logger {
+	if s, ok := events.(clientStorage); ok {
+		return s.client.Transport().Logger()
+	}
+	if s, ok := snapshots.(clientSnapshots); ok {
+		return s.client.Transport().Logger()
+	}
+	return transport.DefaultLogger()
 }

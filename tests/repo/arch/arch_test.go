@@ -73,6 +73,7 @@ var table = []row{
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
+			"internal/transport",
 		},
 		tests: []string{"eventsrc/storagetest"},
 	},
