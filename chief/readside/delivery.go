@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
@@ -82,7 +83,12 @@ func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
 
 // callHandler decodes an event and calls the handler of a read side. When ctx ends, the call has some time to complete, which
 // ends before another process can get the lease.
-func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.ResolvedEvent) error {
+func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.ResolvedEvent) (err error) {
+	defer func() {
+		if v := recover(); v != nil { // the listener would recover too, but then the worker would not note the failure
+			err = &eventstore.PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
 	if e.Event == nil {
 		return errors.New("the event is deleted")
 	}

@@ -1,7 +1,9 @@
 package readside_test
 
 import (
+	"bytes"
 	"context"
+	"log/slog"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -150,4 +152,25 @@ func TestDeletedStreamsGetTheirLimitsBack(t *testing.T) {
 			require.Equal(t, limit, m.MaxCount, stream)
 		}
 	})
+}
+
+func TestAPanicOfAReadHandlerIsLogged(t *testing.T) {
+	for policy, says := range map[readside.Policy]string{
+		readside.Retry: "a read handler fails", readside.Skip: "a read side skips an event", readside.Stop: "a shard of a read side has stopped",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			client := run(t).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			events(t, client, 1, "ann")
+			p := start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{{
+				ID: "accounts", OnFailure: policy, Handler: func(context.Context, *chiefpb.HandleReadSideRequest) error { panic("a mistake") },
+			}}})
+			time.Sleep(2 * time.Second)
+			p.stop()
+			require.NoError(t, client.Close())
+			require.Contains(t, log.String(), says)
+			require.Contains(t, log.String(), "the handler panicked: a mistake")
+			require.NotContains(t, log.String(), "a listener", "the worker has logged it")
+		})
+	}
 }
