@@ -88,6 +88,7 @@ type Fanout struct {
 	// Only the goroutine of Run uses these fields:
 	blocked  *time.Timer // fires when the fan-out has waited for consumers for long; nil before it has waited
 	reminder pause.Reminder
+	failures pause.Reminder // of Run
 
 	mu         sync.Mutex                 // guards the fields below; is locked before Consumer.mu
 	running    bool                       // Run is running
@@ -142,7 +143,10 @@ func (f *Fanout) Run(ctx context.Context) error {
 	defer func() { f.end(cause) }() // also if OnNotice panics
 	if err := unlessEnded(ctx, f.run(ctx)); err != nil {
 		cause = f.wrap(err)
-		logEnd(f.client.Transport().Logger(), cause)
+		if due, _ := f.failures.Due(); due { // a program may call Run again at once
+			logEnd(f.client.Transport().Logger(), cause)
+		}
+		f.failures.Over()
 		return cause
 	}
 	return nil

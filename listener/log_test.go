@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -103,8 +104,10 @@ func TestTheErrorOfRunIsLogged(t *testing.T) {
 		require.Contains(t, log.String(), `level=ERROR msg="a listener or a fan-out has stopped" err="listener \"s\": `)
 		f, err := listener.NewFanout(c, listener.FanoutConfig{Stream: "s"})
 		require.NoError(t, err)
-		require.ErrorIs(t, f.Run(t.Context()), eventstore.ErrStreamDeleted)
-		require.Contains(t, log.String(), `level=ERROR msg="a listener or a fan-out has stopped" err="fan-out of \"s\": `)
+		for range 2 {
+			require.ErrorIs(t, f.Run(t.Context()), eventstore.ErrStreamDeleted)
+		}
+		require.Equal(t, 1, strings.Count(log.String(), `level=ERROR msg="a listener or a fan-out has stopped" err="fan-out of `))
 	})
 }
 
