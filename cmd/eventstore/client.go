@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 	"unicode/utf8"
 
@@ -26,9 +27,9 @@ func (c *connection) check() error {
 	return nil
 }
 
-// withClient calls f with a client that is connected.
+// withClient calls f with a client that is connected. The client has no log, because scripts read what the commands print.
 func (c *connection) withClient(ctx context.Context, f func(*eventstore.Client) error) error {
-	client, err := eventstore.Connect(ctx, c.Connect)
+	client, err := eventstore.Connect(ctx, c.Connect, eventstore.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -325,4 +326,16 @@ func TestAppendFromATerminal(t *testing.T) {
 	}
 	require.Equal(t, exitFailed, l.interrupt(t))
 	require.Equal(t, "eventstore: interrupted\n", l.stderr.String())
+}
+
+func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
+	to := connection{Connect: target(t)}
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	require.NoError(t, to.withClient(t.Context(), func(c *eventstore.Client) error {
+		c.Transport().Logger().Warn("a warning")
+		return nil
+	}))
+	require.Empty(t, log.String())
 }

@@ -20,6 +20,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -196,7 +197,8 @@ func waitForProjections(ctx context.Context, client *eventstore.Client, p plan) 
 func connect(ctx context.Context, target string) (*eventstore.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	return eventstore.Connect(ctx, target, eventstore.WithName("bank"))
+	// Without a log, because the client would warn that the stream of the new category has no events yet.
+	return eventstore.Connect(ctx, target, eventstore.WithName("bank"), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
 // lengthsOf returns the number of events of each account, and their sum.
