@@ -93,7 +93,7 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 		return err
 	}
 	s.start(ctx)
-	defer s.stop()
+	defer func() { s.stop() }() // a rebuild replaces it
 	fmt.Fprintln(out, usage)
 	lines := bufio.NewScanner(in)
 	for lines.Scan() {
