@@ -162,3 +162,34 @@ func TestAFailedRenewalIsLogged(t *testing.T) {
 		require.NoError(t, stop())
 	})
 }
+
+func TestAFailedSaveBeforeAPauseIsLogged(t *testing.T) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+		write(t, c, 0, 1)
+		store := &counting{Store: listener.MemoryStore(), fail: eventstore.ErrAccessDenied}
+		l, err := listener.New(c, listener.Config{Stream: "s", Store: store}, succeed)
+		require.NoError(t, err)
+		stop := start(t, l)
+		_, err = l.Pause(t.Context())
+		require.Error(t, err)
+		require.NoError(t, stop())
+		require.Contains(t, log.String(), `problem="the checkpoint cannot be saved"`)
+	})
+}
+
+func TestAFanoutThatSubscribesAgainLogsWhy(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
+		var log logBuffer
+		fanOut(t, srv.Client(t, eventstore.WithMaxAttempts(1), eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+		synctest.Wait()
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.ReadStreamEventsForward {
+				return eventstoretest.Cut
+			}
+			return eventstoretest.Pass
+		})
+		srv.Cut()
+		time.Sleep(time.Second)
+		require.Equal(t, 1, strings.Count(log.String(), "a fan-out has lost its subscription"))
+	})
+}

@@ -371,7 +371,7 @@ func (r *run) saveOrRetryLater(ctx context.Context) error {
 		r.solved(saveFails)
 		r.stopSaveTimer()
 	}
-	return nil
+	return nil //nolint:nilerr // a later save tries again
 }
 
 // saveAtTheEnd saves the checkpoint of a run that has ended. It tries again until it succeeds, ctx ends, or the error
