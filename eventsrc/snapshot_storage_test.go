@@ -179,3 +179,30 @@ func TestOldSnapshotsAreDeletedOnTheServer(t *testing.T) {
 		})
 	}
 }
+
+func TestADeletedStreamOfSnapshotsGetsItsLimitBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		snapshots := eventsrc.SnapshotsOn(c)
+		require.NoError(t, snapshots.Store(t.Context(), "s", eventsrc.Snapshot{}, 10))
+		_, err := c.Delete(t.Context(), "s", eventstore.Any)
+		require.NoError(t, err)
+		for range 10 {
+			require.NoError(t, snapshots.Store(t.Context(), "s", eventsrc.Snapshot{}, 10))
+		}
+		m, err := c.Metadata(t.Context(), "s")
+		require.NoError(t, err)
+		require.EqualValues(t, 10, m.MaxCount)
+	})
+}
+
+func TestAViewUsesTheLoggerOfItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		snapshots := &snapshotSpy{SnapshotStorage: eventsrc.MemorySnapshots(), before: refuse}
+		_, accounts := newAccounts(eventsrc.On(c), accountConfig{Snapshots: snapshots})
+		deposit(t, accounts, 1)
+		require.Contains(t, log.String(), "cannot use a snapshot")
+	})
+}

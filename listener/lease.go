@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -136,14 +137,14 @@ func (l *Listener) runLeased(ctx context.Context, store Leaser) error {
 
 // holdLease acquires the lease and works until the lease is lost or the work ends.
 func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
-	l.update(func(s *Status) { s.State = StateWaiting })
+	l.update(func(s *Status) { s.State, l.backlog = StateWaiting, backlog{} })
 	lease, err := l.acquire(ctx, store)
 	if err != nil {
 		return l.wrapAcquireError(err)
 	}
 	// Acquire does not say when the lease began. Renew does: the lease lasts at least for ttl from before the call.
 	requested := time.Now()
-	first, cancel := context.WithTimeout(ctx, l.cfg.LeaseTTL)
+	first, cancel := context.WithTimeout(bookkeeping.Mark(ctx), l.cfg.LeaseTTL)
 	err = lease.Renew(first)
 	cancel()
 	if err != nil {
@@ -153,6 +154,7 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 		return fmt.Errorf("%w: renew the lease: %w", errNoLease, err)
 	}
 	l.solved(leaseFails)
+	l.solved(renewFails)
 	held, stopRenewing := l.startRenewing(ctx, lease, requested)
 	err = l.followWithRestarts(held, lease)
 	if err == nil && errors.Is(context.Cause(held), errNoLease) {
@@ -191,7 +193,7 @@ func (l *Listener) acquire(ctx context.Context, store Leaser) (Lease, error) {
 			l.report(leaseTaken, nil)
 		}
 	})
-	lease, err := store.Acquire(ctx, l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
+	lease, err := store.Acquire(bookkeeping.Mark(ctx), l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
 	cancel()
 	reporter.Wait()
 	if err != nil {
@@ -226,21 +228,25 @@ func (l *Listener) startRenewing(ctx context.Context, lease Lease, requested tim
 		defer close(done)
 		for wait := ttl / 3; waitAwake(held, wait, time.Now) == nil; {
 			requested := time.Now()
-			try, cancel := context.WithTimeout(held, ttl/5)
+			try, cancel := context.WithTimeout(bookkeeping.Mark(held), ttl/5)
 			err := lease.Renew(try)
 			cancel()
 			switch {
 			case errors.Is(err, ErrFenced):
 				lose(wrapFenced(err))
 				return
+			case err != nil && held.Err() != nil:
+				return
 			case err != nil:
 				wait = ttl / 15
 				l.update(func(s *Status) { s.LastError = fmt.Errorf("renew the lease: %w", err) })
+				l.report(renewFails, err)
 			case !timer.Stop():
 				return // the context has ended
 			default:
 				wait = ttl / 3
 				timer.Reset(safe - time.Since(requested))
+				l.solved(renewFails)
 			}
 		}
 	}()

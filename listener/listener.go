@@ -52,7 +52,8 @@ type Config struct {
 	// when events are large. Default: 500, and fewer if the events are large.
 	PageSize int
 	// SaveEvery is how many events are handled between two saves of the checkpoint. With NewTx and NewBatch it is the
-	// largest number of events in a transaction or batch. Default: 100.
+	// largest number of events in a transaction or batch. Default: 100. While the listener catches up, the default also
+	// leaves a second between two saves, unless SaveAfter is shorter or the listener is one of NewTx.
 	SaveEvery int
 	// SaveAfter is the longest time between handling an event and saving the checkpoint. With NewTx and NewBatch it
 	// is how long they wait for more events. Default: 1 s.
@@ -107,6 +108,8 @@ type Listener struct {
 	client *eventstore.Client
 	cfg    Config
 	filter *eventstore.Filter // nil: all events
+	// savePause is the least time between two saves that a number of events causes while the listener catches up.
+	savePause time.Duration
 
 	// makeSink returns a sink that stores its checkpoint under this name.
 	makeSink   func(name string, s Store) (sink, error)
@@ -115,6 +118,7 @@ type Listener struct {
 	mu      sync.Mutex // guards the fields below
 	status  Status
 	rate    rate
+	backlog backlog
 	running bool
 	stop    context.CancelFunc // ends the context of Run; nil when Run is not running
 	sub     source             // nil when the listener is not subscribed
@@ -126,6 +130,7 @@ type Listener struct {
 
 	problems atomic.Uint32 // a bit for each problem that exists
 	calls    calls         // of the handler
+	saves    calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
 	hasFollowed bool             // the listener has subscribed since Run began
@@ -155,8 +160,9 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	if cfg.Name == "" {
 		cfg.Name = cfg.Stream
 	}
+	var savePause time.Duration
 	if cfg.SaveEvery == 0 {
-		cfg.SaveEvery = 100
+		cfg.SaveEvery, savePause = 100, time.Second
 	}
 	if cfg.SaveAfter == 0 {
 		cfg.SaveAfter = time.Second
@@ -209,7 +215,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = c.Transport().Logger()
 	}
-	l := &Listener{client: c, cfg: cfg, filter: filter, status: Status{Checkpoint: cfg.From}}
+	l := &Listener{client: c, cfg: cfg, filter: filter, savePause: savePause, status: Status{Checkpoint: cfg.From}}
 	l.replaySlot = make(chan struct{}, 1)
 	l.replaySlot <- struct{}{}
 	l.changed = make(chan struct{})
@@ -253,6 +259,7 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
 	}
+	logEnd(l.cfg.Logger, err)
 	l.end(err)
 	return err
 }
@@ -285,6 +292,9 @@ func (l *Listener) followWithRestarts(ctx context.Context, store Store) error {
 		began := time.Now()
 		err, saveErr := l.followOnce(ctx, deliveryCtx, store, to)
 		if l.endDelivery(ctx, err, saveErr) {
+			if saveErr != nil {
+				l.report(saveFails, saveErr)
+			}
 			continue
 		}
 		again, err := l.recheckPastEnd(ctx, errors.Join(err, saveErr), &pastEndSince)
@@ -333,7 +343,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	switch {
 	case fresh:
 		from = l.cfg.From
-		l.noteNoCheckpoint(err)
+		l.noteNoCheckpoint(ctx, err)
 	case err != nil:
 		err = fmt.Errorf("load the checkpoint: %w", err)
 		if _, isLeased := store.(Lease); isLeased || l.hasFollowed {
@@ -343,7 +353,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
-	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}}
+	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
 	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
 	caughtUp := false
 	r.sub, err = l.open(deliveryCtx, subscription.Config{
@@ -354,6 +364,8 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 				end(pastEndError{n.Checkpoint, caughtUp})
 			case n.Kind == subscription.NoticeCaughtUp:
 				caughtUp = true
+			case n.Kind == subscription.NoticeFellBehind && !errors.Is(n.Err, eventstore.ErrOverflow) && !errors.Is(n.Err, ErrSlow):
+				l.noteNoBacklog() // the last event can be much older than the loss of the connection
 			case n.Kind == subscription.NoticeNoStream && n.Err != nil:
 				l.noteEmptyStream(n.Err)
 			}
@@ -370,13 +382,15 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	l.solved(storeFails)
 	r.checkpoint = r.sub.Checkpoint()
 	l.update(func(s *Status) {
-		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed, l.sub = StateFollowing, r.checkpoint, true, true, r.sub
+		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed = StateFollowing, r.checkpoint, true, true
+		l.useSource(r.sub)
 	})
-	defer l.update(func(*Status) { l.sub = nil })
-	l.sampleRate()
+	defer l.update(func(*Status) { l.useSource(nil) })
 	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
 	var watcher sync.WaitGroup
-	watcher.Go(func() { l.watchCalls(watching) })
+	watcher.Go(func() { l.watchCalls(watching, &l.calls, handlerHangs, errHangs) })
+	watcher.Go(func() { l.watchCalls(watching, &l.saves, saveHangs, errSaveHangs) })
+	watcher.Go(func() { l.watchEnd(watching) })
 	defer func() { stopWatching(); watcher.Wait() }()
 	if fresh {
 		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from, r.checkpoint) })
@@ -414,15 +428,20 @@ func (l *Listener) open(ctx context.Context, cfg subscription.Config) (source, e
 }
 
 // noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
-// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between.
-func (l *Listener) noteNoCheckpoint(err error) {
+// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
+// warning if this run has had a checkpoint.
+func (l *Listener) noteNoCheckpoint(ctx context.Context, err error) {
 	l.mu.Lock()
 	at := l.status.Checkpoint
 	l.mu.Unlock()
 	if l.hasFollowed && at == l.cfg.From {
 		return
 	}
-	l.cfg.Logger.Info("a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
+	level := slog.LevelInfo
+	if l.hasFollowed {
+		level = slog.LevelWarn
+	}
+	l.cfg.Logger.LogAttrs(ctx, level, "a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
 		slog.String("from", l.cfg.From.String()), slog.Any("reason", err))
 }
 
@@ -453,6 +472,7 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	}
 	l.running, l.hasCheckpoint, l.hasFollowed = true, false, false
 	l.problems.Store(0)
+	l.backlog = backlog{}
 	ctx, l.stop = context.WithCancel(l.markInside(ctx))
 	return ctx, nil
 }

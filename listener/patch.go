@@ -197,7 +197,7 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 		if c == 0 {
 			return nil
 		}
-		if p.unsaved >= p.cfg.SaveEvery || time.Since(p.savedAt) >= p.cfg.SaveAfter {
+		if since := time.Since(p.savedAt); p.unsaved >= p.cfg.SaveEvery && since >= p.savePause || since >= p.cfg.SaveAfter {
 			if err := p.saveProgress(saving); err != nil {
 				return err
 			}
@@ -250,9 +250,7 @@ func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h H
 		err := l.untilStoreWorks(ctx, ctx, func() error {
 			return l.calls.do(func() error { return h(ctx, e) })
 		})
-		if err != nil && finalError(ctx, err) == nil {
-			l.update(func(s *Status) { s.Failures, s.LastError = s.Failures+1, err })
-		}
+		l.noteAttempt(ctx, err)
 		return err
 	}
 	err := handle()
@@ -264,7 +262,7 @@ func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h H
 		if !t.isGivenUp {
 			return handle()
 		}
-		return l.storeFailure(ctx, t)
+		return l.giveUpAndSkip(ctx, t, func() error { return nil })
 	})
 }
 

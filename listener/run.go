@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
@@ -19,6 +20,8 @@ type run struct {
 	checkpoint eventstore.Checkpoint // after the last handled event
 	isUnsaved  bool                  // checkpoint is not saved
 	sinceSave  int                   // events handled since the last attempt to save
+	savedAt    time.Time             // of that attempt
+	isCaughtUp bool                  // as the last notice says
 
 	batch         []eventstore.ResolvedEvent // taken from the subscription, not handled yet
 	heldNotices   []subscription.Notice      // received after the events in batch, reported when these are handled
@@ -59,7 +62,7 @@ func (r *run) loop(ctx context.Context) error {
 		}
 		r.reportHeldNotices(ctx)
 		switch {
-		case r.isUnsaved && (r.sinceSave >= r.sink.batching(&r.cfg).saveEvery || r.waitCtx.Err() != nil):
+		case r.isUnsaved && (r.hasEnoughToSave() || r.waitCtx.Err() != nil):
 			if err := r.saveOrRetryLater(ctx); err != nil {
 				return err
 			}
@@ -73,6 +76,7 @@ func (r *run) loop(ctx context.Context) error {
 func (r *run) gatherBatch() error {
 	clear(r.batch)
 	r.batch = r.batch[:0]
+	r.noteTaken(0, nil)
 	if err := r.gatherEvent(r.waitCtx); err != nil {
 		return err
 	}
@@ -115,6 +119,7 @@ func (r *run) gatherEvent(ctx context.Context) error {
 			continue
 		}
 		r.batch = append(r.batch, e)
+		r.noteTaken(len(r.batch), &r.batch[0])
 		return nil
 	}
 }
@@ -191,7 +196,7 @@ func (r *run) applyEvents(ctx context.Context, events []eventstore.ResolvedEvent
 	}
 	r.solved(handlerFails)
 	r.solved(streamEmpty)
-	r.advance(p)
+	r.advance(p, len(events))
 	return 0, nil
 }
 
@@ -217,42 +222,41 @@ func (r *run) handleFailure(ctx context.Context, i int, failure error) error {
 		}
 		p, err := r.giveUp(ctx, t)
 		if err == nil {
-			r.advance(p)
+			r.advance(p, 1)
 		}
 		return err
 	})
 }
 
 // giveUp stores a link to an event that is given up, and then skips the event.
-func (r *run) giveUp(ctx context.Context, t *retryState) (progress, error) {
-	err := r.storeFailure(ctx, t)
+func (r *run) giveUp(ctx context.Context, t *retryState) (p progress, err error) {
+	err = r.giveUpAndSkip(ctx, t, func() (err error) {
+		p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint())
+		return err
+	})
 	if err == nil {
-		var p progress
-		if p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint()); err == nil {
-			r.solved(storeFails)
-			r.solved(handlerFails)
-			r.update(func(s *Status) { s.GivenUp++ })
-			return p, nil
-		}
+		r.update(func(s *Status) { s.GivenUp++ })
 	}
-	if finalError(ctx, err) == nil {
-		r.update(func(s *Status) { s.LastError = err })
-		r.report(storeFails, err)
-	}
-	return progress{}, err
+	return p, err
 }
 
-// advance moves the checkpoint after the sink has handled events.
-func (r *run) advance(p progress) {
+// advance moves the checkpoint after the sink has handled or skipped a number of events.
+func (r *run) advance(p progress, events int) {
 	r.checkpoint = p.checkpoint
 	r.update(func(s *Status) {
-		s.State, s.Handled, s.Checkpoint, s.LastError = StateFollowing, s.Handled+int64(p.handled), r.checkpoint, nil
+		s.State, s.Checkpoint, s.LastError = StateFollowing, r.checkpoint, nil
+		r.countHandled(p.handled)
+		r.backlog.taken -= events
 	})
-	if p.saved {
-		r.sampleRate()
-		return
+	if !p.saved {
+		r.countUnsaved(p.events)
 	}
-	r.countUnsaved(p.events)
+}
+
+// hasEnoughToSave reports whether so many events are handled that the checkpoint is saved before the timer expires. A save
+// to a disk takes longer than a hundred fast calls of a handler, so a listener that catches up saves less often.
+func (r *run) hasEnoughToSave() bool {
+	return r.sinceSave >= r.sink.batching(&r.cfg).saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.savePause)
 }
 
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
@@ -284,6 +288,13 @@ func (r *run) reportHeldNotices(ctx context.Context) {
 }
 
 func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
+	if n.Kind == subscription.NoticeCaughtUp {
+		r.isCaughtUp = true
+		r.noteNoBacklog()
+	}
+	if n.Kind == subscription.NoticeFellBehind {
+		r.isCaughtUp = false
+	}
 	if r.cfg.OnNotice != nil {
 		r.cfg.OnNotice(n)
 	}
@@ -344,12 +355,13 @@ func (r *run) startSaveTimer(d time.Duration) {
 // saveOrRetryLater saves the checkpoint. It returns an error only if the lease is lost. After any other error the
 // next save retries.
 func (r *run) saveOrRetryLater(ctx context.Context) error {
-	r.sinceSave = 0
-	r.sampleRate()
-	err := r.save(ctx)
+	r.sinceSave, r.savedAt = 0, time.Now()
+	err := r.save(bookkeeping.Mark(ctx))
 	switch {
 	case errors.Is(err, errNoLease):
 		return err
+	case err != nil && ctx.Err() != nil:
+		// The run ends, and saveAtTheEnd tries again.
 	case err != nil:
 		// The events are handled, and would be handled again only after a restart. So the run continues.
 		r.update(func(s *Status) { s.LastError = err })
@@ -359,7 +371,7 @@ func (r *run) saveOrRetryLater(ctx context.Context) error {
 		r.solved(saveFails)
 		r.stopSaveTimer()
 	}
-	return nil
+	return nil //nolint:nilerr // a later save tries again
 }
 
 // saveAtTheEnd saves the checkpoint of a run that has ended. It tries again until it succeeds, ctx ends, or the error
@@ -381,6 +393,8 @@ func (r *run) save(ctx context.Context) error {
 	if !r.isUnsaved {
 		return nil
 	}
+	r.saves.active.Add(1)
+	defer r.saves.end()
 	if err := r.sink.save(ctx, r.checkpoint); err != nil {
 		return err
 	}

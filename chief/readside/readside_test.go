@@ -1,7 +1,9 @@
 package readside_test
 
 import (
+	"bytes"
 	"context"
+	"log/slog"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -14,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
@@ -125,4 +128,49 @@ func TestRemoteHandler(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestDeletedStreamsGetTheirLimitsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := run(t).Client(t)
+		var got received
+		start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
+		events(t, client, 1, "ann")
+		got.until(t, "ann", 1)
+		limits := map[string]int64{"bank~readside~processes": 1000, "bank~readside~accounts~0~0": 10}
+		for stream := range limits {
+			_, err := client.Delete(t.Context(), stream, eventstore.Any)
+			require.NoError(t, err)
+		}
+		for range 12 {
+			events(t, client, 1, "ann")
+			time.Sleep(1100 * time.Millisecond) // the checkpoint is saved
+		}
+		for stream, limit := range limits {
+			m, err := client.Metadata(t.Context(), stream)
+			require.NoError(t, err)
+			require.Equal(t, limit, m.MaxCount, stream)
+		}
+	})
+}
+
+func TestAPanicOfAReadHandlerIsLogged(t *testing.T) {
+	for policy, says := range map[readside.Policy]string{
+		readside.Retry: "a read handler fails", readside.Skip: "a read side skips an event", readside.Stop: "a shard of a read side has stopped",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			client := run(t).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			events(t, client, 1, "ann")
+			p := start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{{
+				ID: "accounts", OnFailure: policy, Handler: func(context.Context, *chiefpb.HandleReadSideRequest) error { panic("a mistake") },
+			}}})
+			time.Sleep(2 * time.Second)
+			p.stop()
+			require.NoError(t, client.Close())
+			require.Contains(t, log.String(), says)
+			require.Contains(t, log.String(), "the handler panicked: a mistake")
+			require.NotContains(t, log.String(), "a listener", "the worker has logged it")
+		})
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
 
 // scope is the name of the instrumentation scope of all spans and metrics.
@@ -92,12 +93,15 @@ type spanKey struct{ *settings }
 
 // TraceCallStart implements eventstore.TraceCall. It starts the span of a call.
 func (t *Telemetry) TraceCallStart(ctx context.Context, info eventstore.CallStartInfo) context.Context {
+	if bookkeeping.IsMarked(ctx) {
+		return ctx
+	}
 	s := t.settings()
 	operation := info.Command.String()
-	attrs := make([]attribute.KeyValue, 2, 3)
+	attrs := make([]attribute.KeyValue, 2, 4)
 	attrs[0], attrs[1] = dbSystem, semconv.DBOperationName(operation)
 	if info.Stream != "" {
-		attrs = append(attrs, semconv.DBCollectionName(info.Stream))
+		attrs = append(attrs, semconv.DBCollectionName(info.Stream), officialStreamKey.String(info.Stream))
 	}
 	ctx, span := s.tracer.Start(ctx, operation, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attrs...))
 	return context.WithValue(ctx, spanKey{s}, span)

@@ -55,6 +55,7 @@ var table = []row{
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{"."}},
+	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},
@@ -62,16 +63,19 @@ var table = []row{
 	},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "subscription", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
 	{pkg: "typed", imports: []string{".", "listener", "internal/quickjson"}, tests: []string{"subscription", "persistent", "listener/boltstore"}},
-	{pkg: "atomicstore", imports: []string{".", "typed", "internal/pause", "internal/jsonshape"}},
+	{pkg: "atomicstore", imports: []string{".", "typed", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
-		pkg: "eventsrc", imports: []string{".", "subscription", "typed", "internal/pause", "internal/quickjson", "internal/jsonshape"},
+		pkg: "eventsrc", imports: []string{
+			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
+			"internal/transport",
+		},
 		tests: []string{"eventsrc/storagetest"},
 	},
 	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/pause"}},
@@ -156,7 +160,7 @@ var table = []row{
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
-	{pkg: "plugin/otel", imports: []string{".", "listener", "persistent", "messages"}},
+	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "atomicstore/atomicgrpc/atomicpb"},
@@ -174,7 +178,7 @@ var table = []row{
 		tests: []string{"chief/chieftyped", "chief/internal/cospb", "chief/examples/..."},
 	},
 	{
-		pkg: "chief/readside", imports: []string{".", "listener", "chief", "chief/chiefpb", "chief/internal/unary"},
+		pkg: "chief/readside", imports: []string{".", "listener", "internal/bookkeeping", "chief", "chief/chiefpb", "chief/internal/unary"},
 		tests: []string{"chief/internal/cospb", "eventstoretest"},
 	},
 	{pkg: "chief/deploy"},
