@@ -35,6 +35,11 @@ func async(inFlight int) contend.Task {
 	return contend.Task{InFlight: inFlight, Size: 256, Async: true}
 }
 
+func encoded(t contend.Task) contend.Task {
+	t.Encode = true
+	return t
+}
+
 func reads(size int, owned bool) contend.Task {
 	return contend.Task{Read: true, InFlight: 1, Size: size, Owned: owned, Events: streamEvents, Page: pageEvents}
 }
@@ -48,6 +53,8 @@ var cases = []benchCase{
 	{"append128", appends(128)},
 	{"append1024", appends(1024)},
 	{"async1024", async(1024)},
+	{"append128json", encoded(appends(128))},
+	{"async1024json", encoded(async(1024))},
 	{"read256borrowed", reads(256, false)},
 	{"read256owned", reads(256, true)},
 	{"read1kborrowed", reads(1024, false)},

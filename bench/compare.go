@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -131,11 +132,12 @@ func verify(c *benchCase, name, peerProgram string) error {
 func checkStored(ctx context.Context, b *backend, t *contend.Task) error {
 	ids := make(map[uuid.UUID]struct{})
 	n := int64(0)
+	_, want := contend.Payload(t.Size)
 	for e, err := range b.client.ReadStream(ctx, b.stream, eventstore.Start) {
 		if err != nil {
 			return err
 		}
-		if !contend.Check(0, e.Event.Number-n, e.Event.Data, t.Size) || e.Event.Type != contend.EventType || !e.Event.JSON {
+		if e.Event.Number != n || !bytes.Equal(e.Event.Data, want) || e.Event.Type != contend.EventType || !e.Event.JSON {
 			return fmt.Errorf("event %d of the stream is %+v", n, e.Event)
 		}
 		ids[e.Event.ID] = struct{}{}

@@ -19,7 +19,8 @@ type libraryLoad struct {
 	client *eventstore.Client
 	ctx    context.Context //nolint:containedctx // it is for the whole process
 	cancel context.CancelFunc
-	events []eventstore.EventData
+	value  any
+	data   []byte
 	group  *persistent.Subscription
 	taken  int64 // number of messages that were received
 }
@@ -31,8 +32,8 @@ func newLibrary(t *contend.Task) (contend.Load, error) {
 		cancel()
 		return nil, err
 	}
-	events := []eventstore.EventData{{Type: contend.EventType, JSON: true, Data: contend.Data(0, t.Size)}}
-	l := &libraryLoad{Task: t, client: c, ctx: ctx, cancel: cancel, events: events}
+	l := &libraryLoad{Task: t, client: c, ctx: ctx, cancel: cancel}
+	l.value, l.data = contend.Payload(t.Size)
 	if t.Group != "" {
 		if err := l.join(); err != nil {
 			return nil, errors.Join(err, l.Close())
@@ -61,6 +62,13 @@ func (l *libraryLoad) Run(turn *contend.Turn) (int64, error) {
 	return l.append(turn)
 }
 
+func (l *libraryLoad) event() eventstore.EventData {
+	if l.Encode {
+		return eventstore.JSONEvent(contend.EventType, l.value)
+	}
+	return eventstore.EventData{Type: contend.EventType, JSON: true, Data: l.data}
+}
+
 // append runs InFlight callers. Each waits for the reply to its append.
 func (l *libraryLoad) append(turn *contend.Turn) (int64, error) {
 	done := make([]int64, l.InFlight)
@@ -83,7 +91,7 @@ func (l *libraryLoad) caller(turn *contend.Turn) (ops int64, err error) {
 		if l.InFlight == 1 {
 			start = time.Now()
 		}
-		if _, err := l.client.Append(l.ctx, l.Stream, eventstore.Any, l.events); err != nil {
+		if _, err := l.client.AppendOne(l.ctx, l.Stream, eventstore.Any, l.event()); err != nil {
 			return ops, err
 		}
 		if l.InFlight == 1 {
@@ -104,7 +112,7 @@ func (l *libraryLoad) appendAsync(turn *contend.Turn) (ops int64, err error) {
 			}
 			ops++
 		}
-		ring[i] = l.client.AppendAsync(l.ctx, l.Stream, eventstore.Any, l.events)
+		ring[i] = l.client.AppendAsync(l.ctx, l.Stream, eventstore.Any, []eventstore.EventData{l.event()})
 	}
 	for _, p := range ring {
 		if p == nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -39,6 +40,7 @@ type limit struct {
 	decode bool
 	login  []byte
 	data   []byte
+	value  any
 
 	in       []byte
 	from, to int // the received bytes of in that are not handled yet
@@ -61,7 +63,8 @@ func newLimit(t *contend.Task) (contend.Load, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &limit{Task: t, conn: conn, decode: t.Contender == decoded, in: make([]byte, limitReadSize), data: contend.Data(0, t.Size)}
+	l := &limit{Task: t, conn: conn, decode: t.Contender == decoded, in: make([]byte, limitReadSize)}
+	l.value, l.data = contend.Payload(t.Size)
 	l.login = append(append(append(append(l.login, byte(len(t.User))), t.User...), byte(len(t.Password))), t.Password...)
 	l.busy = make([]bool, t.InFlight)
 	for i := range t.InFlight {
@@ -305,6 +308,9 @@ func (l *limit) appendReady(slot uint32) {
 
 // appendWrite encodes an append of l1 and adds it to out.
 func (l *limit) appendWrite(slot uint32) {
+	if l.Encode {
+		l.data, _ = json.Marshal(l.value) //nolint:errchkjson // it is a string
+	}
 	start := l.startFrame(cmdWrite, slot)
 	l.out = text(l.out, 1, l.Stream)
 	expected := int64(limitAnyNumber)

@@ -5,6 +5,7 @@ package contend
 
 import (
 	"encoding/binary"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -22,6 +23,7 @@ type Task struct {
 	Read     bool
 	Owned    bool // for reads: the events stay valid
 	Async    bool // for appends: one caller with InFlight pending appends, instead of InFlight callers
+	Encode   bool // for appends: the contender encodes the value of Payload each time
 	InFlight int  // for a group: the window
 	Size     int  // bytes of data in each event
 	Events   int  // number of events in the stream, which are read or delivered again and again
@@ -95,7 +97,13 @@ func (t *Turn) Took(d time.Duration) {
 	}
 }
 
-// Data returns the data of the event with this number.
+// Payload returns what a contender appends, as a value and as JSON of this size.
+func Payload(size int) (value any, data []byte) {
+	text := strings.Repeat("x", size-len(`""`))
+	return text, []byte(`"` + text + `"`)
+}
+
+// Data returns the data of the event with this number, in a stream that a contender reads.
 func Data(number int64, size int) []byte {
 	b := make([]byte, size)
 	for i := range b {

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -29,6 +30,7 @@ func main() {
 type load struct {
 	*contend.Task
 	conn     client.Connection
+	value    any
 	data     []byte
 	consumer *consumer // nil without a group
 }
@@ -55,7 +57,8 @@ func connect(t *contend.Task) (contend.Load, error) {
 	case <-time.After(10 * time.Second):
 		return nil, errors.New("no connection within 10 s")
 	}
-	l := &load{Task: t, conn: conn, data: contend.Data(0, t.Size)}
+	l := &load{Task: t, conn: conn}
+	l.value, l.data = contend.Payload(t.Size)
 	if t.Group != "" {
 		err = l.join()
 	}
@@ -81,7 +84,13 @@ func (l *load) start() (*tasks.Task, error) {
 	if err != nil {
 		return nil, err
 	}
-	events := []*client.EventData{client.NewEventData(id, contend.EventType, true, l.data, nil)}
+	data := l.data
+	if l.Encode {
+		if data, err = json.Marshal(l.value); err != nil {
+			return nil, err
+		}
+	}
+	events := []*client.EventData{client.NewEventData(id, contend.EventType, true, data, nil)}
 	return l.conn.AppendToStreamAsync(l.Stream, client.ExpectedVersion_Any, events, nil)
 }
 
