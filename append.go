@@ -13,7 +13,7 @@ import (
 // WriteResult says where events were stored.
 type WriteResult struct {
 	First, Last ExpectedVersion // numbers of the first and the last event. Last is the expected version of the next append
-	Position    Position        // of the last event in the request, which may be a later append's. -1/-1 if it was stored before
+	Position    Position        // of the last event in the request, which may be a later append's. It can be -1/-1 for a repeated write
 }
 
 // Next returns the checkpoint after the events. A read or a subscription can continue there.
@@ -26,6 +26,9 @@ const maxEventSize = 16<<20 - 10_000
 // Append writes events to a stream, either all or none. If the last event of the stream is not the expected one, it
 // writes nothing and returns a *WrongExpectedVersionError. Without events, Append only checks the expected version. It
 // does not create the stream.
+//
+// "All or none" has one limit: a cluster before 23.10 can keep only the first events when its leader fails.
+// docs/appending.md says what follows from that.
 //
 // Events without an id get one. When there is no reply, the client sends the append again with the same ids. With
 // NoStream or an event number as the expected version, the events are stored once. With Any and StreamExists, the

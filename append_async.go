@@ -19,16 +19,9 @@ type PendingWrite struct {
 // WithMaxInFlightBytes is reached. Then it waits until other calls end. The append fails when ctx ends, also after
 // AppendAsync has returned.
 //
-// Pending appends to one stream share requests, and are stored in the order of the calls. docs/appending.md has the
-// details. The order of successful appends is not certain in two cases:
-//
-//   - The caller has chosen event ids, and expects Any or StreamExists. Such appends are sent one by one. A retry, or a
-//     server from 20.6 on, can change their order among each other.
-//   - The appends expect Any, replies take 5 ms or more, and a second writer starts to append to the stream. If it
-//     stores exactly as many events as the oldest pending appends have, these can be stored late. The client then logs
-//     a warning.
-//
-// Appends to different streams can overtake each other.
+// Pending appends to one stream share requests. Those that succeed are stored in the order of the calls. The exception
+// is appends with Any or StreamExists whose event ids the caller has chosen: a retry, or a server from 20.6 on, can change
+// their order among each other. Appends to different streams can overtake each other. docs/appending.md has the details.
 //
 // Do not change the events or their data before Wait has returned the result.
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {
