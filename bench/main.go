@@ -5,6 +5,7 @@
 //	go run -C bench . -json                         # as JSON
 //	go run -C bench . -server embedded              # against the embedded server, or tcp://user:password@host:port
 //	go run -C bench . -case append1 -profile DIR    # with CPU profiles of the library
+//	go run -C bench . -case growth                  # costs at a small and a large size
 //
 // README.md explains the cases, the contenders and the result.
 package main
@@ -70,8 +71,8 @@ func run(args []string, out, progress io.Writer) error {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(progress)
-	only := f.String("case", "", "cases to run, separated by commas (default: all)")
-	f.IntVar(&o.rounds, "rounds", 5, "how often each contender runs each case")
+	only := f.String("case", "", "cases to run, separated by commas (default: all but growth, which runs alone)")
+	f.IntVar(&o.rounds, "rounds", 5, "how often each contender runs each case; growth has 3 without this flag")
 	f.DurationVar(&o.run, "time", 600*time.Millisecond, "how long each run takes, after a quarter of this time to warm up")
 	f.StringVar(&o.server, "server", cannedServer, "canned, embedded, or tcp://user:password@host:port of a real server")
 	asJSON := f.Bool("json", false, "print JSON instead of a table")
@@ -85,6 +86,15 @@ func run(args []string, out, progress io.Writer) error {
 	}
 	if o.rounds < 1 || o.run <= 0 {
 		return fmt.Errorf("-rounds and -time must be more than 0, got %d and %v", o.rounds, o.run)
+	}
+	if rows := chooseGrowth(*only); len(rows) > 0 {
+		rounds := growthRounds
+		f.Visit(func(set *flag.Flag) {
+			if set.Name == "rounds" {
+				rounds = o.rounds
+			}
+		})
+		return growth(rows, rounds, *asJSON, out, progress)
 	}
 	chosen, err := choose(*only)
 	if err != nil {
@@ -113,9 +123,14 @@ func choose(names string) ([]benchCase, error) {
 	for name := range strings.SplitSeq(names, ",") {
 		i := slices.IndexFunc(cases, func(c benchCase) bool { return c.name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("unknown case %q; the cases are %s", name, caseNames())
+			return nil, fmt.Errorf("unknown case %q; the cases are %s, or %s alone", name, caseNames(), growthCase)
 		}
 		chosen = append(chosen, cases[i])
 	}
 	return chosen, nil
+}
+
+// chooseGrowth returns all rows for "growth", and those with one name for "growth/NAME".
+func chooseGrowth(name string) []growthRow {
+	return slices.DeleteFunc(growthRows(1), func(r growthRow) bool { return name != growthCase && name != growthCase+"/"+r.name })
 }

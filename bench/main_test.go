@@ -103,6 +103,33 @@ func TestAContenderThatFails(t *testing.T) {
 	require.Equal(t, "dropped", rows[1].Error)
 }
 
+// Each row of the case growth runs, at a small part of its size. The fast lane has the rows without a process for the
+// server.
+func TestGrowth(t *testing.T) {
+	rows := growthRows(1000)
+	require.Len(t, chooseGrowth("growth"), len(rows))
+	require.Len(t, chooseGrowth("growth/listener"), 2)
+	require.Empty(t, chooseGrowth(""))
+	rows = testenv.ByLane([]growthRow{rows[0], rows[2]}, rows)
+	var out, progress strings.Builder
+	require.NoError(t, growth(rows, 1, true, &out, &progress))
+	var results []growthResult
+	require.NoError(t, json.Unmarshal([]byte(out.String()), &results))
+	require.Len(t, results, len(rows))
+}
+
+func TestAMissedAimOfGrowthIsOnlyPrinted(t *testing.T) {
+	size := func(cost float64) growthSize {
+		return growthSize{"some", func(context.Context) (float64, error) { return cost, nil }}
+	}
+	var out, progress strings.Builder
+	require.NoError(t, growth([]growthRow{
+		{small: size(2), large: size(4), maxRatio: 1.5},
+		{small: size(2), large: size(6), maxLarge: 32, unit: "KB"},
+	}, 1, false, &out, &progress))
+	require.Regexp(t, `2.00..2.00 +at most 1.5 times +MISSED\n.*3.00..3.00 +under 32 KB +reached\n`, out.String())
+}
+
 func TestSpread(t *testing.T) {
 	require.Equal(t, spread{2, 1, 9}, newSpread([]float64{9, 1, 2}))
 	require.Equal(t, spread{1.5, 1, 2}, newSpread([]float64{2, 1}))

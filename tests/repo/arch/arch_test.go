@@ -145,7 +145,7 @@ var table = []row{
 	{pkg: "examples/...", imports: []string{"..."}},
 	// nested modules
 	{pkg: "internal/tools/..."},
-	{pkg: "bench", imports: []string{".", "messages", "persistent", "server", "bench/canned", "bench/contend"}},
+	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend"}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
