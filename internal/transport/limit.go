@@ -1,8 +1,8 @@
 package transport
 
 import (
+	"container/list"
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -13,10 +13,10 @@ type limiter struct {
 	max         int64
 	waitLimit   *waitLimit
 	used        atomic.Int64
-	waiterCount atomic.Int64 // len(waiters) + len(drainers), which can be read without the lock
+	waiterCount atomic.Int64 // waiters.Len() + len(drainers), which can be read without the lock
 
 	mu       sync.Mutex
-	waiters  []waiter
+	waiters  list.List       // of *waiter; a linked list, so that removing one costs the same in a queue of any length
 	drainers []chan struct{} // closed when no slot is used
 }
 
@@ -56,7 +56,7 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
 	// Count the caller before the second attempt. A release after that attempt then sees that a caller waits.
 	l.waiterCount.Add(1)
-	if len(l.waiters) == 0 && l.take(n) {
+	if l.waiters.Len() == 0 && l.take(n) {
 		l.waiterCount.Add(-1)
 		l.mu.Unlock()
 		return nil
@@ -67,8 +67,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 		return ErrQueueFull
 	}
 	defer l.waitLimit.leave()
-	w := waiter{n: n, ready: make(chan struct{})}
-	l.waiters = append(l.waiters, w)
+	w := &waiter{n: n, ready: make(chan struct{})}
+	place := l.waiters.PushBack(w)
 	l.mu.Unlock()
 	select {
 	case <-w.ready:
@@ -76,16 +76,16 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	i := slices.Index(l.waiters, w)
-	if i >= 0 {
-		l.waiters = slices.Delete(l.waiters, i, i+1)
+	defer l.mu.Unlock()
+	select {
+	case <-w.ready: // the caller got its slots at the same time
+		l.used.Add(-n)
+	default:
+		l.waiters.Remove(place)
 		l.waiterCount.Add(-1)
-		l.wakeWaiters() // the next callers may need fewer slots
 	}
-	l.mu.Unlock()
-	if i < 0 { // the caller got its slots at the same time
-		l.release(n)
-	}
+	l.wakeWaiters() // also if no slot has become free, because the next callers may need fewer
+	l.wakeDrainers()
 	return ctx.Err()
 }
 
@@ -114,9 +114,13 @@ func (l *limiter) release(n int64) {
 
 // wakeWaiters gives free slots to the waiting callers, in their order. It is called with mu held.
 func (l *limiter) wakeWaiters() {
-	for len(l.waiters) > 0 && l.take(l.waiters[0].n) {
-		close(l.waiters[0].ready)
-		l.waiters = slices.Delete(l.waiters, 0, 1)
+	for first := l.waiters.Front(); first != nil; first = l.waiters.Front() {
+		w := first.Value.(*waiter)
+		if !l.take(w.n) {
+			return
+		}
+		close(w.ready)
+		l.waiters.Remove(first)
 		l.waiterCount.Add(-1)
 	}
 }
