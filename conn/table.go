@@ -209,11 +209,16 @@ func (t *table) all() iter.Seq[*entry] {
 }
 
 // due returns the calls whose deadline has passed, ordered by deadline. next is the earliest deadline after now, but
-// not later than before. due looks at all entries. That is cheap enough, because it runs about once per Config.Timeout.
+// not later than before.
+//
+// due looks at all entries. While replies arrive, it runs about once per Config.Timeout. When many calls time out one
+// after the other, it must not run for each of them. So next is at least 1 ms after now for each 1,000 entries.
 func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration) {
 	next = before
 	var overdue []entry
+	entries := 0
 	for e := range t.all() {
+		entries++
 		switch {
 		case e.mode != once:
 		case e.deadline <= now:
@@ -228,7 +233,7 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 	for i := range overdue {
 		due = append(due, overdue[i].ticket)
 	}
-	return due, next
+	return due, min(before, max(next, now+time.Duration(entries/1000)*time.Millisecond))
 }
 
 // expire removes a call whose deadline has passed, and returns its waiter and an ErrTimeout. It returns nil when the
