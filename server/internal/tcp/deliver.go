@@ -13,26 +13,52 @@ const (
 	deliverTurn = 64 << 10
 )
 
-// markDirty puts a subscription on the list of those that may have events to deliver. The caller has the lock.
+// markDirty puts a subscription into the queue of those that may have events to deliver. The caller has the lock.
 func (o *output) markDirty(sub *subscription) bool {
 	if !sub.live || sub.dirty || sub.unsubscribed {
 		return false
 	}
 	sub.dirty = true
-	o.dirty = append(o.dirty, sub)
+	o.dirty.push(sub)
 	return true
 }
 
-// deliverAll appends the events that the subscriptions in b have to deliver, as far as one write carries them.
-// Subscriptions with more events are marked again.
-func (c *session) deliverAll(b *batch) error {
-	v := c.server.node.View()
-	for i, sub := range b.dirty {
-		b.dirty[i] = nil
-		if c.isUnsubscribed(sub) {
+// dirtyQueue has the subscriptions that may have events to deliver, in the order of their turns.
+type dirtyQueue struct {
+	first, last *subscription // linked by nextDirty
+	length      int
+}
+
+func (q *dirtyQueue) push(sub *subscription) {
+	if q.length++; q.length == 1 {
+		q.first = sub
+	} else {
+		q.last.nextDirty = sub
+	}
+	q.last = sub
+}
+
+// pop removes the first subscription. The queue must not be empty.
+func (q *dirtyQueue) pop() *subscription {
+	sub := q.first
+	q.first, sub.nextDirty = sub.nextDirty, nil
+	if q.length--; q.length == 0 {
+		q.last = nil
+	}
+	return sub
+}
+
+// deliverAll appends the events of the first subscriptions in the queue, as far as one write carries them. It does not
+// look at the others, so that a write costs the same for any number of subscriptions. A subscription with more events
+// goes to the end of the queue.
+func (c *session) deliverAll(b *batch, view func() core.View) error {
+	for i := 0; i < b.dirty && len(b.events) < deliverLimit; i++ {
+		sub := c.out.takeDirty()
+		if sub == nil {
 			continue
 		}
-		more, err := c.deliver(sub, v, b)
+		// The view must be taken after takeDirty. A commit before that has not marked the subscription again.
+		more, err := c.deliver(sub, view(), b)
 		if err != nil {
 			return err
 		}
@@ -43,13 +69,18 @@ func (c *session) deliverAll(b *batch) error {
 	return nil
 }
 
-func (c *session) isUnsubscribed(sub *subscription) bool {
-	c.out.mu.Lock()
-	defer c.out.mu.Unlock()
-	return sub.unsubscribed
+// takeDirty removes the first subscription from the queue and returns it, or nil if the client has unsubscribed.
+func (o *output) takeDirty() *subscription {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	sub := o.dirty.pop()
+	if sub.dirty = false; sub.unsubscribed {
+		return nil
+	}
+	return sub
 }
 
-// markAgain marks a subscription again. The write loop checks the list before it waits.
+// markAgain marks a subscription again. The write loop checks the queue before it waits.
 func (c *session) markAgain(sub *subscription) {
 	c.out.mu.Lock()
 	c.out.markDirty(sub)

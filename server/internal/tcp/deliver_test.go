@@ -60,3 +60,48 @@ func TestTransactionIsDelivered(t *testing.T) {
 	require.Equal(t, []store.Position{{Commit: 140, Prepare: 130}}, deliver(one))
 	require.Empty(t, deliver(one))
 }
+
+// Each write looked at all subscriptions with events, although it carries the events of a few.
+func TestAWriteLooksOnlyAtTheSubscriptionsThatItCarries(t *testing.T) {
+	m := store.NewMemory(100)
+	for number := range int64(2) {
+		e := messages.EventRecord{Stream: "s", Number: number, Data: make([]byte, deliverTurn)}
+		at := 100 + 10*number
+		require.NoError(t, m.Stage(at+10, store.Record{Stream: "s", Number: number, Commit: at, Prepare: at, Encoded: e.AppendTo(nil)}))
+	}
+	require.NoError(t, m.Commit())
+	looks := 0
+	view := func() core.View {
+		looks++
+		return core.View{Store: m, At: m.Tip().Commit, End: m.Tip().End}
+	}
+	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput()}
+	subs := make([]subscription, 50)
+	for i := range subs {
+		subs[i] = subscription{session: c, stream: "s", live: true}
+		c.out.markDirty(&subs[i])
+	}
+	subs[7].unsubscribed = true
+	var b batch
+	for c.out.takeBatch(&b) {
+		b.events = b.events[:0]
+		require.NoError(t, c.deliverAll(&b, view))
+		require.LessOrEqual(t, subs[0].number-subs[len(subs)-1].number, int64(1), "the subscriptions take turns")
+	}
+	require.Equal(t, 2*(len(subs)-1), looks, "one look for each event")
+	require.Zero(t, subs[7].number)
+	require.EqualValues(t, 2, subs[len(subs)-1].number)
+}
+
+// The confirmation of such a subscription is in the next write, so its events must not be in this one.
+func TestAWriteLeavesOutSubscriptionsThatCameAfterItsBeginning(t *testing.T) {
+	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput()}
+	early, late := &subscription{stream: "s", number: noNumber, live: true}, &subscription{stream: "s", number: noNumber, live: true}
+	c.out.markDirty(early)
+	var b batch
+	require.True(t, c.out.takeBatch(&b))
+	c.out.markDirty(late)
+	require.NoError(t, c.deliverAll(&b, func() core.View { return core.View{} }))
+	require.False(t, early.dirty)
+	require.True(t, late.dirty)
+}

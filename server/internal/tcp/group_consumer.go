@@ -132,7 +132,7 @@ func (c *session) deliverMessages(consumer *groupConsumer, b *batch) (more bool,
 	for len(b.events) < limit {
 		if len(consumer.taken) == 0 {
 			c.out.mu.Lock()
-			consumer.taken, consumer.waiting = consumer.waiting, consumer.taken[:0]
+			consumer.taken, consumer.waiting = consumer.waiting, nil // so that an idle consumer keeps no memory of a burst
 			last := len(consumer.taken) == 0 && consumer.dropped
 			consumer.unsubscribed = last
 			c.out.mu.Unlock()

@@ -48,7 +48,8 @@ type output struct {
 	frames      int      // the number of frames in them
 	endCause    error    // the session ends with it when everything is written; no frames are added any more
 	eventsFirst bool     // whether events were written before replies when there were both
-	dirty       []*subscription
+	confirmed   bool     // chunks has the confirmation of a subscription
+	dirty       dirtyQueue
 	share       share
 }
 
@@ -176,11 +177,11 @@ func (o *output) newChunk(size int) []byte {
 type batch struct {
 	urgent      []byte
 	chunks      [][]byte
-	events      []byte          // frames of subscriptions, which do not count as pending: deliverLimit bounds them
-	eventsFirst bool            // the events are written before the chunks
-	buffers     net.Buffers     // everything above
-	rest        net.Buffers     // the part that is not written yet
-	dirty       []*subscription // subscriptions that may have events to deliver
+	events      []byte      // frames of subscriptions, which do not count as pending: deliverLimit bounds them
+	eventsFirst bool        // the events are written before the chunks
+	buffers     net.Buffers // everything above
+	rest        net.Buffers // the part that is not written yet
+	dirty       int         // how many subscriptions were in the queue; the confirmation of a later one may not be in chunks
 	endCause    error
 }
 
@@ -192,23 +193,20 @@ func (o *output) takeBatch(b *batch) bool {
 	defer o.mu.Unlock()
 	b.urgent, o.urgent = o.urgent, b.urgent[:0]
 	b.chunks, o.chunks = o.chunks, b.chunks[:0]
-	b.dirty, o.dirty = o.dirty, b.dirty[:0]
+	b.dirty = o.dirty.length
 	o.bytes, o.frames = 0, 0
 	b.endCause = o.endCause
 	o.open = false
-	confirmed := false
-	for _, sub := range b.dirty {
-		confirmed = confirmed || sub.confirming
-		sub.dirty, sub.confirming = false, false
-	}
+	confirmed := o.confirmed
+	o.confirmed = false
 	// On a real server an event may arrive before or after the reply to its write. Here both orders take turns, so
 	// that clients do not come to rely on one of them. The confirmation of a subscription is always written before its
 	// events.
-	if len(b.dirty) > 0 && len(b.chunks) > 0 && !confirmed {
+	if b.dirty > 0 && len(b.chunks) > 0 && !confirmed {
 		o.eventsFirst = !o.eventsFirst
 	}
 	b.eventsFirst = o.eventsFirst && !confirmed
-	return len(b.urgent) > 0 || len(b.chunks) > 0 || len(b.dirty) > 0 || b.endCause != nil
+	return len(b.urgent) > 0 || len(b.chunks) > 0 || b.dirty > 0 || b.endCause != nil
 }
 
 // recycleBatch keeps the buffers of b for reuse.
@@ -242,9 +240,9 @@ func (c *session) writeLoop() {
 
 // writeBatch writes a batch and the events of its subscriptions, and reports whether the session goes on.
 func (c *session) writeBatch(b *batch) bool {
-	if len(b.dirty) > 0 {
+	if b.dirty > 0 {
 		b.events = b.events[:0]
-		if err := c.deliverAll(b); err != nil {
+		if err := c.deliverAll(b, c.server.node.View); err != nil {
 			c.end(err)
 			return false
 		}

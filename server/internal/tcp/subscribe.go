@@ -1,7 +1,7 @@
 package tcp
 
 import (
-	"slices"
+	"container/list"
 	"sync"
 
 	"google.golang.org/protobuf/proto"
@@ -32,6 +32,8 @@ type subscription struct {
 
 	consumer *groupConsumer // set for a consumer of a group, which then says what comes next
 
+	registered *list.Element // its place in the registry, whose lock guards it
+
 	// The cursor: the number of the next event of the stream, or the position of the next record of the log. Once the
 	// subscription is live, only the session's write goroutine uses it.
 	number int64
@@ -39,10 +41,10 @@ type subscription struct {
 	seen   int32 // events since the last checkpoint
 
 	// The lock of the session's output guards these.
-	live         bool // the confirmation is queued
-	confirming   bool // the write goroutine has not taken the confirmation yet
-	dirty        bool // it is on the list of subscriptions that may have events to deliver
-	unsubscribed bool // the client has unsubscribed
+	live         bool          // the confirmation is queued
+	dirty        bool          // it is in the queue of subscriptions that may have events to deliver
+	nextDirty    *subscription // in that queue
+	unsubscribed bool          // the client has unsubscribed
 }
 
 // subscribe serves SubscribeToStream.
@@ -137,7 +139,7 @@ func (c *session) confirm(sub *subscription, command messages.Command, confirmat
 	o := c.out
 	o.mu.Lock()
 	err = o.add(frame)
-	sub.live, sub.confirming = true, true
+	sub.live, o.confirmed = true, true
 	o.markDirty(sub) // events may have been committed since the cursor was set
 	o.mu.Unlock()
 	core.Signal(o.wake)
@@ -167,15 +169,11 @@ func (c *session) unsubscribe(f *messages.Frame, _ *access.User) error {
 // unsubscribeAll removes the subscriptions of a session that has ended.
 func (c *session) unsubscribeAll() {
 	c.server.groups.DisconnectSession(c)
-	streams := make(map[string]struct{}, len(c.subs))
 	for _, sub := range c.subs {
-		streams[sub.stream] = struct{}{}
+		c.server.subscriptions.remove(sub)
 	}
 	for _, sub := range c.replaced {
-		streams[sub.stream] = struct{}{}
-	}
-	for stream := range streams {
-		c.server.subscriptions.removeSession(stream, c)
+		c.server.subscriptions.remove(sub)
 	}
 }
 
@@ -184,35 +182,44 @@ type registry struct {
 	affected []*subscription // reused by committed
 
 	mu       sync.Mutex
-	byStream map[string][]*subscription // "" stands for the whole log
+	byStream map[string]*list.List // of *subscription; "" stands for the whole log
 }
 
 func (r *registry) add(sub *subscription) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byStream == nil {
-		r.byStream = make(map[string][]*subscription)
+		r.byStream = make(map[string]*list.List)
 	}
-	r.byStream[sub.stream] = append(r.byStream[sub.stream], sub)
+	subs := r.byStream[sub.stream]
+	if subs == nil {
+		subs = list.New()
+		r.byStream[sub.stream] = subs
+	}
+	sub.registered = subs.PushBack(sub)
 }
 
 func (r *registry) remove(sub *subscription) {
-	r.removeIf(sub.stream, func(other *subscription) bool { return other == sub })
-}
-
-// removeSession removes all subscriptions of a session to a stream.
-func (r *registry) removeSession(stream string, c *session) {
-	r.removeIf(stream, func(sub *subscription) bool { return sub.session == c })
-}
-
-func (r *registry) removeIf(stream string, remove func(*subscription) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if subs := slices.DeleteFunc(r.byStream[stream], remove); len(subs) > 0 {
-		r.byStream[stream] = subs
-	} else {
-		delete(r.byStream, stream)
+	subs := r.byStream[sub.stream]
+	if subs == nil {
+		return // dropAll has removed it
 	}
+	if subs.Remove(sub.registered); subs.Len() == 0 { // Remove ignores an element of a list that dropAll has taken
+		delete(r.byStream, sub.stream)
+	}
+}
+
+// appendList appends the subscriptions of a list, which may be nil.
+func appendList(subs []*subscription, l *list.List) []*subscription {
+	if l == nil {
+		return subs
+	}
+	for e := l.Front(); e != nil; e = e.Next() {
+		subs = append(subs, e.Value.(*subscription))
+	}
+	return subs
 }
 
 // committed wakes the sessions with subscriptions to these streams. The writer calls it after each commit.
@@ -237,9 +244,9 @@ func (r *registry) appendAffected(subs []*subscription, streams []string) []*sub
 	if len(r.byStream) == 0 || len(streams) == 0 {
 		return subs
 	}
-	subs = append(subs, r.byStream[""]...)
+	subs = appendList(subs, r.byStream[""])
 	for _, stream := range streams {
-		subs = append(subs, r.byStream[stream]...)
+		subs = appendList(subs, r.byStream[stream])
 	}
 	return subs
 }
@@ -251,7 +258,7 @@ func (r *registry) dropAll() {
 	r.byStream = nil
 	r.mu.Unlock()
 	for _, subs := range all {
-		for _, sub := range subs {
+		for _, sub := range appendList(nil, subs) {
 			sub.drop()
 		}
 	}

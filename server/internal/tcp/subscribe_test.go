@@ -16,7 +16,30 @@ func TestIdleSubscriptionsCostNothing(t *testing.T) {
 	}
 	require.Empty(t, r.appendAffected(nil, []string{"busy"}))
 	r.committed([]string{"busy"})
-	require.Empty(t, c.out.dirty)
+	require.Zero(t, c.out.dirty.length)
 	r.committed([]string{"idle-7"})
-	require.Len(t, c.out.dirty, 100)
+	require.Equal(t, 100, c.out.dirty.length)
+}
+
+func TestRemovingASubscriptionKeepsTheOthersInTheirOrder(t *testing.T) {
+	c := &session{out: newOutput()}
+	var r registry
+	add := func() *subscription {
+		sub := &subscription{session: c, stream: "s"}
+		r.add(sub)
+		return sub
+	}
+	dropped := add()
+	r.dropAll()
+	r.remove(dropped)
+	first, second, third := add(), add(), add()
+	r.remove(dropped)
+	r.remove(second)
+	left := r.appendAffected(nil, []string{"s"})
+	require.Len(t, left, 2)
+	require.Same(t, first, left[0])
+	require.Same(t, third, left[1])
+	r.remove(first)
+	r.remove(third)
+	require.Empty(t, r.byStream)
 }
