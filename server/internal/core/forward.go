@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -69,12 +70,11 @@ func (w *writer) receiveReplies() {
 	replies := r.member.replies
 	r.member.replies = nil
 	for i := range replies {
-		at := slices.IndexFunc(r.forwarded, func(f forwarded) bool { return f.count == replies[i].count })
-		if at < 0 {
+		at, found := slices.BinarySearchFunc(r.forwarded, replies[i].count, func(f forwarded, count uint64) int { return cmp.Compare(f.count, count) })
+		if !found {
 			continue // it has timed out
 		}
-		f := r.forwarded[at]
-		r.forwarded = slices.Delete(r.forwarded, at, at+1)
+		f := r.takeForwarded(at)
 		if f.Command == messages.TransactionCommit {
 			replies[i].Answer.Commit = 0 // the leader does not send its positions
 		}
@@ -82,12 +82,21 @@ func (w *writer) receiveReplies() {
 	}
 }
 
+// takeForwarded removes a forwarded request. It moves the earlier ones and not the later ones, because most replies come
+// in the order of the requests.
+func (r *replication) takeForwarded(at int) forwarded {
+	f := r.forwarded[at]
+	copy(r.forwarded[1:], r.forwarded[:at])
+	r.forwarded[0] = forwarded{}
+	r.forwarded = r.forwarded[1:]
+	return f
+}
+
 // timeOutForwarded replies to the forwarded requests whose replies did not come in time.
 func (w *writer) timeOutForwarded(now time.Time) {
 	r := w.replication
 	for len(r.forwarded) > 0 && !r.forwarded[0].due.After(now) {
-		f := r.forwarded[0]
-		r.forwarded = slices.Delete(r.forwarded, 0, 1)
+		f := r.takeForwarded(0)
 		w.replyTo(&f.Origin, &Outcome{Answer: RefusedWrite(messages.ForwardTimeout, -1)})
 	}
 }

@@ -35,7 +35,7 @@ type replication struct {
 
 	records   []store.Record // staged for the current batch
 	proposals []proposal     // not published yet
-	forwarded []forwarded    // without a reply yet, in the order of their deadlines
+	forwarded []forwarded    // without a reply yet, in the order of their counts and deadlines
 }
 
 // proposal is what the leader has staged in one batch.

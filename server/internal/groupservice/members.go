@@ -1,6 +1,7 @@
 package groupservice
 
 import (
+	"container/list"
 	"slices"
 
 	"github.com/goeventstore/eventstore/messages"
@@ -10,8 +11,9 @@ import (
 // Member is a consumer of a group.
 type Member struct {
 	groups.Consumer
-	Session any // the session of the consumer, compared with ==
-	group   *group
+	Session   any // the session of the consumer, compared with ==
+	group     *group
+	inSession *list.Element // its place in Service.bySession
 }
 
 // maxConsumers bounds the consumers of a session.
@@ -33,12 +35,12 @@ const (
 func (s *Service) Connect(stream, name string, m *Member, confirm func(key string, again bool) error) (ConnectResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g := s.find(stream, name)
+	g, others := s.find(stream, name), s.bySession[m.Session]
 	id := messages.ID(m.ID)
 	switch {
 	case g == nil:
 		return NoGroup, nil
-	case g.Full(), len(s.bySession[m.Session]) >= maxConsumers:
+	case g.Full(), others != nil && others.Len() >= maxConsumers:
 		return GroupFull, nil
 	case slices.ContainsFunc(s.byID[id], func(other *Member) bool { return other.group == g }):
 		return ConnectedBefore, confirm(g.key, true)
@@ -48,7 +50,11 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	}
 	m.group = g
 	s.byID[id] = append(s.byID[id], m)
-	s.bySession[m.Session] = append(s.bySession[m.Session], m)
+	if others == nil {
+		others = list.New()
+		s.bySession[m.Session] = others
+	}
+	m.inSession = others.PushBack(m)
 	g.Connect(&m.Consumer)
 	s.readForGroup(g)
 	return Connected, nil
@@ -74,8 +80,13 @@ func (s *Service) DisconnectSession(session any) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	members := s.bySession[session]
+	if members == nil {
+		return
+	}
 	byGroup := make(map[*group][]*groups.Consumer)
-	for _, m := range s.bySession[session] {
+	for e := members.Front(); e != nil; e = e.Next() {
+		m := e.Value.(*Member)
 		byGroup[m.group] = append(byGroup[m.group], &m.Consumer)
 	}
 	for g, gone := range byGroup {
@@ -94,9 +105,8 @@ func (m *Member) Dropped() {
 	} else {
 		delete(s.byID, id)
 	}
-	if rest := slices.DeleteFunc(s.bySession[m.Session], is); len(rest) > 0 {
-		s.bySession[m.Session] = rest
-	} else {
+	members := s.bySession[m.Session]
+	if members.Remove(m.inSession); members.Len() == 0 {
 		delete(s.bySession, m.Session)
 	}
 }

@@ -1,6 +1,7 @@
 package groupservice
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"log/slog"
@@ -34,11 +35,11 @@ type Service struct {
 	byKey        map[string]*group
 	topics       map[string]*topic
 	byID         map[messages.ID][]*Member
-	bySession    map[any][]*Member
-	entries      []*group       // in the order of the stored configuration
-	deleting     map[string]int // deletes of checkpoints, by group, that are not committed yet
-	configStored bool           // the event with the groups was written, or will be
-	unfinished   []*group       // groups with more pages to read
+	bySession    map[any]*list.List // of *Member
+	entries      []*group           // in the order of the stored configuration
+	deleting     map[string]int     // deletes of checkpoints, by group, that are not committed yet
+	configStored bool               // the event with the groups was written, or will be
+	unfinished   []*group           // groups with more pages to read
 }
 
 // news is what the writer has to tell the groups. Its lock is held only for a moment.
@@ -82,7 +83,7 @@ func New(n *core.Node) *Service {
 		node: n, wake: make(chan struct{}, 1),
 		news:  news{watched: make(map[string]*topic)},
 		byKey: make(map[string]*group), topics: make(map[string]*topic),
-		byID: make(map[messages.ID][]*Member), bySession: make(map[any][]*Member),
+		byID: make(map[messages.ID][]*Member), bySession: make(map[any]*list.List),
 		deleting: make(map[string]int),
 	}
 	return s
