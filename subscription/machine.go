@@ -375,6 +375,10 @@ func (s *Subscription) receive(ctx context.Context) (e eventstore.ResolvedEvent,
 		s.setLive(true)
 		s.notify(NoticeCaughtUp, nil)
 	}
+	if s.exchange.Held() == 0 { // Recv may wait for a long time
+		s.cloner = consumer.Cloner{} // it has memory left if the last frame was not an event
+		consumer.Forget(&s.record, &s.decoder)
+	}
 	r, err := s.exchange.Recv(ctx)
 	if err != nil {
 		if ctx.Err() != nil && s.exchange.Err() == nil {
@@ -406,17 +410,16 @@ func (s *Subscription) receive(ctx context.Context) (e eventstore.ResolvedEvent,
 
 // receiveEvent decodes a new event. ok reports whether it is to be delivered.
 func (s *Subscription) receiveEvent(r messages.Reply) (e eventstore.ResolvedEvent, ok bool, err error) {
-	body := r.Body // valid until the next Recv of the exchange
-	if !s.cfg.Borrowed {
-		body = s.memory.Copy(body)
+	waiting := s.exchange.Held()
+	if waiting == 0 {
+		consumer.Forget(&s.record, &s.decoder) // an earlier event may have had a link, which this one does not overwrite
 	}
-	if err := messages.DecodeAppeared(body, &s.names, &s.record); err != nil {
+	if err := messages.DecodeAppeared(r.Body, &s.names, &s.record); err != nil {
 		return e, false, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}
-	if s.cfg.Borrowed {
-		e = s.decoder.Lend(&s.record)
-	} else {
-		e = s.decoder.Decode(&s.record)
+	e = s.decoder.Lend(&s.record) // valid until the next Recv of the exchange
+	if !s.cfg.Borrowed {
+		s.cloner.Clone(&e, waiting)
 	}
 	e.All = s.all
 	switch o := e.Original(); {

@@ -100,7 +100,7 @@ type Subscription struct {
 	retrying bool           // NoticeRetrying was reported, and no request has succeeded since
 	reminder pause.Reminder // of the errors after which the subscription tries again
 	names    messages.Names
-	memory   consumer.Memory // for copies of new events, whose bytes belong to the exchange
+	cloner   consumer.Cloner // for copies of new events, whose bytes belong to the exchange
 	decoder  eventstore.EventDecoder
 	record   messages.ResolvedEvent
 

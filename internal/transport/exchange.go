@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/cenkalti/backoff/v4"
 
@@ -54,7 +56,8 @@ type Exchange struct {
 	err         atomic.Pointer[error] // why the exchange has ended
 
 	// Only Recv uses these fields:
-	out   frames // returned one by one
+	out   *frames // returned one by one; nil without frames
+	last  []byte  // a copy of the body that Recv returned last, if that has emptied out
 	taken counter
 
 	// Only the read loop uses these fields:
@@ -64,7 +67,7 @@ type Exchange struct {
 	seen struct{ frames, bytes int64 }
 
 	mu sync.Mutex // guards in
-	in frames     // filled by the read loop; Recv swaps it with out when out is empty
+	in *frames    // filled by the read loop, and taken by Recv when out is empty; nil without frames
 }
 
 // counter counts frames and their bytes. Only one goroutine changes it, and any may read it.
@@ -80,21 +83,42 @@ type frames struct {
 	commands []messages.Command
 	ends     []int // where the bodies end in bytes
 	bytes    []byte
-	next     int // index of the next frame to return
+	next     int                   // index of the next frame to return
+	handle   *weak.Pointer[frames] // points to this buffer
 }
 
-// maxKeptFrames is the largest buffer that an empty exchange keeps for the next frames.
-const maxKeptFrames = 256 << 10
+// unusedFrames has the buffers that no exchange needs now. So an idle exchange keeps no memory of a burst, and a busy one
+// allocates little. The pool has only their handles, so that the first garbage collection after a burst frees them.
+var unusedFrames sync.Pool
 
-func (f *frames) reset() {
-	if cap(f.bytes) > maxKeptFrames {
-		*f = frames{}
-		return
+// newFrames returns an empty buffer.
+func newFrames() *frames {
+	for handle := unusedFrames.Get(); handle != nil; handle = unusedFrames.Get() {
+		if f := handle.(*weak.Pointer[frames]).Value(); f != nil {
+			return f
+		}
 	}
-	f.commands, f.ends, f.bytes, f.next = f.commands[:0], f.ends[:0], f.bytes[:0], 0
+	f := new(frames)
+	handle := weak.Make(f)
+	f.handle = &handle
+	return f
 }
 
-func (f *frames) empty() bool { return f.next == len(f.commands) }
+const (
+	maxKeptFrames = 256 << 10 // the largest buffer in unusedFrames
+	maxLastBody   = 4 << 10   // the largest body in Exchange.last
+)
+
+// releaseOut ends the use of out, whose frames are all returned.
+func (x *Exchange) releaseOut() {
+	if f := x.out; f != nil && cap(f.bytes) <= maxKeptFrames {
+		f.commands, f.ends, f.bytes, f.next = f.commands[:0], f.ends[:0], f.bytes[:0], 0
+		unusedFrames.Put(f.handle)
+	}
+	x.out = nil
+}
+
+func (f *frames) empty() bool { return f == nil || f.next == len(f.commands) }
 
 func (f *frames) body(i int) []byte {
 	start := 0
@@ -301,7 +325,11 @@ func (x *Exchange) store(all []messages.Frame, size int) {
 	}
 	x.received.add(len(all), size)
 	x.mu.Lock()
-	first := x.in.empty()
+	first := x.in == nil
+	if first {
+		x.in = newFrames()
+	}
+	x.in.bytes = slices.Grow(x.in.bytes, size)
 	for i := range all {
 		x.in.commands = append(x.in.commands, all[i].Command)
 		x.in.bytes = append(x.in.bytes, all[i].Body...)
@@ -351,7 +379,13 @@ func (x *Exchange) end(err error, unsubscribe bool, credentials []byte) {
 func (x *Exchange) Recv(ctx context.Context) (messages.Reply, error) {
 	var one [1]messages.Reply
 	_, err := x.RecvMany(ctx, one[:])
-	return one[0], err
+	r := one[0]
+	if err == nil && x.out.empty() && len(r.Body) <= maxLastBody { // the next Recv may come much later
+		x.last = append(x.last[:0], r.Body...)
+		r.Body = slices.Clip(x.last)
+		x.releaseOut()
+	}
+	return r, err
 }
 
 // RecvMany returns all frames that have arrived, as far as they fit into the slice. It waits for the first one only.
@@ -377,10 +411,10 @@ func (x *Exchange) wait(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return pause.ContextError(ctx, nil)
 		}
-		x.out.reset()
+		x.releaseOut()
 		err := x.Err() // must be read before in, which then has all frames that arrived before the end
 		x.mu.Lock()
-		x.in, x.out = x.out, x.in
+		x.in, x.out = nil, x.in
 		x.mu.Unlock()
 		if !x.out.empty() {
 			return nil

@@ -53,7 +53,7 @@ var table = []row{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{"."}},
+	{pkg: "internal/consumer", imports: []string{".", "messages"}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},

@@ -1,0 +1,72 @@
+package consumer
+
+import (
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The most that a Cloner allocates at a time.
+const (
+	sharedEvents = 30 // they take 4 KiB
+	sharedBytes  = 64 << 10
+)
+
+// Cloner copies events that are valid for a short time only, such as those that point into a frame. Events that have
+// arrived together share their memory, so that there are few allocations. After the last of them a Cloner keeps nothing.
+// The zero value is ready to use. A Cloner is for one goroutine at a time, but the copies can be read by any.
+type Cloner struct {
+	events []eventstore.Event // not used yet
+	bytes  []byte             // not used yet
+}
+
+// Clone replaces the event and the link of e by copies. waiting is how many further events have arrived.
+func (c *Cloner) Clone(e *eventstore.ResolvedEvent, waiting int) {
+	records, size := 0, 0
+	for _, r := range [...]*eventstore.Event{e.Event, e.Link} {
+		if r != nil {
+			records, size = records+1, size+len(r.Data)+len(r.Metadata)
+		}
+	}
+	// The events that wait are probably like this one.
+	if len(c.events) < records {
+		c.events = make([]eventstore.Event, records*min(1+waiting, sharedEvents/records))
+	}
+	if len(c.bytes) < size {
+		c.bytes = make([]byte, size*min(1+waiting, max(sharedBytes/size, 1)))
+	}
+	e.Event, e.Link = c.cloneRecord(e.Event), c.cloneRecord(e.Link)
+	if waiting == 0 {
+		*c = Cloner{}
+	}
+}
+
+func (c *Cloner) cloneRecord(r *eventstore.Event) *eventstore.Event {
+	if r == nil {
+		return nil
+	}
+	clone := &c.events[0]
+	c.events = c.events[1:]
+	*clone = *r
+	clone.Data, clone.Metadata = c.cloneBytes(r.Data), c.cloneBytes(r.Metadata)
+	return clone
+}
+
+func (c *Cloner) cloneBytes(b []byte) []byte {
+	switch {
+	case b == nil:
+		return nil
+	case len(b) == 0:
+		return []byte{} // refers neither to b nor to shared memory
+	}
+	n := copy(c.bytes, b)
+	clone := c.bytes[:n:n]
+	c.bytes = c.bytes[n:]
+	return clone
+}
+
+// Forget makes a record and the decoder that has lent it refer to no frame. A consumer calls it after a burst,
+// because a reference to one frame keeps the buffer of a whole burst.
+func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
+	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
+	d.Lend(record) // overwrites the event and the link that were lent last
+}
