@@ -6,7 +6,7 @@
 // Every node of a cluster describes all nodes in a document, which it serves over HTTP at /gossip. Gossip reads this
 // document from one node after the other. These can be the configured seeds, the addresses of a name in DNS, and the
 // members in the last document. It tries them in random order. When a node does not reply soon, Gossip tries the next
-// one at the same time.
+// one at the same time. A node or a DNS record that cannot be used does not keep Gossip from trying the others.
 //
 // From the members in a document, Gossip picks the best one for its Preference. If the document has no member of the
 // preferred kind, Gossip reads more documents until the timeout, and picks the best member of all. This is because a

@@ -92,8 +92,11 @@ func (g *Gossip) fetchMembers(ctx context.Context, s seed, address string) ([]Me
 	case len(b) > maxDocument:
 		return nil, fmt.Errorf("the reply has more than %d bytes", maxDocument)
 	}
-	g.tcpNeedsOption.Store(bytes.Contains(b, []byte(`"httpEndPointIp"`))) // servers before 20.6 do not have this key
-	return parse(b)
+	members, err := parse(b)
+	if err == nil {
+		g.tcpNeedsOption.Store(bytes.Contains(b, []byte(`"httpEndPointIp"`))) // servers before 20.6 do not have this key
+	}
+	return members, err
 }
 
 // dialError is an error of dialling. Its text does not repeat the address, which askNode adds.

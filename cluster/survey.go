@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,10 +21,9 @@ type seed struct {
 
 // reply is the result of asking a node, or of a DNS lookup.
 type reply struct {
-	members  []Member
-	seeds    []seed
-	isLookup bool // seeds is the result of a lookup
-	err      error
+	members []Member // not empty if a node has replied
+	seeds   []seed   // from a lookup. They can come with an error: the resolver of Go returns one for an invalid record
+	err     error
 }
 
 // maxSeeds limits the number of nodes from one lookup.
@@ -43,7 +43,7 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 		}
 	}()
 	seeds := g.seeds()
-	asked := make(map[string]struct{})
+	asked := make(map[seed]struct{})
 	lookUps := g.lookUps()
 	for _, lookUp := range lookUps {
 		running++
@@ -66,11 +66,11 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 			s := seeds[0]
 			seeds = seeds[1:]
 			next = time.After(g.cfg.Timeout / time.Duration(max(10, len(asked)+len(seeds)+1)))
-			if _, twice := asked[s.dial]; twice {
+			if _, twice := asked[g.requestKey(s)]; twice {
 				next = atOnce
 				continue
 			}
-			asked[s.dial] = struct{}{}
+			asked[g.requestKey(s)] = struct{}{}
 			running++
 			go func() { replies <- g.askNode(surveyCtx, s) }()
 			continue
@@ -81,13 +81,13 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 			continue
 		case a := <-replies:
 			running--
+			seeds = append(seeds, shuffled(a.seeds)...)
 			switch {
 			case a.err != nil:
-				allRefused = allRefused && errors.Is(a.err, ErrRefused)
+				// A lookup that has found nodes does not hide that all of them refuse.
+				allRefused = allRefused && (len(a.seeds) > 0 || errors.Is(a.err, ErrRefused))
 				failures = append(failures, a.err)
-			case a.isLookup:
-				seeds = append(seeds, shuffled(a.seeds)...)
-			default:
+			case len(a.members) > 0:
 				if hasReply = true; use(a.members) || timedOut {
 					return nil
 				}
@@ -109,6 +109,16 @@ func (g *Gossip) surveyNodes(ctx context.Context, use func([]Member) (enough boo
 		err = hideRefused{err}
 	}
 	return fmt.Errorf("%w: %w", ErrNoGossip, err)
+}
+
+// requestKey is equal for two seeds if asking one is as good as asking the other. Over HTTPS, a node whose certificate is
+// refused for one name can still be asked under another.
+func (g *Gossip) requestKey(s seed) seed {
+	if g.cfg.TLS == nil || g.cfg.TLS.ServerName != "" {
+		return seed{dial: s.dial}
+	}
+	host, _, _ := net.SplitHostPort(s.addr) // each seed has a valid address
+	return seed{dial: s.dial, name: cmp.Or(s.name, host)}
 }
 
 // hideRefused wraps an error so that it does not match ErrRefused, because not all nodes have refused.
@@ -151,10 +161,10 @@ func (g *Gossip) lookUps() (all []func(context.Context) reply) {
 			ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
 			defer cancel()
 			addrs, err := g.cfg.Lookup(ctx, g.dns)
+			var a reply
 			if err != nil {
-				return reply{isLookup: true, err: fmt.Errorf("resolve %s: %w", g.dns, err)}
+				a.err = fmt.Errorf("resolve %s: %w", g.dns, err)
 			}
-			a := reply{isLookup: true}
 			for _, addr := range addrs {
 				addr = net.JoinHostPort(addr, g.port)
 				a.seeds = append(a.seeds, seed{addr: addr, dial: addr, name: name})
@@ -167,12 +177,10 @@ func (g *Gossip) lookUps() (all []func(context.Context) reply) {
 			ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
 			defer cancel()
 			found, err := g.cfg.LookupSRV(ctx, records)
-			if err != nil && !isService {
-				return reply{isLookup: true} // most names have no SRV records
-			} else if err != nil {
-				return reply{isLookup: true, err: fmt.Errorf("resolve %s: %w", records, err)}
+			var a reply
+			if err != nil && (isService || len(found) > 0) { // most other names have no SRV records
+				a.err = fmt.Errorf("resolve %s: %w", records, err)
 			}
-			a := reply{isLookup: true}
 			for _, r := range found {
 				addr := net.JoinHostPort(strings.TrimSuffix(r.Target, "."), strconv.Itoa(int(r.Port)))
 				a.seeds = append(a.seeds, seed{addr: addr, dial: addr, name: name})

@@ -487,3 +487,52 @@ func TestDiallingEndsWithTheRequest(t *testing.T) {
 		require.Zero(t, dialing)
 	})
 }
+
+// The resolver of Go returns the valid records together with an error about the others.
+func TestOneBadRecordHidesNoOthers(t *testing.T) {
+	invalid := errors.New("a record is not valid")
+	noHosts := func(context.Context, string) ([]string, error) { return nil, errors.New("no such host") }
+	hosts := func(context.Context, string) ([]string, error) { return []string{"good"}, invalid }
+	records := func(context.Context, string) ([]*net.SRV, error) {
+		return []*net.SRV{{Target: "good.", Port: 1}}, invalid
+	}
+	for name, cfg := range map[string]Config{
+		"SRV records of a service": {DNS: "_gossip._tcp.cluster.example:1", Lookup: noHosts, LookupSRV: records},
+		"SRV records of a host":    {DNS: "cluster.example:1", Lookup: noHosts, LookupSRV: records},
+		"addresses":                {DNS: "cluster.example:1", Lookup: hosts},
+	} {
+		withCluster(t, func(t *testing.T, w *testCluster) {
+			g := w.gossip(cfg)
+			_, err := g.Resolve(t.Context())
+			require.ErrorIs(t, err, invalid, "%s: the error is reported when no node replies", name)
+			w.serve("good:1", replyWith("Leader a:1"))
+			addr, err := g.Resolve(t.Context())
+			require.NoError(t, err, name)
+			require.Equal(t, "a:1", addr, name)
+		})
+	}
+}
+
+// A member of the last document has the same address as a result of DNS. The certificate is for the name in DNS only.
+func TestARefusedMemberDoesNotHideItsAddressInDNS(t *testing.T) {
+	addr, trust := secureNode(t, replyWith("Leader a:1"))
+	host, port, err := net.SplitHostPort(addr)
+	require.NoError(t, err)
+	dialled := make(chan struct{})
+	onDial := sync.OnceFunc(func() { close(dialled) })
+	g := gossip(t, Config{
+		DNS: net.JoinHostPort("example.com", port), TLS: trust, Timeout: 30 * time.Second,
+		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			onDial()
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		},
+		Lookup: func(context.Context, string) ([]string, error) {
+			<-dialled // so that the member is asked first
+			return []string{host}, nil
+		},
+	})
+	g.known = []seed{{addr: "node.other:2113", dial: addr}}
+	found, err := g.Resolve(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "a:1", found)
+}
