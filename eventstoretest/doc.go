@@ -71,5 +71,6 @@
 //		...
 //	})
 //
-// When a test fails, its log contains the last frames that the proxy has received.
+// When a test fails, its log contains the last 16 frames and events of the proxy. Heartbeats are left out, unless a
+// fault has hit them.
 package eventstoretest

@@ -272,6 +272,28 @@ func TestInterceptorCuts(t *testing.T) {
 	}
 }
 
+// Nearly all frames in the log of a failed test were heartbeats.
+func TestTheTraceLeavesOutHeartbeats(t *testing.T) {
+	fake := &tb{TB: t}
+	fake.run(func() {
+		srv := eventstoretest.Run(fake, eventstoretest.ForceEmbedded())
+		seen := once(srv, messages.HeartbeatResponse, eventstoretest.Drop)
+		c := dial(t, srv, srv.URL())
+		c.ping(t, 1)
+		c.wantPong(t, 1)
+		for n := byte(1); n <= 20; n++ {
+			c.write(t, frame(t, messages.HeartbeatRequest, id(n), ""))
+			if n > 1 {
+				c.want(t, messages.HeartbeatResponse, id(n), "")
+			}
+		}
+		require.Equal(t, 20, seen(), "Intercept still gets heartbeats")
+	})
+	require.Contains(t, fake.log(), "Pong")
+	require.NotContains(t, fake.log(), "HeartbeatRequest")
+	require.Equal(t, 1, strings.Count(fake.log(), "HeartbeatResponse"), "the one that was dropped")
+}
+
 func TestTraceOfAFailedTest(t *testing.T) {
 	fake := &tb{TB: t}
 	fake.run(func() {
@@ -291,9 +313,9 @@ func TestTraceOfAFailedTest(t *testing.T) {
 		_, err := io.ReadAll(c)
 		require.Error(t, err)
 	})
-	require.Regexp(t, `the last 64 of 2\d\d entries of the proxy:`, fake.log())
+	require.Regexp(t, `the last 16 of 2\d\d entries of the proxy, without heartbeats:`, fake.log())
 	require.Regexp(t, `(?m)^ .*s connection 1 server 99: Pong ee0+64, 3 bytes$`, fake.log())
 	require.Regexp(t, `(?m)connection 2 accepted$`, fake.log())
 	require.Regexp(t, `(?m)connection 1 cut$`, fake.log())
-	require.LessOrEqual(t, strings.Count(fake.log(), "\n"), 65)
+	require.LessOrEqual(t, strings.Count(fake.log(), "\n"), 17)
 }

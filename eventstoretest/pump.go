@@ -321,6 +321,9 @@ func (p *pump) note(what string) {
 }
 
 func (p *pump) trace(f *messages.Frame, k kind) {
+	if k == pass && (f.Command == messages.HeartbeatRequest || f.Command == messages.HeartbeatResponse) {
+		return // heartbeats would push all other frames out of the trace
+	}
 	p.link.proxy.trace.add(entry{
 		conn: p.link.number, fromServer: p.fromServer, number: p.number,
 		command: f.Command, id: f.ID, size: len(f.Body), fault: k,

@@ -9,8 +9,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// traceLength is how many entries a trace keeps.
-const traceLength = 64
+// traceLength is how many entries a trace keeps. They are few, so that the reason of a failure stays on the screen.
+const traceLength = 16
 
 // trace keeps the last frames and events of the proxy, for the log of a failed test. It does not keep bodies.
 type trace struct {
@@ -52,7 +52,7 @@ func (t *trace) String() string {
 	defer t.mu.Unlock()
 	first := max(t.count-traceLength, 0)
 	var b strings.Builder
-	fmt.Fprintf(&b, "the last %d of %d entries of the proxy:", t.count-first, t.count)
+	fmt.Fprintf(&b, "the last %d of %d entries of the proxy, without heartbeats:", t.count-first, t.count)
 	for i := first; i < t.count; i++ {
 		b.WriteString("\n")
 		t.entries[i%traceLength].write(&b)
