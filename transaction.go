@@ -19,6 +19,11 @@ import (
 // version at once and not at the commit, and the client repeats it safely when a reply is lost. Servers from 21.10 on
 // refuse transactions with ErrInvalidTransaction if they use the new log format.
 //
+// Some servers lose the events of transactions in reads of AllStreams, and report no error. A subscription or listener
+// of AllStreams then misses them while it catches up. The events are still in their own stream. This was seen on 22.10.5,
+// in pages that also have a hidden record, such as that of an election. The code of 20.10.5, 21.10.11 and 23.10.1 has the
+// same fault. It is mended in 22.10.6 and 23.10.2. The events of Append are not affected.
+//
 // The client never repeats the requests of a transaction. If MaybeApplied is true for the error of Write, another Write
 // may store the events twice. It is safe to repeat Commit, unless the server was restarted in between.
 type Transaction struct {
@@ -63,7 +68,8 @@ func (c *Client) ContinueTransaction(id int64, opts ...CallOption) *Transaction 
 // ID returns the id of the transaction, for ContinueTransaction.
 func (t *Transaction) ID() int64 { return t.id }
 
-// Write adds events to the transaction. The server reports no error if it does not know the transaction.
+// Write adds events to the transaction. The server reports no error if it does not know the transaction. A
+// Write after Commit can succeed too, but its events are lost.
 func (t *Transaction) Write(ctx context.Context, events []EventData) error {
 	const op = "write to transaction"
 	o, err := t.c.callOptions(t.opts)
