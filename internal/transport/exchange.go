@@ -105,8 +105,8 @@ func newFrames() *frames {
 }
 
 const (
-	maxKeptFrames = 256 << 10 // the largest buffer in unusedFrames
-	maxLastBody   = 4 << 10   // the largest body in Exchange.last
+	maxKeptFrames = 1 << 20 // the largest buffer in unusedFrames, which an exchange may take for a single frame
+	maxLastBody   = 4 << 10 // the largest body in Exchange.last
 )
 
 // releaseOut ends the use of out, whose frames are all returned.
