@@ -44,7 +44,7 @@ func growthRows(divisor int) []growthRow {
 		return appendCost(ctx, callers, 200_000/divisor)
 	}
 	deliveries := func(ctx context.Context, subs int) (float64, error) {
-		return deliveryCost(ctx, subs, 2_000_000/divisor)
+		return deliveryCost(ctx, subs, 1_000_000/divisor)
 	}
 	memory := func(ctx context.Context, events int) (float64, error) {
 		return idleMemory(ctx, max(200/divisor, 1), events)

@@ -172,7 +172,7 @@ func (a *audience) burst(ctx context.Context) error {
 // deliveryCost returns the CPU time for an event that one subscription receives. The server is in this process, so that
 // its time counts too. A burst has the same size for any number of subscriptions.
 func deliveryCost(ctx context.Context, subscriptions, deliveries int) (cost float64, err error) {
-	const events = 100
+	const events = 50
 	s, err := server.Start(server.Config{HTTP: server.Off})
 	if err != nil {
 		return 0, err
@@ -185,6 +185,9 @@ func deliveryCost(ctx context.Context, subscriptions, deliveries int) (cost floa
 	defer func() { err = errors.Join(err, c.Close()) }()
 	bursts := max(deliveries/subscriptions/events, 1)
 	err = withAudience(ctx, audience{client: c, stream: "live", subscriptions: subscriptions, events: events}, func(ctx context.Context, a *audience) error {
+		if err := a.burst(ctx); err != nil { // to warm up: the first events make stacks and the heap grow
+			return err
+		}
 		cost, err = cpuForEach(bursts*events*subscriptions, func() error {
 			for range bursts {
 				if err := a.burst(ctx); err != nil {
