@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -41,16 +43,27 @@ func cpuForEach(ops int, do func() error) (float64, error) {
 }
 
 // givingUpCost returns the CPU time for each caller that waits for a server that is gone, when their context ends.
+//
+//nolint:contextcheck // the server starts and ends without a context
 func givingUpCost(ctx context.Context, callers int) (cost float64, err error) {
 	s, err := server.Start(server.Config{HTTP: server.Off})
 	if err != nil {
 		return 0, err
 	}
-	c, err := eventstore.Connect(ctx, s.URL(), eventstore.WithMaxInFlight(1), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
+	var gone atomic.Bool
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if gone.Load() { // another process may have the port by now
+			return nil, errors.New("the server is gone")
+		}
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	c, err := eventstore.Connect(ctx, s.URL(), eventstore.WithDialer(dial), eventstore.WithMaxInFlight(1),
+		eventstore.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return 0, errors.Join(err, s.Close())
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
+	gone.Store(true)
 	if err := s.Close(); err != nil {
 		return 0, err
 	}
@@ -171,6 +184,8 @@ func (a *audience) burst(ctx context.Context) error {
 
 // deliveryCost returns the CPU time for an event that one subscription receives. The server is in this process, so that
 // its time counts too. A burst has the same size for any number of subscriptions.
+//
+//nolint:contextcheck // the server starts and ends without a context
 func deliveryCost(ctx context.Context, subscriptions, deliveries int) (cost float64, err error) {
 	const events = 50
 	s, err := server.Start(server.Config{HTTP: server.Off})
