@@ -54,7 +54,7 @@ var table = []row{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{"."}},
+	{pkg: "internal/consumer", imports: []string{".", "messages"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
@@ -150,7 +150,7 @@ var table = []row{
 	{pkg: "examples/...", imports: []string{"..."}},
 	// nested modules
 	{pkg: "internal/tools/..."},
-	{pkg: "bench", imports: []string{".", "messages", "persistent", "server", "bench/canned", "bench/contend"}},
+	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend"}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
