@@ -168,9 +168,12 @@ func (s *Subscription) receive(ctx context.Context, x *transport.Exchange) error
 		return s.lost(err) // the server has taken back what the exchange still holds
 	}
 	if len(s.pending) > 0 {
-		return s.handlePending(ctx)
+		return s.handlePending(ctx, x)
 	}
-	if x.Held() == 0 {
+	if x.Held() == 0 { // the wait may be long, so nothing may refer to the last frames
+		clear(s.frames[:])
+		s.cloner = consumer.Cloner{}
+		consumer.Forget(&s.event.Event, &s.decoder)
 		if wait := s.beforeWaiting(); wait > 0 { //nolint:contextcheck // see send
 			short, cancel := context.WithTimeout(ctx, wait)
 			defer cancel()
@@ -183,10 +186,7 @@ func (s *Subscription) receive(ctx context.Context, x *transport.Exchange) error
 
 // receiveFrames waits for frames until wait ends. That is ctx, or a context that ends earlier.
 func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exchange) error {
-	if len(s.slab) == 0 {
-		s.slab = make([]Message, min(s.cfg.Window, slabSize))
-	}
-	n, err := x.RecvMany(wait, s.frames[:len(s.slab)])
+	n, err := x.RecvMany(wait, s.frames[:min(s.cfg.Window, slabSize)])
 	s.mu.Lock()
 	s.waiting = false
 	s.mu.Unlock()
@@ -199,15 +199,15 @@ func (s *Subscription) receiveFrames(ctx, wait context.Context, x *transport.Exc
 		return err
 	}
 	s.pending = s.frames[:n]
-	return s.handlePending(ctx)
+	return s.handlePending(ctx, x)
 }
 
 // handlePending handles the next pending frame, and the messages that follow it without another frame between them.
-func (s *Subscription) handlePending(ctx context.Context) error {
+func (s *Subscription) handlePending(ctx context.Context, x *transport.Exchange) error {
 	r := s.pending[0]
 	switch r.Command {
 	case messages.PersistentSubscriptionStreamEventAppeared:
-		return s.decodePending()
+		return s.decodePending(x.Held())
 	case messages.PersistentSubscriptionConfirmation:
 		s.pending = s.pending[1:]
 		return nil // a second confirmation changes nothing
@@ -248,13 +248,14 @@ func (s *Subscription) isGroupDead() bool {
 // slabSize is how many messages are allocated and decoded together at most. They take 4 KiB.
 const slabSize = 39
 
-// decodePending decodes the messages at the beginning of pending and makes them ready. The slab has room for all of
-// them.
-func (s *Subscription) decodePending() error {
+// decodePending decodes the messages at the beginning of pending and makes them ready. held is how many frames
+// have arrived after pending.
+func (s *Subscription) decodePending(held int) error {
+	slab := make([]Message, len(s.pending))
 	now := time.Since(s.epoch)
 	n := 0
 	for n < len(s.pending) && s.pending[n].Command == messages.PersistentSubscriptionStreamEventAppeared {
-		if err := s.decode(&s.slab[n], s.pending[n].Body, now); err != nil {
+		if err := s.decode(&slab[n], s.pending[n].Body, now, len(s.pending)-1-n+held); err != nil {
 			if n == 0 {
 				return err
 			}
@@ -267,12 +268,13 @@ func (s *Subscription) decodePending() error {
 	s.retries.Received()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ready, s.slab = s.slab[:n:n], s.slab[n:]
+	s.ready = slab[:n:n]
 	return nil
 }
 
-// decode decodes a message. The body belongs to the exchange, so that what the message keeps of it is copied.
-func (s *Subscription) decode(m *Message, body []byte, now time.Duration) error {
+// decode decodes a message. The body belongs to the exchange, so that what the message keeps of it is copied. waiting
+// is how many further frames have arrived.
+func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waiting int) error {
 	if err := s.event.Decode(body, &s.names); err != nil {
 		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}
@@ -283,19 +285,11 @@ func (s *Subscription) decode(m *Message, body []byte, now time.Duration) error 
 	m.id = r.Event.ID
 	if r.HasLink {
 		m.id = r.Link.ID
-		s.copyData(&r.Link)
 	}
-	if r.HasEvent {
-		s.copyData(&r.Event)
-	}
-	m.ResolvedEvent, m.Retries = s.decoder.Decode(r), int(s.event.Retries)
+	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
+	s.cloner.Clone(&m.ResolvedEvent, waiting)
 	m.membership, m.received = s.membership, now
 	return nil
-}
-
-// copyData replaces the data of a record, which belongs to the exchange, by a copy.
-func (s *Subscription) copyData(r *messages.EventRecord) {
-	r.Data, r.Metadata = s.memory.Copy(r.Data), s.memory.Copy(r.Metadata)
 }
 
 // lost ends the membership, so that Recv joins again. It returns cause when that is final.

@@ -121,8 +121,7 @@ type Subscription struct {
 	trouble           consumer.Trouble
 	names             messages.Names
 	decoder           eventstore.EventDecoder
-	memory            consumer.Memory          // for copies of the messages' data, which belongs to the exchange
-	slab              []Message                // room for the next messages
+	cloner            consumer.Cloner          // for copies of the events, whose bytes belong to the exchange
 	event             messages.PersistentEvent // the last decoded event, whose memory is reused
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned
 	pending           []messages.Reply         // those of frames that are not decoded yet
@@ -248,7 +247,9 @@ func (s *Subscription) nextReady() *Message {
 		return nil
 	}
 	m := &s.ready[0]
-	s.ready = s.ready[1:]
+	if s.ready = s.ready[1:]; len(s.ready) == 0 {
+		s.ready = nil // an empty slice would keep the messages
+	}
 	s.window.add(m, s.cfg.Window)
 	s.stats.Delivered++
 	s.noteProgress()
