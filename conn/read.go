@@ -141,7 +141,7 @@ func (c *Conn) dispatch(received *batch) {
 // before the first frame of an exchange. When the very first frame belongs to an exchange that implements Many,
 // findWaiters returns it and the number of consecutive frames for it.
 func (c *Conn) findWaiters(frames []messages.Frame, waiters []Waiter) (known int, many Many) {
-	c.lock()
+	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range frames {
 		w, more := c.findWaiter(&frames[i])

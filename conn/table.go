@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/spin"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -351,7 +350,7 @@ func (c *Conn) sendTime() time.Duration {
 
 // start adds the waiter and queues the frame under the same lock, so that the reply always finds its waiter.
 func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter, m mode) error {
-	c.lock()
+	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.cause != nil {
 		return c.cause
@@ -368,10 +367,3 @@ func (c *Conn) start(k Ticket, r messages.Request, credentials []byte, w Waiter,
 	c.table.add(entry{waiter: w, ticket: k, deadline: deadline, endOffset: c.out.total, received: c.received.Load(), size: int32(size), mode: m})
 	return nil
 }
-
-// lockTries is how often lock tries to take mu before it waits. mu is held for about 100 ns. With 128 callers this makes
-// an append 12% faster.
-const lockTries = 30
-
-// lock locks mu for requests and replies, which are frequent.
-func (c *Conn) lock() { spin.Lock(&c.mu, lockTries) }

@@ -8,7 +8,7 @@ import (
 )
 
 // limiter limits what is in flight: the number of operations, or the bytes of appends. It has max slots. While slots
-// are free, taking one costs one atomic addition. When there are none, callers wait in a queue.
+// are free, taking one costs one atomic operation. When there are none, callers wait in a queue.
 type limiter struct {
 	max         int64
 	waitLimit   *waitLimit
@@ -92,11 +92,13 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 // tryAcquire takes n slots if they are free and no other caller waits.
 func (l *limiter) tryAcquire(n int64) bool { return l.waiterCount.Load() == 0 && l.take(n) }
 
+// take never lets used exceed the limit, not even for a moment: a release in that moment would wake nobody.
 func (l *limiter) take(n int64) bool {
-	if l.used.Add(n) <= l.max {
-		return true
+	for used := l.used.Load(); used+n <= l.max; used = l.used.Load() {
+		if l.used.CompareAndSwap(used, used+n) {
+			return true
+		}
 	}
-	l.used.Add(-n)
 	return false
 }
 

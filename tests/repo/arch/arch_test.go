@@ -36,7 +36,6 @@ type row struct {
 var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/pause"},
-	{pkg: "internal/spin"},
 	{pkg: "internal/appendqueue"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
@@ -46,7 +45,7 @@ var table = []row{
 	{pkg: "messages", imports: []string{"messages/pb"}},
 	{pkg: "cluster", imports: []string{"internal/gossipdoc"}},
 	// connection
-	{pkg: "conn", imports: []string{"messages", "internal/spin"}},
+	{pkg: "conn", imports: []string{"messages"}},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/appendqueue"}},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
