@@ -34,8 +34,9 @@ const (
 const (
 	// MaxBatch is the largest size of the frame of a batch.
 	MaxBatch = 256 << 10
-	// enough is the size from which appends do not gather any longer. More would hardly save the server any work.
-	enough = 64 << 10
+	// enough is the size from which appends do not gather any longer. More would hardly save the server any work. With
+	// several batches, the callers of one can go on while the server stores the next.
+	enough = 16 << 10
 
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower
 )
