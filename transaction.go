@@ -15,9 +15,8 @@ import (
 // that is not committed stays in the log without effect, because the protocol has no rollback.
 //
 // Use Transaction only for existing programs. A single Append of many events is also atomic, within the limit that its
-// comment names. It checks the expected
-// version at once and not at the commit, and the client repeats it safely when a reply is lost. Servers from 21.10 on
-// refuse transactions with ErrInvalidTransaction if they use the new log format.
+// comment names. It checks the expected version at once and not at the commit, and the client repeats it safely when a
+// reply is lost. Servers from 21.10 on refuse transactions with ErrInvalidTransaction if they use the new log format.
 //
 // Some servers lose the events of transactions in reads of AllStreams, and report no error. A subscription or listener
 // of AllStreams then misses them while it catches up. The events are still in their own stream. This was seen on 22.10.5,
@@ -111,7 +110,8 @@ func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
 
 // Commit makes the events of the transaction visible. If the last event of the stream is not the one that
 // StartTransaction expected, the error is a *WrongExpectedVersionError. Another Commit of the same transaction succeeds
-// with the Position -1/-1 or that of the first one. If the server does not know the transaction, the error is ErrAccessDenied.
+// with the Position -1/-1 or that of the first one. If the server does not know the transaction, the error is
+// ErrAccessDenied.
 func (t *Transaction) Commit(ctx context.Context) (WriteResult, error) {
 	const op = "commit transaction"
 	o, err := t.c.callOptions(t.opts)

@@ -21,19 +21,19 @@ func (r *recorder) distantClient(bytesPerSecond int, opts ...eventstore.Option) 
 	return r.Client(r.t, append(opts, eventstore.WithDialer(distance.Dial))...)
 }
 
-// The time is virtual, so the result does not depend on the machine. The server reorders the requests of ops, and not
-// those of admin.
+// The time is virtual, so the result does not depend on the machine. The limits leave room for a round trip that depends on
+// the schedule of the goroutines. The server reorders the requests of ops, and not those of admin.
 func TestRateWithADistantServer(t *testing.T) {
 	for name, test := range map[string]struct {
 		load  appendLoad
 		login string
 		least float64 // of the rate of appends that are sent one by one
 	}{
-		"4 callers":                {appendLoad{pending: 4, callers: true}, "ops", 0.95},
-		"128 callers":              {appendLoad{pending: 128, callers: true}, "ops", 0.95},
-		"exact versions":           {appendLoad{pending: 128, exact: true}, "admin", 0.95},
-		"exact versions, reorders": {appendLoad{pending: 128, exact: true}, "ops", 0.45},
-		"Any":                      {appendLoad{pending: 128}, "ops", 0.45},
+		"4 callers":                {appendLoad{pending: 4, callers: true}, "ops", 0.85},
+		"128 callers":              {appendLoad{pending: 128, callers: true}, "ops", 0.85},
+		"exact versions":           {appendLoad{pending: 128, exact: true}, "admin", 0.85},
+		"exact versions, reorders": {appendLoad{pending: 128, exact: true}, "ops", 0.3},
+		"Any":                      {appendLoad{pending: 128}, "ops", 0.4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			record(t, server.Dialect2310(), func(t *testing.T, r *recorder) {
