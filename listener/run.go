@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -57,8 +58,8 @@ func (r *run) loop(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r.deliveryCtx.Err() != nil {
-			return r.deliveryCtx.Err()
+		if err := r.deliveryError(ctx); err != nil {
+			return err
 		}
 		r.reportHeldNotices(ctx)
 		switch {
@@ -71,6 +72,10 @@ func (r *run) loop(ctx context.Context) error {
 		}
 	}
 }
+
+// deliveryError returns why the handler gets no further event, or nil. deliveryCtx ends a moment after ctx, and the handler
+// may have seen the end of ctx already.
+func (r *run) deliveryError(ctx context.Context) error { return cmp.Or(r.deliveryCtx.Err(), ctx.Err()) }
 
 // gatherBatch waits for an event, and then takes as many more as the sink wants.
 func (r *run) gatherBatch() error {
@@ -173,8 +178,8 @@ func (r *run) handleBatch(ctx context.Context) error {
 		if err := r.handleFailure(ctx, i, err); err != nil {
 			return err
 		}
-		if r.deliveryCtx.Err() != nil {
-			return r.deliveryCtx.Err()
+		if err := r.deliveryError(ctx); err != nil {
+			return err
 		}
 	}
 	return nil
