@@ -103,6 +103,7 @@ func TestObserve(t *testing.T) {
 		require.NoError(t, c.Ping(t.Context()))
 		srv.Pause()
 		pending := c.AppendAsync(t.Context(), "orders", eventstore.Any, some(1))
+		synctest.Wait() // until the request is written
 		stats := c.Stats()
 		require.Equal(t, map[string]int64{
 			"eventstoredb.client.connection.count{client=billing}":                 1,
