@@ -38,9 +38,9 @@ func WithCredentials(user, password string) Option {
 
 // WithCredentialsFunc sets a function that returns the login and password. The client calls it before each connection,
 // and when the server rejects the credentials of a call. If the function then returns new credentials, the client
-// repeats the rejected call once. Two empty strings make requests anonymous. If the function returns an error, the call
-// or the attempt to connect fails. Several goroutines may call the function at the same time. It replaces
-// WithCredentials and the credentials of the target.
+// repeats the rejected call with them. If the server rejects these too, the call fails. Two empty strings make requests
+// anonymous. If the function returns an error, the call or the attempt to connect fails. Several goroutines may call the
+// function at the same time. It replaces WithCredentials and the credentials of the target.
 func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err error)) Option {
 	return option(func(o *options) {
 		o.Supply = f

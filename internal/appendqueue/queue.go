@@ -6,7 +6,7 @@
 //  1. Nothing is under way.
 //  2. Its order does not matter: no append of AppendAsync is under way, or it and all of those have ids of the caller.
 //  3. It follows the append before it. Either it expects the last event of that append, so that the server refuses it
-//     if it arrives first. Or the server keeps the order of requests, and there are no batches.
+//     if it arrives first. Or both have new ids, the server keeps the order of requests, and there are no batches.
 //
 // It takes the next appends with it, as far as they can share a request. Under rules 2 and 3 it first gathers such
 // appends, until Due is called. When appends go back to waiting, only rule 1 holds.
@@ -56,6 +56,7 @@ type Append[T any] struct {
 
 	sent       bool
 	follows    bool   // it was sent under rule 3
+	unchecked  bool   // it has followed, or was followed, without a version that makes the server check the order
 	retries    bool   // its request makes another attempt
 	group      uint64 // 0 until it goes back to waiting. Only appends of the same group share a request
 	prev, next *Append[T]
@@ -105,8 +106,7 @@ type Queue[T any] struct {
 	draining  bool // appends have gone back to waiting, so only rule 1 holds
 	careful   bool // the last request has failed, so rule 3 does not hold
 
-	lastStored uint64 // the highest Sequence of an append that is stored
-	lastNumber int64  // the highest event number of a stored append for which reliesOnOrder is true
+	stored []mark // the unchecked appends that have succeeded, as far as pending ones are compared with them
 }
 
 // First returns the oldest append, or nil if the queue is empty.
@@ -183,16 +183,20 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 	return first, n
 }
 
-// Send says that the n appends of Plan are under way.
-func (q *Queue[T]) Send(n int) {
-	follows := q.sent > 0 && !q.mayOvertake(q.next)
-	q.pipelined = q.pipelined || follows
+// Send says that the n appends of Plan are under way. It reports whether they follow others under rule 3. Then they
+// must be sent on the same connection as those.
+func (q *Queue[T]) Send(n int) (follows bool) {
+	if follows = q.sent > 0 && !q.mayOvertake(q.next); follows {
+		q.pipelined = true
+		q.next.unchecked, q.next.prev.unchecked = !q.next.isExact(), !q.next.isExact()
+	}
 	for range n {
 		a := q.next
 		q.next, a.follows, a.retries = a.next, follows, false
 		q.setSent(a, true)
 	}
 	q.due = q.due && q.next != nil
+	return follows
 }
 
 func (q *Queue[T]) maySend(a *Append[T]) bool {
@@ -212,7 +216,7 @@ func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	case a.isExact():
 		return !s.HasReordered
 	default:
-		return s.KeepsOrder && !s.Batches && !a.isFree() && !a.prev.isFree() && a.hasSenderOf(a.prev)
+		return s.KeepsOrder && !s.Batches && a.IDs == NewIDs && a.prev.IDs == NewIDs && a.hasSenderOf(a.prev)
 	}
 }
 

@@ -129,6 +129,7 @@ func TestWhenAppendsAreSent(t *testing.T) {
 		"Any waits without batches":        {noBatches, []step{anyAppend, anyAppend, anyAppend, stored("a", 0, 1)}, "[a] a:done [b]"},
 		"Any follows if the order is kept": {inOrder, []step{anyAppend, anyAppend, anyAppend}, "[a] [b] [c]"},
 		"but not with another login":       {inOrder, []step{anyAppend, add(anyVersion, otherLogin)}, "[a]"},
+		"and not a repeat":                 {inOrder, []step{anyAppend, add(anyVersion, repeated)}, "[a]"},
 		"and not an append that retries":   {inOrder, []step{anyAppend, fail("a", false), anyAppend}, "[a]"},
 		"callers gather":                   {batches, []step{caller, caller, caller}, "[a]"},
 		"until they are due":               {batches, []step{caller, caller, caller, due, caller}, "[a] [b c]"},
@@ -228,6 +229,14 @@ func TestFailuresOfRequestsThatFollowEachOther(t *testing.T) {
 		"a later append is stored": {
 			inOrder, plain(stored("a", 0, 1), fail("b", false), stored("c", 1, 1)),
 			"[a] [b] [c] a:done b:again c:done [b overtaken]",
+		},
+		"a later append is found while an earlier one is sent again": {
+			inOrder, plain(fail("a", true), fail("b", true), fail("c", true), stored("a", 0, 1), stored("c", 1, 1), stored("b", 2, 1)),
+			"[a] [b] [c] a:again b:again c:again [a] a:done [b] [c] c:done b:misplaced",
+		},
+		"the append in the middle is found last": {
+			inOrder, plain(fail("a", false), fail("b", true), fail("c", false), stored("a", 1, 1), stored("c", 2, 1), stored("b", 0, 1)),
+			"[a] [b] [c] a:again b:again c:again [a] a:done [b] [c] c:done b:misplaced",
 		},
 		"a later append is stored, and its reply is lost": {
 			inOrder, plain(fail("a", false), fail("b", true), fail("c", true), stored("a", 2, 1), stored("b", 0, 1), stored("c", 3, 1)),

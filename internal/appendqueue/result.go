@@ -1,5 +1,10 @@
 package appendqueue
 
+import (
+	"cmp"
+	"slices"
+)
+
 // Outcome is how a request has ended.
 type Outcome uint8
 
@@ -32,7 +37,7 @@ const (
 	Done      Verdict = iota // the result is that of the append
 	Again                    // the append needs another request
 	Cut                      // the stream has only its first events
-	Misplaced                // the stream has its events before those of an earlier append
+	Misplaced                // the stream has its events, but on the wrong side of those of another append
 
 	alone // Again, in a request of its own. Resolve does not return it
 )
@@ -49,11 +54,8 @@ func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
 
 // IsOvertaken reports whether an append must not be sent again, because a later one is stored.
 func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
-	return a.reliesOnOrder() && a.group != 0 && a.Sequence < q.lastStored
+	return a.unchecked && len(q.stored) > 0 && a.Sequence < q.stored[len(q.stored)-1].sequence
 }
-
-// reliesOnOrder reports whether the append needs an order that the server does not check.
-func (a *Append[T]) reliesOnOrder() bool { return a.Async && !a.isExact() && !a.isFree() }
 
 // Resolve applies the result of the request of the n appends from first on. It calls each for them in their order.
 // offset is how many events of the request are before those of the append. each may remove the append.
@@ -97,20 +99,34 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 }
 
 func (q *Queue[T]) judgeStored(a *Append[T], offset int, r *Result) Verdict {
-	switch number := r.First + int64(offset); {
-	case offset+a.Events <= r.Events:
-		if a.reliesOnOrder() && a.IDs == NewIDs && a.Events > 0 {
-			if a.group != 0 && a.Sequence > q.lastStored && number < q.lastNumber {
-				return Misplaced
-			}
-			q.lastNumber = max(q.lastNumber, number)
-		}
-		q.lastStored = max(q.lastStored, a.Sequence)
-		return Done
-	case offset < r.Events:
+	switch {
+	case offset >= r.Events && a.Events > 0:
+		return Again
+	case offset+a.Events > r.Events:
 		return Cut
+	case a.unchecked && !q.confirm(a, r.First+int64(offset)):
+		return Misplaced
 	}
-	return Again
+	return Done
+}
+
+// mark is an append that has succeeded, with the number of its first event.
+type mark struct {
+	sequence uint64
+	number   int64
+}
+
+// confirm reports whether an unchecked append is stored in order with those that have succeeded. Only one that was sent
+// again can be out of order.
+func (q *Queue[T]) confirm(a *Append[T], number int64) bool {
+	i, _ := slices.BinarySearchFunc(q.stored, a.Sequence, func(m mark, sequence uint64) int { return cmp.Compare(m.sequence, sequence) })
+	if a.group != 0 && (i > 0 && q.stored[i-1].number > number || i < len(q.stored) && q.stored[i].number < number) {
+		return false
+	}
+	if q.stored = slices.Insert(q.stored, i, mark{a.Sequence, number}); a == q.head {
+		q.stored = slices.Delete(q.stored, 0, i)
+	}
+	return true
 }
 
 // judgeRefused gives an append of a batch that has failed the result that it would have got alone. again says that an

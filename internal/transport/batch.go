@@ -22,7 +22,10 @@ func (q *streamQueue) newRequest(first *entry, n int) *Write {
 		w.mu.Unlock()
 	}
 	w.first, w.appends, w.callers = first, n, n
-	q.Send(n)
+	if w.follows = q.Send(n); !w.follows {
+		q.line = line{q.s.t.live.Load(), q.s.t.credentials.Load()}
+	}
+	w.line = q.line
 	q.s.requests++
 	return w
 }
@@ -44,6 +47,8 @@ func (q *streamQueue) newBatch(first *entry, n int) *Write {
 // drop is called for a member whose context has ended. If the batch is certainly not stored, the member fails without
 // MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same events, so that
 // the server recognizes it. The batch then needs a copy of the data, which the caller may change from now on.
+//
+// A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
 func (q *streamQueue) drop(m *Write) {
 	b := m.batch
 	b.mu.Lock()
@@ -52,7 +57,7 @@ func (q *streamQueue) drop(m *Write) {
 	q.Abandon(&m.entry)
 	b.callers--
 	switch {
-	case b.callers == 0:
+	case b.callers == 0 && !b.awaitsReply && !b.replied:
 		b.abandoned = true
 	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
 		b.unsendable = errWithdrawn
@@ -103,7 +108,8 @@ func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
 		case v == appendqueue.Cut:
 			m.result = errCut
 		case v == appendqueue.Misplaced:
-			m.result = errMisplaced
+			m.result, history.outcomeUnknown = errMisplaced, true
+			m.setHistory(&history)
 		default:
 			m.result = err
 		}

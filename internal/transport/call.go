@@ -102,7 +102,7 @@ type history struct {
 	lastErr        error      // why the last attempt has failed
 	received       int        // bytes in the body of the reply
 	extensions     int        // how often the timeout was extended, because the request was not written yet
-	renewed        bool       // Config.Supply has replaced credentials that the server rejected
+	renewed        bool       // the last attempt had credentials that the call has just got from Config.Supply
 	comparedOn     *conn.Conn // the append may be sent again on this connection; see repeated
 	comparisons    int        // how often it was compared with the stored events since the last attempt
 }
@@ -250,16 +250,17 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 	if c.abandoned {
 		return true
 	}
+	credentials := c.t.orOwn(c.credentials)
 	if w := c.write; w != nil {
 		if c.t.hold(w, on) {
 			return true
 		}
-		if err := w.refusal(); err != nil {
+		if err := w.refusal(on); err != nil {
 			c.finishLater(err)
 			return true
 		}
 	}
-	c.conn, c.ticket, c.sentWith = on, on.NextTicket(), c.t.orOwn(c.credentials)
+	c.conn, c.ticket, c.sentWith = on, on.NextTicket(), credentials
 	c.attempts++
 	c.awaitsReply = true
 	err := on.Call(c.ticket, c.request, c.sentWith, c, c.Untimed)

@@ -95,6 +95,8 @@ func (t *Transport) compareAppends(stream string) {
 
 // findStored calls Config.FindStored. It takes no longer than an attempt, because the server may recognize the appends
 // even if it is too slow for this read.
+//
+//nolint:contextcheck,nolintlint // the read serves several calls, so it has the context of the transport
 func (t *Transport) findStored(calls []*Write) []Found {
 	ctx, cancel := context.WithTimeout(t.running, t.Timeout)
 	defer cancel()

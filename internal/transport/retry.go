@@ -104,7 +104,7 @@ func (c *Call) Unsent(ticket conn.Ticket, err *conn.UnsentError) bool {
 // that the server may have carried out the last attempt.
 func (c *Call) retry(cause error, unknown, wait bool) {
 	c.mu.Lock()
-	c.awaitsReply, c.replied = false, false
+	c.awaitsReply, c.replied, c.renewed = false, false, false
 	c.lastErr = cause
 	if unknown {
 		c.outcomeUnknown, c.comparedOn, c.comparisons = true, nil, 0
@@ -116,7 +116,9 @@ func (c *Call) retry(cause error, unknown, wait bool) {
 	c.mu.Unlock()
 	calls, withdraw := c.interrupt(cause)
 	switch limit := c.t.MaxAttempts; {
-	case abandoned || calls == 0:
+	case abandoned:
+	case calls == 0:
+		c.finish(errWithdrawn)
 	case c.expired():
 		c.finish(pause.ContextError(c.async.ctx, cause))
 	case unknown && !c.repeatable:
@@ -143,13 +145,13 @@ func (c *Call) interrupt(cause error) (calls int, withdraw bool) {
 }
 
 // renew is called when the server has rejected the credentials. If these are the client's, and the client can get
-// others, it makes another attempt. A call fails when credentials are rejected that it has got from Config.Supply itself.
+// others, it makes another attempt. A call fails when credentials are rejected that it has just got from Config.Supply.
 func (c *Call) renew(cause error) {
 	t := c.t
 	c.mu.Lock()
 	rejected := c.sentWith
 	isCurrent := bytes.Equal(rejected, t.Credentials())
-	possible := t.Supply != nil && c.credentials == nil && !c.renewed
+	possible := t.Supply != nil && c.credentials == nil && (!c.renewed || !isCurrent)
 	if possible {
 		c.replied, c.lastErr = false, cause
 	}
@@ -158,7 +160,7 @@ func (c *Call) renew(cause error) {
 		c.finish(cause)
 		return
 	}
-	if _, withdraw := c.interrupt(cause); withdraw {
+	if calls, withdraw := c.interrupt(cause); withdraw || calls == 0 {
 		c.finish(errWithdrawn)
 		return
 	}
@@ -174,7 +176,7 @@ func (c *Call) renew(cause error) {
 			c.finish(err)
 		default:
 			c.mu.Lock()
-			c.renewed = isCurrent
+			c.renewed = c.renewed || isCurrent
 			c.mu.Unlock()
 			t.submit(c)
 		}

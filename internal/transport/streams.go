@@ -38,6 +38,7 @@ type streamQueue struct {
 	submitting uint64        // the sequence number of the request that sendAndUnlock submits, or 0
 	gathering  bool          // the queue is in streams.gathering
 	watched    bool          // its appends may wait for long, so their contexts are watched
+	line       line          // of the last request that follows no other
 	failure    error         // why the last attempt has failed, or nil
 	changed    chan struct{} // made by waitFor, and closed by the next change
 }
@@ -156,7 +157,7 @@ func (s *streams) remove(w *Write) {
 		return
 	}
 	q.abandon(w)
-	isEmpty := b != nil && b.callers == 0
+	isEmpty := b != nil && b.isAbandoned()
 	if isEmpty {
 		q.resolve(b, context.Canceled)
 	}
@@ -330,7 +331,7 @@ func (s *streams) setDisconnected(disconnected bool) {
 func (s *streams) countWaiting() {
 	var n int64
 	if s.disconnected {
-		n = s.appends - s.requests
+		n = max(0, s.appends-s.requests)
 	}
 	if n != s.counted {
 		s.t.waiting.n.Add(n - s.counted)

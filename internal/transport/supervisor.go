@@ -42,7 +42,6 @@ const (
 func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 	waits, moveWaits := t.Backoff(), t.Backoff()
 	connected := time.Now()
-	_, greeting := c.Bytes() // received before the first call
 	var lastHint hint
 	var lastHintAt, pauseEnd time.Time
 	pauseTimer, isPausing := time.NewTimer(time.Hour), false
@@ -64,15 +63,13 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 			t.markDisconnected(c, c.Err())
 			stable := time.Since(connected) >= stableAfter
 			t.reportFailure(c.Addr(), stable)
-			if _, received := c.Bytes(); stable || received > greeting { // the server works, so the pauses must not grow
+			if _, received := c.Bytes(); stable || received > t.greeting { // the server works, so the pauses must not grow
 				waits = t.Backoff()
 			}
 			if !stable && t.pause(ctx, waits, connected) != nil {
 				return
 			}
-			if c = t.reconnect(ctx, waits); c != nil {
-				_, greeting = c.Bytes()
-			}
+			c = t.reconnect(ctx, waits)
 			connected = time.Now()
 			continue
 		case <-ctx.Done():
@@ -110,7 +107,6 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 		begun := time.Now()
 		if next := t.moveToNode(ctx, c, lastHint); next != nil {
 			c, connected, lastHintAt = next, time.Now(), time.Time{}
-			_, greeting = c.Bytes()
 		}
 		isPausing, pauseEnd = true, begun.Add(nextInterval(moveWaits))
 		pauseTimer.Reset(time.Until(pauseEnd))
@@ -160,6 +156,7 @@ func (t *Transport) reconnect(ctx context.Context, waits backoff.BackOff) *conn.
 // time.
 func (t *Transport) publish(c *conn.Conn) {
 	state := State{Phase: Connected, Addr: c.Addr()}
+	_, t.greeting = c.Bytes()
 	t.streams.updateServer()
 	t.streams.setDisconnected(false)
 	t.mu.Lock()

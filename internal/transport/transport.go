@@ -42,6 +42,7 @@ type Transport struct {
 	running     context.Context    //nolint:containedctx // for work that serves several calls; Close ends it
 	stop        context.CancelFunc // ends the supervisor and its dials
 	authRefused bool               // the last server rejected the credentials; for the supervisor only
+	greeting    int64              // bytes that the present connection received before its first call; for the supervisor only
 	reconnects  atomic.Int64
 	hasCluster  atomic.Bool // a reply has shown that the node belongs to a cluster
 	batches     atomic.Bool // a copy of streams.server.Batches, which can be read without the lock

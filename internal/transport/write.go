@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/appendqueue"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -51,6 +52,14 @@ type asRequest struct {
 	appends  int    // more than one in a batch
 	callers  int    // appends that are not abandoned
 	admitted bool   // it has passed the limit of Config.MaxWaiting
+	follows  bool   // it follows other requests
+	line     line   // of those requests
+}
+
+// line is a connection with the credentials of the client. A server keeps the order of requests only while both stay the same.
+type line struct {
+	conn        *conn.Conn
+	credentials *credentials
 }
 
 type entry = appendqueue.Append[*Write]
@@ -60,7 +69,7 @@ var (
 	errWithdrawn = errors.New("the request is withdrawn")
 
 	errOvertaken = errors.New("a later append to the stream was stored first, so the client has not sent this one again")
-	errMisplaced = errors.New("the events are stored, but before those of an earlier append")
+	errMisplaced = errors.New("the events are stored, but not in the order of the calls")
 	errCut       = errors.New("the server has stored only the first events of the append: read the stream before you append the others")
 )
 
@@ -105,9 +114,9 @@ func (w *Write) enqueue(ctx context.Context) {
 	w.t.streams.add(w)
 }
 
-// refusal returns why the request must not be sent, or nil. It is called with mu held.
-func (w *Write) refusal() error {
-	if w.unsendable == nil && w.appends > 1 && !w.t.batches.Load() {
+// refusal returns why the request must not be sent on a connection, or nil. It is called with mu held.
+func (w *Write) refusal(on *conn.Conn) error {
+	if w.appends > 1 && !w.t.batches.Load() || w.follows && w.line != (line{on, w.t.credentials.Load()}) {
 		return errWithdrawn
 	}
 	return w.unsendable

@@ -369,6 +369,25 @@ func TestAContextEndsInABatch(t *testing.T) {
 	}
 }
 
+// Both callers of a batch leave. If the repeat of the second event overtook the batch, the event would be stored twice.
+func TestARepeatStaysBehindABatchWithoutCallers(t *testing.T) {
+	record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r.occupy()
+		r.fail(2, eventstoretest.Drop)
+		event := []eventstore.EventData{words("c")[0].WithNewID()}
+		for _, p := range []*eventstore.PendingWrite{r.c.AppendAsync(ctx, "s", eventstore.Any, words("b")), r.c.AppendAsync(ctx, "s", eventstore.Any, event)} {
+			_ = r.fails(p, context.DeadlineExceeded, true)
+		}
+		repeat := r.start(eventstore.Any, event)
+		time.Sleep(time.Second)
+		require.Equal(t, []string{"a", "b c"}, r.received())
+		r.succeeds(repeat, 1)
+		require.Equal(t, []string{"a", "b c", "c"}, r.received(), "the batch is not sent again after its timeout")
+	})
+}
+
 // Without a connection, each append counts as queued. It ends with its context, also when Wait is not called.
 func TestGatheredAppendsWithoutAConnection(t *testing.T) {
 	record(t, server.Dialect41(), func(t *testing.T, r *recorder) {

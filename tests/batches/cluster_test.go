@@ -2,12 +2,14 @@ package batches_test
 
 import (
 	"context"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
@@ -113,4 +115,34 @@ func TestAPipelinedAppendIsNotStoredAfterALaterOne(t *testing.T) {
 			require.Equal(t, "a c", r.stored())
 		})
 	}
+}
+
+// The client moves to another node while "a" is under way. On the new connection, "b" would overtake it.
+func TestAnAppendFollowsOthersOnlyOnTheirConnection(t *testing.T) {
+	record(t, server.Dialect41(), func(t *testing.T, r *recorder) {
+		direct, err := eventstore.ParseTarget(r.DirectURL())
+		require.NoError(t, err)
+		leader := netip.MustParseAddrPort(direct.Addr)
+		info, err := proto.Marshal(&pb.LeaderInfo{
+			ExternalTcpAddress: proto.String(leader.Addr().String()), ExternalTcpPort: proto.Int32(int32(leader.Port())),
+			HttpAddress: proto.String(""), HttpPort: proto.Int32(0),
+		})
+		require.NoError(t, err)
+		notLeader, err := proto.Marshal(&pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: info})
+		require.NoError(t, err)
+		r.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.ReadEvent {
+				return eventstoretest.Answer(messages.NotHandled, notLeader)
+			}
+			return eventstoretest.Pass
+		})
+		r.c = r.Client(t, asOldCluster(t, r.Server))
+		r.fail(1, eventstoretest.Drop)
+		a := r.start(eventstore.Any, words("a"))
+		_, err = r.c.ReadEvent(t.Context(), "s", eventstore.Start)
+		require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
+		b := r.start(eventstore.Any, words("b"))
+		r.succeeds(a, 0)
+		r.succeeds(b, 1)
+	})
 }
