@@ -6,7 +6,7 @@ require (
 	github.com/alecthomas/kong v1.17.0
 	github.com/cenkalti/backoff/v4 v4.3.0
 	github.com/goeventstore/eventstore v0.0.0-20261226054315-4b61c758c3d3
-	github.com/goeventstore/eventstore/plugin/otel v0.0.0-20261226020330-f8a7b745322a
+	github.com/goeventstore/eventstore/plugin/otel v0.0.0-20261226054315-b600c503431f
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.8.0
 	github.com/sony/gobreaker/v2 v2.4.0
