@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"container/list"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -13,17 +12,19 @@ type limiter struct {
 	max         int64
 	waitLimit   *waitLimit
 	used        atomic.Int64
-	waiterCount atomic.Int64 // waiters.Len() + len(drainers), which can be read without the lock
+	waiterCount atomic.Int64 // the waiters and the drainers, which can be read without the lock
 
-	mu       sync.Mutex
-	waiters  list.List       // of *waiter; a linked list, so that removing one costs the same in a queue of any length
-	drainers []chan struct{} // closed when no slot is used
+	mu          sync.Mutex
+	first, last *waiter         // a linked list, so that removing one costs the same in a queue of any length
+	unused      sync.Pool       // of *waiter, so that waiting allocates nothing
+	drainers    []chan struct{} // closed when no slot is used
 }
 
 // waiter is a caller that waits for n slots.
 type waiter struct {
-	n     int64
-	ready chan struct{} // closed when the caller has its slots
+	n          int64
+	ready      chan struct{} // gets a value when the caller has its slots
+	prev, next *waiter
 }
 
 // waitLimit counts the callers that wait for a slot or for a connection, and limits their number.
@@ -56,7 +57,7 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
 	// Count the caller before the second attempt. A release after that attempt then sees that a caller waits.
 	l.waiterCount.Add(1)
-	if l.waiters.Len() == 0 && l.take(n) {
+	if l.first == nil && l.take(n) {
 		l.waiterCount.Add(-1)
 		l.mu.Unlock()
 		return nil
@@ -67,8 +68,8 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 		return ErrQueueFull
 	}
 	defer l.waitLimit.leave()
-	w := &waiter{n: n, ready: make(chan struct{})}
-	place := l.waiters.PushBack(w)
+	w := l.push(n)
+	defer l.unused.Put(w)
 	l.mu.Unlock()
 	select {
 	case <-w.ready:
@@ -81,8 +82,7 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	case <-w.ready: // the caller got its slots at the same time
 		l.used.Add(-n)
 	default:
-		l.waiters.Remove(place)
-		l.waiterCount.Add(-1)
+		l.remove(w)
 	}
 	l.wakeWaiters() // also if no slot has become free, because the next callers may need fewer
 	l.wakeDrainers()
@@ -116,15 +116,39 @@ func (l *limiter) release(n int64) {
 
 // wakeWaiters gives free slots to the waiting callers, in their order. It is called with mu held.
 func (l *limiter) wakeWaiters() {
-	for first := l.waiters.Front(); first != nil; first = l.waiters.Front() {
-		w := first.Value.(*waiter)
-		if !l.take(w.n) {
-			return
-		}
-		close(w.ready)
-		l.waiters.Remove(first)
-		l.waiterCount.Add(-1)
+	for w := l.first; w != nil && l.take(w.n); w = l.first {
+		l.remove(w)
+		w.ready <- struct{}{}
 	}
+}
+
+func (l *limiter) push(n int64) *waiter {
+	w, _ := l.unused.Get().(*waiter)
+	if w == nil {
+		w = &waiter{ready: make(chan struct{}, 1)}
+	}
+	if w.n, w.prev = n, l.last; l.last == nil {
+		l.first = w
+	} else {
+		l.last.next = w
+	}
+	l.last = w
+	return w
+}
+
+func (l *limiter) remove(w *waiter) {
+	if w.prev == nil {
+		l.first = w.next
+	} else {
+		w.prev.next = w.next
+	}
+	if w.next == nil {
+		l.last = w.prev
+	} else {
+		w.next.prev = w.prev
+	}
+	w.prev, w.next = nil, nil
+	l.waiterCount.Add(-1)
 }
 
 func (l *limiter) wakeDrainers() {
