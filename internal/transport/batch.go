@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// This file has how appends become a request, and how they get their results. Its methods are called with streams.mu held.
+// The methods in this file turn appends into a request, and give them their results. They are called with streams.mu held.
 
 // newRequest returns the request for the n appends from first on: the append itself, or a batch.
 func (q *streamQueue) newRequest(first *entry, n int) *Write {
