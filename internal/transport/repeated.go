@@ -34,10 +34,11 @@ const maxComparisons = 3
 
 // hold keeps a call that must not be sent yet, and returns true. It is called with the lock of the call held.
 func (t *Transport) hold(c *Write, on *conn.Conn) bool {
-	if c.comparedOn == on || c.comparisons >= maxComparisons {
+	isCompared, isNext := c.comparedOn == on || c.comparisons >= maxComparisons, c.released
+	if c.released = false; isCompared && isNext {
 		return false
 	}
-	compare := c.outcomeUnknown && c.Append.Expected < expectNoStream && len(c.Append.Events) > 0
+	compare := !isCompared && c.outcomeUnknown && c.Append.Expected < expectNoStream && len(c.Append.Events) > 0
 	if !compare && t.repeated.streams.Load() == 0 {
 		return false
 	}
@@ -86,6 +87,7 @@ func (t *Transport) compareAppends(stream string) {
 			}
 			c.mu.Lock()
 			c.comparisons++
+			c.released = true
 			c.comparedOn = live // if the connection was lost meanwhile, the next one begins with another comparison
 			c.mu.Unlock()
 			t.submit(&c.Call)

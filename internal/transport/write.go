@@ -25,9 +25,12 @@ type Write struct {
 	// Caller is for the package that makes the call. A pending append keeps its options here, so that it stays small.
 	Caller any
 
-	size       int64 // bytes that it takes of Config.MaxInFlightBytes
-	missing    int   // with a Completed from a comparison: how many of its last events the stream does not have
-	unsendable error // why it must not be sent any more; Call.mu guards it
+	size    int64 // bytes that it takes of Config.MaxInFlightBytes
+	missing int   // with a Completed from a comparison: how many of its last events the stream does not have
+
+	// Call.mu guards these fields.
+	unsendable error // why it must not be sent any more
+	released   bool  // compareAppends submits it now, so it does not wait for the appends that are still held
 
 	// streams.mu guards these fields.
 	queue *streamQueue // nil when it has its result, or is abandoned
@@ -92,7 +95,7 @@ func (w *Write) Recycle() {
 	}
 	clear(w.Append.Events)
 	w.Append = messages.Append{Events: w.Append.Events[:0]}
-	w.IDs, w.Caller, w.size, w.missing, w.unsendable = appendqueue.NewIDs, nil, 0, 0, nil
+	w.IDs, w.Caller, w.size, w.missing, w.unsendable, w.released = appendqueue.NewIDs, nil, 0, 0, nil, false
 	w.asAppend, w.asRequest = asAppend{}, asRequest{}
 	w.t.writes.Put(w)
 }

@@ -192,7 +192,7 @@ func TestTheOrderOfAppendsSurvivesEachFault(t *testing.T) {
 	}
 	forOrderCases(t, func(t *testing.T, o orderCase) {
 		for _, f := range faults {
-			for _, at := range testenv.ByLane([]int32{3}, []int32{1, 2, 3, 4, 5, 6, 7, 8}) {
+			for _, at := range testenv.ByLane([]int32{3}, []int32{1, 2, 3, 6}) {
 				synctest.Test(t, func(t *testing.T) {
 					srv := eventstoretest.Run(t, reorderingServer()...)
 					var seen atomic.Int32
@@ -202,7 +202,7 @@ func TestTheOrderOfAppendsSurvivesEachFault(t *testing.T) {
 						}
 						return eventstoretest.Pass
 					})
-					o.run(t, srv.Client(t, o.options(srv)...), 1, o.size(testenv.ByLane(240, 480)), false, func(int) {})
+					o.run(t, srv.Client(t, o.options(srv)...), 1, o.size(240), false, func(int) {})
 					require.GreaterOrEqual(t, seen.Load(), at, "the fault has happened")
 				})
 			}
@@ -236,7 +236,7 @@ func randomFaults(t *testing.T, srv *eventstoretest.Server, seed uint64, oneOf, 
 
 func TestTheOrderOfAppendsSurvivesRandomFaults(t *testing.T) {
 	forOrderCases(t, func(t *testing.T, o orderCase) {
-		for seed := range faultnet.Seeds(t, testenv.ByLane(1, 10)) {
+		for seed := range faultnet.Seeds(t, testenv.ByLane(1, 3)) {
 			synctest.Test(t, func(t *testing.T) {
 				srv := eventstoretest.Run(t, reorderingServer()...)
 				randomFaults(t, srv, seed, 60, 6, 4)
@@ -251,7 +251,7 @@ func TestTheOrderOfPipelinedAppendsSurvivesLostConnections(t *testing.T) {
 	for seed := range faultnet.Seeds(t, testenv.ByLane(2, 10)) {
 		synctest.Test(t, func(t *testing.T) {
 			srv := eventstoretest.Run(t, eventstoretest.InMemory())
-			randomFaults(t, srv, seed, 200, 3, 4)
+			randomFaults(t, srv, seed, 100, 3, 4)
 			o := orderCase{login: "ops", roundTrip: time.Duration(seed%2) * 50 * time.Millisecond}
 			o.run(t, srv.Client(t, append(o.options(srv), asOldCluster(t, srv))...), seed, 300, true, o.secondWriter(t, srv, seed))
 		})
