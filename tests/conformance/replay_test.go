@@ -6,6 +6,7 @@ import (
 	"net"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -57,19 +59,29 @@ func replay(t *testing.T, rec *recording) {
 	replies := requireDecodes(t, lines)
 	var p *playing
 	switch rec.mode {
-	case modeReplay:
-		replay := newPlayer(t, newServed(t, server.Config{Dialect: rec.dialect()}), rec, lines)
-		if path.Base(rec.path) == "scavenge.jsonl" {
-			replay.ready = replay.waitForScavenge
+	case modeReplay, modeProjections:
+		play := func(t *testing.T, network *memnet.Network) {
+			cfg := server.Config{Dialect: rec.dialect(), Projections: rec.mode == modeProjections}
+			if network != nil {
+				cfg.Listen = network.Listen
+			}
+			srv := newServed(t, cfg)
+			srv.network = network
+			replay := newPlayer(t, srv, rec, lines)
+			if cfg.Projections {
+				replay.ready = func() { require.NoError(t, srv.WaitForProjections(t.Context())) }
+			} else if path.Base(rec.path) == "scavenge.jsonl" {
+				replay.ready = replay.waitForScavenge
+			}
+			replay.play()
+			p = replay.playing
 		}
-		replay.play()
-		p = replay.playing
-	case modeProjections:
-		srv := newServed(t, server.Config{Dialect: rec.dialect(), Projections: true})
-		replay := newPlayer(t, srv, rec, lines)
-		replay.ready = func() { require.NoError(t, srv.WaitForProjections(t.Context())) }
-		replay.play()
-		p = replay.playing
+		// In virtual time no timer of the server fires between two requests, however slow the machine is.
+		if needsSockets := slices.ContainsFunc(lines, func(l line) bool { return l.kind == overHTTP || l.kind == sendFailed }); needsSockets {
+			play(t, nil)
+		} else {
+			synctest.Test(t, func(t *testing.T) { play(t, memnet.New()) })
+		}
 	case modeTimed:
 		synctest.Test(t, func(t *testing.T) {
 			timed := newTimedPlayer(t, eventstoretest.Run(t, eventstoretest.InMemory(), withDialect(rec.dialect())), rec, lines)
@@ -120,6 +132,7 @@ func (r *recording) dialect() server.Dialect {
 type served struct {
 	net.Dialer
 	*server.Server
+	network *memnet.Network // nil for real sockets
 }
 
 // onDisk is the variable that makes embedded servers keep their logs on disk, also those of package eventstoretest.
@@ -142,6 +155,9 @@ func (p *served) DirectURL() string {
 }
 
 func (p *served) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if p.network != nil {
+		return p.network.Dial(ctx, network, addr)
+	}
 	return p.DialContext(ctx, network, addr)
 }
 
