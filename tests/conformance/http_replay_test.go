@@ -3,9 +3,11 @@ package conformance_test
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/textproto"
 	"os"
@@ -145,6 +147,8 @@ type httpPlayer struct {
 	newer bool
 	// ready waits until the next request may be sent.
 	ready func()
+
+	dial func(ctx context.Context, network, addr string) (net.Conn, error) // nil for real sockets
 }
 
 func (p *httpPlayer) play(rec *recording, pairs []httpPair) (problems []string, found []difference, compared int) {
@@ -237,7 +241,7 @@ func (p *httpPlayer) send(x *httpPair) httpReply {
 	if x.login != nil {
 		r.SetBasicAuth(x.login[0], x.login[1])
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
+	transport := &http.Transport{DialContext: p.dial, DisableKeepAlives: true, DisableCompression: true}
 	a, err := transport.RoundTrip(r)
 	require.NoError(p.t, err, "line %d", x.n)
 	defer a.Body.Close() //nolint:errcheck // the body was read

@@ -161,6 +161,7 @@ func (p *player) overHTTP(i int) {
 		p.problem("line %d needs the HTTP server, which is off", l.n)
 		return
 	}
+	p.web.dial = p.srv.Dial
 	for conn := range p.sent {
 		p.reach(conn)
 	}

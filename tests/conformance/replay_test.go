@@ -77,7 +77,7 @@ func replay(t *testing.T, rec *recording) {
 			p = replay.playing
 		}
 		// In virtual time no timer of the server fires between two requests, however slow the machine is.
-		if needsSockets := slices.ContainsFunc(lines, func(l line) bool { return l.kind == overHTTP || l.kind == sendFailed }); needsSockets {
+		if needsSockets := slices.ContainsFunc(lines, func(l line) bool { return l.kind == sendFailed }); needsSockets {
 			play(t, nil)
 		} else {
 			synctest.Test(t, func(t *testing.T) { play(t, memnet.New()) })
