@@ -24,7 +24,7 @@ type checkpoints struct {
 
 	mu   sync.Mutex
 	held map[string]string // the leases of this process, with the part of the program that has them
-	left map[string]bool   // leases that this process may still have, although no part of it works with them
+	owed map[string]bool   // leases that this process has asked for, and has not released
 }
 
 // The parts of a process that acquire leases.
@@ -87,7 +87,7 @@ func (c *checkpoints) Acquire(ctx context.Context, name, owner string, _ time.Du
 				l.part = owner
 				return l, nil
 			}
-			c.forget(name, owner, err == nil)
+			c.forget(name, owner)
 			if err != nil {
 				return nil, err
 			}
@@ -109,33 +109,38 @@ func (c *checkpoints) reserve(name, owner string) bool {
 }
 
 // forget lets other parts of the process acquire a lease. Other processes wait for it until it is free in the store too.
-func (c *checkpoints) forget(name, owner string, isFree bool) {
+func (c *checkpoints) forget(name, owner string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.held[name] == owner {
 		delete(c.held, name)
-		if !isFree {
-			c.left[name] = true
-		}
 	}
 }
 
-// tidy frees the leases that this process may still have, because a request to acquire or to release them has failed.
+// owe notes whether the store may name this process as the owner of a lease. The caller has reserved the lease.
+func (c *checkpoints) owe(name string, mayOwn bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if mayOwn {
+		c.owed[name] = true
+	} else {
+		delete(c.owed, name)
+	}
+}
+
+// tidy frees the leases that this process may still have, although no part of it works with them. Other processes would wait
+// for them as long as this one is alive.
 func (c *checkpoints) tidy(ctx context.Context) error {
 	c.mu.Lock()
-	left := slices.Collect(maps.Keys(c.left))
+	owed := slices.Collect(maps.Keys(c.owed))
 	c.mu.Unlock()
-	for _, name := range left {
+	for _, name := range owed {
 		if !c.reserve(name, partTidy) {
 			continue
 		}
 		err := c.free(ctx, name)
-		c.mu.Lock()
-		delete(c.held, name)
-		if err == nil {
-			delete(c.left, name)
-		}
-		c.mu.Unlock()
+		c.owe(name, err != nil)
+		c.forget(name, partTidy)
 		if err != nil {
 			return err
 		}
@@ -143,15 +148,17 @@ func (c *checkpoints) tidy(ctx context.Context) error {
 	return nil
 }
 
-// free stores a record without a lease, also if there is none. A request of this process to acquire the lease may still be on
-// its way, and the new record makes the server refuse it.
+// free stores a record without a lease of this process, also if the last record has none. A request of this process to acquire
+// the lease may still be on its way, and the new record makes the server refuse it.
 func (c *checkpoints) free(ctx context.Context, name string) error {
 	for {
 		r, err := c.read(ctx, name)
-		if err != nil || r.Lease != uuid.Nil && r.Owner != c.processes.self.Name {
+		if err != nil {
 			return err
 		}
-		r.Lease, r.Owner = uuid.Nil, ""
+		if r.Owner == c.processes.self.Name {
+			r.Lease, r.Owner = uuid.Nil, ""
+		}
 		// After a conflict, the other record can be the one of that request.
 		if err = c.replace(ctx, name, &r); !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
@@ -182,6 +189,7 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 		}
 	}
 	r.Lease, r.Owner = uuid.New(), self
+	c.owe(name, true)
 	if err := c.replace(ctx, name, &r); err != nil {
 		if errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			err = nil // another process was faster
@@ -232,14 +240,14 @@ func (l *lease) Save(ctx context.Context, _ string, at eventstore.Checkpoint) er
 // Release makes the lease free, and keeps the checkpoint. If that fails, tidy tries again.
 func (l *lease) Release(ctx context.Context) error {
 	err := l.update(ctx, func(r *record) { r.Lease, r.Owner = uuid.Nil, "" })
-	l.forget(l.name, l.part, err == nil || errors.Is(err, listener.ErrFenced))
+	l.owe(l.name, err != nil)
+	l.forget(l.name, l.part)
 	return err
 }
 
 func (l *lease) update(ctx context.Context, change func(*record)) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	token := l.last.Lease
 	for {
 		next := l.last
 		change(&next)
@@ -251,12 +259,14 @@ func (l *lease) update(ctx context.Context, change func(*record)) error {
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
 		}
-		if l.last, err = l.read(ctx, l.name); err != nil {
+		stored, err := l.read(ctx, l.name)
+		if err != nil {
 			return err
 		}
-		if l.last.Lease != token {
-			return fmt.Errorf("%w: %q has it", listener.ErrFenced, l.last.Owner)
+		if stored.Lease != l.last.Lease {
+			return fmt.Errorf("%w: %q has it", listener.ErrFenced, stored.Owner)
 		}
+		l.last = stored
 	}
 }
 

@@ -143,7 +143,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		client: client, stream: cfg.Service + "~readside~processes", ttl: cfg.LeaseTTL, alive: make(map[string]process), dead: make(map[string]bool),
 		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards},
 	}
-	r.checkpoints = &checkpoints{client: client, prefix: cfg.Service + "~readside~", processes: r.processes, held: make(map[string]string), left: make(map[string]bool)}
+	r.checkpoints = &checkpoints{client: client, prefix: cfg.Service + "~readside~", processes: r.processes, held: make(map[string]string), owed: make(map[string]bool)}
 	return r, nil
 }
 

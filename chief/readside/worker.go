@@ -78,7 +78,7 @@ func startWorker(ctx context.Context, r *ReadSides, s shard, j job, isFailing bo
 		defer r.wakeUp()
 		defer close(w.done)
 		defer cancel()
-		defer w.checkpoints.forget(w.checkpoint, partWorker, false)
+		defer w.checkpoints.forget(w.checkpoint, partWorker)
 		w.run(ctx)
 	}()
 	return w
