@@ -27,13 +27,8 @@ type lookup struct {
 // noKeys is the keyring of a registry without keys.
 var noKeys keyring = lookup{}
 
-// keyring returns the keys for a call without a context.
-func (r *Registry[E]) keyring() keyring {
-	if r.keys == nil {
-		return noKeys
-	}
-	return lookup{keys: r.keys}
-}
+// keyring returns the keys for a call without an argument for the context.
+func (r *Registry[E]) keyring() keyring { return r.keyringFor(r.ctx) }
 
 // keyringFor returns the keys for a call with a context.
 func (r *Registry[E]) keyringFor(ctx context.Context) keyring {

@@ -19,6 +19,7 @@ type Registry[E any] struct {
 	other  otherEvents
 	notice func(e eventstore.ResolvedEvent, err error) // called for each event that is skipped; may be nil
 	keys   Keys                                        // for personal fields; may be nil
+	ctx    context.Context                             //nolint:containedctx // of the one call for which WithContext made the copy; may be nil
 
 	// Only the registry for events of all types has these. It has no types.
 	toRaw   func(v E) Raw
@@ -77,6 +78,17 @@ func (r *Registry[E]) Names() []string { return slices.Sorted(maps.Keys(r.byName
 func (r *Registry[E]) Personal(keys Keys) *Registry[E] {
 	changed := *r
 	changed.keys = keys
+	return &changed
+}
+
+// WithContext returns a registry for one call, which waits for the keys of personal data only until ctx ends. Give it to
+// Events and EventsOfPage, which have no context.
+func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
+	if r.keys == nil {
+		return r
+	}
+	changed := *r
+	changed.ctx = ctx
 	return &changed
 }
 
