@@ -23,6 +23,6 @@
 // Store gives a validation the list of all events. FoldedStore gives it a state that is computed from them, for scopes
 // with many events.
 //
-// Do not delete or truncate the stream of a scope while a store uses it. The store may still have the old events in
-// memory.
+// A scope whose first events were deleted has the error ErrTruncated. A scope whose whole stream was deleted begins again.
+// Do not delete a stream while a store uses it, because the store may still have the old events in memory.
 package atomicstore

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 var (
@@ -13,6 +14,9 @@ var (
 	// ErrQueueFull says that Config.Queue requests wait for the scope. Nothing was stored. It also matches
 	// eventstore.ErrQueueFull, so that eventstore.Retryable is true.
 	ErrQueueFull error = queueFullError{}
+	// ErrTruncated says that the first events of a scope were deleted, so that a validation would get only a part of the
+	// past. Nothing was stored. See Config.AllowTruncated.
+	ErrTruncated = engine.ErrTruncated
 )
 
 type queueFullError struct{}

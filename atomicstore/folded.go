@@ -6,6 +6,7 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -27,7 +28,7 @@ type FoldedConfig[E, S any] struct {
 
 // FoldedStore is a Store for scopes with many events. It keeps a state that is computed from the events of a scope, and
 // not the events themselves. Its methods are safe for concurrent use.
-type FoldedStore[E, S any] struct{ engine *engine[E, S] }
+type FoldedStore[E, S any] struct{ scopes *scopes[E, S] }
 
 // FoldedResult is the result of a request that was accepted.
 type FoldedResult[E, S any] struct {
@@ -35,8 +36,7 @@ type FoldedResult[E, S any] struct {
 	Stored []typed.Event[E] // the events of the request
 }
 
-// foldedWeight is how many events a folded scope counts as in Config.CacheSize. Its memory is mostly that of the
-// storedEvents.
+// foldedWeight is how many events a folded scope counts as in Config.CacheSize.
 const foldedWeight = 50
 
 // NewFolded returns a store whose validations get a state. It does not connect to the server, and starts no goroutine.
@@ -44,7 +44,7 @@ func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*Fo
 	if cfg.SnapshotEvery == 0 {
 		cfg.SnapshotEvery = 100
 	}
-	e, err := newEngine(client, cfg.Config, cfg.Fold)
+	e, err := newScopes(client, cfg.Config, engine.RequestWindow, cfg.Fold, func(S) int { return foldedWeight })
 	switch {
 	case err != nil:
 		return nil, err
@@ -64,9 +64,6 @@ func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*Fo
 		}
 		e.snapshots, e.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
 	}
-	e.kept = keptEvents
-	e.share = func(state S) S { return state }
-	e.weight = func(S) int { return foldedWeight }
 	return &FoldedStore[E, S]{e}, nil
 }
 
@@ -82,17 +79,50 @@ func (s *FoldedStore[E, S]) StoreIfValid(
 func (s *FoldedStore[E, S]) StoreAllIfValid(
 	ctx context.Context, scope string, events []E, validate func(ctx context.Context, state S) error, opts ...Option,
 ) (FoldedResult[E, S], error) {
-	d, err := s.engine.store(ctx, scope, events, validate, opts)
-	return FoldedResult[E, S]{State: d.state, Stored: d.stored}, err
+	r, err := s.scopes.store(ctx, scope, events, validate, opts)
+	if err != nil {
+		return FoldedResult[E, S]{}, err
+	}
+	if r.earlier != nil {
+		if err := r.untilClosed(ctx, r.readEarlier); err != nil {
+			return FoldedResult[E, S]{}, fmt.Errorf("store in %q: the request was accepted before, but its result cannot be read: %w", r.stream(r.scope), err)
+		}
+	}
+	return FoldedResult[E, S]{State: r.after.state, Stored: r.stored}, nil
+}
+
+// readEarlier reads the result of a request that was accepted before.
+func (r *request[E, S]) readEarlier(ctx context.Context) (err error) {
+	r.stored = nil
+	_, err = r.engine.Streams.Read(ctx, r.stream(r.scope), engine.Mark{Last: r.earlier.First - 1}, engine.Span{Until: r.earlier.Last},
+		func(events []eventstore.ResolvedEvent) error {
+			for e, err := range typed.EventsOfPage(r.cfg.Events.WithContext(ctx), events) {
+				if err != nil {
+					return err
+				}
+				r.stored = append(r.stored, e)
+			}
+			return nil
+		})
+	if known := r.after.older; err == nil && r.after.Last != r.earlier.Last {
+		if known != nil && known.Last > r.earlier.Last {
+			known = r.after.oldest
+		}
+		r.after, err = r.upTo(ctx, r.scope, known, r.earlier.Last)
+	}
+	return err
 }
 
 // State returns the state of a scope after its last event. It does not wait for requests that are being validated.
 func (s *FoldedStore[E, S]) State(ctx context.Context, scope string) (S, error) {
-	return s.engine.read(ctx, scope)
+	return s.scopes.read(ctx, scope)
 }
 
 // Scopes returns the scopes that are in memory, in alphabetical order.
-func (s *FoldedStore[E, S]) Scopes() []string { return s.engine.scopes.names() }
+func (s *FoldedStore[E, S]) Scopes() []string { return s.scopes.names() }
 
 // Close is Store.Close.
-func (s *FoldedStore[E, S]) Close() error { return s.engine.scopes.close() }
+func (s *FoldedStore[E, S]) Close() error {
+	s.scopes.close()
+	return nil
+}

@@ -64,7 +64,7 @@ func TestAFoldedState(t *testing.T) {
 	})
 }
 
-// A new process reads the snapshot and the events after it. For the ids it also reads the last events before it.
+// A new process reads the snapshot and the events after it.
 func TestSnapshots(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		s := openFolded(t, srv, "lotsum")
@@ -79,7 +79,7 @@ func TestSnapshots(t *testing.T) {
 
 		reads := countReads(t, srv)
 		requireSum(t, openFolded(t, srv, "lotsum"), 1234)
-		require.Equal(t, []int64{230, 730, 230, 730, 1234}, reads(), "State, the first request, and the check of the rejection")
+		require.Equal(t, []int64{1229, 1233}, reads(), "State, and the check of the rejection")
 
 		reads = countReads(t, srv)
 		requireSum(t, openFolded(t, srv, "lotcount"), 1234)

@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
-// Data that earlier versions have stored: events with a RequestID, and a snapshot. These texts never change.
+// Data that earlier versions have stored: events with a RequestID, a snapshot, and the first event after a deletion. These
+// texts never change.
 func TestStoredDataOfEarlierVersions(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		client := srv.Client(t)
@@ -34,5 +35,13 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 		require.Equal(t, []int64{5, 6}, bids(result.Events))
 		_, err = folded.StoreIfValid(t.Context(), "1", BidPlaced{6}, func(context.Context, int64) error { return errRejected }, atomicstore.RequestID("order 17"))
 		require.NoError(t, err)
+
+		_, err = client.Delete(t.Context(), "lot-1", eventstore.Any)
+		require.NoError(t, err)
+		_, err = client.AppendOne(t.Context(), "lot-1", eventstore.Any, eventstore.EventData{
+			Type: "bid-placed", JSON: true, Data: []byte(`{"Cents":7}`), Metadata: []byte(`{"atomicStoreFirst":true}`),
+		})
+		require.NoError(t, err)
+		requireBids(t, open(t, srv), "1", 7)
 	})
 }

@@ -1,15 +1,16 @@
 package atomicstore_test
 
 import (
-	"math/rand/v2"
 	"strings"
 	"testing"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // The random test finds the mistakes that it is for. The frames of the client are changed, as if the store had made the
@@ -51,12 +52,16 @@ func TestTheRandomTestFindsMistakes(t *testing.T) {
 		"rejections that are not checked": {
 			func(srv *eventstoretest.Server) {
 				srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-					var m messages.StreamRead
-					if f.Command != messages.ReadStreamEventsForward || m.Decode(f.Body, nil) != nil || m.From == 0 || rand.IntN(2) == 0 {
+					var page pb.ReadStreamEventsCompleted
+					if f.Command != messages.ReadStreamEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil || len(page.GetEvents()) != 1 {
 						return eventstoretest.Pass
 					}
-					end := messages.StreamPage{Next: m.From, Last: m.From - 1, EndOfStream: true}
-					return eventstoretest.Answer(messages.ReadStreamEventsForwardCompleted, end.AppendTo(nil))
+					page.LastEventNumber, page.IsEndOfStream = page.GetEvents()[0].GetEvent().EventNumber, proto.Bool(true)
+					body, err := proto.Marshal(&page)
+					if err != nil {
+						return eventstoretest.Cut
+					}
+					return eventstoretest.Replace(f.Command, body)
 				})
 			}, "a wrong rejection",
 		},

@@ -3,143 +3,127 @@ package atomicstore
 import (
 	"context"
 	"errors"
-	"slices"
-	"time"
-
-	"github.com/google/uuid"
+	"fmt"
+	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// past is what a store knows of a scope. The zero value knows nothing.
-//
-// Only the request with the turn adds events. It may use the free capacity of the slices, because nobody else has a
-// past with the same number of events and adds to it.
+// past is what a store has computed from the first events of a scope. It does not change after other goroutines can see it.
 type past[S any] struct {
-	loaded bool
-	state  S
-	last   eventstore.ExpectedVersion // of the stream
-	recent []storedEvent              // the last events, the oldest first
-	// covered is the number of the last event that is in a snapshot, or -1.
-	covered int64
+	engine.Entry
+	state     S
+	isDeleted bool          // the stream was deleted, and has no new event yet
+	covered   *atomic.Int64 // the number of the last event that is in a snapshot, or -1. Later pasts share it
+
+	// A folded store keeps two earlier pasts, a window apart. From them it computes the result of a repeated request.
+	older, oldest *past[S]
 }
 
-// storedEvent is what is needed to recognize a request that was accepted before.
-type storedEvent struct {
-	number  int64
-	id      uuid.UUID
-	request string // its RequestID, or ""
+func newPast[S any](m engine.Mark, state S) *past[S] {
+	p := &past[S]{Entry: engine.Entry{Mark: m}, state: state, covered: new(atomic.Int64)}
+	p.covered.Store(m.Last)
+	return p
 }
 
-// keptEvents is how many storedEvents a folded scope keeps at least.
-const keptEvents = 1000
+// add adds the next event to a past that no other goroutine can see.
+func (s *scopes[E, S]) add(p *past[S], e typed.Event[E]) {
+	if s.window > 0 && (p.older == nil || p.Last-p.older.Last >= s.window) {
+		older := *p
+		older.older, older.oldest = nil, nil
+		p.older, p.oldest = &older, p.older
+	}
+	p.state, p.isDeleted = s.fold(p.state, e), false
+	p.Include(e.Original())
+}
 
-// has reports whether a request is among the events after the version since. id is that of its first event.
-func (p *past[S]) has(id uuid.UUID, request string, since eventstore.ExpectedVersion) bool {
-	for _, e := range slices.Backward(p.recent) {
-		if e.number <= int64(since) {
-			break
+// latest returns the past of a scope with all its events, and keeps it in memory.
+func (s *scopes[E, S]) latest(ctx context.Context, scope string) (*past[S], error) {
+	stream := s.stream(scope)
+	return s.cache.Load(ctx, stream, func(known *past[S]) (*past[S], error) {
+		p, err := s.upTo(ctx, scope, known, engine.End)
+		if p != nil {
+			s.cache.Replace(stream, known, p) // after an error, the next call continues there
 		}
-		if e.id == id || request != "" && e.request == request {
-			return true
-		}
-	}
-	return false
+		return p, err
+	})
 }
 
-// note remembers the next event of the stream.
-func (e *engine[E, S]) note(p *past[S], event *eventstore.Event) {
-	if e.kept > 0 && len(p.recent) >= 2*e.kept {
-		p.recent = slices.Clone(p.recent[len(p.recent)-e.kept:])
-	}
-	p.recent = append(p.recent, storedEvent{event.Number, event.ID, requestOf(event)})
-	p.last = max(p.last, event.Version())
-}
-
-// add adds the next events of the stream.
-func (e *engine[E, S]) add(p *past[S], events []eventstore.ResolvedEvent) error {
-	for _, event := range events {
-		e.note(p, event.Original())
-	}
-	for event, err := range typed.Events(e.cfg.Events, sequence(events)) {
-		if err != nil {
-			return err
-		}
-		if event.Original().Number > p.covered { // the others were read for note only
-			p.state = e.fold(p.state, event)
-		}
-	}
-	return nil
-}
-
-// addStored adds events that the store has just appended. The server has set their time, but does not return it. So it
-// is the time of this computer, until another process reads them.
-func (e *engine[E, S]) addStored(p *past[S], events []typed.Event[E], written eventstore.WriteResult) {
-	now := time.Now().UTC()
-	for i, event := range events {
-		event.Event.Number, event.Event.Created = int64(written.First)+int64(i), now
-		e.note(p, event.Event)
-		p.state = e.fold(p.state, event)
-	}
-}
-
-func sequence(events []eventstore.ResolvedEvent) func(yield func(eventstore.ResolvedEvent, error) bool) {
-	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for _, e := range events {
-			if !yield(e, nil) {
-				return
-			}
-		}
-	}
-}
-
-// pageSize is how many events a page has at first.
-const pageSize = 500
-
-// update returns the past with the events that were stored since. Without any, it is the same past. If the stream was
-// deleted, it is empty.
-func (e *engine[E, S]) update(ctx context.Context, scope string, p past[S]) (past[S], error) {
-	if !p.loaded {
+// upTo returns the past that ends with the event until. It begins with known if the stream still has its events. known may be
+// nil.
+func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], until int64) (*past[S], error) {
+	for attempt := 0; ; attempt++ {
+		var start *past[S]
 		var err error
-		if p, err = e.firstPast(ctx, scope); err != nil {
-			return p, err
-		}
-	}
-	from, count := p.last.Next(), pageSize
-	for {
-		page, err := e.client.ReadPage(ctx, e.stream(scope), from, count, e.calls)
-		if errors.Is(err, eventstore.ErrStreamNotFound) {
-			return past[S]{loaded: true, last: eventstore.NoStream, covered: -1}, nil
+		switch attempt {
+		case 0:
+			start = known
+		case 1:
+			start, err = s.loadSnapshot(ctx, scope)
+		case 2:
+			start = newPast(engine.Mark{Last: -1}, *new(S))
+		default:
+			start, err = s.afterDeletion(ctx, scope)
 		}
 		if err != nil {
+			return nil, err
+		}
+		if start == nil || start.Last > until {
+			continue
+		}
+		p, err := s.advance(ctx, scope, start, until)
+		if attempt > 2 || !errors.Is(err, engine.ErrOtherEvents) && !errors.Is(err, ErrTruncated) {
 			return p, err
 		}
-		if err := e.add(&p, page.Events); err != nil {
-			return p, err
-		}
-		if page.End {
-			p.last = max(p.last, page.Version()) // the last events may be hidden
-			return p, nil
-		}
-		from, count = page.Next, page.NextCount
 	}
 }
 
-// readDecision reads the result of a request whose events are in the stream.
-func (e *engine[E, S]) readDecision(ctx context.Context, r *request[E]) (d decision[E, S], err error) {
-	events := e.client.ReadStream(ctx, r.stream, eventstore.Start, e.calls)
-	for event, err := range typed.Events(e.cfg.Events, events) {
-		if err != nil {
-			return d, err
+// advance returns a past with the events after it. If a page cannot be read, it returns the past with the pages before and the
+// error.
+func (s *scopes[E, S]) advance(ctx context.Context, scope string, from *past[S], until int64) (*past[S], error) {
+	p, registry := *from, s.cfg.Events.WithContext(ctx)
+	var undecoded error
+	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, engine.Span{Until: until}, func(events []eventstore.ResolvedEvent) error {
+		for e, err := range typed.EventsOfPage(registry, events) {
+			if undecoded = err; err != nil {
+				return err
+			}
+			s.add(&p, e)
 		}
-		if r.has(event.Original()) {
-			d.stored = append(d.stored, event)
-		} else if len(d.stored) > 0 {
-			break
-		}
-		d.state = e.fold(d.state, event)
+		return nil
+	})
+	if err != nil && (undecoded != nil || m.Last == from.Last) {
+		return nil, err
 	}
-	d.state = e.share(d.state)
-	return d, nil
+	p.Mark = m
+	return &p, err
+}
+
+// firstKey is in the metadata of the first event of a scope whose stream was deleted before. Only that shows that the scope
+// begins there, because the server reports the same for a truncated stream.
+const firstKey = "atomicStoreFirst"
+
+// afterDeletion returns the empty past before the first event of a stream whose earlier events are gone.
+func (s *scopes[E, S]) afterDeletion(ctx context.Context, scope string) (*past[S], error) {
+	stream := s.stream(scope)
+	page, err := s.server.Client.ReadPage(ctx, stream, eventstore.End, 1, s.server.Calls, eventstore.Backward())
+	p := newPast(engine.Mark{Last: page.Last}, *new(S))
+	if p.isDeleted = errors.Is(err, eventstore.ErrStreamNotFound); p.isDeleted {
+		return p, nil
+	}
+	if page, err = s.server.ReadPage(ctx, stream, 0, 1); err != nil {
+		return nil, err
+	}
+	isFirst := false
+	if p.Last = page.Last; len(page.Events) > 0 {
+		p.Last = page.Events[0].Original().Number - 1
+		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst) // other programs can write other metadata
+	}
+	if !isFirst && !s.cfg.AllowTruncated {
+		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
+	}
+	p.covered.Store(p.Last)
+	return p, nil
 }

@@ -1,12 +1,14 @@
 package atomicstore
 
 import (
-	"bytes"
-	"encoding/json"
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -22,14 +24,13 @@ type options struct {
 // RequestID makes it safe to repeat a request, also after a restart and in another process. If a request with the same
 // id was accepted in the scope before, it returns the result of that time, and does not call the validation. A request
 // that was rejected is validated again. The id is stored in the metadata of the events, with the key
-// atomicStoreRequest. It must have 1 to 256 bytes.
+// atomicStoreRequest. It must be UTF-8 and have 1 to 256 bytes.
 func RequestID(id string) Option {
-	return func(o *options) {
-		if o.requestID = id; id == "" || len(id) > 256 {
-			o.err = fmt.Errorf("%w: the RequestID must have 1 to 256 bytes, got %d", eventstore.ErrArgument, len(id))
-		}
-	}
+	return func(o *options) { o.requestID, o.err = id, engine.CheckRequestID(id) }
 }
+
+// requestKey is the key of the RequestID in the metadata.
+const requestKey = "atomicStoreRequest"
 
 // With adds a value to the metadata of the new events. See typed.NewEvents.With.
 func With(key string, value any) Option {
@@ -45,94 +46,127 @@ func CausedBy(cause eventstore.ResolvedEvent) Option {
 	}
 }
 
-// request has the events that a caller wants to store.
-type request[E any] struct {
-	id            string // the RequestID, or ""
-	scope, stream string
-	data          typed.NewEvents
-	stored        []typed.Event[E] // the same events, as a reader gets them. Their numbers are set when they are stored
+// request is a call that wants to store events, and the result of its last validation.
+type request[E, S any] struct {
+	*scopes[E, S]
+	scope    string
+	events   engine.NewEvents[E]
+	validate func(context.Context, S) error
+
+	after     *past[S] // with the events of the request, and those that were stored before it in its round
+	stored    []typed.Event[E]
+	rejection error
+	earlier   *engine.Earlier // the request was accepted before, and after can have later events
 }
 
-func (e *engine[E, S]) newRequest(scope string, values []E, opts []Option) (*request[E], error) {
-	if len(values) == 0 {
-		return nil, fmt.Errorf("%w: there is no event to store", eventstore.ErrArgument)
-	}
-	scope, err := e.scopeOf(scope, values)
-	if err != nil {
-		return nil, err
-	}
+// store returns a request that was accepted.
+func (s *scopes[E, S]) store(
+	ctx context.Context, scope string, values []E, validate func(context.Context, S) error, opts []Option,
+) (*request[E, S], error) {
 	var o options
 	for _, set := range opts {
 		set(&o)
 	}
-	if o.err != nil {
-		return nil, o.err
+	own, err := s.scopeOf(scope, values)
+	if err = cmp.Or(err, o.err); err != nil {
+		return nil, fmt.Errorf("store in the scope %.200q of %q: %w", scope, s.cfg.Category, err)
 	}
-	r := &request[E]{id: o.requestID, scope: scope, stream: e.stream(scope), data: e.cfg.Events.Encode(values...)}
-	for _, change := range o.change {
-		r.data = change(r.data)
-	}
-	if r.id != "" {
-		r.data = r.data.With(requestKey, r.id)
-	}
-	for i := range r.data {
-		data := &r.data[i]
-		if err := data.Err(); err != nil {
-			return nil, err
+	r := &request[E, S]{scopes: s, scope: own, validate: validate}
+	call := engine.Request[round[S]]{Stream: s.stream(own), ID: o.requestID, Decide: r.decide}
+	err = s.untilClosed(ctx, func(ctx context.Context) (err error) {
+		if ctx.Value(validating{s, own}) != nil {
+			return fmt.Errorf("%w: a validation cannot store events in its own scope: do it after the validation", eventstore.ErrArgument)
 		}
-		event := &eventstore.Event{Stream: r.stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
-		decoded, err := e.cfg.Events.Decode(eventstore.ResolvedEvent{Event: event})
-		if err != nil { // stored, it would make all later requests fail
-			return nil, fmt.Errorf("the new event cannot be read back, correct its encoding: %w", err)
+		if r.events, err = engine.Encode(ctx, &s.engine, &call, s.cfg.Events, values, o.change); err != nil {
+			return err
 		}
-		r.stored = append(r.stored, decoded)
+		if _, err = s.engine.Do(ctx, call); err == nil {
+			s.saveSnapshot(ctx, own, r.after)
+		}
+		return err
+	})
+	switch {
+	case err != nil && r.rejection != nil:
+		return nil, fmt.Errorf("store in %q: the validation has answered %q, but the scope may have newer events: %w", call.Stream, r.rejection.Error(), err)
+	case err != nil:
+		return nil, fmt.Errorf("store in %q: %w", call.Stream, err)
 	}
-	return r, nil
+	return r, r.rejection
 }
 
 // scopeOf returns the scope of a request.
-func (e *engine[E, S]) scopeOf(scope string, values []E) (string, error) {
-	if e.cfg.Scope != nil {
-		for _, v := range values {
-			own := e.cfg.Scope(v)
-			if scope == "" {
-				scope = own
-			}
-			if own != "" && own != scope {
-				return "", fmt.Errorf("%w: the event %T belongs to the scope %q, not to %q", eventstore.ErrArgument, v, own, scope)
-			}
+func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
+	if len(values) == 0 {
+		return "", fmt.Errorf("%w: there is no event to store", eventstore.ErrArgument)
+	}
+	for i := 0; s.cfg.Scope != nil && i < len(values); i++ {
+		own := s.cfg.Scope(values[i])
+		if scope = cmp.Or(scope, own); own != "" && own != scope {
+			return "", fmt.Errorf("%w: the event %T belongs to the scope %.200q, not to %.200q", eventstore.ErrArgument, values[i], own, scope)
 		}
 	}
 	return scope, checkScope(scope)
 }
 
-func checkScope(scope string) error {
-	if scope == "" {
-		return fmt.Errorf("%w: the scope is empty: pass it, or set Config.Scope", eventstore.ErrArgument)
+// decide validates the request, which has the turn.
+func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (data []eventstore.EventData, err error) {
+	if t.State.now == nil {
+		p := r.cache.Get(r.stream(r.scope))
+		isOld := p == nil || t.IsOld(p.Mark)
+		if isOld {
+			p, err = r.latest(ctx, r.scope)
+		}
+		if err == nil {
+			t.State, err = round[S]{p, p}, t.Use(p.Mark, isOld)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
-	return nil
+	earlier, isRepeated, err := t.Repeated(ctx)
+	if r.after, r.rejection, r.earlier = t.State.now, nil, nil; isRepeated || err != nil {
+		r.earlier = &earlier
+		return nil, err
+	}
+	if r.rejection, err = r.call(ctx, t); r.rejection != nil || err != nil {
+		return nil, err
+	}
+	next := *r.after
+	data, r.stored = r.events.Data, engine.Add(t, nil, r.events, next.Last)
+	if next.isDeleted {
+		data = slices.Concat(r.events.Data[:1].With(firstKey, true), data[1:])
+		r.stored[0].Event.Metadata = data[0].Metadata
+	}
+	for _, e := range r.stored {
+		r.add(&next, e)
+	}
+	r.after, t.State.now = &next, &next
+	return data, nil
 }
 
-// requestKey is the key of the RequestID in the metadata. It is not enough to compute the ids of the events from it: a
-// server that gets an id again replies that the event is stored, also if the data are not the same.
-const requestKey = "atomicStoreRequest"
-
-// requestOf returns the RequestID with which an event was stored, or "".
-func requestOf(e *eventstore.Event) string {
-	if !bytes.Contains(e.Metadata, []byte(requestKey)) {
-		return ""
-	}
-	var metadata struct {
-		ID string `json:"atomicStoreRequest"`
-	}
-	if json.Unmarshal(e.Metadata, &metadata) != nil {
-		return "" // another program has written it
-	}
-	return metadata.ID
+// validating is a key in the context of a validation.
+type validating struct {
+	store any
+	scope string
 }
 
-// has reports whether an event belongs to the request. A repeated request can have other events than the first one.
-func (r *request[E]) has(e *eventstore.Event) bool {
-	return r.id != "" && requestOf(e) == r.id ||
-		slices.ContainsFunc(r.data, func(data eventstore.EventData) bool { return data.ID == e.ID })
+// call calls the validation. If its context has ended when it returns, its answer does not count, and late says why the
+// context has ended. The next request gets the turn at that moment already.
+func (r *request[E, S]) call(parent context.Context, t *engine.Turn[round[S]]) (rejection, late error) {
+	ctx, cancel := context.WithTimeoutCause(parent, r.cfg.Timeout, ErrValidationTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, t.Abandon)
+	defer stop() // if the validation panics
+	if ctx.Err() == nil && r.closed.Err() == nil {
+		rejection = r.validate(context.WithValue(ctx, validating{r.scopes, r.scope}, true), r.after.state)
+	}
+	switch stop(); {
+	case r.closed.Err() != nil:
+		return nil, errClosed
+	case parent.Err() != nil:
+		return nil, pause.ContextError(parent, nil)
+	case ctx.Err() != nil:
+		return nil, fmt.Errorf("%w: no answer within %v", ErrValidationTimeout, r.cfg.Timeout)
+	}
+	return rejection, nil
 }

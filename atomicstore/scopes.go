@@ -1,166 +1,126 @@
 package atomicstore
 
 import (
-	"container/list"
+	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"sync"
+	"strings"
+	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/typed"
 )
 
-// scope is a scope in memory. One request at a time has its turn. The states of a scope are:
-//
-//	unknown     It is not in memory.
-//	unused      It is in memory, and no request has the turn.
-//	reading     The request with the turn reads events that the store does not know yet.
-//	validating  The validation of the request runs.
-//	storing     The server has been asked to append the events.
-//
-// It changes its state as follows. "Next" means reading or validating for the first request that waits, and unused
-// without one.
-//
-//	unknown     a request comes: reading
-//	unused      a request comes: validating. Too many events are in memory: unknown
-//	reading     done: validating. It has confirmed a rejection, or has failed: next
-//	validating  accepted: storing. Rejected: reading. The time is over, ctx has ended, or Close was called: next
-//	storing     done, or failed: next. Refused, because another process has stored events: reading
-type scope[S any] struct {
-	name    string
-	past    past[S]       // changed by the request with the turn only, under the lock of scopes
-	busy    bool          // a request has the turn
-	waiting list.List     // of chan struct{}, the oldest first. Closing the channel gives the turn
-	unused  *list.Element // its place in scopes.unused; nil while busy
-	weight  int           // of past, while unused
+// scopes does the work of Store and FoldedStore. S is computed from the events of a scope.
+type scopes[E, S any] struct {
+	cfg    Config[E]
+	server engine.Server
+	fold   func(state S, e typed.Event[E]) S
+	window int64 // for how many further events a RequestID is remembered; 0: all
+	engine engine.Engine[round[S]]
+	cache  engine.Cache[*past[S]] // by stream
+
+	closed context.Context //nolint:containedctx // ends all requests
+	close  context.CancelFunc
+
+	snapshots     string // the category of the streams with snapshots; "" for none
+	snapshotEvery int64
 }
 
-// scopes has the scopes in memory, and hands out their turns.
-type scopes[S any] struct {
-	queue, cacheSize int
-	weigh            func(*past[S]) int
+// round is what the requests that share an append pass on.
+type round[S any] struct{ stored, now *past[S] }
 
-	mu      sync.Mutex // guards the fields below, and those of each scope
-	byName  map[string]*scope[S]
-	unused  list.List // of *scope[S], the last used first
-	weight  int       // of all unused scopes
-	closed  bool
-	cancels map[*context.CancelCauseFunc]struct{} // of all requests and reads
-	expiry  sync.WaitGroup                        // counts the functions that wait for the end of a validation's context
-}
-
-// begin returns a context for a request, which Close cancels. The caller must call end.
-func (s *scopes[S]) begin(ctx context.Context) (_ context.Context, end func(), err error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		cancel(errClosed)
-		return nil, nil, errClosed
+func newScopes[E, S any](
+	client *eventstore.Client, cfg Config[E], window int64, fold func(S, typed.Event[E]) S, weight func(S) int,
+) (*scopes[E, S], error) {
+	cfg.Timeout, cfg.Queue = cmp.Or(cfg.Timeout, 5*time.Second), cmp.Or(cfg.Queue, 10_000)
+	cfg.CacheSize, cfg.CacheBytes = cmp.Or(cfg.CacheSize, 100_000), cmp.Or(cfg.CacheBytes, engine.DefaultCacheBytes)
+	switch {
+	case client == nil:
+		return nil, cfg.invalid("the client is nil")
+	case cfg.Events == nil:
+		return nil, cfg.invalid("Events is nil: set it to the registry of the event types")
+	case cfg.Timeout < 0:
+		return nil, cfg.invalid("Timeout must not be negative, got %v", cfg.Timeout)
+	case cfg.Queue < 0:
+		return nil, cfg.invalid("Queue must not be negative, got %d", cfg.Queue)
+	case cfg.CacheSize < 0:
+		return nil, cfg.invalid("CacheSize must not be negative, got %d", cfg.CacheSize)
+	case cfg.CacheBytes < 0:
+		return nil, cfg.invalid("CacheBytes must not be negative, got %d", cfg.CacheBytes)
 	}
-	s.cancels[&cancel] = struct{}{}
-	return ctx, func() {
-		cancel(nil)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.cancels, &cancel)
-	}, nil
+	if err := checkCategory(cfg.Category); err != nil {
+		return nil, fmt.Errorf("atomic store: Category: %w", err)
+	}
+	s := &scopes[E, S]{cfg: cfg, server: engine.OnServer(client, cfg.CallOptions...), fold: fold, window: window}
+	s.closed, s.close = context.WithCancel(context.Background())
+	s.cache = engine.Cache[*past[S]]{
+		MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(p *past[S]) int { return 1 + weight(p.state) },
+	}
+	s.engine = engine.Engine[round[S]]{
+		Streams: engine.NewStreams(s.server), Requests: engine.NewRequests(requestKey, window, cfg.CacheBytes), MaxWaiting: cfg.Queue,
+		Full: func(waiting int) error {
+			return fmt.Errorf("%w: %d wait already: try again later, or raise Config.Queue", ErrQueueFull, waiting)
+		},
+		Commit: func(stream string, r round[S]) func(context.Context) {
+			s.cache.Replace(stream, r.stored, r.now)
+			return nil
+		},
+	}
+	return s, nil
 }
 
-func (s *scopes[S]) close() error {
-	s.mu.Lock()
-	s.closed = true
-	cancels := slices.Collect(maps.Keys(s.cancels))
-	s.mu.Unlock()
-	for _, cancel := range cancels {
-		(*cancel)(errClosed)
+func checkCategory(name string) error {
+	if name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
+		return fmt.Errorf("%w: want a name without \"-\" that does not begin with \"$\", got %q", eventstore.ErrArgument, name)
 	}
-	s.expiry.Wait()
 	return nil
 }
 
-// enter waits for the turn in a scope. The caller must call leave.
-func (s *scopes[S]) enter(ctx context.Context, name string) (*turn[S], error) {
-	s.mu.Lock()
-	sc := s.byName[name]
-	if sc == nil {
-		sc = &scope[S]{name: name}
-		s.byName[name] = sc
+func checkScope(scope string) error {
+	if scope == "" {
+		return fmt.Errorf("%w: the scope is empty: pass it, or set Config.Scope", eventstore.ErrArgument)
 	}
-	if ctx.Value(sc) != nil { // see validate
-		s.mu.Unlock()
-		return nil, fmt.Errorf("%w: a validation cannot store events in its own scope: do it after the validation", eventstore.ErrArgument)
-	}
-	if !sc.busy {
-		sc.busy = true
-		s.take(sc)
-		s.mu.Unlock()
-		return &turn[S]{scopes: s, scope: sc, held: true}, nil
-	}
-	if n := sc.waiting.Len(); n >= s.queue {
-		s.mu.Unlock()
-		return nil, fmt.Errorf("%w: %d wait already: try again later, or raise Config.Queue", ErrQueueFull, n)
-	}
-	ready := make(chan struct{}) // closed by release
-	place := sc.waiting.PushBack(ready)
-	s.mu.Unlock()
-
-	select {
-	case <-ready:
-		return &turn[S]{scopes: s, scope: sc, held: true}, nil
-	case <-ctx.Done():
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	select {
-	case <-ready: // at the same moment
-		s.release(sc)
-	default:
-		sc.waiting.Remove(place)
-	}
-	return nil, fmt.Errorf("wait for other requests: %w", pause.ContextError(ctx, nil))
+	return engine.CheckLength("scope", scope)
 }
 
-// release gives the turn to the first request that waits. The caller has the lock.
-func (s *scopes[S]) release(sc *scope[S]) {
-	if first := sc.waiting.Front(); first != nil {
-		close(sc.waiting.Remove(first).(chan struct{}))
-		return
+func (s *scopes[E, S]) stream(scope string) string { return s.cfg.Category + "-" + scope }
+
+// names returns the scopes in memory.
+func (s *scopes[E, S]) names() []string {
+	names := s.cache.Keys()
+	for i := range names {
+		names[i] = strings.TrimPrefix(names[i], s.stream(""))
 	}
-	sc.busy = false
-	sc.weight = s.weigh(&sc.past)
-	s.weight += sc.weight
-	sc.unused = s.unused.PushFront(sc)
-	for s.weight > s.cacheSize {
-		oldest := s.unused.Back().Value.(*scope[S])
-		s.take(oldest)
-		delete(s.byName, oldest.name)
-	}
+	return names
 }
 
-// take removes a scope from the unused ones. The caller has the lock.
-func (s *scopes[S]) take(sc *scope[S]) {
-	if sc.unused != nil {
-		s.unused.Remove(sc.unused)
-		s.weight -= sc.weight
-		sc.unused = nil
+// untilClosed calls work with a context that Close ends.
+func (s *scopes[E, S]) untilClosed(ctx context.Context, work func(context.Context) error) error {
+	if s.closed.Err() != nil {
+		return errClosed
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(s.closed, func() { cancel(errClosed) })() //nolint:contextcheck // both contexts end the work
+	return work(ctx)
 }
 
-// known returns what is in memory of a scope.
-func (s *scopes[S]) known(name string) past[S] {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if sc := s.byName[name]; sc != nil {
-		return sc.past
+// read returns the state of a scope after its last event.
+func (s *scopes[E, S]) read(ctx context.Context, scope string) (state S, err error) {
+	if err := checkScope(scope); err != nil {
+		return state, fmt.Errorf("read a scope of %q: %w", s.cfg.Category, err)
 	}
-	return past[S]{}
-}
-
-func (s *scopes[S]) names() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Sorted(maps.Keys(s.byName))
+	err = s.untilClosed(ctx, func(ctx context.Context) error {
+		p, err := s.latest(ctx, scope)
+		if err == nil {
+			state = p.state
+		}
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("read %q: %w", s.stream(scope), err)
+	}
+	return state, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 const snapshotType = "snapshot"
@@ -22,63 +23,43 @@ type snapshot[S any] struct {
 	State S         `json:"state"`
 }
 
-func (e *engine[E, S]) snapshotStream(scope string) string { return e.snapshots + "-" + scope }
+func (s *scopes[E, S]) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
 
-// firstPast returns what is known of a scope before its events are read: the last snapshot, or nothing.
-func (e *engine[E, S]) firstPast(ctx context.Context, scope string) (past[S], error) {
-	nothing := past[S]{loaded: true, last: eventstore.NoStream, covered: -1}
-	if e.snapshots == "" {
-		return nothing, nil
+func (s *scopes[E, S]) logger() *slog.Logger { return s.server.Client.Transport().Logger() }
+
+// loadSnapshot returns the past in the last snapshot of a scope, or nil.
+func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (p *past[S], err error) {
+	if s.snapshots == "" {
+		return p, nil
 	}
-	stored, err := e.client.ReadEvent(ctx, e.snapshotStream(scope), eventstore.End, e.calls)
-	if isMissing(err) {
-		return nothing, nil
+	stored, err := s.server.Client.ReadEvent(ctx, s.snapshotStream(scope), eventstore.End, s.server.Calls)
+	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
+		return p, nil
 	}
 	if err != nil {
-		return nothing, err
+		return nil, err
 	}
-	var s snapshot[S]
-	if err := stored.Event.Decode(&s); err != nil || s.Event < 0 {
-		e.logger().WarnContext(ctx, "a snapshot cannot be decoded, all events of the scope are read", slog.String("scope", scope), slog.Any("err", err))
-		return nothing, nil
+	var last snapshot[S]
+	if err := stored.Event.Decode(&last); err != nil || last.Event < 0 || last.ID == uuid.Nil {
+		s.logger().WarnContext(ctx, "a snapshot cannot be decoded, all events of the scope are read", slog.String("scope", scope), slog.Any("err", err))
+		return p, nil
 	}
-	last, err := e.client.ReadEvent(ctx, e.stream(scope), eventstore.At(s.Event), e.calls)
-	if isMissing(err) || err == nil && last.Original().ID != s.ID {
-		return nothing, nil
-	}
-	// Some events before the snapshot are read too, to recognize repeated requests.
-	first := max(0, s.Event+1-int64(e.kept))
-	return past[S]{loaded: true, state: s.State, last: eventstore.ExpectedVersion(first - 1), covered: s.Event}, err
+	return newPast(engine.Mark{Last: last.Event, ID: last.ID}, last.State), nil
 }
 
-func isMissing(err error) bool {
-	return errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound)
-}
-
-// dueSnapshot returns a snapshot if it is time to store one. Then the request that has the turn must store it after the
-// turn.
-func (e *engine[E, S]) dueSnapshot(t *turn[S]) (s snapshot[S], due bool) {
-	if e.snapshots == "" || !t.held || len(t.scope.past.recent) == 0 {
-		return s, false
-	}
-	p := t.scope.past
-	last := p.recent[len(p.recent)-1]
-	if last.number-p.covered < e.snapshotEvery {
-		return s, false
-	}
-	p.covered = last.number // also if it cannot be stored, so that not every request tries it
-	t.keep(p)
-	return snapshot[S]{Event: last.number, ID: last.id, State: p.state}, true
-}
-
-// saveSnapshot stores a snapshot. An error does not matter for the request.
-func (e *engine[E, S]) saveSnapshot(ctx context.Context, scope string, s snapshot[S]) {
-	ctx, cancel := context.WithTimeout(ctx, e.cfg.Timeout)
-	defer cancel()
-	stream := e.snapshotStream(scope)
-	if _, err := e.client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(snapshotType, &s), e.calls); err != nil {
-		e.logger().WarnContext(ctx, "cannot store a snapshot", slog.String("stream", stream), slog.Any("err", err))
+// saveSnapshot stores a snapshot of a past if it is time. An error does not matter for the request.
+func (s *scopes[E, S]) saveSnapshot(ctx context.Context, scope string, p *past[S]) {
+	covered := p.covered.Load()
+	// The snapshot counts also if it cannot be stored, so that not every request tries it.
+	if s.snapshots == "" || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.covered.CompareAndSwap(covered, p.Last) {
 		return
 	}
-	bookkeeping.Limit(ctx, e.client, stream, 1, e.calls)
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+	defer cancel()
+	stream, event := s.snapshotStream(scope), eventstore.JSONEvent(snapshotType, &snapshot[S]{p.Last, p.ID, p.state})
+	if _, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, event, s.server.Calls); err != nil {
+		s.logger().WarnContext(ctx, "cannot store a snapshot", slog.String("stream", stream), slog.Any("err", err))
+		return
+	}
+	bookkeeping.Limit(ctx, s.server.Client, stream, 1, s.server.Calls)
 }

@@ -149,7 +149,7 @@ func TestDecisionsAreMadeAgainAfterOtherEvents(t *testing.T) {
 	})
 }
 
-// After a conflict only the new events are read.
+// After a conflict only the last known event and the new ones are read.
 func TestOnlyNewEventsAreRead(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		s, other := open(t, srv), open(t, srv)
@@ -157,7 +157,7 @@ func TestOnlyNewEventsAreRead(t *testing.T) {
 		place(t, other, "1", 4)
 		reads := countReads(t, srv)
 		place(t, s, "1", 5)
-		require.Equal(t, []int64{3}, reads())
+		require.Equal(t, []int64{2}, reads())
 	})
 }
 
@@ -178,7 +178,25 @@ func TestADeletedScopeIsEmpty(t *testing.T) {
 		require.Equal(t, []int64{3}, bids(result.Events))
 		require.EqualValues(t, 2, result.Stored[0].Event.Number)
 		requireBids(t, s, "1", 3)
+		requireBids(t, open(t, srv), "1", 3)
 	})
+}
+
+func TestATruncatedScope(t *testing.T) {
+	for _, left := range [][]int64{{2, 3}, nil} {
+		inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+			place(t, open(t, srv), "1", 1, 2, 3)
+			require.NoError(t, srv.Client(t).TruncateBefore(t.Context(), "lot-1", int64(3-len(left))))
+			_, err := open(t, srv).StoreIfValid(t.Context(), "1", BidPlaced{4}, accept)
+			require.ErrorIs(t, err, atomicstore.ErrTruncated)
+			_, err = open(t, srv).Events(t.Context(), "1")
+			require.ErrorIs(t, err, atomicstore.ErrTruncated)
+
+			s := open(t, srv, func(cfg *atomicstore.Config[LotEvent]) { cfg.AllowTruncated = true })
+			place(t, s, "1", 4)
+			requireBids(t, s, "1", append(left, 4)...)
+		})
+	}
 }
 
 func TestScopesAreSeparate(t *testing.T) {

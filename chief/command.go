@@ -2,7 +2,6 @@ package chief
 
 import (
 	"context"
-	"errors"
 	"math"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 // processCommand handles a command with the state that the entity has now. When another process stores an event before the
@@ -30,46 +30,49 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	if err != nil {
 		return nil, err
 	}
-	leave, err := s.turns.enter(ctx, r.GetEntityId(), s.cfg.MaxWaiting)
+	var after entity
+	_, err = s.engine.Do(ctx, engine.Request[struct{}]{
+		Stream: s.stream(r.GetEntityId()),
+		Decide: func(ctx context.Context, t *engine.Turn[struct{}]) (events []eventstore.EventData, err error) {
+			after, events, err = s.decide(ctx, t, r, conditions, headers)
+			return events, err
+		},
+	})
+	switch {
+	case err == nil:
+		return &chiefpb.ProcessCommandResponse{State: after.state, Meta: after.meta}, nil
+	case conditions.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil: // clients may repeat this one
+		return nil, failure(codes.Unavailable, ReasonMaybeStored, "the events of the command may have been stored: "+err.Error())
+	}
+	return nil, err
+}
+
+// decide reads an entity, and returns the events of a command and the entity after them.
+func (s *Service) decide(
+	ctx context.Context, t *engine.Turn[struct{}], r *chiefpb.ProcessCommandRequest, conditions conditions, headers []*chiefpb.Header,
+) (entity, []eventstore.EventData, error) {
+	connection := s.engine.Streams.Connection()
+	before, err := s.load(ctx, r.GetEntityId())
+	if err == nil {
+		err = t.Use(engine.Mark{Last: before.last, ID: before.lastID, Connection: connection}, true)
+	}
 	if err != nil {
-		return nil, err
+		return before, nil, err
 	}
-	defer leave()
-	for {
-		before, err := s.load(ctx, r.GetEntityId())
-		if err != nil {
-			return nil, err
-		}
-		if first, found, err := s.resultOf(ctx, conditions.key, before); found || err != nil {
-			return &chiefpb.ProcessCommandResponse{State: first.state, Meta: first.meta}, err
-		}
-		if err := conditions.check(before); err != nil {
-			return nil, err
-		}
-		after, events, err := s.handle(ctx, before, r.GetCommand(), headers)
-		if err != nil {
-			return nil, err
-		}
-		if len(events) > 0 {
-			last := &events[len(events)-1]
-			if last.Metadata, err = s.remember(conditions.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
-				return nil, err
-			}
-			if err := s.limitEvents(ctx, before); err != nil {
-				return nil, err
-			}
-			err = s.store(ctx, before, events)
-		}
-		switch {
-		case err == nil:
-			return &chiefpb.ProcessCommandResponse{State: after.state, Meta: after.meta}, nil
-		case conditions.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil:
-			// Clients may repeat this one.
-			return nil, failure(codes.Unavailable, ReasonMaybeStored, "the events of the command may have been stored: "+err.Error())
-		case !errors.Is(err, eventstore.ErrWrongExpectedVersion) || eventstore.MaybeApplied(err):
-			return nil, err
-		}
+	if first, found, err := s.resultOf(ctx, conditions.key, before); found || err != nil {
+		return first, nil, err
 	}
+	if err := conditions.check(before); err != nil {
+		return before, nil, err
+	}
+	after, events, err := s.handle(ctx, before, r.GetCommand(), headers)
+	if err != nil || len(events) == 0 {
+		return after, nil, err
+	}
+	if events[len(events)-1].Metadata, err = s.remember(conditions.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
+		return after, nil, err
+	}
+	return after, events, s.limitEvents(ctx, before)
 }
 
 // maxAppend is the size of the largest append.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -13,17 +14,19 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 // entity is an entity after an event.
 type entity struct {
 	// last is the number of the last event in the stream, or -1. After the stream was deleted, it is the number of the last
 	// deleted event, and the next event has the number after it.
-	last  int64
-	event *anypb.Any // the last event, if it was read
-	state *anypb.Any
-	meta  *chiefpb.MetaData
-	keys  *chiefpb.StoredMetadata // the idempotency keys of the last commands
+	last   int64
+	lastID uuid.UUID  // of this event, if it was read
+	event  *anypb.Any // the last event, if it was read
+	state  *anypb.Any
+	meta   *chiefpb.MetaData
+	keys   *chiefpb.StoredMetadata // the idempotency keys of the last commands
 }
 
 func (s *Service) stream(id string) string { return s.cfg.Service + "-" + id }
@@ -43,19 +46,13 @@ func (s *Service) load(ctx context.Context, id string) (entity, error) {
 	case len(page.Events) == 0:
 		return e, fmt.Errorf("the server did not send the last event of %q", page.Stream)
 	}
+	e.lastID = page.Events[0].Original().ID
 	return e, e.decode(id, page.Events[0].Original())
 }
 
 // readRevision reads the event with one revision of an entity.
 func (s *Service) readRevision(ctx context.Context, id string, revision uint32) (eventstore.ResolvedEvent, error) {
 	return s.client.ReadEvent(ctx, s.stream(id), eventstore.At(int64(revision)-1), eventstore.RawLinks(), eventstore.RequireLeader(true))
-}
-
-// store appends the events of a command to the stream of an entity. The error matches eventstore.ErrWrongExpectedVersion if
-// the entity has newer events than e.
-func (s *Service) store(ctx context.Context, e entity, events []eventstore.EventData) error {
-	_, err := s.client.Append(ctx, s.stream(e.meta.GetEntityId()), eventstore.ExpectedVersion(e.last), events, eventstore.RequireLeader(true))
-	return err
 }
 
 // limitEvents writes Config.KeepEvents to the metadata of the stream, if the entity has no state.
@@ -72,7 +69,7 @@ func (s *Service) limitEvents(ctx context.Context, e entity) error {
 		m.MaxCount = s.cfg.KeepEvents
 		_, err = s.client.SetMetadata(ctx, s.stream(e.meta.GetEntityId()), m.Version, m, eventstore.RequireLeader(true))
 	}
-	if err == nil || errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.MaybeApplied(err) {
+	if err == nil || engine.IsConflict(err) {
 		return nil // After a conflict, the stream has the metadata of somebody else.
 	}
 	code := status.Code(statusError(err))
@@ -96,7 +93,7 @@ func (e entity) encode(event *anypb.Any) (eventstore.EventData, error) {
 	if eventType == "" {
 		eventType = "event"
 	}
-	return eventstore.EventData{Type: eventType, Data: data}, nil
+	return eventstore.EventData{Type: eventType, Data: data}.WithNewID(), nil
 }
 
 // ParseEvent decodes an event of a service that was read from EventStore. For example, a subscription to the category of the

@@ -3,6 +3,7 @@ package chief_test
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -28,7 +29,10 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	slog.SetDefault(slog.New(slog.DiscardHandler)) // the warnings about faults would hide a failure
+	goleak.VerifyTestMain(m)
+}
 
 // run starts a server. It is always the embedded one, because the tests use the same streams again.
 func run(t *testing.T, opts ...eventstoretest.Option) *eventstoretest.Server {

@@ -156,19 +156,22 @@ func TestRepeatedCommandsWithLostConnections(t *testing.T) {
 	require.Equal(t, int64(2*workers*commands), balanceOf(state.GetState()))
 }
 
+// loseOutcome loses the replies to appends, and the reads that would show whether their events are stored.
+func loseOutcome(f *eventstoretest.Frame) eventstoretest.Fault {
+	if f.Command == messages.WriteEventsCompleted || f.Command == messages.ReadStreamEventsForward {
+		return eventstoretest.Cut
+	}
+	return eventstoretest.Pass
+}
+
 // A command has a key, and the reply of EventStore is lost. Then gRPC may repeat it.
 func TestAnUnknownResultWithAKey(t *testing.T) {
 	srv := run(t)
 	n := start(t, srv.Client(t, eventstore.WithMaxAttempts(1)), chief.Config{})
-	var cut atomic.Bool
-	defer srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-		if f.Command == messages.WriteEventsCompleted && cut.CompareAndSwap(false, true) {
-			return eventstoretest.Cut
-		}
-		return eventstoretest.Pass
-	})()
+	remove := srv.Intercept(loseOutcome)
 	ctx := with(t, chief.IdempotencyKeyHeader, "a")
 	_, err := n.process(ctx, "7", "5")
+	remove()
 	requireStatus(t, err, codes.Unavailable, "may have been stored")
 	requireReason(t, err, chief.ReasonMaybeStored)
 	require.Eventually(t, func() bool {

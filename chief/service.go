@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/unary"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 // Config has the settings of a Service. Service and Writer are required.
@@ -69,7 +70,7 @@ type Service struct {
 	cfg        Config
 	eventTypes map[protoreflect.FullName]bool
 	stateTypes map[protoreflect.FullName]bool
-	turns      turns
+	engine     *engine.Engine[struct{}] // a command reads its state, so a round has none to pass on
 	health     *health.Server
 
 	requests sync.WaitGroup
@@ -121,6 +122,12 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	s := &Service{
 		client: client, cfg: cfg, eventTypes: typeSet(cfg.EventTypes), stateTypes: typeSet(cfg.StateTypes), health: health.NewServer(),
 		subscriptions: make(map[*context.CancelCauseFunc]bool),
+		engine: &engine.Engine[struct{}]{
+			Streams: engine.NewStreams(engine.OnServer(client)), Alone: true, MaxWaiting: cfg.MaxWaiting,
+			Full: func(waiting int) error {
+				return failure(codes.ResourceExhausted, ReasonNotStored, fmt.Sprintf("%d commands of the entity wait already, which is the limit", waiting))
+			},
+		},
 	}
 	names := []string{serviceName, chiefpb.HistoryService_ServiceDesc.ServiceName}
 	if cfg.Subscriptions {

@@ -201,12 +201,7 @@ func TestACommandWithAnUnknownResult(t *testing.T) {
 				srv := run(t, eventstoretest.InMemory())
 				n := start(t, srv.Client(t, test.options...), chief.Config{Timeout: test.timeout})
 				n.ok("7", "1")
-				remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-					if f.Command == messages.WriteEventsCompleted {
-						return eventstoretest.Cut
-					}
-					return eventstoretest.Pass
-				})
+				remove := srv.Intercept(loseOutcome)
 				_, err := n.process(t.Context(), "7", "5")
 				requireStatus(t, err, test.code, "the events of the command may have been stored")
 				requireReason(t, err, chief.ReasonMaybeStored)

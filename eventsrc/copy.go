@@ -43,7 +43,7 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		found := make(map[string]bool)
-		for e, err := range s.client.ReadAll(ctx, eventstore.Start, s.calls, eventstore.StreamPrefix(prefix), eventstore.RawLinks()) {
+		for e, err := range s.Client.ReadAll(ctx, eventstore.Start, s.Calls, eventstore.StreamPrefix(prefix), eventstore.RawLinks()) {
 			if err != nil {
 				yield("", err)
 				return

@@ -3,24 +3,20 @@ package eventsrc
 import (
 	"context"
 	"errors"
-	"fmt"
-	"math"
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // entry is what a view has computed from the first events of a stream. It does not change after other goroutines can see
 // it: a change makes a copy.
 type entry[A any] struct {
+	engine.Entry
 	name string    // of the stream in the storage
-	last int64     // the number of the last event that is included, or -1
-	id   uuid.UUID // of this event
-	time time.Time // of this event
+	time time.Time // of the last event
 
 	one  State[A]  // of a view without ViewConfig.Keys
 	many states[A] // of a view with ViewConfig.Keys
@@ -33,12 +29,13 @@ type entry[A any] struct {
 
 // noEvents returns the entry before the first event.
 func (v *View[E, A]) noEvents(key string) *entry[A] {
-	return &entry[A]{name: v.stream.name(key), last: -1}
+	return &entry[A]{Entry: engine.Entry{Mark: engine.Mark{Last: -1}}, name: v.stream.name(key)}
 }
 
 // include sets the last event of the entry.
 func (en *entry[A]) include(e *eventstore.Event) {
-	en.last, en.id, en.time = e.Number, e.ID, e.Created
+	en.Include(e)
+	en.time = e.Created
 	en.age.add(e)
 }
 
@@ -48,10 +45,6 @@ func (en *entry[A]) copy() *entry[A] {
 	next.many.shared = true
 	return &next
 }
-
-// errOtherEvents says that the last event of an entry is not in the stream any more. It was truncated, or the stream was
-// deleted, or the events come from a backup.
-var errOtherEvents = errors.New("the stream has other events than before")
 
 // add changes the values after an event. The caller has called include before.
 func (v *View[E, A]) add(en *entry[A], key string, e typed.Event[E]) {
@@ -84,18 +77,24 @@ func (v *View[E, A]) state(en *entry[A], key string) State[A] {
 	if v.cfg.Keys != nil {
 		s = en.many.get(key)
 	}
-	s.Sequence, s.Time, s.stream = en.last, en.time, en.name
+	s.Sequence, s.Time, s.stream = en.Last, en.time, en.name
 	return s
 }
 
 // span is a part of a stream that a view reads.
 type span[E, A any] struct {
-	until int64 // the number of the last event
-	// gaps allows that events were deleted. Otherwise the error is ErrTruncated.
-	gaps bool
+	engine.Span
 	// visit gets the entry after each event, until it returns false. It must not keep the entry. It may be nil.
 	visit func(en *entry[A], e typed.Event[E]) bool
 }
+
+// until returns the span that a view needs for its state after an event.
+func (v *View[E, A]) until(last int64) span[E, A] {
+	return span[E, A]{Span: engine.Span{Until: last, Tail: v.tail}}
+}
+
+// errEnough ends a read when span.visit has returned false.
+var errEnough = errors.New("no further event is needed")
 
 // advance returns the entry with the events after it. If a page cannot be read, it returns the entry with the pages before
 // and the error.
@@ -103,77 +102,45 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 	if en.read != nil {
 		en = en.read
 	}
-	next := en.copy()
-	known := en.last >= 0 // then the first event is the last one of the entry
-	for page, err := range pages(ctx, v.stream.storage, en.name, max(en.last, 0)) {
-		if err != nil {
-			return next, err
-		}
-		events := page.Events
-		if known {
-			if len(events) == 0 || events[0].Original().Number != en.last || events[0].Original().ID != en.id {
-				return nil, errOtherEvents
-			}
-			events, known = events[1:], false
-		}
-		if done, err := v.addPage(next, key, events, s); err != nil {
-			return nil, err
-		} else if done {
-			return next, nil
-		}
-		if page.End && page.Last > next.last { // the last events were deleted
-			if !s.gaps {
-				return nil, v.truncated(key, page.Last+1)
-			}
-			next.last = page.Last
-		}
+	next, registry := en.copy(), v.stream.events.WithContext(ctx)
+	var stopped error
+	m, err := v.stream.engine.Streams.Read(ctx, en.name, en.Mark, s.Span, func(events []eventstore.ResolvedEvent) error {
+		stopped = v.addPage(next, key, registry, events, s.visit)
+		return stopped
+	})
+	switch {
+	case errors.Is(stopped, errEnough):
+		return next, nil
+	case stopped != nil, errors.Is(err, engine.ErrOtherEvents), errors.Is(err, ErrTruncated):
+		return nil, err
+	case s.Tail > 0 && next.Last > en.Last && next.one.Sequence != next.Last: // the last event is not one of the program
+		s.Tail = 0
+		return v.advance(ctx, key, en, s)
 	}
-	return next, nil
+	next.Mark = m
+	return next, err
 }
 
-// addPage adds the events of a page. It returns true if no further page is needed.
-func (v *View[E, A]) addPage(en *entry[A], key string, events []eventstore.ResolvedEvent, s span[E, A]) (done bool, err error) {
-	if len(events) == 0 {
-		return en.last >= s.until, nil
-	}
-	return v.addEvents(en, key, events, s)
-}
-
-// addEvents is addPage for a page that is not empty.
-func (v *View[E, A]) addEvents(en *entry[A], key string, events []eventstore.ResolvedEvent, s span[E, A]) (done bool, err error) {
-	var gap error
-	for i, e := range events {
-		number := e.Original().Number
-		if i == 0 && number != en.last+1 || i > 0 && number != events[i-1].Original().Number+1 {
-			if !s.gaps {
-				gap = v.truncated(key, number)
-			}
-		}
-		if done = number > s.until; gap != nil || done {
-			events = events[:i]
-			break
-		}
-	}
+// addPage adds the events of a page.
+func (v *View[E, A]) addPage(
+	en *entry[A], key string, registry *typed.Registry[E], events []eventstore.ResolvedEvent, visit func(*entry[A], typed.Event[E]) bool,
+) error {
 	included := 0
 	include := func(until int64) {
 		for ; included < len(events) && events[included].Original().Number <= until; included++ {
 			en.include(events[included].Original())
 		}
 	}
-	for e, err := range typed.EventsOfPage(v.stream.events, events) {
+	for e, err := range typed.EventsOfPage(registry, events) {
 		if err != nil {
-			return false, err
+			return err
 		}
 		include(e.Original().Number)
 		v.add(en, key, e)
-		if s.visit != nil && !s.visit(en, e) {
-			return true, nil
+		if visit != nil && !visit(en, e) {
+			return errEnough
 		}
 	}
-	include(math.MaxInt64) // the program may not get the last events because of their types
-	return done || en.last >= s.until, gap
-}
-
-func (v *View[E, A]) truncated(key string, first int64) error {
-	return fmt.Errorf("%w: those of %q before %d", ErrTruncated, v.stream.name(key), first)
+	include(engine.End) // the program may not get the last events because of their types
+	return nil
 }

@@ -37,7 +37,7 @@ type viewOfStream interface {
 // the key of the person was erased.
 func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, err error) {
 	fail := func(err error) (int64, error) {
-		return 0, fmt.Errorf("store an epoch of the view %q of %q: %w", v.cfg.Name, v.stream.name(streamKey), err)
+		return 0, fmt.Errorf("store an epoch of the view %q of %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
 	}
 	if err := checkKey(streamKey); err != nil {
 		return fail(err)
@@ -49,7 +49,7 @@ func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, 
 	if err != nil {
 		return fail(err)
 	}
-	if en.last < 0 {
+	if en.Last < 0 {
 		return 0, nil
 	}
 	if err := v.checkRestored(streamKey, en); err != nil {

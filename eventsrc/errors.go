@@ -1,33 +1,19 @@
 package eventsrc
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
-	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 var (
 	// ErrTooManyConflicts says that each attempt to store events has found newer events in the stream. Nothing was stored. It
 	// also matches eventstore.ErrWrongExpectedVersion. See WithBackoff.
-	ErrTooManyConflicts error = tooManyConflicts{}
+	ErrTooManyConflicts = engine.ErrTooManyConflicts
 	// ErrTruncated says that a view needs events that were deleted. See View.Epoch and ViewConfig.AllowTruncated.
-	ErrTruncated = errors.New("events were deleted")
+	ErrTruncated = engine.ErrTruncated
 )
-
-type tooManyConflicts struct{}
-
-func (tooManyConflicts) Error() string {
-	return "the stream had newer events"
-}
-
-func (tooManyConflicts) Is(target error) bool { return target == eventstore.ErrWrongExpectedVersion }
-
-// isConflict reports whether the storage has refused new events because the stream has another last event.
-func isConflict(err error) bool {
-	return errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.MaybeApplied(err)
-}
 
 // RejectedError says that a condition of Stream.Save or Values.Save was not met. Nothing was stored.
 type RejectedError struct {

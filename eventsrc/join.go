@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 // Join returns a storage for moving streams from an old storage to a new one while programs run. Reads return the events of
@@ -53,7 +54,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 		if copied.Last >= last.Last {
 			return checkCopy(copied, last)
 		}
-		page, err := j.from.ReadPage(ctx, stream, copied.Last+1, pageSize)
+		page, err := j.from.ReadPage(ctx, stream, copied.Last+1, engine.PageSize)
 		if err != nil {
 			return err
 		}
@@ -69,7 +70,7 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			}
 			events = append(events, eventstore.EventData{ID: o.ID, Type: o.Type, JSON: o.JSON, Data: o.Data, Metadata: o.Metadata})
 		}
-		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), events); err != nil && !isConflict(err) {
+		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), events); err != nil && !engine.IsConflict(err) {
 			return err
 		}
 	}
@@ -113,7 +114,7 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 
 func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for e, err := range events(ctx, j, stream, from) {
+		for e, err := range engine.Events(ctx, j, stream, from) {
 			if !yield(e, err) || err != nil {
 				return
 			}

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // slowStorage needs some time for each request.
@@ -38,10 +37,9 @@ func together(count int, call func() error) error {
 	return errors.Join(errs...)
 }
 
-// Many callers in one process change the same account. They do not cause conflicts for each other: that would make a slow
-// server slower.
+// Many callers in one process change the same account. They share appends, and cause no conflicts for each other.
 func TestManyUpdatesOfOneKeyTakeTurns(t *testing.T) {
-	for latency, callers := range map[time.Duration]int{5 * time.Millisecond: 1000, 5 * time.Second: 50, 900 * time.Millisecond: testenv.ByLane(100, 1000)} {
+	for latency, callers := range map[time.Duration]int{5 * time.Millisecond: 1000, 5 * time.Second: 50, 900 * time.Millisecond: 100} {
 		t.Run(latency.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				storage := slowStorage(latency)
@@ -51,7 +49,7 @@ func TestManyUpdatesOfOneKeyTakeTurns(t *testing.T) {
 					_, err := accounts.Update(t.Context(), "7", store(Deposited{1}))
 					return err
 				}))
-				require.Equal(t, int64(callers), storage.appends.Load())
+				require.LessOrEqual(t, storage.appends.Load(), int64(2+callers/256))
 				requireBalance(t, int64(callers), accounts)
 			})
 		})

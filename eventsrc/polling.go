@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -14,7 +15,7 @@ import (
 func Poll(ctx context.Context, storage Storage, stream string, from int64, interval time.Duration) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
-			for e, err := range events(ctx, storage, stream, from) {
+			for e, err := range engine.Events(ctx, storage, stream, from) {
 				if !yield(e, err) || err != nil {
 					return
 				}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -64,8 +65,8 @@ func (v *View[E, A]) Get(ctx context.Context, key string, opts ...GetOption) (St
 		set(&o)
 	}
 	en, err := v.get(ctx, v.streamKey(key), o)
-	if err == nil && en.last < o.atLeast && !o.stored {
-		err = &SequenceError{Expected: o.atLeast, Actual: en.last, AtLeast: true}
+	if err == nil && en.Last < o.atLeast && !o.stored {
+		err = &SequenceError{Expected: o.atLeast, Actual: en.Last, AtLeast: true}
 	}
 	s := State[A]{Sequence: -1}
 	if en != nil {
@@ -78,7 +79,7 @@ func (v *View[E, A]) Get(ctx context.Context, key string, opts ...GetOption) (St
 }
 
 func (v *View[E, A]) failed(what, key string, err error) error {
-	return fmt.Errorf("%s the view %q of %q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
+	return fmt.Errorf("%s the view %q of %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
 }
 
 func (v *View[E, A]) get(ctx context.Context, key string, o getOptions) (*entry[A], error) {
@@ -89,7 +90,7 @@ func (v *View[E, A]) get(ctx context.Context, key string, o getOptions) (*entry[
 		return v.getStored(ctx, key, o)
 	}
 	if o.atLeast >= 0 {
-		if en := v.cache.get(key); en != nil && en.last >= o.atLeast {
+		if en := v.cache.Get(key); en != nil && en.Last >= o.atLeast && en.Connection == v.stream.engine.Streams.Connection() {
 			return en, nil
 		}
 	}
@@ -107,14 +108,14 @@ func (v *View[E, A]) getStored(ctx context.Context, key string, o getOptions) (*
 			unusable = err
 			continue
 		}
-		if found.last < 0 || en.last < found.last {
+		if found.Last < 0 || en.Last < found.Last {
 			found = en
 		}
 		if !o.earliest {
 			break
 		}
 	}
-	if found.last < 0 && unusable != nil && !errors.Is(unusable, errEpochVersion) {
+	if found.Last < 0 && unusable != nil && !errors.Is(unusable, errEpochVersion) {
 		return nil, unusable
 	}
 	return found, nil
@@ -126,7 +127,7 @@ func (v *View[E, A]) At(ctx context.Context, key string, sequence int64) (State[
 	err := checkKey(stream)
 	en := v.noEvents(stream)
 	if err == nil && sequence >= 0 {
-		en, err = v.from(ctx, stream, span[E, A]{until: sequence})
+		en, err = v.from(ctx, stream, v.until(sequence))
 	}
 	if err != nil {
 		return State[A]{Sequence: -1}, v.failed("read", key, err)
@@ -136,7 +137,7 @@ func (v *View[E, A]) At(ctx context.Context, key string, sequence int64) (State[
 
 // from returns the entry at the end of a span. It begins with the entry in memory if that is early enough.
 func (v *View[E, A]) from(ctx context.Context, key string, s span[E, A]) (*entry[A], error) {
-	if en := v.cache.get(key); en != nil && en.last <= s.until {
+	if en := v.cache.Get(key); en != nil && en.Last <= s.Until {
 		if next, err := v.advance(ctx, key, en, s); err == nil {
 			return next, nil
 		}
@@ -199,13 +200,14 @@ func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Ch
 		return failed[State[A]](v.failed("read the history of", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
-		en, err := v.before(ctx, stream, first)
-		if err == nil && en.last == first && !yield(v.state(en, key), nil) {
+		en, first, err := v.before(ctx, stream, first)
+		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}
-		if err == nil && en.last >= first-1 {
-			_, err = v.advance(ctx, stream, en, span[E, A]{until: math.MaxInt64, visit: func(en *entry[A], e typed.Event[E]) bool {
-				return !v.concerns(e, key) || yield(v.state(en, key), nil)
+		if err == nil {
+			rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
+			_, err = v.advance(ctx, stream, en, span[E, A]{rest, func(en *entry[A], e typed.Event[E]) bool {
+				return en.Last < first || !v.concerns(e, key) || yield(v.state(en, key), nil)
 			}})
 		}
 		if err != nil {
@@ -215,18 +217,29 @@ func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Ch
 }
 
 // before returns the entry before the event first. If the events before it were deleted, it returns the epoch that ends with
-// it.
-func (v *View[E, A]) before(ctx context.Context, stream string, first int64) (*entry[A], error) {
-	if first == 0 {
-		return v.noEvents(stream), nil
-	}
-	en, err := v.from(ctx, stream, span[E, A]{until: first - 1})
-	if errors.Is(err, ErrTruncated) && v.cfg.Keys == nil {
-		if epoch, failed := v.from(ctx, stream, span[E, A]{until: first}); failed == nil && epoch.last == first {
-			return epoch, nil
+// it. With AllowTruncated, it also returns a later first event if that one was deleted.
+func (v *View[E, A]) before(ctx context.Context, stream string, first int64) (*entry[A], int64, error) {
+	isCut := false
+	if v.cfg.AllowTruncated {
+		page, err := v.stream.storage.ReadPage(ctx, v.stream.name(stream), 0, 1)
+		if err != nil {
+			return nil, first, err
+		}
+		if len(page.Events) > 0 {
+			oldest := page.Events[0].Original().Number
+			first, isCut = max(first, oldest), oldest >= first
 		}
 	}
-	return en, err
+	if first == 0 {
+		return v.noEvents(stream), first, nil
+	}
+	en, err := v.from(ctx, stream, v.until(first-1))
+	if (isCut || errors.Is(err, ErrTruncated)) && v.cfg.Keys == nil {
+		if epoch, failed := v.from(ctx, stream, v.until(first)); failed == nil && epoch.Last == first {
+			return epoch, first, nil
+		}
+	}
+	return en, first, err
 }
 
 // Follow returns the same states as History, and then waits for new events. When ctx ends, the last pair has its error.
@@ -237,22 +250,22 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 		return failed[State[A]](v.failed("follow", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
-		en, err := v.before(ctx, stream, first)
+		en, first, err := v.before(ctx, stream, first)
 		if err != nil {
 			yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
 			return
 		}
-		if en.last == first && !yield(v.state(en, key), nil) {
+		if en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}
 		en = en.copy()
 		each := func(yield func(eventstore.ResolvedEvent, error) bool) {
-			for e, err := range v.stream.storage.Follow(ctx, v.stream.name(stream), en.last+1) {
+			for e, err := range v.stream.storage.Follow(ctx, v.stream.name(stream), en.Last+1) {
 				if err == nil {
-					if original := e.Original(); original.Number == en.last+1 || v.cfg.AllowTruncated {
+					if original := e.Original(); original.Number == en.Last+1 || v.cfg.AllowTruncated {
 						en.include(original)
 					} else {
-						err = v.truncated(stream, original.Number)
+						err = engine.Truncated(en.name, original.Number)
 					}
 				}
 				if !yield(e, err) || err != nil {
@@ -260,13 +273,13 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 				}
 			}
 		}
-		for e, err := range typed.Events(v.stream.events, each) {
+		for e, err := range typed.Events(v.stream.events.WithContext(ctx), each) {
 			if err != nil {
 				yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
 				return
 			}
 			v.add(en, stream, e)
-			if en.last >= first && v.concerns(e, key) && !yield(v.state(en, key), nil) {
+			if en.Last >= first && v.concerns(e, key) && !yield(v.state(en, key), nil) {
 				return
 			}
 			en = en.copy()
@@ -302,12 +315,12 @@ func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) 
 	err := checkKey(stream)
 	var en *entry[A]
 	if err == nil {
-		en, err = v.advance(ctx, stream, v.noEvents(stream), everything[E, A]())
+		en, err = v.advance(ctx, stream, v.noEvents(stream), v.until(engine.End))
 	}
 	if err == nil {
 		en.age = snapshotAge{}
-		v.cache.replace(stream, v.cache.get(stream), en)
-		if v.cfg.Snapshots != nil && en.last >= 0 {
+		v.cache.Replace(stream, v.cache.Get(stream), en)
+		if v.cfg.Snapshots != nil && en.Last >= 0 {
 			err = v.replaceSnapshots(ctx, stream, en)
 		}
 	}

@@ -2,11 +2,10 @@ package eventsrc
 
 import (
 	"context"
-	"errors"
 	"iter"
-	"slices"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -39,45 +38,15 @@ func On(client *eventstore.Client, opts ...eventstore.CallOption) Storage {
 	if client == nil {
 		panic("eventsrc: the client is nil")
 	}
-	return clientStorage{client, eventstore.Options(append(slices.Clone(opts), eventstore.RequireLeader(true))...)}
+	return clientStorage{engine.OnServer(client, opts...)}
 }
 
-type clientStorage struct {
-	client *eventstore.Client
-	calls  eventstore.CallOption
-}
-
-func (s clientStorage) Append(
-	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
-) (eventstore.WriteResult, error) {
-	return s.client.Append(ctx, stream, expected, events, s.calls)
-}
-
-func (s clientStorage) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
-	size := count
-	for {
-		page, err := s.client.ReadPage(ctx, stream, eventstore.At(from), size, s.calls)
-		switch {
-		case errors.Is(err, eventstore.ErrStreamNotFound):
-			return page, nil // Last is -1, or the number of the last event before the stream was deleted
-		case err != nil:
-			return page, err
-		case len(page.Events) > count:
-			page.Events, page.End = page.Events[:count], false
-			page.Next = eventstore.At(page.Events[count-1].Original().Number + 1)
-			return page, nil
-		case len(page.Events) > 0 || page.End:
-			return page, nil
-		}
-		from, _ = page.Next.Number() // the events before were deleted
-		size = eventstore.MaxPageSize
-	}
-}
+type clientStorage struct{ engine.Server }
 
 func (s clientStorage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		sub, err := subscription.Open(ctx, s.client, subscription.Config{
-			Stream: stream, From: eventstore.At(from), CallOptions: []eventstore.CallOption{s.calls},
+		sub, err := subscription.Open(ctx, s.Client, subscription.Config{
+			Stream: stream, From: eventstore.At(from), CallOptions: []eventstore.CallOption{s.Calls},
 		})
 		if err != nil {
 			yield(eventstore.ResolvedEvent{}, err)
@@ -89,5 +58,5 @@ func (s clientStorage) Follow(ctx context.Context, stream string, from int64) it
 }
 
 func (s clientStorage) TruncateBefore(ctx context.Context, stream string, number int64) error {
-	return s.client.TruncateBefore(ctx, stream, number, s.calls)
+	return s.Client.TruncateBefore(ctx, stream, number, s.Calls)
 }

@@ -13,17 +13,19 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // Stream stands for the streams of a category, such as bank accounts. Each account has a key, and its events are in the
-// stream <category>-<key> of the storage. The methods are safe for concurrent use.
+// stream <category>-<key> of the storage. A key is UTF-8, and has 1 to 1,024 bytes. The methods are safe
+// for concurrent use.
 type Stream[E any] struct {
 	storage  Storage
 	category string
 	events   *typed.Registry[E]
 	options  streamOptions
-	turns    turns
+	engine   engine.Engine[round[E]]
 
 	mu    sync.Mutex
 	views []viewOfStream // those of NewView, in their order
@@ -57,7 +59,7 @@ func NewStream[E any](storage Storage, category string, events *typed.Registry[E
 	case category == "" || strings.Contains(category, "-") || strings.HasPrefix(category, "$"):
 		panic(fmt.Sprintf("eventsrc: the category must not be empty, contain \"-\" or begin with \"$\", got %q", category))
 	}
-	s := &Stream[E]{storage: storage, category: category, events: events, turns: turns{limit: turnLimit}}
+	s := &Stream[E]{storage: storage, category: category, events: events}
 	s.options.backoff = FullJitter(20, 5*time.Millisecond, 2)
 	for _, set := range opts {
 		set(&s.options)
@@ -65,12 +67,20 @@ func NewStream[E any](storage Storage, category string, events *typed.Registry[E
 	if s.options.backoff == nil {
 		panic("eventsrc: the function of WithBackoff is nil")
 	}
+	s.engine = engine.Engine[round[E]]{
+		Streams: engine.NewStreams(storage), Backoff: s.options.backoff, Commit: commit[E],
+		Requests: engine.NewRequests(requestKey, engine.RequestWindow, engine.DefaultCacheBytes),
+		Patience: time.Second, // without it, an Update inside the function of another one would wait for ever
+	}
 	return s
 }
 
 func (s *Stream[E]) name(key string) string { return s.category + "-" + key }
 
 func checkKey(key string) error {
+	if err := engine.CheckLength("key", key); err != nil {
+		return err
+	}
 	switch {
 	case key == "":
 		return fmt.Errorf("%w: the key is empty", eventstore.ErrArgument)
@@ -85,18 +95,18 @@ func checkKey(key string) error {
 func (s *Stream[E]) Events(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[E], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {
-		return failed[typed.Event[E]](fmt.Errorf("read the events of %q: %w", s.name(key), err))
+		return failed[typed.Event[E]](fmt.Errorf("read the events of %.200q: %w", s.name(key), err))
 	}
-	return typed.Events(s.events, events(ctx, s.storage, s.name(key), first))
+	return typed.Events(s.events.WithContext(ctx), engine.Events(ctx, s.storage, s.name(key), first))
 }
 
 // Follow returns the same events as Events, and then waits for new ones. When ctx ends, the last pair has its error.
 func (s *Stream[E]) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[E], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {
-		return failed[typed.Event[E]](fmt.Errorf("follow %q: %w", s.name(key), err))
+		return failed[typed.Event[E]](fmt.Errorf("follow %.200q: %w", s.name(key), err))
 	}
-	return typed.Events(s.events, s.storage.Follow(ctx, s.name(key), first))
+	return typed.Events(s.events.WithContext(ctx), s.storage.Follow(ctx, s.name(key), first))
 }
 
 // firstNumber returns the number of the first event from a checkpoint on.

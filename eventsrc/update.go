@@ -3,8 +3,11 @@ package eventsrc
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // Update stores the events that a function returns for the current value of a key, and returns the state after them. No
@@ -17,7 +20,11 @@ import (
 // If the function returns an error, Update stores nothing, and returns this error and the current state. If it returns no
 // events, Update stores nothing. In both cases, Update first checks that the function got the newest value.
 //
-// If eventstore.MaybeApplied(err) is true, the events may have been stored.
+// Calls that wait for the same key share an append. So the value can include events of earlier calls that are not stored yet.
+// Update does not return before they are.
+//
+// If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat the call with the same
+// RequestID.
 func (v *View[E, A]) Update(ctx context.Context, key string, decide func(value A) ([]E, error), opts ...WriteOption) (State[A], error) {
 	return v.UpdateState(ctx, key, func(s State[A]) ([]E, error) { return decide(s.Value) }, opts...)
 }
@@ -36,24 +43,32 @@ type updated[A any] struct {
 	before, after State[A]
 	reason        error // the error of the function. Then nothing was stored
 	retries       int
+	earlier       *engine.Earlier // the call was repeated, and before is not set
 }
 
 func (v *View[E, A]) update(ctx context.Context, key string, decide func(State[A]) ([]E, error), opts []WriteOption) (u updated[A], err error) {
-	var use *viewUse[E, A]
-	a, err := v.stream.save(ctx, v.streamKey(key), []Operation[E]{v.decide(key, decide, &u.before, &use).With(opts...)})
-	u.retries = a.retries
-	if err != nil {
+	a, err := v.stream.save(ctx, v.streamKey(key), []Operation[E]{v.decide(key, decide, &u.before).With(opts...)})
+	u.retries, u.earlier = a.result.Retries, a.earlier
+	switch {
+	case err != nil:
 		u.after = State[A]{Sequence: -1}
-		return u, err
+	case a.earlier != nil:
+		u.after, err = v.repeated(ctx, key, a.earlier.Last)
+	case len(a.reasons) > 0:
+		u.after, u.reason = u.before, a.reasons[0]
+	default:
+		u.after = v.state(a.views[v.indexIn(a)].(*viewUse[E, A]).now, key)
 	}
-	u.after = v.state(use.entry, key)
-	if len(a.data) == 0 {
-		u.before = u.after
+	return u, err
+}
+
+// repeated returns a state for the result of a call that has stored its events before.
+func (v *View[E, A]) repeated(ctx context.Context, key string, sequence int64) (State[A], error) {
+	s, err := v.At(ctx, key, sequence)
+	if err != nil {
+		err = fmt.Errorf("the events of the request were stored before, but its result cannot be read: %w", err)
 	}
-	if len(a.reasons) > 0 {
-		u.reason = a.reasons[0]
-	}
-	return u, nil
+	return s, err
 }
 
 // Decide is an operation for Stream.Save. It stores the events that a function returns for the current state of a key. If
@@ -62,7 +77,7 @@ func (v *View[E, A]) update(ctx context.Context, key string, decide func(State[A
 //
 // With ViewConfig.StreamKey, the key of Save must be the one that StreamKey returns for key.
 func (v *View[E, A]) Decide(key string, decide func(State[A]) ([]E, error)) Operation[E] {
-	return v.decide(key, decide, new(State[A]), new(*viewUse[E, A]))
+	return v.decide(key, decide, new(State[A]))
 }
 
 // If is an operation for Stream.Save. It stores events if a function returns nil for the current value of a key. Otherwise
@@ -71,107 +86,93 @@ func (v *View[E, A]) If(key string, condition func(value A) error, events ...E) 
 	return v.Decide(key, func(s State[A]) ([]E, error) { return events, condition(s.Value) })
 }
 
-// decide returns an operation that also tells the state before its events, and how it has used the view.
-func (v *View[E, A]) decide(key string, decide func(State[A]) ([]E, error), before *State[A], use **viewUse[E, A]) Operation[E] {
+// decide returns an operation that also tells the state before its events.
+func (v *View[E, A]) decide(key string, decide func(State[A]) ([]E, error), before *State[A]) Operation[E] {
 	return Operation[E]{decide: func(ctx context.Context, a *attempt[E]) (events []E, err error) {
-		if *before, *use, err = v.use(ctx, a, key); err != nil {
+		now, err := v.use(ctx, a, key)
+		if err != nil {
 			return nil, err
 		}
+		*before = now
 		var reason error
-		a.turn.during(func() { events, reason = decide(*before) })
-		if reason != nil {
+		if a.turn.Call(func() { events, reason = decide(now) }); reason != nil {
 			a.reasons = append(a.reasons, reason)
 		}
 		return events, nil
 	}}
 }
 
-// viewUse is the use of a view in an attempt. It implements usedView.
+// viewUse is the use of a view in a round. It implements usedView.
 type viewUse[E, A any] struct {
-	view    *View[E, A]
-	attempt *attempt[E]
-	entry   *entry[A]
+	view        *View[E, A]
+	key         string
+	stored, now *entry[A] // without and with the events of the round
+}
+
+// indexIn returns where the view is in attempt.views, or -1.
+func (v *View[E, A]) indexIn(a *attempt[E]) int {
+	return slices.IndexFunc(a.views, func(used usedView[E]) bool {
+		u, ok := used.(*viewUse[E, A])
+		return ok && u.view == v
+	})
 }
 
 // mostUnread is how many events of this process an entry has before the view reads them.
-const mostUnread = pageSize - 1
+const mostUnread = engine.PageSize - 1
 
 // use returns the state of a key after the events of an attempt until now.
-func (v *View[E, A]) use(ctx context.Context, a *attempt[E], key string) (State[A], *viewUse[E, A], error) {
+func (v *View[E, A]) use(ctx context.Context, a *attempt[E], key string) (s State[A], err error) {
 	if v.stream != a.stream {
-		return State[A]{}, nil, fmt.Errorf("%w: the view %q was made from another Stream value: use the one that you gave to NewView", eventstore.ErrArgument, v.cfg.Name)
+		return s, fmt.Errorf("%w: the view %q was made from another Stream value: use the one that you gave to NewView", eventstore.ErrArgument, v.cfg.Name)
 	}
 	if own := v.streamKey(key); own != a.key {
-		return State[A]{}, nil, fmt.Errorf("%w: the events for the key %q of the view %q are in %q: call Save with the key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
+		return s, fmt.Errorf("%w: the events for the key %q of the view %q are in %q: call Save with the key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
 	}
-	en, checked := v.cache.get(a.key), false
-	if en == nil || a.refused || en.last < a.last || en.read != nil && en.last-en.read.last >= mostUnread {
-		var err error
-		if en == nil {
+	i := v.indexIn(a)
+	if i < 0 {
+		en := v.cache.Get(a.key)
+		isOld := en == nil || a.turn.IsOld(en.Mark) || en.read != nil && en.Last-en.read.Last >= mostUnread
+		if isOld {
 			en, err = v.latest(ctx, a.key)
-		} else {
-			en, err = v.refresh(ctx, a.key, en)
+		}
+		if err == nil {
+			err = a.turn.Use(en.Mark, isOld)
 		}
 		if err != nil {
-			return State[A]{}, nil, err
+			return s, err
 		}
-		checked = true
+		i, a.views = len(a.views), append(a.views, &viewUse[E, A]{v, a.key, en, en})
 	}
-	switch {
-	case a.last == en.last:
-		a.checked = a.checked || checked
-	case a.last != unknown && a.checked: // another writer has just stored events
-		return State[A]{}, nil, &eventstore.WrongExpectedVersionError{Expected: eventstore.ExpectedVersion(a.last), Actual: eventstore.ExpectedVersion(en.last)}
-	case a.last != unknown:
-		a.last, a.checked = en.last, checked
-		return State[A]{}, nil, errOutdated
-	default:
-		a.setLast(en.last)
-		a.checked = checked
-	}
-	use := &viewUse[E, A]{v, a, en}
-	a.used = append(a.used, use)
-	if len(a.events) > 0 {
-		en = use.withNewEvents()
-	}
-	return v.state(en, key), use, nil
+	a.views[i] = a.views[i].with(a.numbered())
+	return v.state(a.views[i].(*viewUse[E, A]).now, key), nil
 }
 
-// withNewEvents returns the entry with the events of the attempt.
-func (u *viewUse[E, A]) withNewEvents() *entry[A] {
-	next := u.entry.copy()
+func (u *viewUse[E, A]) with(events []typed.Event[E]) usedView[E] {
+	events = events[u.now.Last-u.stored.Last:]
+	if len(events) == 0 {
+		return u
+	}
+	next := u.now.copy()
 	if next.read == nil {
-		next.read = u.entry
+		next.read = u.stored
 	}
-	for _, e := range u.attempt.events {
+	for _, e := range events {
 		next.include(e.Event)
-		u.view.add(next, u.attempt.key, e)
+		u.view.add(next, u.key, e)
 	}
-	return next
+	return &viewUse[E, A]{u.view, u.key, u.stored, next}
 }
 
-func (u *viewUse[E, A]) check(ctx context.Context) (last int64, err error) {
-	en, err := u.view.refresh(ctx, u.attempt.key, u.entry)
-	if err != nil {
-		return 0, err
-	}
-	u.entry = en
-	return en.last, nil
-}
-
-func (u *viewUse[E, A]) stored() {
-	next := u.withNewEvents()
-	u.view.cache.replace(u.attempt.key, u.entry, next)
-	u.entry = next
+func (u *viewUse[E, A]) commit() bool {
+	u.view.cache.Replace(u.key, u.stored, u.now)
+	return u.view.due(u.now) && !u.view.outage.lasts()
 }
 
 func (u *viewUse[E, A]) saveSnapshot(ctx context.Context) {
-	if u.view.due(u.entry) && !u.view.outage.lasts() {
-		limited, cancel := context.WithTimeoutCause(ctx, u.view.cfg.SnapshotTimeout, errSnapshotTimeout)
-		defer cancel()
-		defer u.view.outage.note(ctx, limited)
-		if _, err := u.view.refresh(limited, u.attempt.key, u.entry); err != nil { // refresh stores it
-			u.view.warn(ctx, "store", u.attempt.key, err)
-		}
+	limited, cancel := context.WithTimeoutCause(ctx, u.view.cfg.SnapshotTimeout, errSnapshotTimeout)
+	defer cancel()
+	defer u.view.outage.note(ctx, limited)
+	if _, err := u.view.refresh(limited, u.key, u.now); err != nil { // refresh stores it
+		u.view.warn(ctx, "store", u.key, err)
 	}
 }

@@ -49,9 +49,13 @@ func NewValues[V any](storage Storage, category string, opts ...StreamOption) *V
 			if inserted, ok := e.Value.(valueInserted[V]); ok {
 				return s.With(inserted.value)
 			}
+			if e.Original().Number > 0 { // the view may not have read the value that was deleted
+				s.Status = StatusValue
+			}
 			return s.Delete()
 		},
 	})
+	view.tail = 1
 	return &Values[V]{view, view}
 }
 
@@ -92,6 +96,16 @@ func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperati
 			return nil, nil
 		}
 	}, opts)
+	if err == nil && u.earlier != nil {
+		switch u.before, err = s.view.repeated(ctx, key, u.earlier.First-1); {
+		case !u.after.Exists():
+			kind = Deleted
+		case u.before.Exists():
+			kind = Updated
+		default:
+			kind = Inserted
+		}
+	}
 	if err != nil {
 		return Change[V]{}, err
 	}

@@ -1,17 +1,18 @@
 package eventsrc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"log/slog"
-	"math"
 	"reflect"
 	"strings"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 	"github.com/goeventstore/eventstore/internal/quickjson"
 	"github.com/goeventstore/eventstore/internal/transport"
@@ -62,8 +63,10 @@ type ViewConfig[E, A any] struct {
 	// deleted needs AllowTruncated too, also after it was written again.
 	AllowTruncated bool
 
-	// CacheSize is the number of streams whose values stay in memory. Default: 10,000.
-	CacheSize int
+	// CacheSize is the number of streams whose values stay in memory, and CacheBytes is how much memory they may need. The
+	// view also keeps the last value that is too large by itself. Default: 10,000 and 64 MiB.
+	CacheSize  int
+	CacheBytes int
 	// Logger gets a warning when a snapshot cannot be stored or read. Default: the logger of the client of the events
 	// or of the snapshots. Without a client, slog.Default() gets at most 10 warnings a minute.
 	Logger *slog.Logger
@@ -75,8 +78,8 @@ type View[E, A any] struct {
 	stream *Stream[E]
 	cfg    ViewConfig[E, A]
 	decode func(data []byte) (A, error)
-	cache  cache[A]
-	loads  turns // so that only one goroutine reads all events of a stream
+	cache  engine.Cache[*entry[A]]
+	tail   int64 // the value needs only so many of the last events. 0: all
 	outage outage
 
 	// version is that of the epochs: ViewConfig.Version and a checksum of the fields of the value. That of the snapshots also
@@ -100,15 +103,8 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	if cfg.Logger == nil {
 		cfg.Logger = defaultLogger(stream.storage, cfg.Snapshots)
 	}
-	if cfg.SnapshotEvery == 0 {
-		cfg.SnapshotEvery = 100
-	}
-	if cfg.CacheSize == 0 {
-		cfg.CacheSize = 10_000
-	}
-	if cfg.SnapshotTimeout == 0 {
-		cfg.SnapshotTimeout = 2 * time.Second
-	}
+	cfg.SnapshotEvery, cfg.SnapshotTimeout = cmp.Or(cfg.SnapshotEvery, 100), cmp.Or(cfg.SnapshotTimeout, 2*time.Second)
+	cfg.CacheSize, cfg.CacheBytes = cmp.Or(cfg.CacheSize, 10_000), cmp.Or(cfg.CacheBytes, engine.DefaultCacheBytes)
 	switch {
 	case cfg.Evolve == nil && cfg.EvolveState == nil:
 		invalid("set Evolve or EvolveState")
@@ -121,14 +117,14 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	}
 	for name, value := range map[string]int64{
 		"SnapshotEvery": int64(cfg.SnapshotEvery), "SnapshotBytes": int64(cfg.SnapshotBytes), "CacheSize": int64(cfg.CacheSize),
-		"SnapshotAfter": int64(cfg.SnapshotAfter), "SnapshotTimeout": int64(cfg.SnapshotTimeout),
+		"SnapshotAfter": int64(cfg.SnapshotAfter), "SnapshotTimeout": int64(cfg.SnapshotTimeout), "CacheBytes": int64(cfg.CacheBytes),
 	} {
 		if value < 0 {
 			invalid("%s must not be negative, got %d", name, value)
 		}
 	}
 	v := &View[E, A]{stream: stream, cfg: cfg, decode: quickjson.For[A]()}
-	v.cache.size = cfg.CacheSize
+	v.cache = engine.Cache[*entry[A]]{MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(*entry[A]) int { return 1 }}
 	if cfg.Snapshots != nil {
 		shape, err := jsonshape.Of(reflect.TypeFor[A]())
 		if err != nil {
@@ -159,41 +155,29 @@ func (v *View[E, A]) streamKey(key string) string {
 	return key
 }
 
-// everything is the span of all events.
-func everything[E, A any]() span[E, A] { return span[E, A]{until: math.MaxInt64} }
-
 // latest returns the entry of a stream with all its events, and reads what is missing.
 func (v *View[E, A]) latest(ctx context.Context, key string) (*entry[A], error) {
-	known := v.cache.get(key)
-	if known == nil {
-		turn, err := v.loads.enter(ctx, key)
-		if err != nil {
-			return nil, err
-		}
-		defer turn.leave()
-		known = v.cache.get(key)
-	}
-	return v.refresh(ctx, key, known)
+	return v.cache.Load(ctx, key, func(known *entry[A]) (*entry[A], error) { return v.refresh(ctx, key, known) })
 }
 
 // refresh is latest for a caller that has the entry in memory, which may be nil.
 func (v *View[E, A]) refresh(ctx context.Context, key string, known *entry[A]) (*entry[A], error) {
-	next, err := (*entry[A])(nil), errOtherEvents
+	next, err := (*entry[A])(nil), engine.ErrOtherEvents
 	if known != nil {
-		next, err = v.advance(ctx, key, known, everything[E, A]())
+		next, err = v.advance(ctx, key, known, v.until(engine.End))
 	}
-	if errors.Is(err, errOtherEvents) || errors.Is(err, ErrTruncated) {
-		next, err = v.load(ctx, key, everything[E, A]())
+	if errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated) {
+		next, err = v.load(ctx, key, v.until(engine.End))
 	}
 	if err != nil {
-		if next != nil && (known == nil || next.last > known.last) {
-			v.cache.replace(key, known, next) // the next call continues there
+		if next != nil && (known == nil || next.Last > known.Last) {
+			v.cache.Replace(key, known, next) // the next call continues there
 		}
 		return nil, err
 	}
-	if known != nil && known.read == nil && known.last == next.last {
+	if known != nil && known.read == nil && known.Mark == next.Mark {
 		next = known
-	} else if !v.cache.replace(key, known, next) {
+	} else if !v.cache.Replace(key, known, next) {
 		return next, nil
 	}
 	return v.saveSnapshot(ctx, key, next), nil
@@ -219,7 +203,7 @@ func (v *View[E, A]) load(ctx context.Context, key string, s span[E, A]) (*entry
 	}
 	switch {
 	case err == errNoSnapshot && v.cfg.AllowTruncated: //nolint:errorlint // there is really none
-		s.gaps = true
+		s.Gaps = true
 		return v.advance(ctx, key, v.noEvents(key), s)
 	case err == errNoSnapshot || errors.Is(err, errEpochVersion): //nolint:errorlint // as above
 		return nil, fmt.Errorf("%w, and %w", truncated, err)
@@ -234,7 +218,7 @@ var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 // errNoSnapshot if there is none that fits. It then also has the reason why a snapshot could not be used.
 func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], epochs bool) (*entry[A], error) {
 	none := errNoSnapshot
-	for en, err := range v.stored(ctx, key, s.until, epochs) {
+	for en, err := range v.stored(ctx, key, s.Until, epochs) {
 		if err != nil {
 			if !errors.Is(err, errEpochVersion) {
 				v.warn(ctx, "read", key, err)
@@ -243,7 +227,7 @@ func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], e
 			continue
 		}
 		next, err := v.advance(ctx, key, en, s)
-		if !errors.Is(err, errOtherEvents) && !errors.Is(err, ErrTruncated) {
+		if !errors.Is(err, engine.ErrOtherEvents) && !errors.Is(err, ErrTruncated) {
 			return next, err
 		}
 	}
@@ -259,7 +243,7 @@ func (v *View[E, A]) warn(ctx context.Context, operation, key string, err error)
 // defaultLogger returns the default of ViewConfig.Logger.
 func defaultLogger(events Storage, snapshots SnapshotStorage) *slog.Logger {
 	if s, ok := events.(clientStorage); ok {
-		return s.client.Transport().Logger()
+		return s.Client.Transport().Logger()
 	}
 	if s, ok := snapshots.(clientSnapshots); ok {
 		return s.client.Transport().Logger()

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 )
@@ -52,7 +54,7 @@ func (v *View[E, A]) saveSnapshot(ctx context.Context, key string, en *entry[A])
 	}
 	saved := en.copy()
 	saved.age = snapshotAge{} // also if it cannot be stored, so that not every call tries it
-	if !v.cache.replace(key, en, saved) {
+	if !v.cache.Replace(key, en, saved) {
 		return en
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, v.cfg.SnapshotTimeout, errSnapshotTimeout)
@@ -94,7 +96,7 @@ func (o *outage) note(ctx, limited context.Context) {
 var errSnapshotTimeout = errors.New("the storage for snapshots did not answer within SnapshotTimeout")
 
 func (v *View[E, A]) snapshotOf(en *entry[A]) (Snapshot, error) {
-	s := Snapshot{Sequence: en.last, Event: en.id, Time: en.time, Version: v.version, Values: make(map[string]SnapshotValue)}
+	s := Snapshot{Sequence: en.Last, Event: en.ID, Time: en.time, Version: v.version, Values: make(map[string]SnapshotValue)}
 	var failed error
 	add := func(key string, state State[A]) {
 		value := SnapshotValue{Sequence: state.Sequence, Time: state.Time, Deleted: state.Status == StatusDeleted}
@@ -161,7 +163,7 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, epochs
 		}
 		for _, kind := range kinds {
 			for s, err := range v.limited(ctx, limit, snapshotName(v.snapshotName(), kind, key)) {
-				if err == nil && (s.Sequence > until || kind == kindSnapshot && s.Version != v.snapshotVersion) {
+				if err == nil && (s.Sequence > until || s.Event == uuid.Nil || kind == kindSnapshot && s.Version != v.snapshotVersion) {
 					continue
 				}
 				var en *entry[A]
@@ -201,7 +203,8 @@ func (v *View[E, A]) limited(ctx context.Context, limit time.Duration, name stri
 
 // restore returns the entry of a snapshot, or of an epoch that may have another version.
 func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
-	en := &entry[A]{name: v.stream.name(key), last: s.Sequence, id: s.Event, time: s.Time}
+	en := v.noEvents(key)
+	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
 	if s.Sequence < 0 {
 		return nil, fmt.Errorf("%w: the snapshot has the sequence %d", eventstore.ErrArgument, s.Sequence)
 	}

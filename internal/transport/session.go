@@ -40,5 +40,11 @@ func (s Session) WithFilter(do func(serverFilters bool) error) error { return s.
 // FirstPage returns how many events the first page of a stream may have; see PageSizes.
 func (s Session) FirstPage(stream string) int { return int(s.t.PageSizes.First(stream)) }
 
+// Connection returns a number that grows when the client loses its connection, and before it uses a new one.
+func (s Session) Connection() int64 { return s.t.connection.Load() }
+
+// Batches reports whether appends may share a request.
+func (s Session) Batches() bool { return s.t.batches.Load() }
+
 // Logger returns the logger of the client.
 func (s Session) Logger() *slog.Logger { return s.t.Logger }

@@ -168,6 +168,7 @@ func (t *Transport) publish(c *conn.Conn) {
 	case <-t.hints: // drop a hint about the previous connection
 	default:
 	}
+	t.connection.Add(1)
 	t.queueDelayed()
 	for call := t.queue.first(); call != nil; call = t.queue.first() {
 		if !call.sendOn(c) {
@@ -191,6 +192,7 @@ func (t *Transport) markDisconnected(c *conn.Conn, cause error) {
 	t.mu.Lock()
 	t.live.Store(nil)
 	if c != nil {
+		t.connection.Add(1)
 		t.past.add(c)
 	}
 	closed := t.closed

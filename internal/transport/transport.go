@@ -44,9 +44,10 @@ type Transport struct {
 	authRefused bool               // the last server rejected the credentials; for the supervisor only
 	greeting    int64              // bytes that the present connection received before its first call; for the supervisor only
 	reconnects  atomic.Int64
-	hasCluster  atomic.Bool // a reply has shown that the node belongs to a cluster
-	batches     atomic.Bool // a copy of streams.server.Batches, which can be read without the lock
-	draining    atomic.Bool // Shutdown was called
+	connection  atomic.Int64 // see Session.Connection
+	hasCluster  atomic.Bool  // a reply has shown that the node belongs to a cluster
+	batches     atomic.Bool  // a copy of streams.server.Batches, which can be read without the lock
+	draining    atomic.Bool  // Shutdown was called
 
 	mu      sync.Mutex // guards the fields below
 	closed  bool

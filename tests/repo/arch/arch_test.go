@@ -67,13 +67,14 @@ var table = []row{
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
 	{pkg: "typed", imports: []string{".", "listener", "internal/quickjson"}, tests: []string{"subscription", "persistent", "listener/boltstore"}},
-	{pkg: "atomicstore", imports: []string{".", "typed", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
+	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause"}, tests: []string{"eventsrc"}},
+	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
-			"internal/transport",
+			"internal/transport", "internal/engine",
 		},
 		tests: []string{"eventsrc/storagetest"},
 	},
@@ -167,7 +168,10 @@ var table = []row{
 	{pkg: "chief/chiefpb"},
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
-	{pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/unary"}, tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages"}},
+	{
+		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/unary", "internal/engine"},
+		tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages", "atomicstore", "eventsrc", "typed"},
+	},
 	{
 		pkg: "chief/chieftyped", imports: []string{"chief/chiefpb"},
 		tests: []string{"chief", "chief/chieftest", "chief/readside", "chief/internal/cospb"},

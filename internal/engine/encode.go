@@ -1,0 +1,67 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// NewEvents are encoded events, and the same events as a reader gets them.
+type NewEvents[E any] struct {
+	Data    typed.NewEvents
+	decoded []typed.Event[E]
+	ownIDs  bool
+}
+
+// Encode encodes the events of a request, and lets options change them. It also decodes them again: an event that cannot be
+// read back would make all later reads fail.
+func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
+	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
+) (n NewEvents[E], err error) {
+	registry = registry.WithContext(ctx)
+	n.Data = registry.EncodeContext(ctx, values...)
+	if len(options) > 0 {
+		made := slices.Clone(n.Data)
+		for _, change := range options {
+			n.Data = change(n.Data)
+		}
+		n.ownIDs = !slices.EqualFunc(made, n.Data, func(a, b eventstore.EventData) bool { return a.ID == b.ID })
+	}
+	if r.ID != "" {
+		n.Data = n.Data.With(e.Requests.key, r.ID)
+	}
+	n.decoded = make([]typed.Event[E], len(n.Data))
+	for i := range n.Data {
+		data := &n.Data[i]
+		if err := data.Err(); err != nil {
+			return n, err
+		}
+		if data.ID == uuid.Nil {
+			*data = data.WithNewID()
+		}
+		event := &eventstore.Event{Stream: r.Stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
+		if n.decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); err != nil {
+			return n, fmt.Errorf("the new event cannot be read back, correct its encoding: %w", err)
+		}
+	}
+	return n, nil
+}
+
+// Add appends the events to a list, as they will be stored after the event with the number last. The server does not return
+// their time. So it is that of this computer, until a program reads them.
+func Add[E, S any](t *Turn[S], list []typed.Event[E], n NewEvents[E], last int64) []typed.Event[E] {
+	t.ownIDs = t.ownIDs || n.ownIDs
+	now := time.Now().UTC()
+	for i, e := range n.decoded {
+		event := *e.Event // a state from an earlier attempt can still have the original
+		event.Number, event.Created, e.Event = last+1+int64(i), now, &event
+		list = append(list, e)
+	}
+	return list
+}

@@ -1,0 +1,346 @@
+package engine
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// The limits of a round. No further caller gets the turn when it has reached one of the first three.
+const (
+	mostCallers = 256
+	mostBytes   = 256 << 10
+	mostTime    = 10 * time.Millisecond
+	// After cutTime the round is sent without the caller that still decides. That one decides again in the next round.
+	cutTime = 100 * time.Millisecond
+)
+
+// queue has the callers of one stream. It exists while it has a round.
+type queue[S any] struct {
+	stream  string
+	round   *round[S]
+	waiting list.List   // of *caller[S], the next one first
+	fresh   bool        // see progress
+	watch   *time.Timer // looks for slow callers; nil until a caller has waited
+}
+
+// round has the callers that share an append.
+type round[S any] struct {
+	progress[S]
+	stream   string
+	queue    *queue[S]  // nil after the queue has lost its patience
+	admits   uint64     // the last arrival before the round began
+	deciding *caller[S] // nil when the round is sent
+	members  []member[S]
+	present  int // members that have not left
+	events   []eventstore.EventData
+	bytes    int
+	cancel   context.CancelFunc // ends a shared append
+}
+
+// member is a caller that has decided. Its events are round.events[from:to].
+type member[S any] struct {
+	*caller[S]
+	from, to int
+}
+
+// phase says where a caller is:
+//
+//	waiting   -> deciding  it gets the turn
+//	deciding  -> decided   the round has accepted its events
+//	deciding  -> waiting   it is too slow for the earlier callers
+//	decided   -> waiting   the events are not stored, and a further attempt can store them
+//	decided   -> tidying   the events are stored, and the caller runs the function of Engine.Commit
+//	any       -> done      it has its result, or leaves
+type phase int
+
+const (
+	waiting phase = iota
+	deciding
+	decided
+	tidying
+	done
+)
+
+// place is the part of a caller that Engine.mu guards.
+type place[S any] struct {
+	phase     phase
+	arrival   uint64
+	element   *list.Element // in the queue, while waiting
+	round     *round[S]     // while deciding, decided or tidying
+	hasEvents bool          // in that round
+	alone     bool          // it shares no round
+	conflict  *conflict     // for its next turn
+	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
+}
+
+func (p *place[S]) set(to phase) {
+	p.phase = to
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+}
+
+// enter puts a new caller into its queue.
+func (e *Engine[S]) enter(c *caller[S]) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	q := e.queueOf(c.Stream)
+	if n := q.waiting.Len(); e.MaxWaiting > 0 && n >= e.MaxWaiting {
+		return e.Full(n)
+	}
+	e.arrivals++
+	if c.arrival = e.arrivals; q.round == nil {
+		e.begin(q, c)
+		return nil
+	}
+	c.element = q.waiting.PushBack(c)
+	if q.watch == nil {
+		q.watch = time.AfterFunc(cutTime/2, func() { e.watch(q) })
+	}
+	return nil
+}
+
+func (e *Engine[S]) queueOf(stream string) *queue[S] {
+	q := e.queues[stream]
+	if q == nil {
+		if q = (&queue[S]{stream: stream}); e.queues == nil {
+			e.queues = make(map[string]*queue[S])
+		}
+		e.queues[stream] = q
+	}
+	return q
+}
+
+// begin begins a round with its first caller.
+func (e *Engine[S]) begin(q *queue[S], first *caller[S]) {
+	q.round = &round[S]{stream: q.stream, queue: q, admits: e.arrivals}
+	q.round.base.Last, q.round.fresh = Unknown, q.fresh
+	q.round.give(first)
+}
+
+func (r *round[S]) give(c *caller[S]) {
+	r.deciding, c.round = c, r
+	c.set(deciding)
+}
+
+// release lets the queue of a round go on.
+func (e *Engine[S]) release(r *round[S]) {
+	if q := r.queue; q != nil {
+		r.queue = nil
+		e.serve(q)
+	}
+}
+
+// serve begins the next round of a queue, or removes the queue.
+func (e *Engine[S]) serve(q *queue[S]) {
+	if first := q.waiting.Front(); first != nil {
+		e.begin(q, q.waiting.Remove(first).(*caller[S]))
+		return
+	}
+	if q.round = nil; q.watch != nil {
+		q.watch.Stop()
+	}
+	delete(e.queues, q.stream)
+}
+
+// await waits until the caller has the turn. It returns nil when the caller has its result.
+func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for c.phase == waiting || c.phase == decided {
+		if ctx.Err() != nil {
+			err := fmt.Errorf("wait for other callers: %w", pause.ContextError(ctx, nil))
+			if c.phase == decided && c.hasEvents {
+				err = unknown(c.Stream, pause.ContextError(ctx, nil))
+			}
+			e.remove(c)
+			return nil, err
+		}
+		if c.wake == nil {
+			c.wake = make(chan struct{}, 1)
+		}
+		e.mu.Unlock()
+		select {
+		case <-c.wake:
+		case <-ctx.Done():
+		}
+		e.mu.Lock()
+	}
+	if c.phase != deciding {
+		return nil, nil //nolint:nilnil // see above
+	}
+	r := c.round
+	t := &Turn[S]{progress: r.progress, engine: e, caller: c, round: r, conflict: c.conflict, isFirst: len(r.members) == 0}
+	c.conflict = nil
+	return t, nil
+}
+
+// accept adds the result of Decide to the round. It returns true if the caller is alone, and must send the round.
+func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventData, outdated error) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r := t.round
+	if r.deciding != c {
+		return false
+	}
+	if c.alone = c.alone || t.ownIDs; c.alone && !t.isFirst { // a server recognizes repeated events only at the start of an append
+		e.cut(r)
+		return false
+	}
+	r.progress, r.deciding = t.progress, nil
+	if c.ID != "" && len(events) > 0 {
+		r.requests = append(r.requests, request{c.ID, Earlier{t.Last() + 1, t.Last() + int64(len(events))}})
+	}
+	r.members = append(r.members, member[S]{c, r.count, r.count + len(events)})
+	if r.events == nil {
+		r.events = slices.Clip(events)
+	} else {
+		r.events = append(r.events, events...)
+	}
+	for i := range events {
+		r.bytes += len(events[i].Data) + len(events[i].Metadata)
+	}
+	r.count, r.present = len(r.events), r.present+1
+	c.phase, c.hasEvents = decided, len(events) > 0
+	switch {
+	case outdated != nil:
+		e.settle(r, outcome{err: outdated})
+	case t.isFirst && e.next(r) == nil:
+		return true
+	default:
+		e.proceed(r)
+	}
+	return false
+}
+
+// next returns the caller that gets the turn next in a round, or nil.
+func (e *Engine[S]) next(r *round[S]) *caller[S] {
+	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
+		return nil
+	}
+	c := r.queue.waiting.Front().Value.(*caller[S])
+	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
+		len(r.members) >= mostCallers || r.bytes >= mostBytes || time.Since(r.began) >= mostTime {
+		return nil
+	}
+	return c
+}
+
+// proceed gives the turn to the next caller, or sends the round in a goroutine that ends when all its callers have left.
+func (e *Engine[S]) proceed(r *round[S]) {
+	if r.deciding = nil; r.present == 0 {
+		e.release(r)
+		return
+	}
+	if c := e.next(r); c != nil {
+		r.queue.waiting.Remove(c.element)
+		r.give(c)
+		return
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.members[0].ctx))
+	r.cancel = cancel
+	go func() {
+		defer cancel()
+		e.send(ctx, r, true)
+	}()
+}
+
+// cut ends a round without the caller that has the turn, which stays the next one.
+func (e *Engine[S]) cut(r *round[S]) {
+	r.deciding.phase, r.deciding.element = waiting, r.queue.waiting.PushFront(r.deciding)
+	r.admits = 0
+	e.proceed(r)
+}
+
+// watch keeps a slow caller from holding up the others.
+func (e *Engine[S]) watch(q *queue[S]) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	r := q.round
+	if r == nil {
+		return
+	}
+	q.watch.Reset(cutTime / 2)
+	switch {
+	case r.deciding == nil:
+	case len(r.members) > 0:
+		if time.Since(r.began) >= cutTime {
+			e.cut(r)
+		}
+	case e.Patience > 0 && q.waiting.Len() > 0:
+		if since := r.deciding.calling.Load(); since != 0 && time.Now().UnixNano()-since >= int64(e.Patience) {
+			e.release(r)
+		}
+	}
+}
+
+// settle gives the callers of a round their results, or puts them back into the queue.
+func (e *Engine[S]) settle(r *round[S], o outcome) {
+	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
+	var first *caller[S] // of those that decide again
+	for _, m := range slices.Backward(r.members) {
+		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
+		switch {
+		case m.phase == done:
+		case o.err == nil || o.stored > 0 && m.to <= o.stored:
+			if m.last = o.first + int64(m.to) - 1; o.tidy == nil {
+				m.set(done)
+				continue
+			}
+			m.tidy, o.tidy = o.tidy, nil
+			m.set(tidying)
+		case isUnknown || !isConflict && len(r.members) == 1:
+			m.err, m.panicked = o.err, o.panicked
+			m.set(done)
+		default:
+			// Another caller can be the cause of a refusal, such as of an append that is too large.
+			m.alone = m.alone || !isConflict && !eventstore.MaybeApplied(o.err)
+			first, m.phase, m.element = m.caller, waiting, e.queueOf(r.stream).waiting.PushFront(m.caller)
+		}
+	}
+	if first != nil && isConflict && (r.checked || r.base.Last == Unknown) { // otherwise no other writer has been faster
+		first.conflict = &conflict{o.err, r.base.Last}
+	}
+	q := e.queues[r.stream]
+	if q != nil {
+		q.fresh = o.err != nil
+	}
+	switch {
+	case q != nil && q.round == nil:
+		e.serve(q)
+	case !slices.ContainsFunc(r.members, func(m member[S]) bool { return m.phase == tidying }):
+		e.release(r)
+	}
+}
+
+// leave removes a caller from wherever it is.
+func (e *Engine[S]) leave(c *caller[S]) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.remove(c)
+}
+
+func (e *Engine[S]) remove(c *caller[S]) {
+	was := c.phase
+	switch c.phase = done; was {
+	case waiting:
+		e.queues[c.Stream].waiting.Remove(c.element)
+	case deciding:
+		e.proceed(c.round)
+	case decided:
+		if c.round.present--; c.round.present == 0 && c.round.cancel != nil {
+			c.round.cancel()
+		}
+	case tidying:
+		e.release(c.round)
+	case done:
+	}
+}

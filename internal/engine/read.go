@@ -1,0 +1,190 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"runtime"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+)
+
+var (
+	// ErrTruncated says that a read needs events that were deleted.
+	ErrTruncated = errors.New("events were deleted")
+	// ErrOtherEvents says that the event of a Mark is not in the stream any more. It was truncated, or the stream was
+	// deleted, or the events come from a backup.
+	ErrOtherEvents = errors.New("the stream has other events than before")
+)
+
+// Truncated returns ErrTruncated for a stream whose first event has the number first.
+func Truncated(stream string, first int64) error {
+	return fmt.Errorf("%w: those of %q before %d", ErrTruncated, stream, first)
+}
+
+// Mark is the last event from which a state was computed.
+type Mark struct {
+	Last       int64     // its number, or -1
+	ID         uuid.UUID // zero if it is not known or was deleted
+	Connection int64     // Streams.Connection before the stream was seen to have it
+}
+
+// isSame reports whether two marks can be those of the same event.
+func (m Mark) isSame(other Mark) bool {
+	return m.Last == other.Last && (m.ID == other.ID || m.ID == uuid.Nil || other.ID == uuid.Nil)
+}
+
+// End is Span.Until for all events.
+const End = math.MaxInt64
+
+// Span is a part of a stream.
+type Span struct {
+	Until int64 // the number of its last event
+	Gaps  bool  // deleted events are left out. Otherwise they give ErrTruncated
+	Tail  int64 // only so many of its last events are needed. 0: all
+}
+
+// PageSize is how many events the first page of a read has at most. Further pages have up to eventstore.MaxPageSize.
+const PageSize = 500
+
+// Read calls add with the events of a span after a mark, one page at a time. It first checks that the stream still has the
+// event of the mark. It returns the mark after the pages that add has accepted, also with an error.
+func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, add func([]eventstore.ResolvedEvent) error) (Mark, error) {
+	connection, from, count := s.Connection(), at.Last+1, PageSize
+	if at.ID != uuid.Nil {
+		from--
+	}
+	if span.Tail > 0 {
+		count = int(min(span.Tail+1, PageSize))
+	}
+	page, err := s.ReadPage(ctx, stream, from, count)
+	switch {
+	case err != nil:
+		return at, err
+	case page.Last < at.Last, at.ID != uuid.Nil && idOf(page, at.Last) != at.ID:
+		return at, ErrOtherEvents
+	case at.ID != uuid.Nil:
+		page.Events = page.Events[1:]
+	}
+	at.Connection = connection
+	next := at.Last + 1
+	if first := min(page.Last, span.Until) + 1 - span.Tail; span.Tail > 0 && first >= from+int64(count) {
+		if page, err = s.ReadPage(ctx, stream, first, count); err != nil {
+			return at, err
+		}
+		next = first
+	}
+	for page, err := range pagesFrom(ctx, s, stream, page) {
+		if err != nil {
+			return at, err
+		}
+		n := 0
+		for ; n < len(page.Events) && next <= span.Until; n++ {
+			number := page.Events[n].Original().Number
+			if number != next && !span.Gaps {
+				err = Truncated(stream, number)
+			}
+			if next = number + 1; err != nil || number > span.Until {
+				break
+			}
+		}
+		if n > 0 {
+			if err := add(page.Events[:n]); err != nil {
+				return at, err
+			}
+			last := page.Events[n-1].Original()
+			at.Last, at.ID = last.Number, last.ID
+		}
+		switch {
+		case err != nil || next > span.Until:
+			return at, err
+		case !page.End || page.Last < next:
+		case span.Gaps: // the last events were deleted
+			at.Last, at.ID = page.Last, uuid.Nil
+		default:
+			return at, Truncated(stream, page.Last+1)
+		}
+	}
+	return at, nil
+}
+
+// idOf returns the id of the first event of a page if that has the number, and otherwise zero.
+func idOf(page eventstore.Page, number int64) uuid.UUID {
+	if len(page.Events) == 0 || page.Events[0].Original().Number != number {
+		return uuid.Nil
+	}
+	return page.Events[0].Original().ID
+}
+
+// Events returns the events of a stream from an event number on, up to its current end.
+func Events(ctx context.Context, storage Storage, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		first, err := storage.ReadPage(ctx, stream, from, PageSize)
+		if err != nil {
+			yield(eventstore.ResolvedEvent{}, err)
+			return
+		}
+		for page, err := range pagesFrom(ctx, storage, stream, first) {
+			if err != nil {
+				yield(eventstore.ResolvedEvent{}, err)
+				return
+			}
+			for _, e := range page.Events {
+				if !yield(e, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// pagesFrom returns a page and those after it. It reads the next page while the caller works with the current one.
+func pagesFrom(ctx context.Context, storage Storage, stream string, first eventstore.Page) iter.Seq2[eventstore.Page, error] {
+	return func(yield func(eventstore.Page, error) bool) {
+		page, err := first, error(nil)
+		for count, more := PageSize, true; !page.End && err == nil; {
+			count = min(2*count, eventstore.MaxPageSize)
+			if page.NextCount > 0 {
+				count = min(count, page.NextCount)
+			}
+			if page, err = readAhead(ctx, storage, stream, page, count, func() bool { more = yield(page, nil); return more }); !more {
+				return
+			}
+		}
+		yield(page, err)
+	}
+}
+
+// readAhead reads the page after one while work runs, and stops if work returns false. A panic of the storage reaches the
+// caller.
+func readAhead(ctx context.Context, storage Storage, stream string, after eventstore.Page, count int, work func() bool) (eventstore.Page, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var read struct {
+		page     eventstore.Page
+		err      error
+		returned bool
+		panicked any
+	}
+	done := make(chan struct{}) // closed by the goroutine
+	from, _ := after.Next.Number()
+	go func() {
+		defer close(done)
+		defer func() { read.panicked = recover() }()
+		read.page, read.err = storage.ReadPage(ctx, stream, from, count)
+		read.returned = true
+	}()
+	if !work() {
+		cancel()
+	}
+	if <-done; read.panicked != nil {
+		panic(read.panicked)
+	} else if !read.returned {
+		runtime.Goexit()
+	}
+	return read.page, read.err
+}

@@ -1,0 +1,187 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// RequestWindow is for how many further events a request is remembered, unless a package remembers all.
+const RequestWindow = 1000
+
+// CheckRequestID returns an error if the metadata of an event cannot store an id.
+func CheckRequestID(id string) error {
+	switch {
+	case id == "" || len(id) > 256:
+		return fmt.Errorf("%w: the RequestID must have 1 to 256 bytes, got %d", eventstore.ErrArgument, len(id))
+	case !utf8.ValidString(id):
+		return fmt.Errorf("%w: the RequestID %q is not valid UTF-8: encode its bytes, such as with encoding/hex", eventstore.ErrArgument, id)
+	}
+	return nil
+}
+
+// Earlier has the numbers of the first and the last event of a request.
+type Earlier struct{ First, Last int64 }
+
+type request struct {
+	id string
+	Earlier
+}
+
+// Requests finds the events of requests by their ids, which are in the metadata. It is not enough to compute the ids of the
+// events from them: a server that gets an id again replies that the event is stored, also if the data are not the same.
+type Requests struct {
+	key    string // in the metadata
+	window int64  // 0: all
+	cache  Cache[*index]
+}
+
+// NewRequests returns Requests that remember a request for window further events, or for ever with 0.
+func NewRequests(key string, window int64, cacheBytes int) *Requests {
+	r := &Requests{key: key, window: window}
+	r.cache.MaxBytes, r.cache.Weight = cacheBytes, func(*index) int { return 0 }
+	r.cache.Size = func(in *index) int { return in.size }
+	return r
+}
+
+// index has the requests of a stream up to a mark.
+type index struct {
+	Entry
+	size int
+	*ids
+}
+
+// ids is shared by the indexes of a stream, and only grows at its end. Nearly always only the caller with the turn uses it.
+type ids struct {
+	mu    sync.Mutex
+	byID  map[string]Earlier
+	order []request // the oldest first
+	last  int64     // the number of the last event that was added
+	cut   int64     // the number of the first event that was read, if the read has left out earlier ones
+	bytes int
+}
+
+// add adds events of a request. Those that it has already are ignored.
+func (s *ids) add(r request, window int64) {
+	const overhead = 100
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if r.Last <= s.last {
+		return
+	}
+	s.last = r.Last
+	if known, ok := s.byID[r.id]; ok && known.Last+1 == r.First {
+		r.First = known.First
+	}
+	s.byID[r.id], s.order, s.bytes = r.Earlier, append(s.order, r), s.bytes+len(r.id)+overhead
+	for ; window > 0 && s.order[0].Last < r.Last-window; s.order = s.order[1:] {
+		old := s.order[0]
+		if s.bytes -= len(old.id) + overhead; s.byID[old.id].Last == old.Last {
+			delete(s.byID, old.id)
+		}
+	}
+}
+
+func (s *ids) find(id string) (e Earlier, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, found = s.byID[id]
+	return e, found
+}
+
+// after returns an index with the same ids and a later mark.
+func (in *index) after(m Mark) *index {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return &index{Entry: Entry{Mark: m}, size: 400 + in.ids.bytes, ids: in.ids}
+}
+
+// Repeated returns the events of an earlier request with the id of the caller. They can also be those of this round.
+func (t *Turn[S]) Repeated(ctx context.Context) (e Earlier, found bool, err error) {
+	r, stream, id := t.engine.Requests, t.caller.Stream, t.caller.ID
+	if id == "" {
+		return e, false, nil
+	}
+	if i := slices.IndexFunc(t.requests, func(r request) bool { return r.id == id }); i >= 0 {
+		return t.requests[i].Earlier, true, nil
+	}
+	in := r.cache.Get(stream)
+	isOld := in == nil || t.IsOld(in.Mark)
+	if isOld && t.Last()-int64(t.count) == -1 { // a new stream has no requests
+		in, isOld = newIndex().after(t.base), false
+		r.cache.Replace(stream, r.cache.Get(stream), in)
+	}
+	if isOld {
+		if in, err = r.read(ctx, t.engine.Streams, stream, in, r.window); err != nil {
+			return e, false, err
+		}
+	}
+	if e, found = in.find(id); found && e.First == in.cut { // the request may have earlier events
+		if in, err = r.read(ctx, t.engine.Streams, stream, nil, 0); err != nil {
+			return e, false, err
+		}
+		e, found = in.find(id)
+	}
+	if found && e.Last > in.Last { // another round has just stored it
+		return e, false, errOutdated
+	}
+	return e, found, t.Use(in.Mark, isOld)
+}
+
+func newIndex() *index {
+	return &index{Entry: Entry{Mark: Mark{Last: -1}}, ids: &ids{byID: make(map[string]Earlier), last: -1, cut: -1}}
+}
+
+// read returns the index up to the end of the stream. It needs only the events in the window.
+func (r *Requests) read(ctx context.Context, streams *Streams, stream string, known *index, window int64) (*index, error) {
+	in, span := known, Span{Until: End, Gaps: true}
+	if in == nil {
+		if in = newIndex(); window > 0 {
+			span.Tail = window + 1
+		}
+	}
+	m, err := streams.Read(ctx, stream, in.Mark, span, func(events []eventstore.ResolvedEvent) error {
+		if first := events[0].Original().Number; span.Tail > 0 && first > 0 {
+			in.cut = first
+		}
+		span.Tail = 0
+		for _, e := range events {
+			if stored := e.Original(); bytes.Contains(stored.Metadata, []byte(r.key)) {
+				var metadata map[string]json.RawMessage
+				var id string
+				if json.Unmarshal(stored.Metadata, &metadata) == nil && json.Unmarshal(metadata[r.key], &id) == nil {
+					in.add(request{id, Earlier{stored.Number, stored.Number}}, r.window)
+				}
+			}
+		}
+		return nil
+	})
+	if errors.Is(err, ErrOtherEvents) {
+		return r.read(ctx, streams, stream, nil, window)
+	}
+	if err != nil {
+		return nil, err
+	}
+	in = in.after(m)
+	r.cache.Replace(stream, r.cache.Get(stream), in)
+	return in, nil
+}
+
+// commit adds the requests of a round that has stored events after base.
+func (r *Requests) commit(stream string, base Mark, events []eventstore.EventData, requests []request) {
+	in := r.cache.Get(stream)
+	if in == nil || !in.isSame(base) || in.Connection != base.Connection {
+		return // the next request with an id reads them
+	}
+	for _, stored := range requests {
+		in.add(stored, r.window)
+	}
+	r.cache.Replace(stream, in, in.after(Mark{base.Last + int64(len(events)), events[len(events)-1].ID, base.Connection}))
+}

@@ -1,0 +1,136 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// outcome says what has become of the events of a round.
+type outcome struct {
+	first int64 // the number of the first one
+	// stored is how many of them are known to be stored. If there are some, the others are known not to be.
+	stored   int
+	err      error // nil if the whole round is confirmed
+	panicked any
+	tidy     func(context.Context)
+}
+
+// unknown returns an error for which eventstore.MaybeApplied is true.
+func unknown(stream string, err error) error {
+	return &eventstore.OpError{Op: "append", Stream: stream, Unknown: true, Err: err}
+}
+
+var (
+	errStopped   = errors.New("the storage has panicked or ended its goroutine")
+	errOtherPast = errors.New("the server has other events than those of the decision, such as from a backup. The new events follow them")
+)
+
+// send confirms a round, and settles it. In the goroutine of a shared round, it passes a panic on to the callers.
+func (e *Engine[S]) send(ctx context.Context, r *round[S], isShared bool) {
+	o := outcome{err: errStopped}
+	defer func() {
+		if errors.Is(o.err, errStopped) {
+			if o.err = unknown(r.stream, errStopped); isShared {
+				o.panicked = recover()
+			}
+		}
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.settle(r, o)
+	}()
+	base := r.base
+	o = e.Streams.confirm(ctx, r.stream, &base, r.checked, r.events)
+	// The numbers differ if the stream was deleted, or if the server has recognized the ids.
+	if o.err != nil || len(r.events) == 0 || o.first != base.Last+1 || base.Last == Unknown {
+		return
+	}
+	if e.Requests != nil {
+		e.Requests.commit(r.stream, base, r.events, r.requests)
+	}
+	if e.Commit != nil {
+		o.tidy = e.Commit(r.stream, r.State)
+	}
+}
+
+// confirm appends events after base. Without events it makes sure that base is the last event, unless that was checked.
+func (s *Streams) confirm(ctx context.Context, stream string, base *Mark, checked bool, events []eventstore.EventData) outcome {
+	connection := s.Connection()
+	if len(events) == 0 && !checked || base.ID != uuid.Nil && base.Connection != connection {
+		page, err := s.ReadPage(ctx, stream, max(base.Last, 0), 1)
+		switch {
+		case err != nil:
+			return outcome{err: err}
+		case base.Last == Unknown:
+			return outcome{first: page.Last + 1}
+		case page.Last != base.Last || base.ID != uuid.Nil && idOf(page, base.Last) != base.ID:
+			return outcome{err: errOutdated}
+		}
+	}
+	if base.Connection = connection; len(events) == 0 {
+		return outcome{first: base.Last + 1}
+	}
+	written, err := s.Append(ctx, stream, eventstore.ExpectedVersion(base.Last), events)
+	o := outcome{err: err}
+	switch {
+	case err == nil:
+		o.first, o.stored = int64(written.Last)+1-int64(len(events)), len(events)
+	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
+		o = s.find(ctx, stream, base.Last, events, err)
+	}
+	if o.stored > 0 && base.ID != uuid.Nil && s.Connection() != connection { // the client may have sent it to a restored server
+		page, err := s.ReadPage(ctx, stream, base.Last, 1)
+		if id := idOf(page, base.Last); err == nil && id != uuid.Nil && id != base.ID {
+			err = errOtherPast
+		}
+		if err != nil {
+			return outcome{err: unknown(stream, fmt.Errorf("check the earlier events after a reconnect: %w", err))}
+		}
+	}
+	return o
+}
+
+// searched is how many events of other writers find looks through for an append with Any.
+const searched = 1000
+
+// find looks for the ids of events whose append has had an unknown outcome. If the stream has nothing in their place, the
+// outcome stays unknown, because the request may still arrive.
+func (s *Streams) find(ctx context.Context, stream string, last int64, events []eventstore.EventData, cause error) outcome {
+	o, from := outcome{first: last + 1, err: cause}, last+1
+	if last == Unknown {
+		page, err := s.ReadPage(ctx, stream, 0, 1)
+		if err != nil {
+			return o
+		}
+		from = max(0, page.Last+1-int64(len(events))-searched)
+	}
+	for e, err := range Events(ctx, s, stream, from) {
+		if err != nil {
+			return outcome{err: cause}
+		}
+		stored := e.Original()
+		if last == Unknown && o.stored == 0 {
+			if o.first = stored.Number; stored.ID != events[0].ID {
+				continue
+			}
+		}
+		switch i := stored.Number - o.first; {
+		case i < int64(len(events)) && stored.ID == events[i].ID:
+			if o.stored = int(i) + 1; o.stored == len(events) {
+				o.err = nil
+				return o
+			}
+		case i != int64(o.stored): // the events in their place were deleted
+			return outcome{err: cause}
+		case i == 0:
+			return outcome{err: errOutdated}
+		default:
+			return o
+		}
+	}
+	return o
+}

@@ -1,0 +1,147 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// Storage has the methods of eventsrc.Storage that the engine needs.
+type Storage interface {
+	Append(ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData) (eventstore.WriteResult, error)
+	ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error)
+}
+
+// longestKey leaves room for a category and a view in the stream names that PostgreSQL and DynamoDB accept.
+const longestKey = 1024
+
+// CheckLength returns an error if a key or a scope is too long.
+func CheckLength(what, key string) error {
+	if len(key) > longestKey {
+		return fmt.Errorf("%w: the %s has %d bytes, and at most %d are allowed: use a hash of it", eventstore.ErrArgument, what, len(key), longestKey)
+	}
+	return nil
+}
+
+// Server is the Storage of a client.
+type Server struct {
+	Client *eventstore.Client
+	Calls  eventstore.CallOption
+}
+
+// OnServer returns a storage that uses the options for each request. It reads from the leader, because a follower can miss
+// the last events.
+func OnServer(client *eventstore.Client, opts ...eventstore.CallOption) Server {
+	return Server{client, eventstore.Options(append(slices.Clone(opts), eventstore.RequireLeader(true))...)}
+}
+
+// Append implements Storage.
+func (s Server) Append(
+	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
+) (eventstore.WriteResult, error) {
+	s.introduce(ctx)
+	return s.Client.Append(ctx, stream, expected, events, s.Calls)
+}
+
+// ReadPage implements Storage.
+func (s Server) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
+	s.introduce(ctx)
+	size := count
+	for {
+		page, err := s.Client.ReadPage(ctx, stream, eventstore.At(from), size, s.Calls)
+		switch {
+		case errors.Is(err, eventstore.ErrStreamNotFound):
+			return page, nil // Last is -1, or the number of the last event before the stream was deleted
+		case err != nil:
+			return page, err
+		case len(page.Events) > count:
+			page.Events, page.End = page.Events[:count], false
+			page.Next = eventstore.At(page.Events[count-1].Original().Number + 1)
+			return page, nil
+		case len(page.Events) > 0 || page.End:
+			return page, nil
+		}
+		from, _ = page.Next.Number() // the events before were deleted
+		size = eventstore.MaxPageSize
+	}
+}
+
+// introduce tells the Streams that has made a call which client serves it.
+func (s Server) introduce(ctx context.Context) {
+	if streams, ok := ctx.Value(streamsKey{}).(*Streams); ok {
+		streams.addClient(s.Client)
+	}
+}
+
+type streamsKey struct{}
+
+// Streams is a Storage that knows the clients behind it. A program can wrap a Server in a storage of its own, so Streams
+// learns of the clients through the contexts of its calls.
+type Streams struct {
+	storage Storage
+	used    atomic.Bool // a call has reached the storage
+
+	mu      sync.Mutex // guards changes of clients
+	clients atomic.Pointer[[]knownClient]
+}
+
+// knownClient is a client, with the number of its connection when it was first seen.
+type knownClient struct {
+	*eventstore.Client
+	first int64
+}
+
+// NewStreams returns the streams of a storage.
+func NewStreams(storage Storage) *Streams {
+	s := &Streams{storage: storage}
+	s.clients.Store(new([]knownClient))
+	return s
+}
+
+func (s *Streams) addClient(client *eventstore.Client) {
+	if slices.ContainsFunc(*s.clients.Load(), func(c knownClient) bool { return c.Client == client }) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clients := append(slices.Clip(*s.clients.Load()), knownClient{client, client.Transport().Connection()})
+	s.clients.Store(&clients)
+}
+
+// Append implements Storage.
+func (s *Streams) Append(
+	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
+) (eventstore.WriteResult, error) {
+	defer s.noteUse()
+	return s.storage.Append(context.WithValue(ctx, streamsKey{}, s), stream, expected, events)
+}
+
+// ReadPage implements Storage.
+func (s *Streams) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
+	defer s.noteUse()
+	return s.storage.ReadPage(context.WithValue(ctx, streamsKey{}, s), stream, from, count)
+}
+
+func (s *Streams) noteUse() {
+	if !s.used.Load() {
+		s.used.Store(true)
+	}
+}
+
+// Connection returns a number that grows when a client of the storage loses its connection or gets another one.
+func (s *Streams) Connection() (sum int64) {
+	for _, client := range *s.clients.Load() {
+		sum += client.Transport().Connection() - client.first
+	}
+	return sum
+}
+
+// batches reports whether several callers may share an append. They may not where a cluster can cut a request.
+func (s *Streams) batches() bool {
+	return s.used.Load() && !slices.ContainsFunc(*s.clients.Load(), func(c knownClient) bool { return !c.Transport().Batches() })
+}
