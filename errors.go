@@ -294,10 +294,11 @@ func resultError(r messages.OperationResult, message string) error {
 	return fmt.Errorf("%w: result %s %s", ErrProtocol, r, message)
 }
 
-// PanicError says that a handler of package listener or persistent has panicked.
+// PanicError says that a handler of package listener or persistent, or the function of WithCredentialsFunc, has
+// panicked.
 type PanicError struct {
 	Value any    // the argument of panic
-	Stack []byte // of the handler's goroutine, as debug.Stack returns it
+	Stack []byte // of the goroutine that panicked, as debug.Stack returns it
 }
 
 // Error returns the value without the stack.

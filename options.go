@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
@@ -41,13 +42,22 @@ func WithCredentials(user, password string) Option {
 // repeats the rejected call with them. If the server rejects these too, the call fails. Two empty strings make requests
 // anonymous. If the function returns an error, the call or the attempt to connect fails. Several goroutines may call the
 // function at the same time. It replaces WithCredentials and the credentials of the target.
+//
+// A panic in the function does not end the program. It becomes a *PanicError: a call whose credentials were rejected
+// fails at once with it and with ErrNotAuthenticated. An attempt to connect fails with it, as with a returned error, and
+// the client tries again. Connect and the calls that wait for a connection report it when their time is over.
 func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err error)) Option {
 	return option(func(o *options) {
-		o.Supply = f
-		if f == nil {
-			o.Supply = func(context.Context) (string, string, error) {
+		o.Supply = func(ctx context.Context) (user, password string, err error) {
+			if f == nil {
 				return "", "", errors.New("WithCredentialsFunc: the function is nil")
 			}
+			defer func() {
+				if v := recover(); v != nil {
+					err = transport.SupplyPanic{Err: &PanicError{Value: v, Stack: debug.Stack()}}
+				}
+			}()
+			return f(ctx)
 		}
 	})
 }

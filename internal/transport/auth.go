@@ -48,6 +48,14 @@ func encodeCredentials(user, password string) ([]byte, error) {
 	return b, nil
 }
 
+// SupplyPanic is the error of a Config.Supply that has recovered from a panic. After other errors, a call whose
+// credentials were rejected waits for better ones. After this one it fails.
+type SupplyPanic struct{ Err error }
+
+func (e SupplyPanic) Error() string { return e.Err.Error() }
+
+func (e SupplyPanic) Unwrap() error { return e.Err }
+
 // supplyCredentials calls Config.Supply, if it is set, and stores the result.
 func (t *Transport) supplyCredentials(ctx context.Context) error {
 	if t.Supply == nil {
@@ -77,41 +85,45 @@ const renewTime = 3 * time.Second
 
 // renewCredentials reports whether the transport has other credentials than the rejected ones. If necessary it calls
 // Config.Supply, several times within renewTime. It does so once for each password: later calls with the same one fail
-// at once. It returns false for the credentials of a single call, which cannot be renewed.
-func (t *Transport) renewCredentials(ctx context.Context, rejected []byte) bool {
+// at once. It returns false for the credentials of a single call, which cannot be renewed. The only error is a
+// SupplyPanic.
+func (t *Transport) renewCredentials(ctx context.Context, rejected []byte) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(t.running, cancel)() //nolint:contextcheck // Close ends it too
 	for waits, until := pause.Doubling(50*time.Millisecond, renewTime/4), time.Now().Add(renewTime); ; {
-		renewed, possible := t.tryRenewCredentials(ctx, rejected)
+		renewed, possible, err := t.tryRenewCredentials(ctx, rejected)
 		if renewed || !possible {
-			return renewed
+			return renewed, err
 		}
 		if given := t.givenUp.Load(); given != nil && bytes.Equal(*given, rejected) {
-			return false
+			return false, nil
 		}
 		if time.Now().After(until) {
 			t.givenUp.Store(&rejected)
-			return false
+			return false, nil
 		}
 		if Sleep(ctx, waits) != nil {
-			return false // the caller returns the error of the server
+			return false, nil //nolint:nilerr // the caller returns the error of the server
 		}
 	}
 }
 
 // tryRenewCredentials is renewCredentials without waiting. It is not possible to renew the credentials of a single
 // call, and those of a transport without Config.Supply.
-func (t *Transport) tryRenewCredentials(ctx context.Context, rejected []byte) (renewed, possible bool) {
+func (t *Transport) tryRenewCredentials(ctx context.Context, rejected []byte) (renewed, possible bool, err error) {
 	now := t.credentials.Load()
 	switch {
 	case t.Supply == nil || now == nil:
-		return false, false
+		return false, false, nil
 	case !bytes.Equal(rejected, now.current):
-		return now.previous != nil && bytes.Equal(rejected, now.previous), false
+		return now.previous != nil && bytes.Equal(rejected, now.previous), false, nil
 	}
-	err := t.supplyCredentials(ctx)
-	return err == nil && !bytes.Equal(rejected, t.Credentials()), true
+	err = t.supplyCredentials(ctx)
+	if errors.As(err, new(SupplyPanic)) {
+		return false, false, err
+	}
+	return err == nil && !bytes.Equal(rejected, t.Credentials()), true, nil
 }
 
 const (
@@ -136,7 +148,7 @@ const (
 //	ErrNotReady          when the cluster had no leader, and has now elected another node. If it has elected this one,
 //	                     or the client does not prefer the leader, usersLoadTime begins again
 //	conn.ErrTimeout      when there is no reply within Config.Timeout
-//	another error        when the connection or ctx has ended
+//	another error        when the connection or ctx has ended, or Config.Supply has panicked
 func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 	block := t.Credentials()
 	if block == nil {
@@ -152,8 +164,12 @@ func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 	rejected, leaderless := false, false
 	begun := time.Now()
 	for {
-		if rejected && t.supplyCredentials(ctx) == nil { // there may be a new password
-			block = t.Credentials()
+		if rejected { // there may be a new password
+			if err := t.supplyCredentials(ctx); errors.As(err, new(SupplyPanic)) {
+				return err
+			} else if err == nil {
+				block = t.Credentials()
+			}
 		}
 		// The error is ignored, because the loop notices when the connection has ended.
 		_ = c.Call(c.NextTicket(), ping, block, replies, false)

@@ -149,9 +149,14 @@ func (s *Session) open(ctx context.Context, r messages.Request, w Window) (*Exch
 	renewed := false
 	for attempt := 1; ; attempt++ {
 		x, err := t.openOnce(ctx, r, w, credentials)
-		if err == nil && errors.Is(x.Err(), ErrNotAuthenticated) && !renewed && t.renewCredentials(ctx, credentials) {
-			credentials, renewed = t.Credentials(), true
-			continue
+		if err == nil && errors.Is(x.Err(), ErrNotAuthenticated) && !renewed {
+			if renewed, err = t.renewCredentials(ctx, credentials); err != nil {
+				return nil, t.Errors.Failed(operation, newFailure(x.Addr(), attempt, fmt.Errorf("%w: %w", x.Err(), err)))
+			}
+			if renewed {
+				credentials = t.Credentials()
+				continue
+			}
 		}
 		if err == nil {
 			return x, nil

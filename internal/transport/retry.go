@@ -165,9 +165,18 @@ func (c *Call) renew(cause error) {
 		return
 	}
 	t.Workers.Go(func() {
-		err := cause
-		if !isCurrent || t.renewCredentials(t.running, rejected) {
+		var err error
+		hasOthers := !isCurrent
+		if isCurrent {
+			hasOthers, err = t.renewCredentials(t.running, rejected)
+		}
+		switch {
+		case err != nil:
+			err = fmt.Errorf("%w: %w", cause, err)
+		case hasOthers:
 			err = t.checkCallCredentials(t.running, t.Credentials())
+		default:
+			err = cause
 		}
 		switch {
 		case t.running.Err() != nil:

@@ -157,6 +157,55 @@ func TestNewCredentialsAreUsed(t *testing.T) {
 	}, supply, eventstore.WithCredentials("user", "unused"))
 }
 
+// The client calls the function on its own goroutines, where a panic ended the program.
+func TestAPanicOfTheCredentialsFunctionBecomesAnError(t *testing.T) {
+	var panics atomic.Bool
+	supply := eventstore.WithCredentialsFunc(func(context.Context) (string, string, error) {
+		if panics.Load() {
+			panic("a mistake")
+		}
+		return "user", "password", nil
+	})
+	requirePanic := func(t *testing.T, err error) {
+		t.Helper()
+		var p *eventstore.PanicError
+		require.ErrorAs(t, err, &p)
+		require.Equal(t, "a mistake", p.Value)
+	}
+	var last atomic.Pointer[scripted.Peer]
+	play(t, func(p *scripted.Peer) {
+		last.Store(p)
+		alive(p, func(f messages.Frame) bool {
+			reply := messages.Pong
+			if panics.Load() {
+				reply = messages.NotAuthenticated
+			}
+			p.Send(reply, f.ID, "")
+			return true
+		})
+	}, func(t *testing.T, c *eventstore.Client) {
+		panics.Store(true)
+		begun := time.Now()
+		_, appendErr := c.AppendAsync(t.Context(), "s", eventstore.Any, numbered(1)).Wait(t.Context())
+		_, openErr := c.Transport().Open(t.Context(), subscribe, window)
+		for _, err := range []error{c.Ping(t.Context()), appendErr, openErr} {
+			requirePanic(t, err)
+			require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)
+		}
+		require.Zero(t, time.Since(begun))
+
+		require.NoError(t, last.Load().Conn.Close())
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		requirePanic(t, c.Ping(ctx))
+		requirePanic(t, connectOnce(t, "tcp://"+scripted.Addr, supply))
+
+		panics.Store(false)
+		require.NoError(t, c.Ping(t.Context()))
+	}, supply)
+}
+
 // A source of credentials or addresses that hangs once delays the client only for the time of WithTimeout.
 func TestClientContinuesAfterASourceThatHangs(t *testing.T) {
 	hang := func(asked *atomic.Int64, ctx context.Context) error {
