@@ -29,7 +29,7 @@ const (
 	maxMembers  = 256
 )
 
-// document is the reply to GET /gossip?format=json. It has only the keys that the client needs, so that a change of others
+// gossipDocument is the reply to GET /gossip?format=json. It has only the keys that the client needs, so that a change of others
 // does no harm.
 type gossipDocument struct {
 	Members []struct {
@@ -43,17 +43,20 @@ type gossipDocument struct {
 	} `json:"members"`
 }
 
-// parse returns the members of a document.
-func parse(b []byte) ([]Member, error) {
+// guarantees are what all nodes that are alive guarantee for writes; see Gossip.WriteGuarantees.
+type guarantees struct{ whole, ordered bool }
+
+// parse returns the members of a document, and what they guarantee.
+func parse(b []byte) ([]Member, guarantees, error) {
 	var d gossipDocument
 	if err := json.Unmarshal(b, &d); err != nil {
-		return nil, fmt.Errorf("the reply is not a gossip document: %w", err)
+		return nil, guarantees{}, fmt.Errorf("the reply is not a gossip document: %w", err)
 	}
 	switch {
 	case len(d.Members) == 0:
-		return nil, errors.New("the reply has no members")
+		return nil, guarantees{}, errors.New("the reply has no members")
 	case len(d.Members) > maxMembers:
-		return nil, fmt.Errorf("the reply has %d members, at most %d are allowed", len(d.Members), maxMembers)
+		return nil, guarantees{}, fmt.Errorf("the reply has %d members, at most %d are allowed", len(d.Members), maxMembers)
 	}
 	members := make([]Member, len(d.Members))
 	for i, m := range d.Members {
@@ -65,15 +68,10 @@ func parse(b []byte) ([]Member, error) {
 			HTTP:   address(m.Address()),
 		}
 	}
-	return members, nil
+	return members, d.writeGuarantees(), nil
 }
 
-// writeGuarantees returns what all nodes of a document that are alive guarantee; see Gossip.WriteGuarantees.
-func writeGuarantees(b []byte) (whole, ordered bool) {
-	var d gossipDocument
-	if json.Unmarshal(b, &d) != nil {
-		return false, false
-	}
+func (d *gossipDocument) writeGuarantees() guarantees {
 	nodes, newer, older := 0, 0, 0
 	for _, m := range d.Members {
 		if !m.IsAlive || m.State == "Manager" { // a seed that has not replied yet counts as a manager
@@ -87,7 +85,7 @@ func writeGuarantees(b []byte) (whole, ordered bool) {
 			older++ // it has the keys and the states of the versions that say Master
 		}
 	}
-	return nodes > 0 && newer == nodes, nodes > 0 && older == nodes
+	return guarantees{whole: nodes > 0 && newer == nodes, ordered: nodes > 0 && older == nodes}
 }
 
 // address returns host:port, or "" when the two are not a valid address.

@@ -8,7 +8,7 @@ import (
 
 func TestWriteGuarantees(t *testing.T) {
 	const master, leader = `"isAlive": true, "state": "Master"`, `"isAlive": true, "state": "Leader", "httpEndPointIp": "n"`
-	for members, want := range map[string][2]bool{
+	for members, want := range map[string]guarantees{
 		master: {false, true},
 		`"isAlive": true, "state": "Unknown", "externalHttpIp": "n"`: {false, true},
 		`"isAlive": true, "state": "Unknown", "httpEndPointIp": "n"`: {false, false},
@@ -22,7 +22,8 @@ func TestWriteGuarantees(t *testing.T) {
 		leader + `, "esVersion": "24.2.0"}, {"state": "Follower", "esVersion": "unknown_version"`:                 {true, false},
 		`"state": "Master"`: {false, false},
 	} {
-		whole, ordered := writeGuarantees([]byte(`{"members": [{` + members + `}]}`))
-		require.Equal(t, want, [2]bool{whole, ordered}, members)
+		_, got, err := parse([]byte(`{"members": [{` + members + `}]}`))
+		require.NoError(t, err)
+		require.Equal(t, want, got, members)
 	}
 }

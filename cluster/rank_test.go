@@ -16,7 +16,7 @@ func members(t *testing.T, file string) []Member {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("testdata", file))
 	require.NoError(t, err)
-	m, err := parse(b)
+	m, _, err := parse(b)
 	require.NoError(t, err)
 	return m
 }
@@ -184,7 +184,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Add([]byte(`{"members":[null,{"state":1}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := parse(b)
+		m, _, err := parse(b)
 		if err != nil {
 			return
 		}

@@ -92,12 +92,11 @@ func (g *Gossip) fetchMembers(ctx context.Context, s seed, address string) ([]Me
 	case len(b) > maxDocument:
 		return nil, fmt.Errorf("the reply has more than %d bytes", maxDocument)
 	}
-	members, err := parse(b)
+	members, writes, err := parse(b)
 	if err == nil {
 		g.tcpNeedsOption.Store(bytes.Contains(b, []byte(`"httpEndPointIp"`))) // servers before 20.6 do not have this key
-		whole, ordered := writeGuarantees(b)
-		g.whole.Store(whole)
-		g.ordered.Store(ordered)
+		g.whole.Store(writes.whole)
+		g.ordered.Store(writes.ordered)
 	}
 	return members, err
 }
