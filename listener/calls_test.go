@@ -19,23 +19,7 @@ import (
 
 // The database of the handler is away for an hour. The handler says so, and no event is skipped.
 func TestAHandlerCanSayThatItsDatabaseIsAway(t *testing.T) {
-	for name, make := range map[string]func(c *eventstore.Client, cfg listener.Config, h listener.Handler) (*listener.Listener, error){
-		"New": listener.New,
-		"Parallel": func(c *eventstore.Client, cfg listener.Config, h listener.Handler) (*listener.Listener, error) {
-			cfg.Parallel = 4
-			return listener.New(c, cfg, h)
-		},
-		"NewBatch": func(c *eventstore.Client, cfg listener.Config, h listener.Handler) (*listener.Listener, error) {
-			return listener.NewBatch(c, cfg, func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
-				for _, e := range batch {
-					if err := h(ctx, e); err != nil {
-						return err
-					}
-				}
-				return nil
-			})
-		},
-	} {
+	for name, kind := range kinds {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 				write(t, c, 0, 10)
@@ -47,7 +31,7 @@ func TestAHandlerCanSayThatItsDatabaseIsAway(t *testing.T) {
 					}
 					return got.handle(ctx, e)
 				}
-				l, err := make(c, listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenSkip(1)}, handle)
+				l, err := kind(c, listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenSkip(1)}, handle)
 				require.NoError(t, err)
 				stop := start(t, l)
 				time.Sleep(30 * time.Minute)
