@@ -67,8 +67,8 @@ func (a *Append[T]) Next() *Append[T] { return a.next }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
-// isFree reports whether the append has no order among others of its kind.
-func (a *Append[T]) isFree() bool { return a.IDs == OwnIDs && !a.isExact() }
+// isUnordered reports whether the append has no order among others of its kind.
+func (a *Append[T]) isUnordered() bool { return a.IDs == OwnIDs && !a.isExact() }
 
 // continues reports whether the expected version is right if the events directly follow those of prev.
 func (a *Append[T]) continues(prev *Append[T]) bool {
@@ -97,9 +97,9 @@ type Queue[T any] struct {
 	waitingSize int
 	groups      uint64
 
-	sent  int // appends that are under way
-	async int // of these: those with Async
-	free  int // of these: those for which isFree is true
+	sent      int // appends that are under way
+	async     int // of these: those with Async
+	unordered int // of these: those for which isUnordered is true
 
 	due       bool // the appends that wait have gathered for long enough
 	pipelined bool // rule 3 was used since rule 1 last held
@@ -205,7 +205,7 @@ func (q *Queue[T]) maySend(a *Append[T]) bool {
 
 // mayOvertake is rule 2.
 func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
-	return q.async == 0 || q.async == q.free && a.isFree()
+	return q.async == 0 || q.async == q.unordered && a.isUnordered()
 }
 
 // mayFollow is rule 3.
@@ -229,8 +229,8 @@ func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 	q.waitingSize -= n * a.Size
 	if a.Async {
 		q.async += n
-		if a.isFree() {
-			q.free += n
+		if a.isUnordered() {
+			q.unordered += n
 		}
 	}
 	if q.sent += n; q.sent == 0 {

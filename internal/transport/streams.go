@@ -194,7 +194,7 @@ func (q *streamQueue) sendAndUnlock() {
 	for sent := 0; q.submitting == 0; sent++ {
 		w := q.next()
 		if w == nil {
-			q.rest()
+			q.removeOrGather()
 			break
 		}
 		q.submitting = w.sequence
@@ -254,8 +254,9 @@ func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
 	return dropped
 }
 
-// rest is called when the queue has nothing to send. It starts the timer if appends gather, and removes an empty queue.
-func (q *streamQueue) rest() {
+// removeOrGather is called when the queue has nothing to send. It removes an empty queue, and starts the timer if appends
+// gather.
+func (q *streamQueue) removeOrGather() {
 	switch s := q.s; {
 	case q.First() == nil && q.name != "":
 		delete(s.queues, q.name)
