@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -51,20 +52,31 @@ func runReadSides(ctx context.Context, target, handler string) error {
 type books struct {
 	cospb.UnimplementedReadSideHandlerServiceServer
 	mu      sync.Mutex
-	last    map[string]uint32 // the last revision of each entity that came
+	last    map[string]uint32 // the revision of each entity after which the next call may continue
 	highest map[string]uint32
-	came    time.Time // when the last event came
-	again   int       // events that came more than once
+	sender  map[string]string // the address from which the last event of each entity came
+	came    time.Time         // when the last event came
+	again   int               // events that came more than once
 	longest time.Duration
 	err     error
 }
 
-func (b *books) HandleReadSide(_ context.Context, r *cospb.HandleReadSideRequest) (*cospb.HandleReadSideResponse, error) {
+func (b *books) HandleReadSide(ctx context.Context, r *cospb.HandleReadSideRequest) (*cospb.HandleReadSideResponse, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if err := ctx.Err(); err != nil { // the node has given up, and later calls may have overtaken this one
+		return nil, err
+	}
 	id, revision := r.GetMeta().GetEntityId(), r.GetMeta().GetRevisionNumber()
 	if rand.IntN(100) == 0 { // #nosec G404 -- not a secret
 		return nil, errors.New("now and then")
+	}
+	// A node stands still just before a call, and loses its lease. The next owner sends later events. Then the old call
+	// arrives, and then the next one of the new owner. So another sender may continue after any event that has come.
+	last := revision
+	if from, _ := peer.FromContext(ctx); from.Addr.String() != b.sender[id] {
+		b.sender[id], b.last[id] = from.Addr.String(), b.highest[id]
+		last = max(revision, b.highest[id])
 	}
 	if revision > b.last[id]+1 {
 		b.err = fmt.Errorf("entity %s: revision %d came after %d", id, revision, b.last[id])
@@ -72,7 +84,7 @@ func (b *books) HandleReadSide(_ context.Context, r *cospb.HandleReadSideRequest
 	if revision <= b.highest[id] {
 		b.again++
 	}
-	b.last[id], b.highest[id] = revision, max(revision, b.highest[id])
+	b.last[id], b.highest[id] = last, max(revision, b.highest[id])
 	b.longest, b.came = max(b.longest, time.Since(r.GetMeta().GetRevisionDate().AsTime())), time.Now()
 	return &cospb.HandleReadSideResponse{Successful: true}, nil
 }
@@ -82,7 +94,7 @@ func (b *books) HandleReadSide(_ context.Context, r *cospb.HandleReadSideRequest
 func TestReadSidesOfKilledNodes(t *testing.T) {
 	plan := kills.Make(t, testenv.ByLane(2, 5))
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
-	handler := &books{last: make(map[string]uint32), highest: make(map[string]uint32)}
+	handler := &books{last: make(map[string]uint32), highest: make(map[string]uint32), sender: make(map[string]string)}
 	server := grpc.NewServer()
 	cospb.RegisterReadSideHandlerServiceServer(server, handler)
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -128,7 +140,7 @@ func TestReadSidesOfKilledNodes(t *testing.T) {
 		handler.mu.Lock()
 		defer handler.mu.Unlock()
 		for id, revision := range stored {
-			if handler.last[id] != revision {
+			if handler.highest[id] != revision {
 				return false
 			}
 		}
@@ -137,7 +149,9 @@ func TestReadSidesOfKilledNodes(t *testing.T) {
 	for deadline := time.Now().Add(time.Minute); !isDone() && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	require.True(t, isDone(), "got %v of %v", handler.last, stored)
+	handler.mu.Lock() // the nodes still run
+	defer handler.mu.Unlock()
+	require.Equal(t, stored, handler.highest)
 	require.NoError(t, handler.err)
 	total := uint32(0)
 	for _, revision := range stored {
