@@ -77,10 +77,14 @@ func TestStopDuringAnHTTPRequest(t *testing.T) {
 	}()
 	<-handler.commands
 	n.signal()
-	require.Eventually(t, func() bool {
-		code, _, err := post(t.Context(), n.addresses[0], "later")
-		return err == nil && code == http.StatusServiceUnavailable
-	}, time.Minute, time.Millisecond)
+	// A command that came before the program has noticed the signal would wait for the slow one. A read does not.
+	api := &node{t: t, health: n.addresses[0]}
+	for end := time.Now().Add(time.Minute); api.get("/v1/entities/8/state") != http.StatusServiceUnavailable; time.Sleep(time.Millisecond) {
+		require.True(t, time.Now().Before(end), "the program still accepts requests")
+	}
+	code, _, err := post(t.Context(), n.addresses[0], "later")
+	require.NoError(t, err)
+	require.Equal(t, http.StatusServiceUnavailable, code)
 	close(handler.proceed)
 	require.Equal(t, http.StatusOK, <-answered)
 	n.end()
