@@ -178,13 +178,15 @@ var projectionTimeout = 10 * time.Second
 // waitForProjections waits for the first link. A server without projections writes no links, and the read model would
 // wait without an end.
 func waitForProjections(ctx context.Context, client *eventstore.Client, p plan) error {
-	wait, cancel := context.WithTimeout(ctx, projectionTimeout)
-	defer cancel()
-	s, err := subscription.Open(wait, client, subscription.Config{Stream: p.categoryStream()})
+	opening, stop := context.WithTimeout(ctx, 30*time.Second)
+	defer stop()
+	s, err := subscription.Open(opening, client, subscription.Config{Stream: p.categoryStream()})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = s.Close() }()
+	wait, cancel := context.WithTimeout(ctx, projectionTimeout)
+	defer cancel()
 	if _, err := s.Recv(wait); err != nil {
 		if ctx.Err() == nil && wait.Err() != nil {
 			err = fmt.Errorf("the stream %s has no events after %v: start the server with system projections", p.categoryStream(), projectionTimeout)
