@@ -38,9 +38,9 @@ func httpServer(t *testing.T) (url string, isReal bool) {
 	return s.HTTPURL(), false
 }
 
-func adminOf(t *testing.T, url, user, password string) *admin.Admin {
+func adminOf(t *testing.T, url, user, password string, opts ...eventstore.Option) *admin.Admin {
 	t.Helper()
-	a, err := admin.New(url, eventstore.WithCredentials(user, password))
+	a, err := admin.New(url, append(opts, eventstore.WithCredentials(user, password))...)
 	require.NoError(t, err)
 	return a
 }

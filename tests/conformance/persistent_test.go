@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -90,9 +91,9 @@ func parked(t *testing.T, client *eventstore.Client, stream, group string, n int
 }
 
 // clientWithEvents returns a server, a client, and a stream with n events.
-func clientWithEvents(t *testing.T, n int) (*eventstoretest.Server, *eventstore.Client, string) {
+func clientWithEvents(t *testing.T, n int, opts ...eventstoretest.Option) (*eventstoretest.Server, *eventstore.Client, string) {
 	t.Helper()
-	srv := serve(t)
+	srv := serve(t, opts...)
 	client := srv.Client(t)
 	stream := newStream("persistent")
 	if n > 0 {
@@ -330,7 +331,9 @@ func TestPersistentUpdateAndDelete(t *testing.T) {
 	var notices []persistent.Kind
 	g := joinGroup(t, client, persistent.Config{Stream: stream, Group: group, OnNotice: func(n persistent.Notice) { notices = append(notices, n.Kind) }})
 	old := receiveNumbers(t, g, 0, 1, 2)
-	require.NoError(t, persistent.Update(testContext(t), client, stream, group, settingsWithRetries()))
+	longer := settingsWithoutRetries()
+	longer.MessageTimeout *= 2
+	require.NoError(t, persistent.Update(testContext(t), client, stream, group, longer))
 	all := receiveNumbers(t, g, 0, 1, 2)
 	require.ErrorIs(t, g.Ack(testContext(t), old...), persistent.ErrStale)
 	require.NoError(t, g.Ack(testContext(t), all...))
@@ -427,16 +430,27 @@ func TestPersistentCompeting(t *testing.T) {
 // it.
 func TestPersistentReplay(t *testing.T) {
 	t.Parallel() // the test mostly waits
-	srv, client, stream := clientWithEvents(t, 2)
+	if testenv.TCP.Get() != "" {
+		replayParked(t)
+		return
+	}
+	// In virtual time each ack arrives before the timeout of its message, however slow the machine is.
+	synctest.Test(t, func(t *testing.T) { replayParked(t, eventstoretest.InMemory()) })
+}
+
+func replayParked(t *testing.T, opts ...eventstoretest.Option) {
+	t.Helper()
+	srv, client, stream := clientWithEvents(t, 2, opts...)
 	if srv.HTTPURL() == "" {
 		skipUntested(t, "parked messages are replayed over HTTP, and GOEVENTSTORE_TEST_HTTP does not name the server")
 	}
 	ctx := testContext(t)
-	a := adminOf(t, srv.HTTPURL(), "admin", "changeit")
+	dial := eventstore.WithDialer(srv.Dial)
+	a := adminOf(t, srv.HTTPURL(), "admin", "changeit", dial)
 	s := settingsWithRetries()
 	group := newGroup(t, client, stream, s)
 	require.ErrorIs(t, a.ReplayParked(ctx, stream, "nope"), admin.ErrNotFound)
-	require.ErrorIs(t, adminOf(t, srv.HTTPURL(), "", "").ReplayParked(ctx, stream, group), eventstore.ErrAccessDenied)
+	require.ErrorIs(t, adminOf(t, srv.HTTPURL(), "", "", dial).ReplayParked(ctx, stream, group), eventstore.ErrAccessDenied)
 	g := joinGroup(t, client, persistent.Config{Stream: stream, Group: group, MessageTimeout: s.MessageTimeout})
 	all := receiveNumbers(t, g, 0, 1)
 	require.NoError(t, g.Ack(t.Context(), all[0]))
