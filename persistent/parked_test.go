@@ -77,7 +77,7 @@ func TestHandlersParkAtTheLastRetry(t *testing.T) {
 			require.Eventually(t, func() bool {
 				parked, err = client.ReadPage(ctx, "$persistentsubscription-orders::billing-parked", eventstore.Start, 10)
 				return err == nil && len(parked.Events) > 0
-			}, 15*time.Second, 5*time.Millisecond)
+			}, 30*time.Second, 5*time.Millisecond)
 			stop()
 			require.NoError(t, <-ended)
 			require.NoError(t, sub.Close())

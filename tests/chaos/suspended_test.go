@@ -119,7 +119,12 @@ func TestAServerThatStandsStill(t *testing.T) {
 		appended <- nil
 	}()
 	time.Sleep(200 * time.Millisecond) // so that the client is in the middle of its appends
-	suspendProcess(t, p)
+	require.NoError(t, p.Process.Signal(syscall.SIGSTOP))
+	time.Sleep(suspendTime)
+	for dials.Load() == 1 && ctx.Err() == nil { // a client that has stood still itself gives the server more time
+		time.Sleep(10 * time.Millisecond)
+	}
+	require.NoError(t, p.Process.Signal(syscall.SIGCONT))
 	require.NoError(t, c.Ping(ctx))
 	enough.Store(true)
 	require.NoError(t, <-appended)

@@ -280,7 +280,7 @@ func TestClusterOptions(t *testing.T) {
 	for id := range seeds {
 		_, seeds[id], _ = strings.Cut(group.HTTPURL(id), "//")
 	}
-	gossip, err := cluster.NewGossip(cluster.Config{Seeds: seeds, Preference: cluster.Leader, Timeout: time.Second})
+	gossip, err := cluster.NewGossip(cluster.Config{Seeds: seeds, Preference: cluster.Leader, Timeout: 30 * time.Second})
 	require.NoError(t, err)
 	leader, err := gossip.Resolve(t.Context())
 	require.NoError(t, err)

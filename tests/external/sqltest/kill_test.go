@@ -48,7 +48,7 @@ func killedOwners(t *testing.T, d database) {
 // The test must find listeners without leases.
 func TestKillsFindMissingLeases(t *testing.T) {
 	t.Parallel()
-	const enough = 20
+	const enough = 100 // it ends at the first finding
 	plan := kills.Make(t, enough)
 	plan.Kills = enough
 	g := newKillTest(t, sqlite(t, usual...), plan, apart)
