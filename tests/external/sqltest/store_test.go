@@ -69,9 +69,22 @@ func TestStoresSQLite(t *testing.T) {
 	})
 }
 
+// patientPostgres is a database that does not end idle transactions. The store asks for that after the time of a lease,
+// which is so short in package storetest that a busy machine can be idle for longer. Other tests check that limit.
+func patientPostgres(t *testing.T) database {
+	t.Helper()
+	d := postgres(t)
+	_, err := d.open(t).ExecContext(t.Context(), `CREATE FUNCTION public.set_config(name text, value text, is_local boolean)
+		RETURNS text LANGUAGE sql AS $$ SELECT pg_catalog.set_config(name,
+			CASE name WHEN 'idle_in_transaction_session_timeout' THEN '0' ELSE value END, is_local) $$`)
+	require.NoError(t, err)
+	d.source += " search_path=public,pg_catalog" // so that this function hides the one of PostgreSQL
+	return d
+}
+
 func TestStoresPostgres(t *testing.T) {
 	t.Parallel()
-	d := postgres(t)
+	d := patientPostgres(t)
 	e := effects(t, d, d.open(t))
 	storetest.TxStore(t, d.store(t), e)
 	storetest.TxLeaser(t, d.store(t), d.store(t), e)
@@ -82,7 +95,7 @@ func TestStoresPostgres(t *testing.T) {
 func TestStoresPostgresSerializable(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	t.Parallel()
-	d := postgres(t)
+	d := patientPostgres(t)
 	d.source += " default_transaction_isolation=serializable"
 	e := effects(t, d, d.open(t))
 	storetest.TxStore(t, d.store(t), e)
