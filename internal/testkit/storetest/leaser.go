@@ -120,16 +120,15 @@ func Leaser(t *testing.T, s, other LeaserStore) {
 		l := acquire(t, s, "renewed", short)
 		got := waits(t.Context(), "renewed")
 		end := time.After(3 * short)
-		for tick := time.NewTicker(short / 5); ; {
+		for tick, isOver := time.NewTicker(short/5), false; !isOver; {
+			change := l.Renew
 			select {
 			case <-end:
-				require.NoError(t, l.Release(t.Context()))
-				require.NotNil(t, <-got)
-				return
+				change, isOver = l.Release, true
 			case <-tick.C:
 			}
 			requested := time.Now()
-			if err := l.Renew(t.Context()); err != nil {
+			if err := change(t.Context()); err != nil {
 				require.ErrorIs(t, err, listener.ErrFenced)
 				require.GreaterOrEqual(t, time.Since(renewed), short, "the lease was renewed in time")
 				t.Logf("this machine was suspended for %v", time.Since(renewed))
@@ -137,6 +136,7 @@ func Leaser(t *testing.T, s, other LeaserStore) {
 			}
 			renewed = requested
 		}
+		require.NotNil(t, <-got)
 	})
 	t.Run("Acquire returns when the context ends", func(t *testing.T) {
 		l := acquire(t, s, "waited", long)
