@@ -203,7 +203,10 @@ func TestThousandsOfSubscriptionsOnOneClient(t *testing.T) {
 			}
 		}
 	}
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines, "a subscription has no goroutine")
+	for runtime.NumGoroutine() > goroutines { // the function of a timer may be running
+		require.NoError(t, ctx.Err(), "a subscription has no goroutine")
+		time.Sleep(time.Millisecond)
+	}
 	delivered := heap()
 	perOpen, perAll := (opened-before)/many, (delivered-before)/many
 	t.Logf("%d subscriptions hold %d bytes each when they are open, and %d when each has had %d events, including the memory of the server", many, perOpen, perAll, 2*each)
