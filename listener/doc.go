@@ -21,6 +21,8 @@
 //   - NewTx calls the handler in a transaction of a database, which also stores the checkpoint. What the handler
 //     writes in that transaction is written exactly once. Packages boltstore and sqlstore have stores for it.
 //
+// Listener.WaitFor waits until the listener has handled a write, so that a query finds it in the read model.
+//
 // A Fanout delivers the new events of one subscription to many consumers in the process. It has no checkpoint. With
 // Config.Fanout, many listeners share its subscription.
 //

@@ -36,7 +36,8 @@ type Config struct {
 	// client drops the events that are not picked. See subscription.Config. Default: all events.
 	Where eventstore.Filter
 	// Pick picks events in the client, where Where cannot say which ones. The handler does not get the others. They only
-	// move the checkpoint. Pick must not wait, and a panic ends Run. Default: all events.
+	// move the checkpoint. Pick must not wait, and a panic ends Run. WaitFor calls it too, on another goroutine. Default: all
+	// events.
 	Pick func(eventstore.ResolvedEvent) bool
 	// Fanout delivers the new events, so that many listeners in a process need only one subscription. It must run, and
 	// follow the same Stream with the same Where. The listener reads stored events itself, and new ones too while the
@@ -122,6 +123,7 @@ type Listener struct {
 	running bool
 	stop    context.CancelFunc // ends the context of Run; nil when Run is not running
 	sub     source             // nil when the listener is not subscribed
+	waiters *waiters           // nil when nobody is in WaitFor
 	pauseState
 	reminders     [problemCount]pause.Reminder
 	problemsSince [problemCount]time.Time // when each problem began

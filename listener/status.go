@@ -118,6 +118,9 @@ func (l *Listener) changeStatus(f func(*Status)) {
 		l.status.Since = time.Now()
 		l.broadcast()
 	}
+	if ws := l.waiters; ws != nil && (l.status.State != was || isAfter(l.status.Checkpoint, ws.wakeAfter)) {
+		ws.signal()
+	}
 }
 
 // countHandled adds events to Status.Handled and Status.Rate. l.mu must be locked.

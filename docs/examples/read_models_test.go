@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
@@ -98,4 +99,14 @@ func _(ctx context.Context, l *listener.Listener) error {
 		return correctBalance(ctx, e) // called for the events 0 to 41
 	})
 	return err
+}
+
+func _(ctx context.Context, client *eventstore.Client, l *listener.Listener, event eventstore.EventData) error {
+	written, err := client.AppendOne(ctx, "account-7", eventstore.Any, event)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	return l.WaitFor(ctx, "account-7", int64(written.Last))
 }

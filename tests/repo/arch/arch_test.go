@@ -62,11 +62,14 @@ var table = []row{
 	},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
-	{pkg: "typed", imports: []string{".", "listener", "internal/quickjson"}, tests: []string{"subscription", "persistent", "listener/boltstore"}},
+	{
+		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson"},
+		tests: []string{"subscription", "persistent", "listener/boltstore"},
+	},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},

@@ -1,0 +1,167 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
+)
+
+const (
+	firstSearch = 16   // events in the first page of a search
+	maxSearch   = 4096 // events after which a search accepts a place that is later than necessary
+	// clockSlack is how far the times of events may differ from their order in the log, because of transactions and of the
+	// clocks of a cluster.
+	clockSlack = time.Minute
+)
+
+// eventName names an event by its own stream.
+type eventName struct {
+	stream string
+	number int64
+}
+
+// targetOf returns the name of an event. For a link it is that of its target, also when the target cannot be read.
+func targetOf(e *eventstore.ResolvedEvent) eventName {
+	if e.Event != nil {
+		return eventName{e.Event.Stream, e.Event.Number}
+	}
+	text, stream, _ := strings.Cut(string(e.Link.Data), "@")
+	number, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return eventName{}
+	}
+	return eventName{stream, number}
+}
+
+// placeOf returns the checkpoint at an event in the stream that was read.
+func placeOf(e *eventstore.ResolvedEvent) eventstore.Checkpoint {
+	if e.All {
+		return eventstore.AtPosition(e.Position)
+	}
+	return eventstore.At(e.Original().Number)
+}
+
+// search finds the places of the events of waiters in the stream that the listener follows. No request returns the position
+// of an event, or the number of the link to it. But the events are new as a rule, so it reads backward from the end.
+type search struct {
+	*Listener
+	at   eventstore.Checkpoint // of the listener
+	end  eventstore.Checkpoint // after the first event that was read
+	read int
+
+	missing map[eventName][]*waiter // their events were not read yet
+	// The events of these waiters were read, or later ones. They wait for the next event that is read and that the handler
+	// gets, because the checkpoint passes other events only slowly.
+	seen []*waiter
+}
+
+// search sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
+func (l *Listener) search(ctx context.Context, list []*waiter, at eventstore.Checkpoint) error {
+	s := search{Listener: l, at: at, missing: make(map[eventName][]*waiter)}
+	for _, w := range list {
+		if !w.isFound {
+			s.missing[w.event] = append(s.missing[w.event], w)
+		}
+	}
+	for from, size := eventstore.End, firstSearch; len(s.missing)+len(s.seen) > 0; {
+		page, err := l.client.ReadPage(ctx, l.cfg.Stream, from, size, eventstore.Options(l.cfg.CallOptions...), eventstore.Backward())
+		if errors.Is(err, eventstore.ErrStreamNotFound) {
+			return nil // the first link is not written yet
+		}
+		if err != nil {
+			return err
+		}
+		for i := range page.Events {
+			if err := s.take(&page.Events[i], i == len(page.Events)-1); err != nil {
+				return err
+			}
+		}
+		if page.End {
+			s.foundAt(eventstore.Start)
+			for _, list := range s.missing {
+				for _, w := range list {
+					w.place = s.end
+				}
+			}
+			return nil
+		}
+		from, size = page.Next, max(1, min(4*size, 512, page.NextCount))
+	}
+	return nil
+}
+
+// take looks at the next older event.
+func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
+	if s.read++; s.read == 1 {
+		s.end = e.Checkpoint()
+	}
+	s.see(eventName{e.Original().Stream, e.Original().Number})
+	if !e.All { // $all has the event itself, and links to it only later
+		s.see(targetOf(e))
+	}
+	isPassed := isAfter(s.at, placeOf(e))
+	if endsPage {
+		s.compareTimes(e, isPassed)
+	}
+	if len(s.seen) == 0 {
+		return nil
+	}
+	isPlace := isPassed || s.read >= 2*maxSearch
+	if !isPlace && consumer.Matches(s.filter, e) && !s.isOwnFailure(e) {
+		var err error
+		if isPlace, err = s.isPicked(*e); err != nil {
+			return err
+		}
+	}
+	if isPlace {
+		s.foundAt(placeOf(e))
+	}
+	return nil
+}
+
+func (s *search) see(name eventName) {
+	s.seen = append(s.seen, s.missing[name]...)
+	delete(s.missing, name)
+}
+
+func (s *search) foundAt(place eventstore.Checkpoint) {
+	for _, w := range s.seen {
+		w.found(place)
+	}
+	s.seen = nil
+}
+
+// compareTimes limits the search for events that are not among the newest ones. If such an event is older than e, it is
+// enough to wait for e. If it is newer, its link is not written yet, and the next search reads only what is new by then.
+func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
+	written, original := e.Original().Created, e.Event
+	if e.All {
+		written, original = written.Add(clockSlack), e.Original()
+	}
+	for name, list := range s.missing {
+		list = slices.DeleteFunc(list, func(w *waiter) bool {
+			var age time.Duration
+			if original != nil {
+				age = original.Created.Sub(w.created)
+			}
+			switch {
+			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
+				s.seen = append(s.seen, w)
+			case written.Before(w.created), !isAfter(placeOf(e), w.place):
+				w.place = s.end
+			default:
+				return false
+			}
+			return true
+		})
+		if s.missing[name] = list; len(list) == 0 {
+			delete(s.missing, name)
+		}
+	}
+}

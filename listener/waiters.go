@@ -1,0 +1,198 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// The pauses between two looks at the store or the server, while nothing wakes the waiters.
+const (
+	firstPoll = 5 * time.Millisecond
+	lastPoll  = 200 * time.Millisecond
+)
+
+// waiter is a call of WaitFor. After await has added it, only the goroutine of the waiters changes it.
+type waiter struct {
+	event   eventName
+	created time.Time  // of the event
+	done    chan error // the goroutine of the waiters sends the result, once and without waiting
+
+	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
+	place   eventstore.Checkpoint
+	isFound bool
+}
+
+func (w *waiter) found(place eventstore.Checkpoint) { w.place, w.isFound = place, true }
+
+// waiters are the calls of WaitFor of a listener. One goroutine serves them all, so that they share their requests. The
+// first call starts it, and the last one stops it.
+type waiters struct {
+	stop  context.CancelFunc
+	ended chan struct{} // closed by the goroutine when it ends
+	wake  chan struct{} // has room for one signal, which says that the goroutine must look again
+
+	// Listener.mu guards these fields:
+	calls     int
+	pending   map[*waiter]struct{}  // the calls without a result
+	wakeAfter eventstore.Checkpoint // a checkpoint up to this one is of no interest
+	lastErr   error                 // why the last look has failed
+}
+
+func (ws *waiters) signal() {
+	select {
+	case ws.wake <- struct{}{}:
+	default:
+	}
+}
+
+// isAfter reports whether checkpoint a is after b.
+func isAfter(a, b eventstore.Checkpoint) bool {
+	c, err := a.Compare(b)
+	return err == nil && c > 0
+}
+
+// await waits until the checkpoint has passed the event of w.
+func (l *Listener) await(ctx context.Context, w *waiter) error {
+	ws := l.addWaiter(ctx, w)
+	defer l.removeWaiter(ws, w)
+	select {
+	case err := <-w.done:
+		return err
+	case <-ctx.Done():
+	}
+	s := l.Status()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case ws.lastErr != nil:
+		return pause.ContextError(ctx, ws.lastErr)
+	case s.Problem != "":
+		return fmt.Errorf("%w; %s", ctx.Err(), s.Problem)
+	case !l.running:
+		return fmt.Errorf("%w; the listener does not run in this process", ctx.Err())
+	}
+	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q", ctx.Err(), s.State, s.Checkpoint)
+}
+
+func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ws := l.waiters
+	if ws == nil {
+		ws = &waiters{ended: make(chan struct{}), wake: make(chan struct{}, 1), pending: make(map[*waiter]struct{})}
+		ctx, ws.stop = context.WithCancel(bookkeeping.Mark(context.WithoutCancel(ctx))) // it also serves later calls
+		l.waiters = ws
+		go l.serveWaiters(ctx, ws)
+	} else {
+		ws.signal()
+	}
+	ws.calls++
+	ws.pending[w] = struct{}{}
+	return ws
+}
+
+func (l *Listener) removeWaiter(ws *waiters, w *waiter) {
+	l.mu.Lock()
+	delete(ws.pending, w)
+	ws.calls--
+	isLast := ws.calls == 0
+	if isLast {
+		l.waiters = nil
+	}
+	l.mu.Unlock()
+	if isLast {
+		ws.stop()
+		<-ws.ended
+	}
+}
+
+// serveWaiters looks whether waits are over: when a call begins, when the listener has moved far enough, and after pauses.
+func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
+	defer close(ws.ended)
+	polls := pause.Doubling(firstPoll, lastPoll)
+	for ctx.Err() == nil {
+		l.mu.Lock()
+		list := slices.Collect(maps.Keys(ws.pending))
+		before := l.status.Checkpoint
+		ws.wakeAfter = eventstore.End
+		l.mu.Unlock()
+
+		at, err := l.look(ctx, list)
+		l.finishWaiters(ws, list, before, at, err)
+
+		timer := time.NewTimer(polls.NextBackOff())
+		select {
+		case <-ws.wake:
+			polls.Reset()
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+		timer.Stop()
+	}
+}
+
+// look returns the checkpoint before which all events are handled, and searches the events that are not found yet.
+func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
+	l.mu.Lock()
+	at, isCurrent := l.status.Checkpoint, l.sub != nil
+	l.mu.Unlock()
+	if !isCurrent && len(list) > 0 {
+		var err error
+		switch at, err = l.cfg.Store.Load(ctx, l.cfg.Name); {
+		case errors.Is(err, ErrNoCheckpoint):
+			at = l.cfg.From
+		case err != nil:
+			return eventstore.Start, fmt.Errorf("load the checkpoint: %w", err)
+		}
+	}
+	if at.IsEnd() { // the listener has not begun yet
+		at = eventstore.Start
+	}
+	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (l.cfg.Stream == eventstore.AllStreams) {
+		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q is not one of the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
+	}
+	return at, l.search(ctx, list, at)
+}
+
+// finishWaiters gives their results to the waiters that have one after a look. before is Status.Checkpoint before the look.
+func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventstore.Checkpoint, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ws.lastErr = err
+	var final error
+	if isFinal(err) || errors.As(err, new(*PanicError)) {
+		final = err
+	}
+	if _, hasLeases := l.cfg.Store.(Leaser); !l.running && l.runErr != nil {
+		isBeyondEnd := errors.Is(l.runErr, ErrBeyondEnd)
+		if isBeyondEnd || !hasLeases {
+			final = fmt.Errorf("the listener has failed: %w", l.runErr)
+		}
+		if isBeyondEnd { // the checkpoint says nothing about the events that the stream has now
+			at = eventstore.Start
+		}
+	}
+	for _, w := range list {
+		switch {
+		case w.isFound && (w.place.IsStart() || isAfter(at, w.place)):
+			w.done <- nil
+			delete(ws.pending, w)
+		case final != nil:
+			w.done <- final
+			delete(ws.pending, w)
+		case isAfter(ws.wakeAfter, w.place):
+			ws.wakeAfter = w.place
+		}
+	}
+	if now := l.status.Checkpoint; now != before && isAfter(now, ws.wakeAfter) {
+		ws.signal()
+	}
+}
