@@ -248,7 +248,7 @@ func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h H
 	}
 	handle := func() error {
 		err := l.untilStoreWorks(ctx, ctx, func() error {
-			return l.calls.do(func() error { return h(ctx, e) })
+			return l.calls.do(func() error { return h(consumer.HandlerContext(ctx, e), e) })
 		})
 		l.noteAttempt(ctx, err)
 		return err

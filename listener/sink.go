@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 )
 
 // sink handles events and stores the checkpoint. New, NewBatch and NewTx have one each.
@@ -80,7 +81,7 @@ func (*handlerSink) batching(cfg *Config) batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.calls.do(func() error { return s.handle(ctx, events[0]) }); err != nil {
+	if err := s.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
 		return progress{}, 0, err
 	}
 	return progress{checkpoint: events[0].Checkpoint(), events: 1, handled: 1}, 0, nil

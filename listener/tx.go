@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -194,7 +195,7 @@ func (s *txSink[T]) handleInTx(
 		if c <= 0 {
 			continue // another process has already handled it
 		}
-		if err := s.calls.do(func() error { return s.handle(ctx, tx, e) }); err != nil {
+		if err := s.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, e), tx, e) }); err != nil {
 			return p, i, err
 		}
 		p.checkpoint = e.Checkpoint()

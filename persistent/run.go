@@ -124,7 +124,7 @@ func (s *Subscription) work(ctx context.Context, h func(ctx context.Context, m *
 func (s *Subscription) handle(ctx context.Context, h func(ctx context.Context, m *Message) error, m *Message) {
 	err := errGoexit
 	defer func() { s.ackOrNack(ctx, m, err) }()
-	err = consumer.Call(func() error { return h(ctx, m) })
+	err = consumer.Call(func() error { return h(consumer.HandlerContext(ctx, m.ResolvedEvent), m) })
 }
 
 // ackOrNack acknowledges a message or gives it back, as the error of its handler says. It ignores ErrStale: the server

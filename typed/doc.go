@@ -28,7 +28,8 @@
 // # Metadata
 //
 // NewEvents.With adds a value to the metadata, and Metadata reads it. NewEvents.CausedBy stores which event was the
-// cause, with the keys $causationId and $correlationId.
+// cause, with the keys $causationId and $correlationId. With Registry.MetadataFromContext, new events get their cause, the
+// trace and your own values from the context.
 //
 // # Personal data
 //

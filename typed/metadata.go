@@ -46,16 +46,22 @@ func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err
 // CausedBy returns the events with the id of the event that has caused them as $causationId. Their $correlationId is
 // that of the cause. If the cause has none, its id begins a new chain of events.
 func (events NewEvents) CausedBy(cause eventstore.ResolvedEvent) NewEvents {
+	id, correlation := idsOfCause(cause)
+	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)
+}
+
+// idsOfCause returns $causationId and $correlationId for the events that an event has caused.
+func idsOfCause(cause eventstore.ResolvedEvent) (id, correlation string) {
 	e := cause.Event
 	if e == nil {
 		e = cause.Link
 	}
-	id := e.ID.String()
-	correlation := id
+	id = e.ID.String()
+	correlation = id
 	if _, err := Metadata(cause, KeyCorrelation, &correlation); err != nil {
 		correlation = id // the cause was not written by a program that uses this key
 	}
-	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)
+	return id, correlation
 }
 
 // Metadata decodes a value of the metadata of an event. It returns false if the event has no such key.

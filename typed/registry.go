@@ -21,6 +21,9 @@ type Registry[E any] struct {
 	keys   Keys                                        // for personal fields; may be nil
 	ctx    context.Context                             //nolint:containedctx // of the one call for which WithContext made the copy; may be nil
 
+	usesContext bool          // see MetadataFromContext
+	add         []addMetadata // its arguments
+
 	// Only the registry for events of all types has these. It has no types.
 	toRaw   func(v E) Raw
 	fromRaw func(e *eventstore.Event) E
@@ -96,9 +99,14 @@ func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 // registered, the append returns the error and stores nothing.
 func (r *Registry[E]) Encode(values ...E) NewEvents { return r.encodeAll(r.keyring(), values) }
 
-// EncodeContext is Encode with a context for the keys of personal data. Both wait at most 10 s for each key.
+// EncodeContext is Encode with a context for the keys of personal data, and for MetadataFromContext. Both wait at most
+// 10 s for each key.
 func (r *Registry[E]) EncodeContext(ctx context.Context, values ...E) NewEvents {
-	return r.encodeAll(r.keyringFor(ctx), values)
+	events := r.encodeAll(r.keyringFor(ctx), values)
+	if r.usesContext {
+		events = r.addFromContext(ctx, events)
+	}
+	return events
 }
 
 func (r *Registry[E]) encodeAll(keys keyring, values []E) NewEvents {

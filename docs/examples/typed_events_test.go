@@ -90,6 +90,13 @@ func _(e eventstore.ResolvedEvent) (string, error) {
 	return user, err
 }
 
+func _(ctx context.Context, client *eventstore.Client) error {
+	events := accountEvents.MetadataFromContext()
+	ctx = typed.WithMetadata(ctx, "user", "ann")
+	_, err := client.Append(ctx, "account-7", eventstore.Any, events.EncodeContext(ctx, Deposited{Cents: 500}))
+	return err
+}
+
 // CustomerRegistered is an event with personal data.
 type CustomerRegistered struct {
 	Customer string
