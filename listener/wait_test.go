@@ -281,3 +281,17 @@ func TestWaitForAnOldEventReadsLittle(t *testing.T) {
 		require.EqualValues(t, 1, pages.Load())
 	})
 }
+
+func TestWaitForAnEventBeyondTheSearch(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		appendTo(t, c, "old", "stuck")
+		time.Sleep(time.Second)
+		write(t, c, 0, 5000)
+		open := make(chan struct{})
+		l := stuckAt(t, c, listener.Config{Stream: eventstore.AllStreams}, open)
+		stop, result := start(t, l), waiting(t, l, "old", 0)
+		require.Empty(t, result)
+		close(open)
+		require.NoError(t, errors.Join(<-result, stop()))
+	})
+}

@@ -3,14 +3,17 @@ package typed_test
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/boltstore"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -72,6 +75,17 @@ func TestTheEventOfAHandlerIsTheCause(t *testing.T) {
 			l, err := listener.NewBatch(c, listener.Config{Stream: "s"}, func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
 				return h(typed.WithCause(ctx, batch[0]), batch[0])
 			})
+			require.NoError(t, err)
+			return l.Run(ctx)
+		})
+		check(func(ctx context.Context, h listener.Handler) error {
+			db, err := bbolt.Open(filepath.Join(t.TempDir(), "results"), 0o600, &bbolt.Options{NoSync: true})
+			require.NoError(t, err)
+			defer func() { require.NoError(t, db.Close()) }()
+			store, err := boltstore.New(db, "checkpoints")
+			require.NoError(t, err)
+			l, err := listener.NewTx(c, listener.Config{Stream: "s"}, store,
+				func(ctx context.Context, _ *bbolt.Tx, e eventstore.ResolvedEvent) error { return h(ctx, e) })
 			require.NoError(t, err)
 			return l.Run(ctx)
 		})
