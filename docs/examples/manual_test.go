@@ -54,7 +54,8 @@ func pages(t *testing.T) []string {
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	require.NoError(t, err)
-	for _, examples := range []string{"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go"} { // in other modules
+	inOtherModules := []string{"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go"}
+	for _, examples := range inOtherModules {
 		nested, err := filepath.Glob(examples)
 		require.NoError(t, err)
 		files = append(files, nested...)

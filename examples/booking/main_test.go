@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func bubble(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		test(t, eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()))
+	})
+}
+
+// start starts a process of the hotel, with its calendar in source.
+func start(t *testing.T, srv *eventstoretest.Server, source string, sendMail func(guest, text string) error) (h *hotel, stop func()) {
+	t.Helper()
+	db, err := openDatabase(source)
+	require.NoError(t, err)
+	client := srv.Client(t)
+	h, err = newHotel(t.Context(), client, db, sendMail)
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- h.run(ctx) }()
+	synctest.Wait()
+	return h, func() {
+		cancel()
+		require.NoError(t, errors.Join(<-ended, db.Close(), client.Close()))
+	}
+}
+
+func noMail(string, string) error { return nil }
+
+// do executes commands that must succeed, and returns the last answer.
+func do(t *testing.T, h *hotel, lines ...string) (answer string) {
+	t.Helper()
+	for _, line := range lines {
+		var err error
+		answer, err = h.execute(t.Context(), uuid.NewString(), line)
+		require.NoError(t, err, line)
+	}
+	return answer
+}
+
+func refused(t *testing.T, h *hotel, line string, want error) {
+	t.Helper()
+	_, err := h.execute(t.Context(), uuid.NewString(), line)
+	require.ErrorIs(t, err, want)
+}
+
+func TestTwoProcessesShareNamesAndNights(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		one, stopOne := start(t, srv, ":memory:", noMail)
+		defer stopOne()
+		two, stopTwo := start(t, srv, ":memory:", noMail)
+		defer stopTwo()
+		do(t, one, "add blue", "add red")
+		refused(t, two, "add blue", errTaken)
+		refused(t, two, "rename red blue", errTaken)
+		require.Equal(t, "2027-03-01 ann reserved", do(t, two, "reserve blue 2027-03-01 ann", "rename blue green", "show green"))
+		refused(t, one, "reserve green 2027-03-01 bob", errReserved)
+		refused(t, one, "confirm green 2027-03-01 bob", errNoReservation)
+		refused(t, one, "show blue", errUnknown)
+	})
+}
+
+func TestARequestCanBeRepeated(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		h, stop := start(t, srv, ":memory:", noMail)
+		defer stop()
+		for _, line := range []string{"add blue", "rename blue red", "reserve red 2027-03-01 ann"} {
+			for range 2 {
+				_, err := h.execute(t.Context(), "request "+line, line)
+				require.NoError(t, err, line)
+			}
+		}
+	})
+}
+
+func TestAReservationIsReleasedAcrossARestart(t *testing.T) {
+	for name, downtime := range map[string]time.Duration{"short": time.Minute, "longer than the reservation": holdTime} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+				source := "file:" + filepath.Join(t.TempDir(), "calendar.db") + "?_pragma=synchronous(off)"
+				h, stop := start(t, srv, source, noMail)
+				do(t, h, "add blue", "reserve blue 2027-03-01 ann", "reserve blue 2027-03-02 bob", "confirm blue 2027-03-02 bob")
+				stop()
+				time.Sleep(downtime)
+				h, stop = start(t, srv, source, noMail)
+				defer stop()
+				if downtime < holdTime {
+					time.Sleep(holdTime - downtime - time.Second)
+					require.Contains(t, do(t, h, "show blue"), "ann reserved")
+					time.Sleep(time.Second)
+				}
+				refused(t, h, "confirm blue 2027-03-01 ann", errNoReservation)
+				time.Sleep(releaseInterval + time.Second)
+				require.Equal(t, "2027-03-02 bob confirmed", do(t, h, "show blue"))
+			})
+		})
+	}
+}
+
+func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		var attempts atomic.Int64
+		h, stop := start(t, srv, ":memory:", func(string, string) error {
+			if attempts.Add(1) == 1 {
+				return errors.New("the mail server is away")
+			}
+			return nil
+		})
+		defer stop()
+		do(t, h, "add blue", "reserve blue 2027-03-01 ann", "confirm blue 2027-03-01 ann")
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 2, attempts.Load())
+		page, err := h.client.ReadPage(t.Context(), "$ce-room", eventstore.At(1), 10)
+		require.NoError(t, err)
+		require.Len(t, page.Events, 2)
+		confirmed, notified := page.Events[0], page.Events[1]
+		require.Contains(t, string(confirmed.Event.Metadata), `"via":"terminal"`)
+		var cause string
+		_, err = typed.Metadata(notified, typed.KeyCausation, &cause)
+		require.NoError(t, err)
+		require.Equal(t, confirmed.Event.ID.String(), cause)
+	})
+}
+
+// Only this test uses real time, because the program opens a port. It waits for no timer.
+func TestProgram(t *testing.T) {
+	var out strings.Builder
+	require.NoError(t, run(t.Context(), nil, strings.NewReader("add blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out))
+	require.Equal(t, usage+"\nadded\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String())
+}

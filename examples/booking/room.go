@@ -1,0 +1,98 @@
+package main
+
+import (
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// holdTime is how long a guest has to confirm a reservation.
+const holdTime = 15 * time.Minute
+
+// The events of a room. A night is a date, such as 2027-03-01.
+type (
+	RoomEvent interface{ roomEvent() }
+	Reserved  struct {
+		Night, Guest string
+		Until        time.Time
+	}
+	Confirmed struct{ Night, Guest string }
+	Released  struct{ Night string }
+	Notified  struct{ Night string }
+)
+
+func (Reserved) roomEvent()  {}
+func (Confirmed) roomEvent() {}
+func (Released) roomEvent()  {}
+func (Notified) roomEvent()  {}
+
+var roomEvents = typed.NewRegistry[RoomEvent](
+	typed.JSON[Reserved]("night-reserved"),
+	typed.JSON[Confirmed]("night-confirmed"),
+	typed.JSON[Released]("night-released"),
+	typed.JSON[Notified]("guest-notified"),
+).MetadataFromContext()
+
+// Room has the reservation of each night that is not free.
+type Room map[string]Reservation
+
+// Reservation is a night of a guest.
+type Reservation struct {
+	Guest                   string
+	Until                   time.Time // it ends then, unless it is confirmed
+	IsConfirmed, IsNotified bool
+}
+
+func (r Reservation) hasExpired(now time.Time) bool { return !r.IsConfirmed && !now.Before(r.Until) }
+
+// evolveRoom returns a room after an event.
+func evolveRoom(before Room, e typed.Event[RoomEvent]) Room {
+	room := make(Room, len(before)+1) // the view shares before with other callers
+	maps.Copy(room, before)
+	switch e := e.Value.(type) {
+	case Reserved:
+		room[e.Night] = Reservation{Guest: e.Guest, Until: e.Until}
+	case Confirmed:
+		room[e.Night] = Reservation{Guest: e.Guest, IsConfirmed: true}
+	case Notified:
+		r := room[e.Night]
+		r.IsNotified = true
+		room[e.Night] = r
+	case Released:
+		delete(room, e.Night)
+	}
+	return room
+}
+
+var (
+	errReserved      = errors.New("the room is reserved for this night")
+	errNoReservation = errors.New("the guest has no reservation for this night, or it has expired")
+)
+
+func (room Room) reserve(night, guest string, now time.Time) ([]RoomEvent, error) {
+	if r, ok := room[night]; ok && !r.hasExpired(now) {
+		return nil, errReserved
+	}
+	return append(room.release(night, now), Reserved{Night: night, Guest: guest, Until: now.Add(holdTime)}), nil
+}
+
+func (room Room) confirm(night, guest string, now time.Time) ([]RoomEvent, error) {
+	r, ok := room[night]
+	switch {
+	case !ok || r.Guest != guest || r.hasExpired(now):
+		return nil, errNoReservation
+	case r.IsConfirmed:
+		return nil, nil
+	}
+	return []RoomEvent{Confirmed{Night: night, Guest: guest}}, nil
+}
+
+// release returns no event if the reservation was confirmed, released or replaced meanwhile.
+func (room Room) release(night string, now time.Time) []RoomEvent {
+	if r, ok := room[night]; ok && r.hasExpired(now) {
+		return []RoomEvent{Released{Night: night}}
+	}
+	return nil
+}
