@@ -22,33 +22,86 @@ type Lister interface {
 // returns the name of each stream when the stream is copied, or with the error if it cannot be copied. Then it goes on with
 // the next one. An error with an empty name is the last: the streams cannot be listed.
 //
+// It copies events and metadata as Join does. Before that it compares all events of a stream that both storages have.
+//
 // Repeat it after an interruption: it copies only what is missing. Afterwards, the programs can use the new storage alone.
 func CopyStreams(ctx context.Context, to Storage, from Lister, category string) iter.Seq2[string, error] {
 	j := joined{to, from}
 	return func(yield func(string, error) bool) {
-		for stream, err := range from.Streams(ctx, category+"-") {
+		list := from.Streams
+		if server, ok := from.(clientStorage); ok {
+			list = server.streamsAndMetadata
+		}
+		for stream, err := range list(ctx, category+"-") {
 			if err == nil {
-				if err = j.copy(ctx, stream); err != nil {
+				if err = j.checkAndCopy(ctx, stream); err != nil {
 					err = fmt.Errorf("copy %q: %w", stream, err)
 				}
 			}
-			if !yield(stream, err) || ctx.Err() != nil {
+			if !yield(stream, err) {
+				return
+			}
+			if ctx.Err() != nil {
+				if err == nil { // otherwise the sequence would look complete
+					yield("", pause.ContextError(ctx, nil))
+				}
 				return
 			}
 		}
 	}
 }
 
+// checkAndCopy is copy with the checks that are too slow for each append. The old storage is given up after them.
+func (j joined) checkAndCopy(ctx context.Context, stream string) error {
+	var older eventstore.Page
+	begun := false
+	for e, err := range events(ctx, j.to, stream, 0) {
+		if err != nil {
+			return err
+		}
+		to := e.Original()
+		if n := len(older.Events); n == 0 || older.Events[n-1].Original().Number < to.Number {
+			if older, err = j.from.ReadPage(ctx, stream, to.Number, pageSize); err != nil {
+				return err
+			}
+		}
+		begun = true
+		if len(older.Events) == 0 {
+			break
+		}
+		if from := findEvent(older, to.Number); from != nil {
+			if err := checkSame(to, from); err != nil {
+				return err
+			}
+		}
+	}
+	if err := j.copy(ctx, stream); err != nil || !begun {
+		return err
+	}
+	return j.copyMetadata(ctx, stream) // copy does not look at it if no event is missing
+}
+
 // Streams reads the log of the server to find the first event of each stream. The user needs the right to read $all.
 func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return s.names(ctx, eventstore.StreamPrefix(prefix), "")
+}
+
+// streamsAndMetadata is Streams with the streams that have metadata but no events yet.
+func (s clientStorage) streamsAndMetadata(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	const metadata = "$$"
+	return s.names(ctx, eventstore.StreamPrefix(prefix, metadata+prefix), metadata)
+}
+
+// names returns the streams of the events that pass a filter, each once and without the prefix trim.
+func (s clientStorage) names(ctx context.Context, filter eventstore.ReadOption, trim string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		found := make(map[string]bool)
-		for e, err := range s.client.ReadAll(ctx, eventstore.Start, s.calls, eventstore.StreamPrefix(prefix), eventstore.RawLinks()) {
+		for e, err := range s.client.ReadAll(ctx, eventstore.Start, s.calls, filter, eventstore.RawLinks()) {
 			if err != nil {
 				yield("", err)
 				return
 			}
-			if name := e.Original().Stream; !found[name] {
+			if name := strings.TrimPrefix(e.Original().Stream, trim); !found[name] {
 				found[name] = true
 				if !yield(name, nil) {
 					return

@@ -13,8 +13,12 @@ import (
 // old events of this stream to the new storage, with their ids and numbers. The old storage does not change.
 //
 // Stop the programs that write to the old storage alone before you start the first one with Join. Otherwise an event can get
-// the same number as another one in the new storage. Join then returns an error. A copied event has the time at which it
-// was copied.
+// the same number as another one in the new storage. Each read and each write compares the last event that both storages
+// have, and returns an error if it differs. A copied event has the time at which it was copied.
+//
+// Between two storages of On, the metadata of a stream is copied before its events, so it keeps its access list and its
+// retention. Values that the new stream has already stay. Other storages have no metadata. Join does not move a stream with
+// an access list, MaxAge or MaxCount to them: the error matches errors.ErrUnsupported.
 //
 // Join cannot write to a stream whose first events were deleted in the old storage: that gives ErrTruncated.
 func Join(to, from Storage) Storage {
@@ -38,31 +42,38 @@ func (j joined) Append(
 // copy copies the events that only the old storage has. If several programs do it at the same time, each event is still
 // stored once, because of its id and the expected version.
 func (j joined) copy(ctx context.Context, stream string) error {
-	last, err := j.from.ReadPage(ctx, stream, 0, 1)
-	if err == nil && last.Last >= 0 {
-		last, err = j.from.ReadPage(ctx, stream, last.Last, 1)
-	}
-	if err != nil || last.Last < 0 {
-		return err
-	}
-	for {
-		copied, err := j.to.ReadPage(ctx, stream, last.Last, 1)
+	for first := true; ; first = false {
+		older, err := j.from.ReadPage(ctx, stream, 0, 1)
 		if err != nil {
 			return err
 		}
-		if copied.Last >= last.Last {
-			return checkCopy(copied, last)
+		copied, err := j.to.ReadPage(ctx, stream, max(older.Last, 0), 1)
+		if err == nil {
+			err = j.checkLast(ctx, stream, copied, older)
 		}
-		page, err := j.from.ReadPage(ctx, stream, copied.Last+1, pageSize)
+		switch {
+		case err != nil:
+			return err
+		case older.Last < 0 && copied.Last < 0:
+			return j.copyMetadata(ctx, stream) // a stream without events can have an access list too
+		case copied.Last >= older.Last:
+			return nil
+		}
+		rest, err := j.from.ReadPage(ctx, stream, copied.Last+1, pageSize)
 		if err != nil {
 			return err
 		}
-		if len(page.Events) == 0 || page.Events[0].Original().Number != copied.Last+1 {
+		if findEvent(rest, copied.Last+1) == nil {
 			return fmt.Errorf("%w: event %d is missing", ErrTruncated, copied.Last+1)
+		}
+		if first {
+			if err := j.copyMetadata(ctx, stream); err != nil {
+				return err
+			}
 		}
 		var events []eventstore.EventData
 		size := 0
-		for _, e := range page.Events {
+		for _, e := range rest.Events {
 			o := e.Original()
 			if size += len(o.Data) + len(o.Metadata); size > copySize && len(events) > 0 {
 				break
@@ -75,14 +86,51 @@ func (j joined) copy(ctx context.Context, stream string) error {
 	}
 }
 
-// checkCopy compares the last event of the old storage with the event that has its number in the new one.
-func checkCopy(copied, last eventstore.Page) error {
-	if len(copied.Events) == 0 || len(last.Events) == 0 {
-		return nil // it was deleted
+// checkLast compares the last event that both storages have. newer and older are any pages of the stream from them.
+func (j joined) checkLast(ctx context.Context, stream string, newer, older eventstore.Page) error {
+	number := min(newer.Last, older.Last)
+	if number < 0 {
+		return nil
 	}
-	to, from := copied.Events[0].Original(), last.Events[0].Original()
-	if to.Number == from.Number && to.ID != from.ID {
-		return fmt.Errorf("the event %d differs in both storages: a program still writes to the old one only: stop it", from.Number)
+	to, err := readEvent(ctx, j.to, stream, number, newer)
+	if err != nil {
+		return err
+	}
+	from, err := readEvent(ctx, j.from, stream, number, older)
+	switch {
+	case err != nil:
+		return err
+	case to != nil && from != nil:
+		return checkSame(to, from)
+	case older.Last > newer.Last:
+		return fmt.Errorf("%w: the old storage has further events of %q, but the event %d before them cannot be compared", ErrTruncated, stream, number)
+	}
+	return nil // the stream was moved, and truncated afterwards
+}
+
+// checkSame compares two events with the same number.
+func checkSame(to, from *eventstore.Event) error {
+	if to.ID != from.ID {
+		return fmt.Errorf("the event %d of %q differs in both storages: a program still writes to the old one only: stop it", from.Number, from.Stream)
+	}
+	return nil
+}
+
+// readEvent returns the event with a number, or nil if it was deleted. It reads only if the known page does not have it.
+func readEvent(ctx context.Context, storage Storage, stream string, number int64, known eventstore.Page) (*eventstore.Event, error) {
+	if e := findEvent(known, number); e != nil {
+		return e, nil
+	}
+	page, err := storage.ReadPage(ctx, stream, number, 1)
+	return findEvent(page, number), err
+}
+
+// findEvent returns the event of a page that has a number, or nil.
+func findEvent(page eventstore.Page, number int64) *eventstore.Event {
+	for _, e := range page.Events {
+		if e.Original().Number == number {
+			return e.Original()
+		}
 	}
 	return nil
 }
@@ -97,8 +145,14 @@ func (j joined) ReadPage(ctx context.Context, stream string, from int64, count i
 	}
 	missing := max(from, page.Last+1) // the first event that may be in the old storage only
 	older, err := j.from.ReadPage(ctx, stream, missing, max(count-len(page.Events), 1))
-	if err != nil || older.Last <= page.Last {
-		return page, err
+	if err == nil {
+		err = j.checkLast(ctx, stream, page, older)
+	}
+	if err != nil {
+		return eventstore.Page{Last: -1}, err
+	}
+	if older.Last <= page.Last {
+		return page, nil
 	}
 	if page.End && len(page.Events) < count {
 		older.Events = append(page.Events[:len(page.Events):len(page.Events)], older.Events...)
@@ -119,7 +173,18 @@ func (j joined) Follow(ctx context.Context, stream string, from int64) iter.Seq2
 			}
 			from = e.Original().Number + 1
 		}
-		j.to.Follow(ctx, stream, from)(yield)
+		compared := false
+		for e, err := range j.to.Follow(ctx, stream, from) {
+			if err == nil && !compared { // the new storage may have got other events than those that were read from the old one
+				compared = true
+				if _, err = j.ReadPage(ctx, stream, from, 1); err != nil {
+					e = eventstore.ResolvedEvent{}
+				}
+			}
+			if !yield(e, err) || err != nil {
+				return
+			}
+		}
 	}
 }
 

@@ -42,9 +42,9 @@
 //
 //	eventstore copy CATEGORY --to TARGET [--connect TARGET]
 //
-// copy copies the streams whose names begin with the category and a hyphen to another server, with their events, ids and
-// event numbers. Programs can work meanwhile if they use both servers with eventsrc.Join. After an interruption, repeat the
-// command: it copies only what is missing. It prints how many streams were copied. The user needs the right to read $all.
+// copy copies the streams whose names begin with the category and a hyphen to another server, with their metadata, events,
+// ids and event numbers. Programs can work meanwhile if they use both servers with eventsrc.Join. After an interruption, repeat
+// the command: it copies only what is missing. It prints how many streams were copied. The user needs the right to read $all.
 //
 // # backup
 //

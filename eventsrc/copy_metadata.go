@@ -1,0 +1,89 @@
+package eventsrc
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// copyMetadata gives the stream in the new storage the metadata of the old one. It leaves out TruncateBefore: whoever deletes
+// an old stream after its move must not delete the new one.
+func (j joined) copyMetadata(ctx context.Context, stream string) error {
+	old, err := metadataOf(ctx, j.from, stream)
+	if err != nil {
+		return fmt.Errorf("find the access list and the retention in the old storage: %w", err)
+	}
+	hasRules := old.ACL != nil || old.MaxAge > 0 || old.MaxCount > 0
+	if !hasRules && old.CacheControl == 0 && len(old.Custom) == 0 {
+		return nil
+	}
+	switch to := j.to.(type) {
+	case clientStorage:
+		if err := to.addMetadata(ctx, stream, old); err != nil {
+			return fmt.Errorf("copy the metadata to the new storage: %w", err)
+		}
+	case joined:
+		if err := to.copy(ctx, stream); err != nil { // its own old storage has the newer metadata
+			return err
+		}
+		return joined{to.to, j.from}.copyMetadata(ctx, stream)
+	default:
+		if hasRules {
+			return fmt.Errorf("%w: the new storage (%T) cannot keep the access list, MaxAge or MaxCount of the stream: "+
+				"remove them from its metadata, or move it to a server", errors.ErrUnsupported, to)
+		}
+	}
+	return nil
+}
+
+// metadataOf returns the metadata that applies to a stream. Its Version is NoStream if there is none.
+func metadataOf(ctx context.Context, storage Storage, stream string) (eventstore.StreamMetadata, error) {
+	switch s := storage.(type) {
+	case clientStorage:
+		m, err := s.client.Metadata(ctx, stream, s.calls)
+		if errors.Is(err, eventstore.ErrMetadata) {
+			return m, nil // the server ignores it too
+		}
+		return m, err
+	case joined:
+		if m, err := metadataOf(ctx, s.to, stream); err != nil || m.Version != eventstore.NoStream {
+			return m, err
+		}
+		return metadataOf(ctx, s.from, stream)
+	}
+	return eventstore.StreamMetadata{Version: eventstore.NoStream}, nil
+}
+
+// addMetadata sets the values of old that a stream lacks. A stream that has both metadata and events stays as it is: it has
+// moved, so a missing value was removed on purpose.
+func (s clientStorage) addMetadata(ctx context.Context, stream string, old eventstore.StreamMetadata) error {
+	for {
+		own, err := metadataOf(ctx, s, stream)
+		if err != nil {
+			return err
+		}
+		if own.Version != eventstore.NoStream {
+			if page, err := s.ReadPage(ctx, stream, 0, 1); err != nil || page.Last >= 0 {
+				return err
+			}
+		}
+		m := own
+		m.ACL, m.CacheControl = cmp.Or(own.ACL, old.ACL), cmp.Or(own.CacheControl, old.CacheControl)
+		m.MaxAge, m.MaxCount = cmp.Or(own.MaxAge, old.MaxAge), cmp.Or(own.MaxCount, old.MaxCount)
+		if old.Custom != nil {
+			m.Custom = maps.Clone(old.Custom)
+			maps.Copy(m.Custom, own.Custom)
+		}
+		if reflect.DeepEqual(m, own) {
+			return nil
+		}
+		if _, err := s.client.SetMetadata(ctx, stream, own.Version, m, s.calls); !isConflict(err) {
+			return err
+		}
+	}
+}
