@@ -11,7 +11,15 @@ import (
 // minPart is for how many events it is worth to start another goroutine.
 const minPart = 128
 
-// EventsOfPage is Events for a page of events. Several goroutines decode a large page.
+// decoded is what another goroutine has made of an event. It is zero if the goroutine has ended before.
+type decoded[E any] struct {
+	event    Event[E]
+	ok       bool
+	panicked any
+}
+
+// EventsOfPage is Events for a page of events. Several goroutines decode a large page. If a function of the
+// program panics for an event, the panic happens in the goroutine of the caller, after the events before it.
 func EventsOfPage[E any](r *Registry[E], page []eventstore.ResolvedEvent) iter.Seq2[Event[E], error] {
 	parts := min(runtime.GOMAXPROCS(0), len(page)/minPart)
 	if parts < 2 || r.keys != nil { // one goroutine reads each key only once
@@ -21,15 +29,20 @@ func EventsOfPage[E any](r *Registry[E], page []eventstore.ResolvedEvent) iter.S
 		size := (len(page) + parts - 1) / parts
 		// This goroutine decodes the first part, while others decode the rest.
 		rest := page[size:]
-		decoded, failed := make([]Event[E], len(rest)), make([]bool, len(rest))
+		results := make([]decoded[E], len(rest))
 		var others sync.WaitGroup
 		defer others.Wait()
 		for begin := 0; begin < len(rest); begin += size {
 			others.Go(func() {
-				for i := begin; i < min(begin+size, len(rest)); i++ {
-					var err error
-					decoded[i], err = r.decode(noKeys, rest[i])
-					failed[i] = err != nil
+				i := begin
+				defer func() {
+					if v := recover(); v != nil {
+						results[i].panicked = v
+					}
+				}()
+				for ; i < min(begin+size, len(rest)); i++ {
+					event, err := r.decode(noKeys, rest[i])
+					results[i] = decoded[E]{event: event, ok: err == nil}
 				}
 			})
 		}
@@ -46,10 +59,14 @@ func EventsOfPage[E any](r *Registry[E], page []eventstore.ResolvedEvent) iter.S
 		}
 		others.Wait()
 		for i := range rest {
-			if failed[i] {
-				events(rest[i : i+1]) // skips it, keeps it or returns the error
-			} else {
-				more = yield(decoded[i], nil)
+			switch result := &results[i]; {
+			case result.ok:
+				more = yield(result.event, nil)
+			case result.panicked != nil:
+				_, _ = r.decode(noKeys, rest[i]) // as a rule it panics again, with a stack that shows the cause
+				panic(result.panicked)
+			default:
+				events(rest[i : i+1]) // skips it, keeps it, returns the error or calls runtime.Goexit again
 			}
 			if !more {
 				return
