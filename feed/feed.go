@@ -106,7 +106,7 @@ func (cfg Config) invalid(reason string) error {
 //
 // If the index or the store of the checkpoints fails, Run tries again, however long that takes, and the client's logger
 // gets warnings. Run returns an error for the same reasons as listener.Listener.Run, such as a document that fails
-// after RetryThenStop.
+// after RetryThenStop. If the store of the checkpoints panics, the error is an *eventstore.PanicError.
 func (f *Feed) Run(ctx context.Context) error {
 	err := f.holder.Run(ctx)
 	if ended := (*endError)(nil); errors.As(err, &ended) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -84,7 +85,8 @@ func (f *Feed) newGeneration(number int) (*generation, error) {
 	return g, err
 }
 
-// start runs the listener of a generation until ctx ends or stop is called. It passes an error of the listener to fail.
+// start runs the listener of a generation until ctx ends or stop is called. It passes an error or a panic of the listener
+// to fail.
 func (f *Feed) start(ctx context.Context, fail context.CancelCauseFunc, number int) (*generation, error) {
 	g, err := f.newGeneration(number)
 	if err != nil {
@@ -94,9 +96,18 @@ func (f *Feed) start(ctx context.Context, fail context.CancelCauseFunc, number i
 	done := make(chan struct{}) // closed when the listener has ended
 	go func() {
 		defer close(done)
-		if err := g.Run(ctx); err != nil && ctx.Err() == nil {
-			fail(&endError{err})
-		}
+		err := errGoexit // unless the call returns
+		defer func() {
+			if err != nil {
+				fail(&endError{err})
+			}
+		}()
+		err = consumer.Call(func() error { // the store of the checkpoints can panic, for example
+			if err := g.Run(ctx); ctx.Err() == nil {
+				return err
+			}
+			return nil
+		})
 	}()
 	g.stop = func() { cancel(); <-done }
 	return g, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -44,7 +45,7 @@ type Value[A any] struct {
 // the name of the event's stream, as for all views without ViewConfig.Keys.
 //
 // If streams can be soft-deleted, set ViewConfig.AllowTruncated. Otherwise the view returns ErrTruncated for them, and
-// Config.Listener.OnFailure applies.
+// Config.Listener.OnFailure applies. It also applies if the view panics: the error is then an *eventstore.PanicError.
 func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent) []string) Source[Value[A]] {
 	if keys == nil {
 		keys = streamKey
@@ -57,19 +58,29 @@ func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent
 		for range min(parallelReads, len(changed)) {
 			readers.Go(func() {
 				for i := next.Add(1) - 1; i < int64(len(changed)); i = next.Add(1) - 1 {
-					// Without an option, Get returns the state after the last event of the stream. So it is never older than
-					// the one before.
-					state, err := view.Get(ctx, changed[i])
-					if errors.Is(err, eventstore.ErrStreamDeleted) {
-						state, err = eventsrc.State[A]{Sequence: math.MaxInt64}.Delete(), nil // it can never have events again
-					}
-					values[i], errs[i] = Value[A]{Key: changed[i], State: state}, readError(changed[i], err)
+					errs[i] = errGoexit // unless the call returns
+					errs[i] = consumer.Call(func() (err error) {
+						values[i], err = readValue(ctx, view, changed[i])
+						return err
+					})
 				}
 			})
 		}
 		readers.Wait()
 		return values, errors.Join(errs...)
 	}
+}
+
+// errGoexit is the error of a function that has ended its goroutine, as a failed assertion of a test does.
+var errGoexit = errors.New("a function of the program called runtime.Goexit")
+
+func readValue[A any](ctx context.Context, view eventsrc.Reader[A], key string) (Value[A], error) {
+	// Without an option, Get returns the state after the last event of the stream. So it is never older than the one before.
+	state, err := view.Get(ctx, key)
+	if errors.Is(err, eventstore.ErrStreamDeleted) {
+		state, err = eventsrc.State[A]{Sequence: math.MaxInt64}.Delete(), nil // it can never have events again
+	}
+	return Value[A]{Key: key, State: state}, readError(key, err)
 }
 
 // parallelReads is how many values of a batch are read at the same time.

@@ -77,7 +77,7 @@ var table = []row{
 		},
 		tests: []string{"eventsrc/storagetest"},
 	},
-	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/pause"}},
+	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause"}},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
 	{pkg: "eventsrc/storagetest", imports: []string{".", "eventsrc"}},
 	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/quickjson"}},
