@@ -7,4 +7,17 @@
 // The client sends an event, and gets all earlier events of the scope. It answers whether the new event may be stored.
 // Config.Timeout of the store limits how long it may take. A later answer does not count. The same store can be used by
 // other clients, by other processes and by Go code at the same time.
+//
+// # Limits
+//
+// A request beyond a limit gets a result with failed, and the stream goes on.
+//
+//   - Event types must not begin with "$". If another program has stored a link in a scope, the client gets the link, and not
+//     its target.
+//   - A message to the client has all events of a scope, and at most 4 MiB, which gRPC clients accept by default. An event is
+//     not stored if its result would be larger. A client that accepts more sends the number of bytes in the header
+//     max-receive-bytes. Do not set grpc.MaxSendMsgSize of the server below that.
+//   - 1,000 requests can be in progress on one stream.
+//
+// A client that closes its side of the stream still gets all results. Requests that need another validation then fail.
 package atomicgrpc

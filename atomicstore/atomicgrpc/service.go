@@ -3,12 +3,17 @@ package atomicgrpc
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"runtime/debug"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -33,48 +38,55 @@ type service struct {
 
 // Requests implements atomicpb.AtomicStoreServer.
 func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreMessageProto, atomicpb.AtomicStoreMessageProto]) error {
+	limit, err := limitOf(stream.Context())
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancel(stream.Context())
-	c := &conversation{store: s.store, stream: stream, waiting: make(map[string]chan *atomicpb.ValidationResponseProto)}
-	slots := make(chan struct{}, maxRequests)
+	c := &conversation{
+		store: s.store, stream: stream, limit: limit, halfClosed: make(chan struct{}),
+		waiting: make(map[string]chan *atomicpb.ValidationResponseProto),
+	}
 	defer c.requests.Wait()
-	defer cancel() // nobody can answer a validation any more
+	defer cancel()
 	for {
 		m, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
+		if errors.Is(err, io.EOF) { // the client still reads
+			close(c.halfClosed)
+			c.requests.Wait()
 			return nil
 		}
 		if err != nil {
 			return err
 		}
-		var do func(context.Context) *atomicpb.ResultProto
 		switch m := m.GetMessage().(type) {
 		case *atomicpb.AtomicStoreMessageProto_ValidationResponse:
 			c.answer(m.ValidationResponse)
-			continue
 		case *atomicpb.AtomicStoreMessageProto_StoreIfValid:
-			do = func(ctx context.Context) *atomicpb.ResultProto { return c.storeIfValid(ctx, m.StoreIfValid) }
+			r := m.StoreIfValid
+			result := &atomicpb.ResultProto{WasAccepted: proto.Bool(false), ProspectiveEvent: r.GetEvent(), ScopeId: r.ScopeId, RequestId: r.RequestId}
+			c.start(result, func() error { return c.storeIfValid(ctx, r, result) })
 		case *atomicpb.AtomicStoreMessageProto_QueryEvent:
-			do = func(ctx context.Context) *atomicpb.ResultProto { return c.query(ctx, m.QueryEvent) }
+			result := &atomicpb.ResultProto{ScopeId: m.QueryEvent.ScopeId, RequestId: m.QueryEvent.RequestId}
+			c.start(result, func() error {
+				events, err := c.store.Events(ctx, result.GetScopeId())
+				setEvents(result, events)
+				return err
+			})
 		default:
 			return status.Error(codes.InvalidArgument, "a client can send query_event, store_if_valid and validation_response")
 		}
-		select {
-		case slots <- struct{}{}:
-		default:
-			return status.Errorf(codes.ResourceExhausted, "more than %d requests are in progress on this stream", maxRequests)
-		}
-		c.requests.Go(func() {
-			c.send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_Result{Result: do(ctx)}})
-			<-slots
-		})
 	}
 }
 
 // conversation is one stream of a client.
 type conversation struct {
-	store    *atomicstore.Store[typed.Raw]
-	stream   grpc.BidiStreamingServer[atomicpb.AtomicStoreMessageProto, atomicpb.AtomicStoreMessageProto]
-	requests sync.WaitGroup
+	store      *atomicstore.Store[typed.Raw]
+	stream     grpc.BidiStreamingServer[atomicpb.AtomicStoreMessageProto, atomicpb.AtomicStoreMessageProto]
+	limit      int           // how many bytes a message to the client may have
+	halfClosed chan struct{} // closed by Requests after the last message of the client
+	requests   sync.WaitGroup
+	inProgress atomic.Int64
 
 	sending sync.Mutex // gRPC allows one Send at a time
 
@@ -82,11 +94,36 @@ type conversation struct {
 	waiting map[string]chan *atomicpb.ValidationResponseProto // by token
 }
 
-// send sends a message. If it fails, the stream has ended, and Recv returns the error.
-func (c *conversation) send(m *atomicpb.AtomicStoreMessageProto) {
+// start runs a request in a goroutine, and sends its result however do ends. do fills in the result.
+func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
+	if c.inProgress.Add(1) > maxRequests {
+		c.finish(result, fmt.Errorf("%d requests are in progress on this stream: wait for their results", maxRequests))
+		return
+	}
+	c.requests.Go(func() {
+		err := errPanic // unless do returns
+		defer func() {
+			if v := recover(); v != nil { // no interceptor of the server can do it in this goroutine
+				grpclog.Errorf("atomicgrpc: a request has panicked: %v\n%s", v, debug.Stack())
+			}
+			c.finish(result, err)
+		}()
+		err = do()
+	})
+}
+
+// finish sends the result of a request. If that fails, the stream has ended, and Recv returns the error.
+func (c *conversation) finish(result *atomicpb.ResultProto, err error) {
+	setError(result, err)
+	m := resultMessage(c.fit(result))
 	c.sending.Lock()
 	defer c.sending.Unlock()
+	c.inProgress.Add(-1) // before the client has the result, because it may then send the next request
 	_ = c.stream.Send(m)
+}
+
+func resultMessage(r *atomicpb.ResultProto) *atomicpb.AtomicStoreMessageProto {
+	return &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_Result{Result: r}}
 }
 
 // answer passes a decision to the validation that waits for it. It ignores late ones.
@@ -104,19 +141,28 @@ type rejection struct{ reason string }
 
 func (r rejection) Error() string { return r.reason }
 
-func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfValidProto) *atomicpb.ResultProto {
-	result := &atomicpb.ResultProto{ProspectiveEvent: m.GetEvent(), ScopeId: m.ScopeId, RequestId: m.RequestId}
-	var past []typed.Event[typed.Raw]
-	validate := func(ctx context.Context, events []typed.Event[typed.Raw]) error {
-		past = events
-		decision, err := c.ask(ctx, m, events)
+var (
+	errHalfClosed = errors.New("the client has closed its side of the stream, and cannot validate the event: close it after the result")
+	errPanic      = errors.New("a function of the service has panicked: see the log of its gRPC server")
+)
+
+func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) error {
+	if strings.HasPrefix(m.GetEventType(), "$") { // a link would show the events of other streams
+		return fmt.Errorf("%w: event types that begin with \"$\" belong to the server, got %q", eventstore.ErrArgument, m.GetEventType())
+	}
+	validate := func(ctx context.Context, past []typed.Event[typed.Raw]) error {
+		setEvents(result, past)
+		if err := c.checkAccepted(m, result); err != nil {
+			return err
+		}
+		decision, err := c.ask(ctx, m, result)
 		if err != nil {
 			return err
 		}
 		if result.Meta = decision.GetMeta(); !decision.GetValidationDidPass() {
 			return rejection{decision.GetReason()}
 		}
-		return nil
+		return c.checkAccepted(m, result) // now with the meta
 	}
 	var opts []atomicstore.Option
 	if m.GetRequestId() != "" {
@@ -124,18 +170,30 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	}
 	event := typed.Raw{Type: m.GetEventType(), JSON: m.GetEventIsJson(), Data: m.GetEvent()}
 	stored, err := c.store.StoreIfValid(ctx, m.GetScopeId(), event, validate, opts...)
-	result.WasAccepted = proto.Bool(err == nil)
 	if err == nil {
-		past = stored.Events
+		result.WasAccepted = proto.Bool(true)
+		setEvents(result, stored.Events)
 	}
-	setEvents(result, past)
-	setError(result, err)
-	return result
+	return err
 }
 
-// ask sends a validation request, and waits for the decision of the client.
-func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, past []typed.Event[typed.Raw]) (*atomicpb.ValidationResponseProto, error) {
+// ask sends a validation request with the events of result, and waits for the decision of the client.
+func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) (*atomicpb.ValidationResponseProto, error) {
+	select {
+	case <-c.halfClosed:
+		return nil, errHalfClosed
+	default:
+	}
 	token, decided := uuid.NewString(), make(chan *atomicpb.ValidationResponseProto, 1)
+	request := &atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_ValidationRequest{
+		ValidationRequest: &atomicpb.ValidationRequestProto{
+			ProspectiveEvent: m.GetEvent(), ScopeId: m.ScopeId, RequestId: m.RequestId, ValidationToken: &token,
+			PastEvents: result.GetStoredEventList(), PastEventTypes: result.GetStoredEventTypes(),
+		},
+	}}
+	if err := c.checkSize(request); err != nil {
+		return nil, err
+	}
 	c.mu.Lock()
 	c.waiting[token] = decided
 	c.mu.Unlock()
@@ -144,30 +202,36 @@ func (c *conversation) ask(ctx context.Context, m *atomicpb.StoreIfValidProto, p
 		defer c.mu.Unlock()
 		delete(c.waiting, token)
 	}()
-	r := &atomicpb.ValidationRequestProto{ProspectiveEvent: m.GetEvent(), ScopeId: m.ScopeId, RequestId: m.RequestId, ValidationToken: &token}
-	for _, e := range past {
-		r.PastEvents, r.PastEventTypes = append(r.PastEvents, e.Value.Data), append(r.PastEventTypes, e.Value.Type)
-	}
-	c.send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_ValidationRequest{ValidationRequest: r}})
+	c.send(request)
 	select {
 	case decision := <-decided:
 		return decision, nil
+	case <-c.halfClosed:
+		if len(decided) > 0 { // it came before
+			return <-decided, nil
+		}
+		return nil, errHalfClosed
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 }
 
-func (c *conversation) query(ctx context.Context, m *atomicpb.QueryEventsProto) *atomicpb.ResultProto {
-	result := &atomicpb.ResultProto{ScopeId: m.ScopeId, RequestId: m.RequestId}
-	events, err := c.store.Events(ctx, m.GetScopeId())
-	setEvents(result, events)
-	setError(result, err)
-	return result
+// send sends a message. If it fails, the stream has ended, and Recv returns the error.
+func (c *conversation) send(m *atomicpb.AtomicStoreMessageProto) {
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	_ = c.stream.Send(m)
 }
 
+// setEvents replaces the events of a result. Of a link, the client gets only the link itself: its target is in another stream,
+// which the store has read with the rights of the service.
 func setEvents(r *atomicpb.ResultProto, events []typed.Event[typed.Raw]) {
-	for _, e := range events {
-		r.StoredEventList, r.StoredEventTypes = append(r.StoredEventList, e.Value.Data), append(r.StoredEventTypes, e.Value.Type)
+	r.StoredEventList, r.StoredEventTypes = make([][]byte, len(events)), make([]string, len(events))
+	for i, e := range events {
+		r.StoredEventList[i], r.StoredEventTypes[i] = e.Value.Data, e.Value.Type
+		if e.Link != nil {
+			r.StoredEventList[i], r.StoredEventTypes[i] = e.Link.Data, e.Link.Type
+		}
 	}
 }
 
@@ -178,6 +242,7 @@ func setError(r *atomicpb.ResultProto, err error) {
 	}
 	r.Reason = proto.String(err.Error())
 	if !errors.As(err, new(rejection)) && !errors.Is(err, atomicstore.ErrValidationTimeout) {
-		r.Failed, r.MaybeStored = proto.Bool(true), proto.Bool(eventstore.MaybeApplied(err))
+		isStore := r.WasAccepted != nil
+		r.Failed, r.MaybeStored = proto.Bool(true), proto.Bool(eventstore.MaybeApplied(err) || isStore && errors.Is(err, errPanic))
 	}
 }

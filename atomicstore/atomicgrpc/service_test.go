@@ -13,11 +13,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc"
 	"github.com/goeventstore/eventstore/atomicstore/atomicgrpc/atomicpb"
@@ -30,8 +32,14 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // serve starts the service, and returns a function that opens a stream.
 func serve(t *testing.T, timeout time.Duration) (open func() *client) {
 	t.Helper()
-	es := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
-	store, err := atomicstore.New(es, atomicstore.Config[typed.Raw]{Category: "lot", Events: typed.NewRawRegistry(), Timeout: timeout})
+	return serveOn(t, eventstoretest.Run(t, eventstoretest.InMemory()).Client(t), atomicstore.Config[typed.Raw]{Timeout: timeout})
+}
+
+// serveOn is serve with a client and settings of the test. Each stream sends the headers, which are pairs of key and value.
+func serveOn(t *testing.T, es *eventstore.Client, cfg atomicstore.Config[typed.Raw], headers ...string) (open func() *client) {
+	t.Helper()
+	cfg.Category, cfg.Events = "lot", typed.NewRawRegistry()
+	store, err := atomicstore.New(es, cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
 
@@ -45,7 +53,7 @@ func serve(t *testing.T, timeout time.Duration) (open func() *client) {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, conn.Close()) })
 	return func() *client {
-		stream, err := atomicpb.NewAtomicStoreClient(conn).Requests(t.Context())
+		stream, err := atomicpb.NewAtomicStoreClient(conn).Requests(metadata.AppendToOutgoingContext(t.Context(), headers...))
 		require.NoError(t, err)
 		return &client{t, stream}
 	}
@@ -64,6 +72,12 @@ func (c *client) store(scope, request, event string) {
 		m.RequestId = &request
 	}
 	require.NoError(c.t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_StoreIfValid{StoreIfValid: m}}))
+}
+
+func (c *client) query(scope string) {
+	c.t.Helper()
+	m := &atomicpb.QueryEventsProto{ScopeId: &scope}
+	require.NoError(c.t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_QueryEvent{QueryEvent: m}}))
 }
 
 func (c *client) next() *atomicpb.AtomicStoreMessageProto {
@@ -108,8 +122,7 @@ func TestTheClientDecides(t *testing.T) {
 			require.Equal(t, "why", result.GetReason())
 		}
 	}
-	scope := "12"
-	require.NoError(t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_QueryEvent{QueryEvent: &atomicpb.QueryEventsProto{ScopeId: &scope}}}))
+	c.query("12")
 	result := c.next().GetResult()
 	require.Equal(t, []string{"event 0", "event 1", "event 3"}, texts(result.GetStoredEventList()))
 	require.Equal(t, []string{"bid", "bid", "bid"}, result.GetStoredEventTypes())
