@@ -12,6 +12,7 @@ package boltstorage
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"iter"
 	"sync"
@@ -27,14 +28,16 @@ import (
 )
 
 // Storage is an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use. While another
-// transaction writes to the database, methods that write wait for it, even when their context ends. Do not call them inside
-// of a transaction of the same database, because they would wait for themselves.
+// transaction writes to the database, methods that write wait for it until their context ends. Do not call them inside
+// of a transaction of the same database, because they would wait for themselves. A commit that has begun is not interrupted.
 //
 // Each stream is a bucket in the bucket of the storage. Its keys are the event numbers with 8 bytes, big endian, and the
 // sequence of the bucket is the number of the next event. The snapshots of a name are events in the stream with this name.
 type Storage struct {
 	db     *bbolt.DB
 	bucket []byte
+	// beginning has a value while a goroutine of begin runs. So there is one at most, however many calls give up.
+	beginning chan struct{}
 
 	mu      sync.Mutex
 	changed map[string]chan struct{} // by stream; Follow waits for it, and Append closes and removes it
@@ -47,16 +50,26 @@ var (
 )
 
 // New returns a storage in a bucket of db, and creates the bucket if needed. The bucket must not be used for anything else.
-// Close the database only after all calls have returned.
+// Close the database only after all calls have returned. In a read-only database, the bucket must exist, and writes fail.
 func New(db *bbolt.DB, bucket string) (*Storage, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstorage: %w: the database is nil", eventstore.ErrArgument)
 	}
-	s := &Storage{db: db, bucket: []byte(bucket), changed: make(map[string]chan struct{})}
-	err := db.Update(func(tx *bbolt.Tx) error {
-		_, err := tx.CreateBucketIfNotExists(s.bucket)
-		return err
-	})
+	s := &Storage{db: db, bucket: []byte(bucket), beginning: make(chan struct{}, 1), changed: make(map[string]chan struct{})}
+	var err error
+	if db.IsReadOnly() {
+		err = db.View(func(tx *bbolt.Tx) error {
+			if tx.Bucket(s.bucket) == nil {
+				return errors.New("it does not exist, and the database is read-only")
+			}
+			return nil
+		})
+	} else {
+		err = db.Update(func(tx *bbolt.Tx) error {
+			_, err := tx.CreateBucketIfNotExists(s.bucket)
+			return err
+		})
+	}
 	if err != nil {
 		return nil, fmt.Errorf("boltstorage: create bucket %q: %w", bucket, err)
 	}
@@ -252,22 +265,57 @@ func (s *Storage) update(ctx context.Context, stream string, f func(streams, b *
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
-	committing := false
-	err := s.db.Update(func(tx *bbolt.Tx) error {
-		if ctx.Err() != nil { // it has ended while the transaction waited
-			return pause.ContextError(ctx, nil)
-		}
-		streams, b, err := s.buckets(tx, stream)
-		if err == nil {
-			err = f(streams, b)
-		}
-		committing = err == nil
+	tx, err := s.begin(ctx)
+	if err != nil {
 		return err
-	})
-	if err != nil && committing { // such as an error of the disk; bbolt does not say whether the file has the changes
+	}
+	defer func() { _ = tx.Rollback() }()
+	if ctx.Err() != nil { // it has ended while the transaction waited
+		return pause.ContextError(ctx, nil)
+	}
+	streams, b, err := s.buckets(tx, stream)
+	if err == nil {
+		err = f(streams, b)
+	}
+	if err != nil {
+		return err
+	}
+	if err := tx.Commit(); err != nil { // such as an error of the disk; bbolt does not say whether the file has the changes
 		return &eventstore.OpError{Op: "commit", Stream: stream, Unknown: true, Err: err}
 	}
-	return err
+	return nil
+}
+
+// begin begins a writing transaction. The wait of bbolt for the other writer cannot be interrupted, so a goroutine does it. If
+// ctx ends first, that goroutine stays until the other writer is done, and changes nothing.
+func (s *Storage) begin(ctx context.Context) (*bbolt.Tx, error) {
+	select {
+	case s.beginning <- struct{}{}:
+	case <-ctx.Done():
+		return nil, pause.ContextError(ctx, nil)
+	}
+	type result struct {
+		tx  *bbolt.Tx
+		err error
+	}
+	begun := make(chan result) // without a buffer, so that only one side has the transaction
+	go func() {
+		defer func() { <-s.beginning }()
+		tx, err := s.db.Begin(true)
+		select {
+		case begun <- result{tx, err}:
+		case <-ctx.Done():
+			if err == nil {
+				_ = tx.Rollback()
+			}
+		}
+	}()
+	select {
+	case r := <-begun:
+		return r.tx, r.err
+	case <-ctx.Done():
+		return nil, pause.ContextError(ctx, nil)
+	}
 }
 
 // buckets returns the bucket of all streams and that of one stream, or nil if the stream has never had events.

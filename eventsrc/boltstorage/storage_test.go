@@ -240,3 +240,45 @@ func TestAppendsWithoutSpace(t *testing.T) {
 	_, err = s.Append(t.Context(), "a", eventstore.NoStream, []eventstore.EventData{{Type: "small"}})
 	require.NoError(t, err)
 }
+
+func TestAReadOnlyFile(t *testing.T) {
+	path, events := filepath.Join(t.TempDir(), "test.db"), []eventstore.EventData{{Type: "noted"}}
+	db := open(t, path)
+	s, err := boltstorage.New(db, "bank")
+	require.NoError(t, err)
+	_, err = s.Append(t.Context(), "a", eventstore.Any, events)
+	require.NoError(t, err)
+	require.NoError(t, db.Close())
+
+	db, err = bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, db.Close()) }()
+	_, err = boltstorage.New(db, "other")
+	require.ErrorContains(t, err, "read-only")
+	s, err = boltstorage.New(db, "bank")
+	require.NoError(t, err)
+	page, err := s.ReadPage(t.Context(), "a", 0, 10)
+	require.NoError(t, err)
+	require.Len(t, page.Events, 1)
+	_, err = s.Append(t.Context(), "a", eventstore.Any, events)
+	require.ErrorIs(t, err, bbolterrors.ErrDatabaseReadOnly)
+	require.False(t, eventstore.MaybeApplied(err))
+}
+
+func TestAWriteWaitsOnlyUntilItsContextEnds(t *testing.T) {
+	db, events := open(t, filepath.Join(t.TempDir(), "test.db")), []eventstore.EventData{{Type: "noted"}}
+	defer func() { require.NoError(t, db.Close()) }()
+	s, err := boltstorage.New(db, "bank")
+	require.NoError(t, err)
+	other, err := db.Begin(true)
+	require.NoError(t, err)
+	for range 2 {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+		_, err = s.Append(ctx, "a", eventstore.NoStream, events)
+		cancel()
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	}
+	require.NoError(t, other.Rollback())
+	_, err = s.Append(t.Context(), "a", eventstore.NoStream, events)
+	require.NoError(t, err, "the others have stored nothing")
+}
