@@ -22,6 +22,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"runtime"
 
 	"github.com/redis/go-redis/v9"
 
@@ -49,10 +50,12 @@ func (s storage) Store(ctx context.Context, name string, snapshot eventsrc.Snaps
 		return fmt.Errorf("encode the snapshot of %q: %w", name, err)
 	}
 	key := s.prefix + name
-	_, err = s.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
-		tx.LPush(ctx, key, data)
-		tx.LTrim(ctx, key, 0, int64(max(keep, 1)-1))
-		return nil
+	_, err = await(ctx, func() ([]redis.Cmder, error) {
+		return s.client.TxPipelined(ctx, func(tx redis.Pipeliner) error {
+			tx.LPush(ctx, key, data)
+			tx.LTrim(ctx, key, 0, int64(max(keep, 1)-1))
+			return nil
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("store the snapshot %q in Redis: %w", key, err)
@@ -66,7 +69,7 @@ func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.
 		// Nearly always, only the first one is needed. If another program stores a snapshot meanwhile, the next index has the
 		// same snapshot again, which does not matter.
 		for i := int64(0); ; i++ {
-			data, err := s.client.LIndex(ctx, key, i).Bytes()
+			data, err := await(ctx, func() ([]byte, error) { return s.client.LIndex(ctx, key, i).Bytes() })
 			if errors.Is(err, redis.Nil) {
 				return
 			}
@@ -83,4 +86,34 @@ func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.
 			}
 		}
 	}
+}
+
+// await returns the result of a call of the client, or returns when ctx ends. The client itself waits for a reply until its
+// ReadTimeout or its Close, and so long the goroutine stays. If a hook of the client panics, await does too.
+func await[T any](ctx context.Context, call func() (T, error)) (T, error) {
+	var (
+		value, none T
+		err         error
+		returned    bool
+		panicked    any
+	)
+	done := make(chan struct{}) // closed when the call has ended
+	go func() {
+		defer close(done)
+		defer func() { panicked = recover() }()
+		value, err = call()
+		returned = true
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+		return none, ctx.Err()
+	}
+	if panicked != nil {
+		panic(panicked)
+	}
+	if !returned {
+		runtime.Goexit()
+	}
+	return value, err
 }
