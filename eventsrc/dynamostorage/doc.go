@@ -5,8 +5,9 @@
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
 //
 // Create the table with CreateTable, or with your own tools: the partition key is streamName (a string), and the sort key
-// is firstEvent (a number). Programs need the permissions dynamodb:Query, PutItem, UpdateItem and DeleteItem. All of them must
-// use the table in the same AWS region, because only there each read sees the last write.
+// is firstEvent (a number). Programs need the permissions dynamodb:Query, PutItem, UpdateItem and DeleteItem. Streams
+// and eventsrc.CopyStreams also need Scan, and CreateTable needs CreateTable and DescribeTable. All programs must use the table
+// in the same AWS region, because only there each read sees the last write.
 //
 // # Limits
 //
