@@ -33,8 +33,8 @@ const (
 	maxLost = 100
 )
 
-// ErrCommitLost says that the connection was lost during a COMMIT, or that the context has ended. The database may have
-// committed the transaction.
+// ErrCommitLost says that the connection was lost during a COMMIT, that the context has ended, or that the database does
+// not know the outcome. The database may have committed the transaction.
 var ErrCommitLost = errors.New("no reply to COMMIT")
 
 // NotBusy is an error of a function that Do has called. What it says about locks is about another database.
@@ -183,8 +183,10 @@ func (t *transaction) commit(ctx context.Context) error {
 }
 
 // isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
-// unless it is about the connection or the end of the server.
+// unless it is about the connection or the end of the server, or says that the outcome is unknown.
 func isRefused(err error) bool {
+	const completionUnknown = "40003"
 	state := State(err)
-	return errors.Is(err, sql.ErrTxDone) || state != "" && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
+	return errors.Is(err, sql.ErrTxDone) ||
+		state != "" && state != completionUnknown && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
 }
