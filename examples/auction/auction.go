@@ -51,12 +51,19 @@ func newAuction(client *eventstore.Client) (http.Handler, error) {
 
 var errTooLow = errors.New("somebody has bid as much or more")
 
+// The limits of a bid, in bytes. Each bid stays in memory, and is sent to each browser.
+const (
+	maxName = 100
+	maxForm = 4096
+)
+
 // bid stores a bid if it is higher than all earlier ones. Many people can bid at the same moment.
 func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
 	bid := Bid{Bidder: r.FormValue("bidder"), Cents: cents}
-	if err != nil || bid.Cents < 1 || bid.Bidder == "" {
-		http.Error(w, "a bid needs a name and a number of cents", http.StatusBadRequest)
+	if err != nil || bid.Cents < 1 || bid.Bidder == "" || len(bid.Bidder) > maxName || len(r.PathValue("lot")) > maxName {
+		http.Error(w, fmt.Sprintf("a bid needs a number of cents, and a name and a lot of 1 to %d bytes", maxName), http.StatusBadRequest)
 		return
 	}
 	_, err = a.lots.StoreIfValid(r.Context(), r.PathValue("lot"), bid, func(_ context.Context, past []typed.Event[Bid]) error {
@@ -75,10 +82,15 @@ func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// follow sends all bids of a lot, and then each new one, until the browser leaves.
+// follow sends all bids of a lot, and then each new one, until the browser leaves. A browser that connects again sends
+// the id of the last bid that it has, and gets only the later ones.
 func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
-	sub, err := subscription.Open(ctx, a.client, subscription.Config{Stream: "lot-" + r.PathValue("lot")})
+	from := eventstore.Start
+	if last, err := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 31); err == nil {
+		from = eventstore.After(int64(last))
+	}
+	sub, err := subscription.Open(ctx, a.client, subscription.Config{Stream: "lot-" + r.PathValue("lot"), From: from})
 	if err != nil {
 		http.Error(w, "the bids cannot be read, please try again", http.StatusServiceUnavailable)
 		return
@@ -95,7 +107,7 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		if _, err := fmt.Fprintf(w, "data: %s\n\n", data); err != nil || out.Flush() != nil {
+		if _, err := fmt.Fprintf(w, "id: %d\ndata: %s\n\n", e.Original().Number, data); err != nil || out.Flush() != nil {
 			return
 		}
 	}

@@ -34,9 +34,10 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 	lot := <-ready + "/lots/" + uuid.NewString()
 	client := &http.Client{Transport: new(http.Transport)}
 	defer client.CloseIdleConnections()
-	get := func(path string) *http.Response {
+	get := func(path, lastID string) *http.Response {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, lot+path, http.NoBody)
 		require.NoError(t, err)
+		r.Header.Set("Last-Event-ID", lastID)
 		a, err := client.Do(r)
 		require.NoError(t, err)
 		require.Equal(t, http.StatusOK, a.StatusCode)
@@ -54,12 +55,14 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 		require.NoError(t, err)
 		return a.StatusCode, string(b)
 	}
-	html := get("")
+	html := get("", "")
 	_ = html.Body.Close()
-	live := get("/bids")
+	live := get("/bids", "")
 	defer func() { _ = live.Body.Close() }()
 
 	status, _ := bid("", "5")
+	require.Equal(t, http.StatusBadRequest, status)
+	status, _ = bid(strings.Repeat("x", maxName+1), "5")
 	require.Equal(t, http.StatusBadRequest, status)
 	var group sync.WaitGroup
 	for n := range 30 {
@@ -84,6 +87,12 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 			highest = cents
 		}
 	}
+
+	again := get("/bids", "0") // a browser that has the first bid connects again
+	defer func() { _ = again.Body.Close() }()
+	line, err := bufio.NewReader(again.Body).ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "id: 1\n", line)
 	stop()
 	require.NoError(t, <-ended)
 }
