@@ -28,8 +28,8 @@ func (t *Transport) Credentials() []byte {
 	return nil
 }
 
-// orOwn returns the credentials of a call, or those of the client if the call has none.
-func (t *Transport) orOwn(credentials []byte) []byte {
+// credentialsFor returns the credentials of a call, or those of the client if the call has none.
+func (t *Transport) credentialsFor(credentials []byte) []byte {
 	if credentials != nil {
 		return credentials
 	}

@@ -154,7 +154,7 @@ func (c *Call) Do(ctx context.Context) (err error) {
 		defer func() { c.reportEnd(ctx, err) }()
 	}
 	if c.write == nil { // EnterAppend has checked the credentials of an append
-		if err := t.checkCallCredentials(ctx, t.orOwn(c.credentials)); err != nil {
+		if err := t.checkCallCredentials(ctx, t.credentialsFor(c.credentials)); err != nil {
 			return err
 		}
 		if err := c.stayBehindAppends(ctx); err != nil {
@@ -250,7 +250,7 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 	if c.abandoned {
 		return true
 	}
-	credentials := c.t.orOwn(c.credentials)
+	credentials := c.t.credentialsFor(c.credentials)
 	if w := c.write; w != nil {
 		if c.t.hold(w, on) {
 			return true

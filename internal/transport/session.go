@@ -30,7 +30,7 @@ func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Excha
 	if s.err != nil {
 		return nil, s.t.Errors.Failed("open "+r.Command().String(), Failure{Err: s.err})
 	}
-	s.credentials = s.t.orOwn(s.credentials)
+	s.credentials = s.t.credentialsFor(s.credentials)
 	return s.open(ctx, r, w)
 }
 

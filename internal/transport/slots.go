@@ -43,7 +43,7 @@ func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
 	case t.draining.Load():
 		return ErrClosed
 	}
-	if err := t.checkCallCredentials(ctx, t.orOwn(w.credentials)); err != nil {
+	if err := t.checkCallCredentials(ctx, t.credentialsFor(w.credentials)); err != nil {
 		return err
 	}
 	n := int64(w.countBytes())

@@ -111,7 +111,7 @@ const (
 func (w *Write) enqueue(ctx context.Context) {
 	m, e := &w.Append, &w.entry
 	e.Owner, e.Expected, e.Events, e.IDs, e.RequireLeader = w, m.Expected, len(m.Events), w.IDs, m.RequireLeader
-	e.Login, e.Async, e.Metadata = w.t.orOwn(w.credentials), w.async.ctx != nil, queueName(m.Stream) != m.Stream
+	e.Login, e.Async, e.Metadata = w.t.credentialsFor(w.credentials), w.async.ctx != nil, queueName(m.Stream) != m.Stream
 	e.Header, e.Size = frameOverhead+len(e.Login)+len(m.Stream), int(w.size)+eventOverhead*len(m.Events)
 	w.ctxDone = ctx.Done()
 	w.t.streams.add(w)
