@@ -132,7 +132,7 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 		return nil, err
 	}
 	next := *r.after
-	data, r.stored = r.events.Data, engine.Add(t, nil, r.events, next.Last)
+	data, r.stored = r.events.Data, engine.Add(t, nil, &r.events, next.Last)
 	if next.isDeleted {
 		data = slices.Concat(r.events.Data[:1].With(firstKey, true), data[1:])
 		r.stored[0].Event.Metadata = data[0].Metadata

@@ -102,9 +102,12 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 	if en.read != nil {
 		en = en.read
 	}
-	next, registry := en.copy(), v.stream.events.WithContext(ctx)
+	next, registry := en, v.stream.events.WithContext(ctx)
 	var stopped error
 	m, err := v.stream.engine.Streams.Read(ctx, en.name, en.Mark, s.Span, func(events []eventstore.ResolvedEvent) error {
+		if next == en {
+			next = en.copy()
+		}
 		stopped = v.addPage(next, key, registry, events, s.visit)
 		return stopped
 	})
@@ -116,8 +119,10 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 	case s.Tail > 0 && next.Last > en.Last && next.one.Sequence != next.Last: // the last event is not one of the program
 		s.Tail = 0
 		return v.advance(ctx, key, en, s)
+	case next.Mark != m:
+		next = next.copy()
+		next.Mark = m
 	}
-	next.Mark = m
 	return next, err
 }
 

@@ -74,4 +74,12 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 	now, err = users.At(t.Context(), "7", 0)
 	require.NoError(t, err)
 	require.Equal(t, Account{"Ann", 5}, now.Value)
+
+	_, err = client.AppendOne(t.Context(), "account-9", eventstore.Any, eventstore.EventData{
+		Type: "money-deposited", JSON: true, Data: []byte(`{"Cents":5}`), Metadata: []byte(`{"eventsrcRequest":"order 17"}`),
+	})
+	require.NoError(t, err)
+	now, err = accounts.Update(t.Context(), "9", store(Deposited{5}), eventsrc.RequestID("order 17"))
+	require.NoError(t, err)
+	require.EqualValues(t, 5, now.Value.Cents)
 }

@@ -3,6 +3,7 @@ package eventsrc_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
@@ -28,7 +29,7 @@ type change struct {
 	err   error
 }
 
-// writer is one of several processes that change the same account.
+// writer is a caller in one of several processes that change the same account.
 type writer struct {
 	stream  *eventsrc.Stream[AccountEvent]
 	ledgers *eventsrc.View[AccountEvent, ledger]
@@ -36,9 +37,9 @@ type writer struct {
 	changes []change
 }
 
-func newWriter(client *eventstore.Client, number int) *writer {
+func newWriter(client *eventstore.Client) *writer {
 	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents)
-	return &writer{stream: stream, next: int64(number) * 1_000_000, ledgers: eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, ledger]{
+	return &writer{stream: stream, ledgers: eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, ledger]{
 		Evolve: evolveLedger, Snapshots: eventsrc.SnapshotsOn(client), SnapshotEvery: 10, Logger: slog.New(slog.DiscardHandler),
 	})}
 }
@@ -58,12 +59,18 @@ func (w *writer) change(t *testing.T, rnd *rand.Rand) {
 		events[i] = Deposited{w.next}
 		c.cents = append(c.cents, w.next)
 	}
-	if rnd.IntN(4) == 0 {
+	decide := func(ledger) ([]AccountEvent, error) { return events, nil }
+	switch rnd.IntN(4) {
+	case 0:
 		var result eventsrc.Result
 		result, c.err = w.stream.Save(ctx, "7", w.stream.Insert(events...))
 		c.after.Sequence = result.Sequence
-	} else {
-		c.after, c.err = w.ledgers.Update(ctx, "7", func(ledger) ([]AccountEvent, error) { return events, nil })
+	case 1: // the call is repeated, whatever its result is
+		id := eventsrc.RequestID(fmt.Sprint(w.next))
+		_, _ = w.ledgers.Update(ctx, "7", decide, id)
+		c.after, c.err = w.ledgers.Update(t.Context(), "7", decide, id)
+	default:
+		c.after, c.err = w.ledgers.Update(ctx, "7", decide)
 	}
 	w.changes = append(w.changes, c)
 }
@@ -121,12 +128,13 @@ func TestWritersWithLostConnections(t *testing.T) {
 			})
 			var writers []*writer
 			var group sync.WaitGroup
-			for i := range 3 {
-				w := newWriter(srv.Client(t), i+1)
+			processes := []*writer{newWriter(srv.Client(t)), newWriter(srv.Client(t))}
+			for i := range 8 {
+				w := &writer{stream: processes[i%2].stream, ledgers: processes[i%2].ledgers, next: int64(i+1) * 1_000_000}
 				writers = append(writers, w)
 				group.Go(func() {
 					rnd := rand.New(rand.NewPCG(seed, uint64(i)+1))
-					for range 40 {
+					for range 15 {
 						w.change(t, rnd)
 						time.Sleep(time.Duration(rnd.IntN(5)) * time.Millisecond)
 					}

@@ -228,7 +228,7 @@ func (a *attempt[E]) add(ctx context.Context, events []E, options []WriteOption)
 	if err != nil {
 		return err
 	}
-	a.events = engine.Add(a.turn, a.events, encoded, a.turn.Last()+int64(len(a.data)))
+	a.events = engine.Add(a.turn, a.events, &encoded, a.turn.Last()+int64(len(a.data)))
 	a.data = append(a.data, encoded.Data...)
 	return nil
 }

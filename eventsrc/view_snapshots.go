@@ -180,7 +180,7 @@ func (v *View[E, A]) stored(ctx context.Context, key string, until int64, epochs
 
 // limited returns the snapshots of a name. Each time that it waits for the storage, it waits for limit at most. 0: no limit.
 func (v *View[E, A]) limited(ctx context.Context, limit time.Duration, name string) iter.Seq2[Snapshot, error] {
-	if limit == 0 {
+	if _, isMemory := v.cfg.Snapshots.(*memorySnapshots); limit == 0 || isMemory {
 		return v.cfg.Snapshots.Snapshots(ctx, name)
 	}
 	return func(yield func(Snapshot, error) bool) {

@@ -50,7 +50,7 @@ type Cache[S State] struct {
 	bytes    int
 	weight   int
 	oversize *list.Element            // does not count in bytes and weight
-	loading  map[string]chan struct{} // closed when the load of a key has ended
+	loading  map[string]chan struct{} // closed when the load of a key has ended; nil while nobody waits for it
 }
 
 type item[S State] struct {
@@ -79,13 +79,19 @@ func (c *Cache[S]) Get(key string) (state S) {
 func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (none S, err error) {
 	for {
 		c.mu.Lock()
-		known, other := c.items[key] != nil, c.loading[key]
-		if !known && other == nil {
-			break
-		}
-		if c.mu.Unlock(); known {
+		if c.items[key] != nil {
+			c.mu.Unlock()
 			return read(c.Get(key))
 		}
+		other, isLoading := c.loading[key]
+		if !isLoading {
+			break
+		}
+		if other == nil {
+			other = make(chan struct{})
+			c.loading[key] = other
+		}
+		c.mu.Unlock()
 		select {
 		case <-other:
 		case <-ctx.Done():
@@ -95,14 +101,15 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 	if c.loading == nil {
 		c.loading = make(map[string]chan struct{})
 	}
-	done := make(chan struct{})
-	c.loading[key] = done
+	c.loading[key] = nil
 	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if done := c.loading[key]; done != nil {
+			close(done)
+		}
 		delete(c.loading, key)
-		close(done)
 	}()
 	return read(none)
 }
@@ -110,56 +117,65 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 // Replace stores a state that was computed from the state old. If another goroutine has stored one meanwhile, the newer one
 // stays. Replace reports whether next was stored.
 func (c *Cache[S]) Replace(key string, old, next S) bool {
-	it, en := &item[S]{key: key, state: next, weight: c.Weight(next)}, next.entry()
+	var now size
+	en := next.entry()
 	c.mu.Lock()
-	if place := c.items[key]; place != nil {
-		it.size = place.Value.(*item[S]).size
+	place := c.items[key]
+	if place != nil {
+		now = place.Value.(*item[S]).size
 	}
 	// Between two measurements, a state is taken to grow by the size of its events. So the work of measuring grows no faster
 	// than the events.
 	if c.Size != nil {
-		it.size = size{c.Size(next), en.bytes}
-	} else if added := en.bytes - it.at; it.measured == 0 || added < 0 || added > it.measured/4 {
+		now = size{c.Size(next), en.bytes}
+	} else if added := en.bytes - now.at; place == nil || added < 0 || added > now.measured/4 {
 		c.mu.Unlock()
-		it.size = size{sizeOf(next), en.bytes}
+		now = size{sizeOf(next), en.bytes}
 		c.mu.Lock()
+		place = c.items[key]
 	}
 	defer c.mu.Unlock()
-	if place := c.items[key]; place != nil {
-		held := place.Value.(*item[S]).state
-		if m := held.entry(); held != old && (m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last) {
+	if place == nil {
+		if place = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
+			c.items = make(map[string]*list.Element)
+		}
+		c.items[key] = place
+	}
+	it := place.Value.(*item[S])
+	if it.state != old {
+		if m := it.state.entry(); m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last {
 			return false
 		}
-		c.remove(place)
 	}
-	it.bytes = len(key) + it.measured + en.bytes - it.at
-	c.add(it)
-	return true
-}
-
-func (c *Cache[S]) add(it *item[S]) {
-	if c.items == nil {
-		c.items = make(map[string]*list.Element)
-	}
-	place := c.used.PushFront(it)
-	c.items[it.key] = place
-	if it.bytes > c.MaxBytes || it.weight > c.MaxWeight {
+	it.state, it.size = next, now
+	c.used.MoveToFront(place)
+	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
+	if c.count(place, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
+		c.count(place, bytes, weight)
+	} else {
 		if c.oversize != nil {
 			c.remove(c.oversize)
 		}
-		it.bytes, it.weight, c.oversize = 0, 0, place
+		c.oversize = place
 	}
-	for c.bytes, c.weight = c.bytes+it.bytes, c.weight+it.weight; c.bytes > c.MaxBytes || c.weight > c.MaxWeight; {
+	for c.bytes > c.MaxBytes || c.weight > c.MaxWeight {
 		c.remove(c.used.Back())
+	}
+	return true
+}
+
+// count sets how much an item counts for the limits.
+func (c *Cache[S]) count(place *list.Element, bytes, weight int) {
+	it := place.Value.(*item[S])
+	c.bytes, c.weight = c.bytes+bytes-it.bytes, c.weight+weight-it.weight
+	if it.bytes, it.weight = bytes, weight; place == c.oversize {
+		c.oversize = nil
 	}
 }
 
 func (c *Cache[S]) remove(place *list.Element) {
-	it := c.used.Remove(place).(*item[S])
-	delete(c.items, it.key)
-	if c.bytes, c.weight = c.bytes-it.bytes, c.weight-it.weight; place == c.oversize {
-		c.oversize = nil
-	}
+	c.count(place, 0, 0)
+	delete(c.items, c.used.Remove(place).(*item[S]).key)
 }
 
 // Keys returns the keys with a state, in alphabetical order.

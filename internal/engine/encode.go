@@ -17,6 +17,7 @@ type NewEvents[E any] struct {
 	Data    typed.NewEvents
 	decoded []typed.Event[E]
 	ownIDs  bool
+	isAdded bool
 }
 
 // Encode encodes the events of a request, and lets options change them. It also decodes them again: an event that cannot be
@@ -55,13 +56,21 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 
 // Add appends the events to a list, as they will be stored after the event with the number last. The server does not return
 // their time. So it is that of this computer, until a program reads them.
-func Add[E, S any](t *Turn[S], list []typed.Event[E], n NewEvents[E], last int64) []typed.Event[E] {
+func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int64) []typed.Event[E] {
 	t.ownIDs = t.ownIDs || n.ownIDs
+	if n.isAdded { // a state from an earlier attempt can still have them
+		n.decoded = slices.Clone(n.decoded)
+		for i := range n.decoded {
+			event := *n.decoded[i].Event
+			n.decoded[i].Event = &event
+		}
+	}
 	now := time.Now().UTC()
 	for i, e := range n.decoded {
-		event := *e.Event // a state from an earlier attempt can still have the original
-		event.Number, event.Created, e.Event = last+1+int64(i), now, &event
-		list = append(list, e)
+		e.Event.Number, e.Event.Created = last+1+int64(i), now
 	}
-	return list
+	if n.isAdded = true; list == nil {
+		return slices.Clip(n.decoded)
+	}
+	return append(list, n.decoded...)
 }

@@ -36,6 +36,8 @@ type Engine[S any] struct {
 	// a function, one caller runs that before the next round begins. It may be nil.
 	Commit func(stream string, state S) (tidy func(context.Context))
 
+	unused sync.Pool // of *caller[S]
+
 	mu       sync.Mutex // guards the fields below, and the queues, rounds and callers
 	queues   map[string]*queue[S]
 	arrivals uint64
@@ -78,7 +80,20 @@ var errOutdated = errors.New("the stream has newer events")
 
 // Do returns when the last result of Decide is confirmed.
 func (e *Engine[S]) Do(ctx context.Context, request Request[S]) (Result, error) {
-	c := &caller[S]{Request: request, ctx: ctx}
+	c, _ := e.unused.Get().(*caller[S])
+	if c == nil {
+		c = new(caller[S])
+	}
+	c.Request, c.ctx = request, ctx
+	result, err := e.serveCaller(ctx, c)
+	if err == nil && c.isUnused { // after an error, a round or Abandon can still use it
+		*c = caller[S]{}
+		e.unused.Put(c)
+	}
+	return result, err
+}
+
+func (e *Engine[S]) serveCaller(ctx context.Context, c *caller[S]) (Result, error) {
 	if err := e.enter(c); err != nil {
 		return Result{}, err
 	}
@@ -255,6 +270,11 @@ type caller[S any] struct {
 	ctx     context.Context //nolint:containedctx // of this call
 	calling atomic.Int64    // when Turn.Call began, in nanoseconds; 0 outside of it
 	place[S]
+	turn Turn[S]
+	own  struct { // used if the caller finds no queue, so that it needs no further memory
+		queue queue[S]
+		round round[S]
+	}
 
 	// The result, which does not change after the phase is done or tidying:
 	last     int64

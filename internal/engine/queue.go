@@ -27,7 +27,7 @@ type queue[S any] struct {
 	round   *round[S]
 	waiting list.List   // of *caller[S], the next one first
 	fresh   bool        // see progress
-	watch   *time.Timer // looks for slow callers; nil until a caller has waited
+	watch   *time.Timer // looks for slow callers; nil until a caller has been in waiting
 }
 
 // round has the callers that share an append.
@@ -77,6 +77,7 @@ type place[S any] struct {
 	hasEvents bool          // in that round
 	alone     bool          // it shares no round
 	conflict  *conflict     // for its next turn
+	isUnused  bool          // no other caller uses its own queue
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
 
@@ -92,38 +93,43 @@ func (p *place[S]) set(to phase) {
 func (e *Engine[S]) enter(c *caller[S]) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	q := e.queueOf(c.Stream)
+	e.arrivals++
+	q := e.queues[c.Stream]
+	if c.arrival = e.arrivals; q == nil {
+		e.begin(e.addQueue(&c.own.queue, c.Stream), &c.own.round, c)
+		return nil
+	}
 	if n := q.waiting.Len(); e.MaxWaiting > 0 && n >= e.MaxWaiting {
 		return e.Full(n)
 	}
-	e.arrivals++
-	if c.arrival = e.arrivals; q.round == nil {
-		e.begin(q, c)
-		return nil
-	}
 	c.element = q.waiting.PushBack(c)
-	if q.watch == nil {
-		q.watch = time.AfterFunc(cutTime/2, func() { e.watch(q) })
-	}
+	e.beginWatch(q)
 	return nil
 }
 
-func (e *Engine[S]) queueOf(stream string) *queue[S] {
-	q := e.queues[stream]
-	if q == nil {
-		if q = (&queue[S]{stream: stream}); e.queues == nil {
-			e.queues = make(map[string]*queue[S])
-		}
-		e.queues[stream] = q
+func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
+	if e.queues == nil {
+		e.queues = make(map[string]*queue[S])
 	}
+	q.stream, e.queues[stream] = stream, q
 	return q
 }
 
+// putBack makes a caller the next one of its queue.
+func (e *Engine[S]) putBack(c *caller[S]) {
+	q := e.queues[c.Stream]
+	if q == nil {
+		q = e.addQueue(new(queue[S]), c.Stream)
+	}
+	c.phase, c.element = waiting, q.waiting.PushFront(c)
+	e.beginWatch(q)
+}
+
 // begin begins a round with its first caller.
-func (e *Engine[S]) begin(q *queue[S], first *caller[S]) {
-	q.round = &round[S]{stream: q.stream, queue: q, admits: e.arrivals}
-	q.round.base.Last, q.round.fresh = Unknown, q.fresh
-	q.round.give(first)
+func (e *Engine[S]) begin(q *queue[S], r *round[S], first *caller[S]) {
+	q.round, r.stream, r.queue, r.admits = r, q.stream, q, e.arrivals
+	r.base.Last, r.fresh = Unknown, q.fresh
+	r.give(first)
 }
 
 func (r *round[S]) give(c *caller[S]) {
@@ -142,7 +148,7 @@ func (e *Engine[S]) release(r *round[S]) {
 // serve begins the next round of a queue, or removes the queue.
 func (e *Engine[S]) serve(q *queue[S]) {
 	if first := q.waiting.Front(); first != nil {
-		e.begin(q, q.waiting.Remove(first).(*caller[S]))
+		e.begin(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
 		return
 	}
 	if q.round = nil; q.watch != nil {
@@ -178,9 +184,9 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 		return nil, nil //nolint:nilnil // see above
 	}
 	r := c.round
-	t := &Turn[S]{progress: r.progress, engine: e, caller: c, round: r, conflict: c.conflict, isFirst: len(r.members) == 0}
+	c.turn = Turn[S]{progress: r.progress, engine: e, caller: c, round: r, conflict: c.conflict, isFirst: len(r.members) == 0}
 	c.conflict = nil
-	return t, nil
+	return &c.turn, nil
 }
 
 // accept adds the result of Decide to the round. It returns true if the caller is alone, and must send the round.
@@ -255,9 +261,15 @@ func (e *Engine[S]) proceed(r *round[S]) {
 
 // cut ends a round without the caller that has the turn, which stays the next one.
 func (e *Engine[S]) cut(r *round[S]) {
-	r.deciding.phase, r.deciding.element = waiting, r.queue.waiting.PushFront(r.deciding)
+	e.putBack(r.deciding)
 	r.admits = 0
 	e.proceed(r)
+}
+
+func (e *Engine[S]) beginWatch(q *queue[S]) {
+	if q.watch == nil {
+		q.watch = time.AfterFunc(cutTime/2, func() { e.watch(q) })
+	}
 }
 
 // watch keeps a slow caller from holding up the others.
@@ -303,7 +315,8 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 		default:
 			// Another caller can be the cause of a refusal, such as of an append that is too large.
 			m.alone = m.alone || !isConflict && !eventstore.MaybeApplied(o.err)
-			first, m.phase, m.element = m.caller, waiting, e.queueOf(r.stream).waiting.PushFront(m.caller)
+			first = m.caller
+			e.putBack(first)
 		}
 	}
 	if first != nil && isConflict && (r.checked || r.base.Last == Unknown) { // otherwise no other writer has been faster
@@ -326,6 +339,7 @@ func (e *Engine[S]) leave(c *caller[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.remove(c)
+	c.isUnused = c.own.queue.watch == nil
 }
 
 func (e *Engine[S]) remove(c *caller[S]) {
