@@ -16,8 +16,17 @@ import (
 	"github.com/goeventstore/eventstore/bench/contend"
 )
 
-// loads are the last parts of the names of the cases. The first part is the kind of the storage.
-var loads = []string{"hot", "hot+snapshots", "cold", "cold+snapshots", "load"}
+// loadsOf returns the last parts of the names of the cases. The first part is the kind of the storage.
+func loadsOf(kind string) []string {
+	loads := []string{"hot", "hot+snapshots", "cold", "cold+snapshots", "load"}
+	if kind == "server" {
+		loads = append(loads, hotScope)
+	}
+	return loads
+}
+
+// hotScope is the load hot with package atomicstore, which needs a server.
+const hotScope = "hot-scope"
 
 // sizes says how much work the cases have. The flags explain the fields.
 type sizes struct {
@@ -28,10 +37,17 @@ type sizes struct {
 // opener returns a program that has just started, and works with the accounts in a storage.
 type opener func(s storage, snapshots bool) program
 
-var libraries = [2]struct {
+type library struct {
 	name string
 	open opener
-}{{"eventsrc", openEventsrc}, {"hallgren", openHallgren}}
+}
+
+func librariesOf(load string) [2]library {
+	if load == hotScope {
+		return [2]library{{"atomicstore", openAtomicstore}, {"hallgren", openHallgren}}
+	}
+	return [2]library{{"eventsrc", openEventsrc}, {"hallgren", openHallgren}}
+}
 
 type program interface {
 	// withdraw loads an account, checks its balance and stores an event.
@@ -92,7 +108,7 @@ func measure(
 		}
 		r.Ops = int64(events)
 	} else {
-		if load == "hot" {
+		if load == "hot" || load == hotScope {
 			end = start.Add(size.hot)
 		}
 		r.Ops, err = parallel(limit, end, func(i int) error { return p.withdraw(ctx, strconv.Itoa(i%accounts), 1) })

@@ -36,7 +36,7 @@ func openBolt(folder string) (storage, error) {
 	if err != nil {
 		return storage{}, errors.Join(err, db.Close())
 	}
-	return storage{s, s, db.Close}, nil
+	return storage{s, s, db.Close, nil}, nil
 }
 
 func openSQL(ctx context.Context, d sqlstore.Dialect, driver, source string) (storage, error) {
@@ -50,7 +50,7 @@ func openSQL(ctx context.Context, d sqlstore.Dialect, driver, source string) (st
 	if err != nil {
 		return storage{}, errors.Join(err, db.Close())
 	}
-	return storage{s, s, db.Close}, nil
+	return storage{s, s, db.Close, nil}, nil
 }
 
 // connections is the size of the pool for an SQL database.
@@ -78,5 +78,5 @@ func openDynamo(ctx context.Context, url string) (storage, error) {
 	})
 	table := newName()
 	s := dynamostorage.New(client, table)
-	return storage{s, s, func() error { return nil }}, dynamostorage.CreateTable(ctx, client, table)
+	return storage{s, s, func() error { return nil }, nil}, dynamostorage.CreateTable(ctx, client, table)
 }

@@ -9,19 +9,21 @@ import (
 
 var accountEvents = typed.NewRegistry[any](typed.JSON[Deposited]("Deposited"), typed.JSON[Withdrawn]("Withdrawn"))
 
+func evolve(a Balance, e typed.Event[any]) Balance {
+	switch e := e.Value.(type) {
+	case Deposited:
+		a.Cents += e.Cents
+	case Withdrawn:
+		a.Cents -= e.Cents
+	}
+	return a
+}
+
 // viewProgram uses package eventsrc.
 type viewProgram struct{ *eventsrc.View[any, Balance] }
 
 func openEventsrc(s storage, snapshots bool) program {
-	cfg := eventsrc.ViewConfig[any, Balance]{SnapshotEvery: snapshotEvery, Evolve: func(a Balance, e typed.Event[any]) Balance {
-		switch e := e.Value.(type) {
-		case Deposited:
-			a.Cents += e.Cents
-		case Withdrawn:
-			a.Cents -= e.Cents
-		}
-		return a
-	}}
+	cfg := eventsrc.ViewConfig[any, Balance]{SnapshotEvery: snapshotEvery, Evolve: evolve}
 	if snapshots {
 		cfg.Snapshots = s.snapshots
 	}

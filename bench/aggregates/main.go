@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	_, _ = fmt.Fprintln(w, "case\tlibrary\tops/s\tratio\tCPU us/op\tallocs/op\tbytes/op\t")
 	var failed []error
 	for _, k := range kinds {
-		chosen := slices.DeleteFunc(slices.Clone(loads), func(load string) bool {
+		chosen := slices.DeleteFunc(loadsOf(k.name), func(load string) bool {
 			return !slices.ContainsFunc(strings.Split(*only, ","), func(text string) bool { return strings.Contains(k.name+"/"+load, text) })
 		})
 		if len(chosen) == 0 || ctx.Err() != nil {
@@ -83,12 +83,17 @@ func compareOn(ctx context.Context, kind string, loads []string, size sizes, fol
 	}
 	defer func() { err = errors.Join(err, stop()) }()
 	for _, load := range loads {
+		libraries := librariesOf(load)
 		medians, err := compare(size.rounds, func(l, round int) (contend.Result, error) {
 			file := ""
 			if profiles != "" {
 				file = filepath.Join(profiles, fmt.Sprintf("%s-%s-%s-%d.prof", kind, load, libraries[l].name, round))
 			}
-			return measure(ctx, openStorage, load, libraries[l].open, size, file)
+			result, err := measure(ctx, openStorage, load, libraries[l].open, size, file)
+			if err != nil {
+				err = fmt.Errorf("%s: %w", libraries[l].name, err)
+			}
+			return result, err
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", load, err)
@@ -106,10 +111,10 @@ func compare(rounds int, measure func(l, round int) (contend.Result, error)) (me
 	rate := func(r contend.Result) float64 { return float64(r.Ops) / r.Elapsed.Seconds() }
 	for round := range rounds {
 		var results [2]contend.Result
-		for l := range libraries {
-			l = (l + round) % len(libraries) // another one begins in each round
+		for l := range results {
+			l = (l + round) % len(results) // another one begins in each round
 			if results[l], err = measure(l, round); err != nil {
-				return medians, fmt.Errorf("%s: %w", libraries[l].name, err)
+				return medians, err
 			}
 		}
 		for l, r := range results {

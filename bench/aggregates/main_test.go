@@ -29,8 +29,8 @@ func TestEveryCase(t *testing.T) {
 	require.NoError(t, run(t.Context(), strings.Fields("-case server,memory,bolt,sqlite -rounds 1 "+size), &out))
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")[1:]
 	for _, kind := range []string{"server", "memory", "bolt", "sqlite"} {
-		for _, load := range loads {
-			for _, l := range libraries {
+		for _, load := range loadsOf(kind) {
+			for _, l := range librariesOf(load) {
 				require.NotEmpty(t, lines)
 				fields := strings.Fields(lines[0])
 				require.Len(t, fields, 7, lines[0])

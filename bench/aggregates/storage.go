@@ -20,6 +20,7 @@ type storage struct {
 	events    eventsrc.Storage
 	snapshots eventsrc.SnapshotStorage
 	close     func() error
+	client    *eventstore.Client // only of the kind server
 }
 
 // kinds are the kinds of storages. The slow ones have smaller cases.
@@ -44,7 +45,7 @@ func start(ctx context.Context, kind, folder string) (open func(context.Context)
 		open = openServer
 	case "memory":
 		open = func(context.Context) (storage, error) {
-			return storage{eventsrc.Memory(), eventsrc.MemorySnapshots(), stop}, nil
+			return storage{eventsrc.Memory(), eventsrc.MemorySnapshots(), stop, nil}, nil
 		}
 	case "bolt":
 		open = func(context.Context) (storage, error) { return openBolt(folder) }
@@ -80,7 +81,7 @@ func openServer(ctx context.Context) (storage, error) {
 	if err != nil {
 		return storage{}, errors.Join(err, end())
 	}
-	return storage{eventsrc.On(client), eventsrc.SnapshotsOn(client), func() error { return errors.Join(client.Close(), end()) }}, nil
+	return storage{eventsrc.On(client), eventsrc.SnapshotsOn(client), func() error { return errors.Join(client.Close(), end()) }, client}, nil
 }
 
 const roleServer = "be-server"

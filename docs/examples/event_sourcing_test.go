@@ -136,4 +136,10 @@ func TestTheViewsOfTheManual(t *testing.T) {
 	account := eventsrctest.For(t, accounts).Given(Opened{Owner: "Ann"}, Deposited{Cents: 500})
 	account.When(withdraw(100)).Then(Withdrawn{Cents: 100})
 	account.When(withdraw(600)).ThenError(errFunds)
+
+	for range 2 {
+		after, err := accounts.Update(ctx, "7", withdraw(100), eventsrc.RequestID("payment-4711"))
+		require.NoError(t, err)
+		require.EqualValues(t, 396, after.Value.Cents)
+	}
 }
