@@ -85,7 +85,8 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 func (s *scopes[E, S]) advance(ctx context.Context, scope string, from *past[S], until int64) (*past[S], error) {
 	p, registry := *from, s.cfg.Events.WithContext(ctx)
 	var undecoded error
-	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, engine.Span{Until: until}, func(events []eventstore.ResolvedEvent) error {
+	span := engine.Span{Until: until, Gaps: s.cfg.AllowTruncated}
+	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, span, func(events []eventstore.ResolvedEvent) error {
 		for e, err := range typed.EventsOfPage(registry, events) {
 			if undecoded = err; err != nil {
 				return err
@@ -121,7 +122,7 @@ func (s *scopes[E, S]) afterDeletion(ctx context.Context, scope string) (*past[S
 		p.Last = page.Events[0].Original().Number - 1
 		_, _ = typed.Metadata(page.Events[0], firstKey, &isFirst) // other programs can write other metadata
 	}
-	if !isFirst && !s.cfg.AllowTruncated {
+	if !isFirst {
 		return nil, fmt.Errorf("%w: set Config.AllowTruncated if validations do not need them", engine.Truncated(stream, p.Last+1))
 	}
 	p.covered.Store(p.Last)

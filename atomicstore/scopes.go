@@ -54,7 +54,7 @@ func newScopes[E, S any](
 		return nil, fmt.Errorf("atomic store: Category: %w", err)
 	}
 	s := &scopes[E, S]{cfg: cfg, server: engine.OnServer(client, cfg.CallOptions...), fold: fold, window: window}
-	s.closed, s.close = context.WithCancel(context.Background())
+	s.closed, s.close = context.WithCancel(context.Background()) // #nosec G118 -- Close calls it
 	s.cache = engine.Cache[*past[S]]{
 		MaxBytes: cfg.CacheBytes, MaxWeight: cfg.CacheSize, Weight: func(p *past[S]) int { return 1 + weight(p.state) },
 	}

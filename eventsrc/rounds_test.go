@@ -188,12 +188,16 @@ func TestARoundThatFails(t *testing.T) {
 		"it may still arrive":    {storing(0, unknown), 4, []int{4, 1}, "unknown after 2s, 4 after 3s, unknown after 2s, unknown after 2s"},
 		"another writer has the place": {
 			func(h *hotKey, _ []eventstore.EventData) (int, error) { _, _ = h.otherWriter(nil); return 0, unknown },
-			5, []int{4, 5}, "9 after 3s, 3 after 3s, 4 after 3s, 5 after 3s",
+			5,
+			[]int{4, 5},
+			"9 after 3s, 3 after 3s, 4 after 3s, 5 after 3s",
 		},
 		"too large": {storing(0, eventstore.ErrTooLarge), 6, []int{4, 1, 2, 1}, "4 after 3s, refused after 3s, 5 after 4s, 6 after 5s"},
 		"the storage panics": {
 			func(*hotKey, []eventstore.EventData) (int, error) { panic("broken") },
-			4, []int{4, 1}, "broken after 2s, 4 after 3s, broken after 2s, broken after 2s",
+			4,
+			[]int{4, 1},
+			"broken after 2s, 4 after 3s, broken after 2s, broken after 2s",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -93,7 +93,7 @@ func TestTheEventOfAHandlerIsTheCause(t *testing.T) {
 			require.NoError(t, persistent.Create(ctx, c, "s", "g", persistent.DefaultSettings()))
 			sub, err := persistent.Join(ctx, c, persistent.Config{Stream: "s", Group: "g"})
 			require.NoError(t, err)
-			defer func() { _ = sub.Close() }()
+			defer func() { _ = sub.Close() }() //nolint:contextcheck // Close has no context
 			return sub.RunEvents(ctx, 1, h)
 		})
 	})

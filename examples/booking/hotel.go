@@ -116,7 +116,7 @@ func (h *hotel) runMail(ctx context.Context) error {
 	sub, err := persistent.Join(ctx, h.client, persistent.Config{Stream: "$ce-room", Group: "mail", RetryDelay: 10 * time.Second})
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // the program ends
+			return nil // the program ends
 		}
 		return err
 	}

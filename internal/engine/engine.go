@@ -97,7 +97,7 @@ func (e *Engine[S]) serveCaller(ctx context.Context, c *caller[S]) (Result, erro
 	if err := e.enter(c); err != nil {
 		return Result{}, err
 	}
-	defer e.leave(c) // also after a panic
+	defer e.leave(c) //nolint:contextcheck // the round goes on without this caller, also after a panic
 	var retry retries
 	for {
 		t, err := e.await(ctx, c)

@@ -166,12 +166,10 @@ func (r *Requests) read(ctx context.Context, streams *Streams, stream string, kn
 	if errors.Is(err, ErrOtherEvents) {
 		return r.read(ctx, streams, stream, nil, window)
 	}
-	if err != nil {
-		return nil, err
+	if in = in.after(m); err == nil || m.Last >= 0 { // after an error, the next call continues there
+		r.cache.Replace(stream, r.cache.Get(stream), in)
 	}
-	in = in.after(m)
-	r.cache.Replace(stream, r.cache.Get(stream), in)
-	return in, nil
+	return in, err
 }
 
 // commit adds the requests of a round that has stored events after base.

@@ -104,7 +104,7 @@ func (t *Transport) renewCredentials(ctx context.Context, rejected []byte) (bool
 			return false, nil
 		}
 		if Sleep(ctx, waits) != nil {
-			return false, nil //nolint:nilerr // the caller returns the error of the server
+			return false, nil // the caller returns the error of the server
 		}
 	}
 }

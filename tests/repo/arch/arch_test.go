@@ -158,7 +158,7 @@ var table = []row{
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
 		".", "server", "eventsrc", "eventsrc/boltstorage", "eventsrc/dynamostorage", "eventsrc/sqlstorage", "listener/sqlstore", "typed", "bench/contend",
-		"internal/testkit/npm", "internal/testkit/postgres",
+		"atomicstore", "internal/testkit/npm", "internal/testkit/postgres",
 	}},
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
