@@ -1,0 +1,212 @@
+package jsonshape
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math"
+	"reflect"
+	"strings"
+	"time"
+)
+
+// Exact returns an error if a value that was read back from JSON differs from the original in a way that a program can
+// notice. The error names the field, and has nothing of its content.
+func Exact[T any](original, restored T) error {
+	d := make(compared).find(reflect.ValueOf(&original).Elem(), reflect.ValueOf(&restored).Elem())
+	if d == nil {
+		return nil
+	}
+	return fmt.Errorf("JSON does not store the whole value: %v%s %s", reflect.TypeFor[T](), d.path, d.problem)
+}
+
+type difference struct{ path, problem string }
+
+// in returns the difference as the value around it has it.
+func (d *difference) in(step string) *difference {
+	d.path = step + d.path
+	return d
+}
+
+// compared has the pairs of pointers, maps and slices that were reached, so that a cycle ends.
+type compared map[references]bool
+
+type references struct {
+	a, b   uintptr
+	length int
+	t      reflect.Type
+}
+
+func (c compared) isNew(a, b reflect.Value, length int) bool {
+	pair := references{a.Pointer(), b.Pointer(), length, a.Type()}
+	if pair.a == pair.b || c[pair] {
+		return false
+	}
+	c[pair] = true
+	return true
+}
+
+const otherContent = "comes back with another content: use valid UTF-8, and correct its tag or its methods"
+
+// find returns the first difference between two values of the same type, or nil.
+func (c compared) find(a, b reflect.Value) *difference {
+	switch a.Kind() {
+	case reflect.Struct:
+		for i := range a.NumField() {
+			if d := c.find(a.Field(i), b.Field(i)); d != nil && a.Type() == reflect.TypeFor[time.Time]() {
+				return &difference{problem: "loses its time zone or its monotonic clock: use UTC, and keep the name of the zone in another field"}
+			} else if d != nil {
+				return d.in("." + a.Type().Field(i).Name)
+			}
+		}
+		return nil
+	case reflect.Array:
+		return c.findInElements(a, b)
+	case reflect.Pointer, reflect.Interface, reflect.Map, reflect.Slice, reflect.Func:
+		return c.findBehind(a, b)
+	case reflect.Float32, reflect.Float64:
+		if math.Float64bits(a.Float()) == math.Float64bits(b.Float()) {
+			return nil
+		}
+	default:
+		if a.Equal(b) {
+			return nil
+		}
+	}
+	return &difference{problem: otherContent}
+}
+
+// findBehind is find for values that can be nil.
+func (c compared) findBehind(a, b reflect.Value) *difference {
+	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big" // zero has no digits, either nil or empty
+	switch {
+	case a.IsNil() != b.IsNil() && !isDigits:
+		return &difference{problem: "is nil only before or only after it is stored: remove omitempty, or use nil for an empty value"}
+	case a.IsNil() && b.IsNil():
+		return nil
+	}
+	switch a.Kind() {
+	case reflect.Interface:
+		if was, is := a.Elem().Type(), b.Elem().Type(); was != is {
+			return &difference{problem: fmt.Sprintf("has the type %v, and comes back as %v: use a type that is no interface", was, is)}
+		}
+		return c.find(a.Elem(), b.Elem())
+	case reflect.Pointer:
+		if !c.isNew(a, b, 0) {
+			return nil
+		}
+		return c.find(a.Elem(), b.Elem())
+	case reflect.Func:
+		return &difference{problem: "is a function: remove it"}
+	default:
+		if a.Len() != b.Len() {
+			return &difference{problem: otherContent}
+		}
+		if a.Len() == 0 || !c.isNew(a, b, a.Len()) {
+			return nil
+		}
+		return c.findInElements(a, b)
+	}
+}
+
+func (c compared) findInElements(a, b reflect.Value) *difference {
+	if a.Kind() != reflect.Map {
+		for i := range a.Len() {
+			if d := c.find(a.Index(i), b.Index(i)); d != nil {
+				return d.in("[]")
+			}
+		}
+		return nil
+	}
+	for entries := a.MapRange(); entries.Next(); {
+		other := b.MapIndex(entries.Key())
+		if !other.IsValid() {
+			return &difference{problem: "comes back with other keys: use whole numbers or valid UTF-8"}
+		}
+		if d := c.find(entries.Value(), other); d != nil {
+			return d.in("[]")
+		}
+	}
+	return nil
+}
+
+// WasExact reports whether JSON data are sure to give the value from which they were made. It is for data that were stored
+// without a call of Exact, so it can only judge by the type. The type must pass Check.
+func WasExact(t reflect.Type, data []byte) bool {
+	return !bytes.Contains(data, []byte(`\ufffd`)) && isPlain(t, make(map[reflect.Type]bool)) // JSON writes that for bytes that are not UTF-8
+}
+
+func isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return true
+	}
+	seen[t] = true
+	if hasMethods(t) || t == reflect.TypeFor[json.Number]() {
+		return false
+	}
+	switch t.Kind() {
+	case reflect.Struct:
+		for i := range t.NumField() {
+			f := t.Field(i)
+			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+			isKept := options == "" || options == "omitempty" && f.Type.Kind() != reflect.Map && f.Type.Kind() != reflect.Slice
+			if !isKept || f.Anonymous && f.Type.Kind() == reflect.Pointer || !isPlain(f.Type, seen) {
+				return false
+			}
+		}
+		return true
+	case reflect.Map:
+		return isPlain(t.Key(), seen) && isPlain(t.Elem(), seen)
+	case reflect.Pointer: // a pointer to nil comes back as nil
+		to := t.Elem().Kind()
+		return to != reflect.Pointer && to != reflect.Map && to != reflect.Slice && isPlain(t.Elem(), seen)
+	case reflect.Slice, reflect.Array:
+		return isPlain(t.Elem(), seen)
+	default:
+		return t.Kind() != reflect.Interface
+	}
+}
+
+func hasMethods(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(jsonMarshaler) || p.Implements(jsonUnmarshaler) || p.Implements(textMarshaler) || p.Implements(textUnmarshaler)
+}
+
+// Describe returns a text with the exported fields of any type, at each depth, and their tags.
+func Describe(t reflect.Type) string {
+	var text strings.Builder
+	seen := make(map[reflect.Type]int)
+	var add func(t reflect.Type)
+	add = func(t reflect.Type) {
+		if n, isKnown := seen[t]; isKnown {
+			fmt.Fprintf(&text, "(%d)", n)
+			return
+		}
+		seen[t] = len(seen)
+		fmt.Fprintf(&text, "(%s", t.Kind())
+		if hasMethods(t) {
+			fmt.Fprintf(&text, " %s", t)
+		}
+		switch t.Kind() {
+		case reflect.Struct:
+			for i := range t.NumField() {
+				if f := t.Field(i); f.IsExported() || f.Anonymous {
+					fmt.Fprintf(&text, " %s %t `%s`", f.Name, f.Anonymous, f.Tag)
+					add(f.Type)
+				}
+			}
+		case reflect.Map:
+			add(t.Key())
+			add(t.Elem())
+		case reflect.Array:
+			fmt.Fprintf(&text, " %d", t.Len())
+			add(t.Elem())
+		case reflect.Pointer, reflect.Slice:
+			add(t.Elem())
+		default:
+		}
+		text.WriteByte(')')
+	}
+	add(t)
+	return text.String()
+}
