@@ -3,14 +3,17 @@ package typed
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/erasure"
 )
 
 // CachedKeys returns keys that are kept in memory for a time after they were read, to decrypt events. Without it, each
 // event with personal data needs a read of its key.
 //
 // An Erase of the result takes effect in this process at once. Other processes can read the data until their time is
-// over.
+// over. Packages eventsrc and atomicstore keep a value that was computed from personal data as long as its keys are kept.
 func CachedKeys(keys Keys, keep time.Duration) Keys {
 	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey)}
 }
@@ -25,7 +28,7 @@ type cachedKeys struct {
 	keep time.Duration
 
 	mu     sync.Mutex
-	erased int // how often Erase was called; a key that was read before must not be kept
+	erased atomic.Int64 // how often Erase was called; a key that was read before must not be kept
 	known  map[keyID]cachedKey
 }
 
@@ -39,28 +42,35 @@ type cachedKey struct {
 // maxCached bounds the memory of the cache, which is emptied when it is full.
 const maxCached = 10_000
 
-// findID returns the key of a person with this id. It returns false if it was erased.
-func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, bool, error) {
+// findID returns the key of a person with this id, and how long it may be used. The expiry is nil if it was erased.
+func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
 	c.mu.Lock()
-	known, erased := c.known[id], c.erased
+	known, erased := c.known[id], c.erased.Load()
 	c.mu.Unlock()
-	if time.Now().Before(known.until) {
-		return known.key, !known.gone, nil
+	if now := time.Now(); !now.Before(known.until) {
+		k, found, err := c.Find(ctx, person)
+		if err != nil {
+			return k, nil, err
+		}
+		known = cachedKey{person: person, key: k, gone: !found || k.id() != id, until: now.Add(c.keep)}
+		c.remember(id, known, erased)
 	}
-	k, found, err := c.Find(ctx, person)
-	if err != nil {
-		return k, false, err
+	if known.gone {
+		return Key{}, nil, nil
 	}
-	found = found && k.id() == id
+	return known.key, &erasure.Expiry{Until: known.until, Erasures: &c.erased, Seen: erased}, nil
+}
+
+// remember keeps a key, unless Erase was called while it was read.
+func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.known) >= maxCached {
 		clear(c.known)
 	}
-	if c.erased == erased {
-		c.known[id] = cachedKey{person: person, key: k, gone: !found, until: time.Now().Add(c.keep)}
+	if c.erased.Load() == erased {
+		c.known[id] = k
 	}
-	return k, found, nil
 }
 
 // Erase implements Keys.
@@ -72,7 +82,7 @@ func (c *cachedKeys) Erase(ctx context.Context, person string) error {
 func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.erased++
+	c.erased.Add(1)
 	for id, k := range c.known {
 		if k.person == person {
 			delete(c.known, id)

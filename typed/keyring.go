@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/erasure"
 )
 
 // keyring looks up the keys for one call of a registry.
@@ -65,13 +67,25 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	}
 	ctx, cancel := l.context()
 	defer cancel()
+	var expiry *erasure.Expiry
 	if cached, ok := l.keys.(*cachedKeys); ok {
-		k, found, err = cached.findID(ctx, person, id)
+		k, expiry, err = cached.findID(ctx, person, id)
+		found = expiry != nil
 	} else {
+		expiry = &erasure.Expiry{Until: time.Now()}
 		k, found, err = l.keys.Find(ctx, person)
 	}
 	if err != nil {
-		err = &KeysError{person, err}
+		return k, false, &KeysError{person, err}
 	}
-	return k, found && k.id() == id, err // a new key cannot read data from before the erasure
+	if !found || k.id() != id { // a new key cannot read data from before the erasure
+		return k, false, nil
+	}
+	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
+		trace.AddKey(string(id[:]), expiry, func(ctx context.Context) (bool, error) {
+			_, found, err := lookup{ctx, keys}.find(person, id)
+			return found, err
+		})
+	}
+	return k, true, nil
 }

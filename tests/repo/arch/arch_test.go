@@ -67,21 +67,22 @@ var table = []row{
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
 	{
-		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson"},
+		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson", "internal/erasure", "internal/jsonshape"},
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
-	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause"}},
+	{pkg: "internal/erasure"},
+	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause", "internal/erasure"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
-			"internal/transport", "internal/engine",
+			"internal/transport", "internal/engine", "internal/erasure",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
-	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause"}},
+	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"}},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
 	{pkg: "eventsrc/storagetest", imports: []string{".", "eventsrc"}},
 	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/quickjson"}},

@@ -1,0 +1,131 @@
+// Package erasure ends values that were computed from decrypted data together with their keys.
+//
+// Package typed reports each key that it decrypts with to the Trace in its context. The value that is computed meanwhile gets
+// the Expiry of the trace. A value with an Expiry is never stored, and is not used after it has expired.
+package erasure
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Expiry says how long personal data may be used. It never changes. Nil stands for a value without such data.
+type Expiry struct {
+	// Until is when the first of the keys must be read again. It is zero for data that no key protects.
+	Until time.Time
+	// Erasures counts the erasures of this process, and Seen is its value from before the keys were read. It may be nil.
+	Erasures *atomic.Int64
+	Seen     int64
+}
+
+// IsOver reports whether a key may have been erased.
+func (e *Expiry) IsOver() bool {
+	return e != nil && (!e.Until.IsZero() && !time.Now().Before(e.Until) || e.Erasures != nil && e.Erasures.Load() != e.Seen)
+}
+
+// And returns the expiry of a value that was computed from two others.
+func (e *Expiry) And(other *Expiry) *Expiry {
+	switch {
+	case other == nil || other == e:
+		return e
+	case e == nil || e.Until.IsZero():
+		return other
+	case other.Until.IsZero():
+		return e
+	case e.Erasures != other.Erasures: // one counter cannot stand for two caches
+		return &Expiry{Until: time.Now()}
+	}
+	both := Expiry{Until: e.Until, Erasures: e.Erasures, Seen: min(e.Seen, other.Seen)}
+	if other.Until.Before(e.Until) {
+		both.Until = other.Until
+	}
+	return &both
+}
+
+// Find reports whether a key still exists. If so, it also reports the key to the trace of the context.
+type Find func(ctx context.Context) (found bool, err error)
+
+// Trace collects the keys that are used with a context. It is safe for concurrent use. A nil trace stays empty.
+type Trace struct {
+	outer *Trace // gets the same keys; may be nil
+
+	mu        sync.Mutex // guards the fields below
+	expiry    *Expiry
+	keys      map[string]Find // by the id of the key
+	isPartial bool            // keys lacks those of a value that was computed earlier
+}
+
+type traceKey struct{}
+
+// Begin returns a context with a new trace.
+func Begin(ctx context.Context) (context.Context, *Trace) {
+	t := &Trace{outer: From(ctx)}
+	return context.WithValue(ctx, traceKey{}, t), t
+}
+
+// From returns the trace of a context, or nil.
+func From(ctx context.Context) *Trace {
+	t, _ := ctx.Value(traceKey{}).(*Trace)
+	return t
+}
+
+// AddKey notes that data were decrypted with a key.
+func (t *Trace) AddKey(id string, e *Expiry, find Find) {
+	for ; t != nil; t = t.outer {
+		t.mu.Lock()
+		if t.keys == nil {
+			t.keys = make(map[string]Find)
+		}
+		t.expiry, t.keys[id] = t.expiry.And(e), find
+		t.mu.Unlock()
+	}
+}
+
+// AddValue notes that a value from memory was used.
+func (t *Trace) AddValue(e *Expiry) {
+	for ; t != nil && e != nil; t = t.outer {
+		t.mu.Lock()
+		t.expiry, t.isPartial = t.expiry.And(e), t.isPartial || !e.Until.IsZero()
+		t.mu.Unlock()
+	}
+}
+
+// Expiry returns the expiry of all that was added.
+func (t *Trace) Expiry() *Expiry {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.expiry
+}
+
+// Renew reports whether what was computed can still be used. After the expiry it reads the keys again, which is cheaper than
+// reading all events. ctx is the result of Begin. If Renew returns false, the trace is empty.
+func (t *Trace) Renew(ctx context.Context) (bool, error) {
+	if !t.Expiry().IsOver() {
+		return true, nil
+	}
+	keys, isPartial := t.take()
+	if isPartial {
+		return false, nil
+	}
+	for _, find := range keys {
+		if found, err := find(ctx); !found || err != nil {
+			t.take()
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// take empties the trace.
+func (t *Trace) take() (keys map[string]Find, isPartial bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	keys, isPartial = t.keys, t.isPartial
+	t.expiry, t.keys, t.isPartial = nil, nil, false
+	return keys, isPartial
+}
