@@ -18,8 +18,9 @@ type FoldedConfig[E, S any] struct {
 	// gets, because validations and results may still use it.
 	Fold func(state S, e typed.Event[E]) S
 	// Snapshots is the category of the streams with stored states. The snapshot of the scope "12" is in the stream
-	// <Snapshots>-12, as JSON. A new process reads it, and only the events after it. When you change Fold or S, choose
-	// another category, so that the old states are not used any more. Default: no snapshots.
+	// <Snapshots>-12, as JSON. A new process reads it, and only the events after it. When you change Fold, choose another
+	// category, so that the old states are not used any more. A state is not stored if it was computed from personal data, or
+	// if JSON does not give it back exactly. The logger of the client gets a warning for the latter. Default: no snapshots.
 	Snapshots string
 	// SnapshotEvery is how many events are stored between two snapshots. The request that stores the last of them also
 	// stores the snapshot before it returns, or gives up after Timeout. Default: 100.
@@ -63,6 +64,7 @@ func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*Fo
 			return nil, cfg.invalid("Snapshots cannot store the state: %v", err)
 		}
 		e.snapshots, e.snapshotEvery = cfg.Snapshots, int64(cfg.SnapshotEvery)
+		e.version, e.isPersonal = versionOf[S](cfg.Events), cfg.Events.IsPersonal()
 	}
 	return &FoldedStore[E, S]{e}, nil
 }

@@ -15,15 +15,25 @@ import (
 type past[S any] struct {
 	engine.Entry
 	state     S
-	isDeleted bool          // the stream was deleted, and has no new event yet
-	covered   *atomic.Int64 // the number of the last event that is in a snapshot, or -1. Later pasts share it
+	isDeleted bool        // the stream was deleted, and has no new event yet
+	isPartial bool        // the registry has left out an event, or could not decode it
+	covered   *covered[S] // later pasts share it
 
 	// A folded store keeps two earlier pasts, a window apart. From them it computes the result of a repeated request.
+	// They are only used through this past, whose Expiry covers them.
 	older, oldest *past[S]
 }
 
+// covered says where the next snapshot begins.
+type covered[S any] struct {
+	atomic.Int64 // the number of the last event that is in a snapshot, or -1
+	// read is a past that was computed only from events that were read. A new event that this process has stored has the time
+	// of this computer instead. read is nil until there is such an event.
+	read atomic.Pointer[past[S]]
+}
+
 func newPast[S any](m engine.Mark, state S) *past[S] {
-	p := &past[S]{Entry: engine.Entry{Mark: m}, state: state, covered: new(atomic.Int64)}
+	p := &past[S]{Entry: engine.Entry{Mark: m}, state: state, covered: new(covered[S])}
 	p.covered.Store(m.Last)
 	return p
 }
@@ -54,6 +64,7 @@ func (s *scopes[E, S]) latest(ctx context.Context, scope string) (*past[S], erro
 // upTo returns the past that ends with the event until. It begins with known if the stream still has its events. known may be
 // nil.
 func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], until int64) (*past[S], error) {
+	var found foundSnapshot[S]
 	for attempt := 0; ; attempt++ {
 		var start *past[S]
 		var err error
@@ -61,9 +72,12 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 		case 0:
 			start = known
 		case 1:
-			start, err = s.loadSnapshot(ctx, scope)
+			found, err = s.loadSnapshot(ctx, scope)
+			start = found.exact
 		case 2:
 			start = newPast(engine.Mark{Last: -1}, *new(S))
+		case 3:
+			start = found.lastResort
 		default:
 			start, err = s.afterDeletion(ctx, scope)
 		}
@@ -74,7 +88,10 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 			continue
 		}
 		p, err := s.advance(ctx, scope, start, until)
-		if attempt > 2 || !errors.Is(err, engine.ErrOtherEvents) && !errors.Is(err, ErrTruncated) {
+		if attempt > 3 || !errors.Is(err, engine.ErrOtherEvents) && !errors.Is(err, ErrTruncated) {
+			if found.isPersonal && (err == nil || errors.Is(err, eventstore.ErrStreamDeleted)) { // the scope does not need it
+				s.removeSnapshots(ctx, scope)
+			}
 			return p, err
 		}
 	}
@@ -83,22 +100,27 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 // advance returns a past with the events after it. If a page cannot be read, it returns the past with the pages before and the
 // error.
 func (s *scopes[E, S]) advance(ctx context.Context, scope string, from *past[S], until int64) (*past[S], error) {
-	p, registry := *from, s.cfg.Events.WithContext(ctx)
+	p := *from
+	registry, trace := engine.Traced(ctx, s.cfg.Events)
 	var undecoded error
 	span := engine.Span{Until: until, Gaps: s.cfg.AllowTruncated}
 	m, err := s.engine.Streams.Read(ctx, s.stream(scope), p.Mark, span, func(events []eventstore.ResolvedEvent) error {
+		decoded := 0
 		for e, err := range typed.EventsOfPage(registry, events) {
 			if undecoded = err; err != nil {
 				return err
 			}
-			s.add(&p, e)
+			if s.add(&p, e); e.Err == nil {
+				decoded++
+			}
 		}
+		p.isPartial = p.isPartial || decoded < len(events)
 		return nil
 	})
 	if err != nil && (undecoded != nil || m.Last == from.Last) {
 		return nil, err
 	}
-	p.Mark = m
+	p.Mark, p.Expiry = m, p.Expiry.And(trace.Expiry())
 	return &p, err
 }
 

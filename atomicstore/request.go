@@ -131,7 +131,15 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 	if r.rejection, err = r.call(ctx, t); r.rejection != nil || err != nil {
 		return nil, err
 	}
+	if r.events.Expiry.IsOver() { // the next requests of the round may have arrived after an erasure
+		if err := r.events.Decode(ctx, r.cfg.Events, r.stream(r.scope)); err != nil {
+			return nil, err
+		}
+	}
 	next := *r.after
+	if next.Expiry = next.Expiry.And(r.events.Expiry); r.snapshots != "" && next.Expiry == nil {
+		next.covered.read.CompareAndSwap(nil, r.after)
+	}
 	data, r.stored = r.events.Data, engine.Add(t, nil, &r.events, next.Last)
 	if next.isDeleted {
 		data = slices.Concat(r.events.Data[:1].With(firstKey, true), data[1:])

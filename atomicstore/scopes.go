@@ -26,6 +26,8 @@ type scopes[E, S any] struct {
 
 	snapshots     string // the category of the streams with snapshots; "" for none
 	snapshotEvery int64
+	version       snapshotVersion
+	isPersonal    bool // events can have personal data
 }
 
 // round is what the requests that share an append pass on.

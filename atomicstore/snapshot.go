@@ -2,64 +2,146 @@ package atomicstore
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"log/slog"
+	"reflect"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/typed"
 )
 
-const snapshotType = "snapshot"
+// The types of the events in the stream with the snapshots of a scope. A scavenge keeps the last event of a stream, so another
+// event must follow a snapshot that is removed.
+const (
+	snapshotType = "snapshot"
+	removedType  = "snapshot-removed"
+)
 
 // snapshot is the data of an event in the stream with the snapshots of a scope.
-type snapshot[S any] struct {
+type snapshot struct {
 	// Event and ID are those of the last event that is in State. A snapshot without this event in the stream is not
 	// used: the events were deleted, or an old backup was restored.
-	Event int64     `json:"event"`
-	ID    uuid.UUID `json:"id"`
-	State S         `json:"state"`
+	Event   int64           `json:"event"`
+	ID      uuid.UUID       `json:"id"`
+	State   json.RawMessage `json:"state"`
+	Version snapshotVersion `json:"version"`           // zero if an earlier release has stored it, without any check
+	Partial bool            `json:"partial,omitempty"` // see past.isPartial
+}
+
+// snapshotVersion has checksums of the type of the state and of the registry.
+type snapshotVersion struct {
+	State  string `json:"state"`
+	Events string `json:"events"`
+}
+
+func versionOf[S, E any](events *typed.Registry[E]) snapshotVersion {
+	state := crc32.ChecksumIEEE([]byte(jsonshape.Describe(reflect.TypeFor[S]())))
+	return snapshotVersion{fmt.Sprintf("%08x", state), events.Checksum()}
 }
 
 func (s *scopes[E, S]) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
 
 func (s *scopes[E, S]) logger() *slog.Logger { return s.server.Client.Transport().Logger() }
 
-// loadSnapshot returns the past in the last snapshot of a scope, or nil.
-func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (p *past[S], err error) {
+// foundSnapshot says what the last snapshot of a scope is good for. At most one field is set.
+type foundSnapshot[S any] struct {
+	exact      *past[S] // the events give the same state
+	lastResort *past[S] // they may give another one, so it is only used if they were deleted
+	isPersonal bool     // an earlier release has stored it, and it can have personal data in clear text
+}
+
+// loadSnapshot reads the last snapshot of a scope.
+func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found foundSnapshot[S], err error) {
 	if s.snapshots == "" {
-		return p, nil
+		return found, nil
 	}
 	stored, err := s.server.Client.ReadEvent(ctx, s.snapshotStream(scope), eventstore.End, s.server.Calls)
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
-		return p, nil
+		return found, nil
+	}
+	if err != nil || stored.Event.Type == removedType {
+		return found, err
+	}
+	var last snapshot
+	err = stored.Event.Decode(&last)
+	isOld := last.Version == snapshotVersion{}
+	if found.isPersonal = isOld && s.isPersonal; found.isPersonal || !isOld && last.Version.State != s.version.State {
+		return found, nil
+	}
+	var state S
+	if err == nil {
+		err = json.Unmarshal(last.State, &state)
+	}
+	if err != nil || last.Event < 0 || last.ID == uuid.Nil {
+		s.logger().WarnContext(ctx, "a snapshot cannot be decoded, all events of the scope are read", slog.String("scope", scope), slog.Any("err", err))
+		return found, nil
+	}
+	p := newPast(engine.Mark{Last: last.Event, ID: last.ID}, state)
+	switch p.isPartial = last.Partial; {
+	case last.Version == s.version, isOld && jsonshape.WasExact(reflect.TypeFor[S](), last.State):
+		found.exact = p
+	case !last.Partial:
+		found.lastResort = p
+	}
+	return found, nil
+}
+
+// removeSnapshots removes the snapshots of a scope. An error does not matter for the request.
+func (s *scopes[E, S]) removeSnapshots(ctx context.Context, scope string) {
+	stream := s.snapshotStream(scope)
+	written, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(removedType, struct{}{}), s.server.Calls)
+	if err == nil {
+		err = s.server.Client.TruncateBefore(ctx, stream, int64(written.First), s.server.Calls)
 	}
 	if err != nil {
-		return nil, err
+		s.logger().WarnContext(ctx, "cannot remove a snapshot that may have personal data", slog.String("stream", stream), slog.Any("err", err))
 	}
-	var last snapshot[S]
-	if err := stored.Event.Decode(&last); err != nil || last.Event < 0 || last.ID == uuid.Nil {
-		s.logger().WarnContext(ctx, "a snapshot cannot be decoded, all events of the scope are read", slog.String("scope", scope), slog.Any("err", err))
-		return p, nil
-	}
-	return newPast(engine.Mark{Last: last.Event, ID: last.ID}, last.State), nil
 }
 
 // saveSnapshot stores a snapshot of a past if it is time. An error does not matter for the request.
 func (s *scopes[E, S]) saveSnapshot(ctx context.Context, scope string, p *past[S]) {
 	covered := p.covered.Load()
 	// The snapshot counts also if it cannot be stored, so that not every request tries it.
-	if s.snapshots == "" || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.covered.CompareAndSwap(covered, p.Last) {
+	if s.snapshots == "" || p.Expiry != nil || p.ID == uuid.Nil || p.Last-covered < s.snapshotEvery || !p.covered.CompareAndSwap(covered, p.Last) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
-	stream, event := s.snapshotStream(scope), eventstore.JSONEvent(snapshotType, &snapshot[S]{p.Last, p.ID, p.state})
+	if err := s.storeSnapshot(ctx, scope, p); err != nil {
+		s.logger().WarnContext(ctx, "cannot store a snapshot", slog.String("stream", s.snapshotStream(scope)), slog.Any("err", err))
+	}
+}
+
+func (s *scopes[E, S]) storeSnapshot(ctx context.Context, scope string, p *past[S]) (err error) {
+	if read := &p.covered.read; read.Load() != nil {
+		if p, err = s.upTo(ctx, scope, read.Load(), p.Last); err != nil || p.Expiry != nil || p.ID == uuid.Nil {
+			return err
+		}
+		read.Store(p)
+	}
+	data, err := json.Marshal(&p.state) // a pointer, so that JSON calls all methods
+	if err != nil {
+		return fmt.Errorf("encode the state: %w", err)
+	}
+	var restored S
+	if err := json.Unmarshal(data, &restored); err != nil {
+		return fmt.Errorf("the state cannot be read back: %w", err)
+	}
+	if err := jsonshape.Exact(p.state, restored); err != nil {
+		return err
+	}
+	stream, event := s.snapshotStream(scope), eventstore.JSONEvent(snapshotType, snapshot{p.Last, p.ID, data, s.version, p.isPartial})
 	if _, err := s.server.Client.AppendOne(ctx, stream, eventstore.Any, event, s.server.Calls); err != nil {
-		s.logger().WarnContext(ctx, "cannot store a snapshot", slog.String("stream", stream), slog.Any("err", err))
-		return
+		return err
 	}
 	bookkeeping.Limit(ctx, s.server.Client, stream, 1, s.server.Calls)
+	return nil
 }

@@ -102,13 +102,16 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 	if en.read != nil {
 		en = en.read
 	}
-	next, registry := en, v.stream.events.WithContext(ctx)
+	next := en
+	registry, trace := engine.Traced(ctx, v.stream.events)
+	trace.AddValue(en.Expiry)
 	var stopped error
 	m, err := v.stream.engine.Streams.Read(ctx, en.name, en.Mark, s.Span, func(events []eventstore.ResolvedEvent) error {
 		if next == en {
 			next = en.copy()
 		}
 		stopped = v.addPage(next, key, registry, events, s.visit)
+		next.Expiry = next.Expiry.And(trace.Expiry())
 		return stopped
 	})
 	switch {

@@ -2,6 +2,7 @@ package eventsrc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"math"
@@ -33,8 +34,8 @@ type viewOfStream interface {
 //
 // After Epoch, View.At, View.AtTime and View.History return ErrTruncated for deleted events. If you change Version or the
 // type of the value later, set ViewConfig.ConvertEpoch. Otherwise the view returns ErrTruncated too. Call Epoch only when
-// all processes run the new version of the program. Do not use it for values with personal data: an epoch keeps them after
-// the key of the person was erased.
+// all processes run the new version of the program. Epoch returns an error if the value was computed from personal data,
+// or if JSON does not give it back exactly.
 func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, err error) {
 	fail := func(err error) (int64, error) {
 		return 0, fmt.Errorf("store an epoch of the view %q of %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
@@ -52,11 +53,12 @@ func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, 
 	if en.Last < 0 {
 		return 0, nil
 	}
-	if err := v.checkRestored(streamKey, en); err != nil {
+	s, err := v.snapshotOf(streamKey, en)
+	if err != nil {
 		return fail(err)
 	}
 	for _, kind := range []string{kindEpoch, kindSnapshot} {
-		if err := v.store(ctx, streamKey, kind, en, keptSnapshots); err != nil {
+		if err := v.store(ctx, streamKey, kind, s, keptSnapshots); err != nil {
 			return fail(err)
 		}
 	}
@@ -78,7 +80,7 @@ func (v *View[E, A]) oldestEpoch(ctx context.Context, key string) (int64, error)
 	views := v.stream.views[:len(v.stream.views):len(v.stream.views)]
 	v.stream.mu.Unlock()
 	for _, name := range v.stream.options.otherViews {
-		views = append(views, otherView{v.cfg.Snapshots, v.stream.category + "_" + name})
+		views = append(views, otherView{v.cfg.Snapshots, v.stream.category, name})
 	}
 	oldest := int64(math.MaxInt64)
 	for _, view := range views {
@@ -98,20 +100,30 @@ func (s *Stream[E]) lastEpoch(ctx context.Context, key string, view viewOfStream
 		if err != nil {
 			return -1, err
 		}
-		page, err := s.storage.ReadPage(ctx, s.name(key), epoch.Sequence, 1)
-		if err != nil {
+		if has, err := s.hasEventOf(ctx, key, epoch); err != nil {
 			return -1, err
-		}
-		if len(page.Events) > 0 && page.Events[0].Original().ID == epoch.Event {
+		} else if has {
 			return epoch.Sequence, nil
 		}
 	}
 	return -1, nil
 }
 
+// hasEventOf reports whether the stream of a key has the last event of a snapshot.
+func (s *Stream[E]) hasEventOf(ctx context.Context, key string, snapshot Snapshot) (bool, error) {
+	page, err := s.storage.ReadPage(ctx, s.name(key), max(snapshot.Sequence, 0), 1)
+	if errors.Is(err, eventstore.ErrStreamDeleted) {
+		return false, nil
+	}
+	return err == nil && len(page.Events) > 0 && page.Events[0].Original().ID == snapshot.Event, err
+}
+
 func (v *View[E, A]) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
-		for s, err := range (otherView{v.cfg.Snapshots, v.snapshotName()}).epochs(ctx, key) {
+		if v.cfg.Snapshots == nil {
+			return
+		}
+		for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
 			if err == nil {
 				if _, err := v.restore(key, s); err != nil { // the view was changed
 					continue
@@ -126,15 +138,20 @@ func (v *View[E, A]) epochs(ctx context.Context, key string) iter.Seq2[Snapshot,
 
 // otherView is a view that is known by its name.
 type otherView struct {
-	snapshots SnapshotStorage
-	name      string
+	snapshots      SnapshotStorage
+	category, name string
 }
 
-func (o otherView) snapshotName() string { return o.name }
+func (o otherView) snapshotName() string { return o.category + "_" + o.name }
 
 func (o otherView) epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error] {
-	if o.snapshots == nil {
-		return func(func(Snapshot, error) bool) {}
+	return func(yield func(Snapshot, error) bool) {
+		for _, name := range snapshotNames(o.category, o.name, kindEpoch, key) {
+			for s, err := range o.snapshots.Snapshots(ctx, name) {
+				if !yield(s, err) {
+					return
+				}
+			}
+		}
 	}
-	return o.snapshots.Snapshots(ctx, snapshotName(o.name, kindEpoch, key))
 }

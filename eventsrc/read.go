@@ -1,6 +1,7 @@
 package eventsrc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -70,7 +72,9 @@ func (v *View[E, A]) Get(ctx context.Context, key string, opts ...GetOption) (St
 	}
 	s := State[A]{Sequence: -1}
 	if en != nil {
-		s = v.state(en, key)
+		if s = v.state(en, key); en.Expiry != nil {
+			erasure.From(ctx).AddValue(en.Expiry)
+		}
 	}
 	if err != nil {
 		err = v.failed("read", key, err)
@@ -101,9 +105,10 @@ func (v *View[E, A]) getStored(ctx context.Context, key string, o getOptions) (*
 	if v.cfg.Snapshots == nil {
 		return nil, fmt.Errorf("%w: the view stores no snapshots: set ViewConfig.Snapshots", eventstore.ErrArgument)
 	}
+	v.tidy(ctx, key)
 	found := v.noEvents(key)
 	var unusable error
-	for en, err := range v.stored(ctx, key, o.before-1, true) {
+	for en, err := range v.stored(ctx, key, o.before-1, toShow) {
 		if err != nil {
 			unusable = err
 			continue
@@ -200,15 +205,22 @@ func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Ch
 		return failed[State[A]](v.failed("read the history of", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
+		ctx, trace := erasure.Begin(ctx)
 		en, first, err := v.before(ctx, stream, first)
 		if err == nil && en.Last == first && !yield(v.state(en, key), nil) {
 			return
 		}
 		if err == nil {
 			rest := engine.Span{Until: engine.End, Gaps: v.cfg.AllowTruncated}
+			var stopped error
 			_, err = v.advance(ctx, stream, en, span[E, A]{rest, func(en *entry[A], e typed.Event[E]) bool {
-				return en.Last < first || !v.concerns(e, key) || yield(v.state(en, key), nil)
+				if en.Last < first || !v.concerns(e, key) {
+					return true
+				}
+				stopped = v.renew(ctx, stream, trace, en)
+				return stopped == nil && yield(v.state(en, key), nil)
 			}})
+			err = cmp.Or(err, stopped)
 		}
 		if err != nil {
 			yield(State[A]{Sequence: -1}, v.failed("read the history of", key, err))
@@ -250,6 +262,7 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 		return failed[State[A]](v.failed("follow", key, err))
 	}
 	return func(yield func(State[A], error) bool) {
+		ctx, trace := erasure.Begin(ctx)
 		en, first, err := v.before(ctx, stream, first)
 		if err != nil {
 			yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
@@ -279,22 +292,32 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 				return
 			}
 			v.add(en, stream, e)
-			if en.Last >= first && v.concerns(e, key) && !yield(v.state(en, key), nil) {
-				return
+			if en.Last >= first && v.concerns(e, key) {
+				if err := v.renew(ctx, stream, trace, en); err != nil {
+					yield(State[A]{Sequence: -1}, v.failed("follow", key, err))
+					return
+				}
+				if !yield(v.state(en, key), nil) {
+					return
+				}
 			}
 			en = en.copy()
 		}
 	}
 }
 
-// replaceSnapshots stores a snapshot, and deletes all others. It also replaces the epochs if there are any.
-func (v *View[E, A]) replaceSnapshots(ctx context.Context, key string, en *entry[A]) error {
-	err := v.store(ctx, key, kindSnapshot, en, 1)
-	for _, failed := range v.cfg.Snapshots.Snapshots(ctx, snapshotName(v.snapshotName(), kindEpoch, key)) {
-		if failed != nil {
-			return errors.Join(err, failed)
-		}
-		return errors.Join(err, v.store(ctx, key, kindEpoch, en, 1))
+// renew computes an entry again if a key from which it was computed has been erased. ctx has the trace of the entry, and no
+// other goroutine can see the entry.
+func (v *View[E, A]) renew(ctx context.Context, key string, trace *erasure.Trace, en *entry[A]) error {
+	if isValid, err := trace.Renew(ctx); isValid || err != nil {
+		return err
+	}
+	again, err := v.load(ctx, key, v.until(en.Last))
+	if err == nil && again.Last != en.Last {
+		err = engine.ErrOtherEvents
+	}
+	if err == nil {
+		*en = *again.copy()
 	}
 	return err
 }
@@ -305,27 +328,4 @@ func (v *View[E, A]) concerns(e typed.Event[E], key string) bool {
 		return true
 	}
 	return slices.Contains(v.cfg.Keys(e), key)
-}
-
-// Refresh computes the state of a key from all events again, and replaces all its snapshots and epochs. Use it if snapshots were stored
-// with a faulty Evolve, and you do not want to raise ViewConfig.Version. Restart the other processes first, because they
-// may have the faulty value in memory. If events were deleted, Refresh returns ErrTruncated.
-func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) {
-	stream := v.streamKey(key)
-	err := checkKey(stream)
-	var en *entry[A]
-	if err == nil {
-		en, err = v.advance(ctx, stream, v.noEvents(stream), v.until(engine.End))
-	}
-	if err == nil {
-		en.age = snapshotAge{}
-		v.cache.Replace(stream, v.cache.Get(stream), en)
-		if v.cfg.Snapshots != nil && en.Last >= 0 {
-			err = v.replaceSnapshots(ctx, stream, en)
-		}
-	}
-	if err != nil {
-		return State[A]{Sequence: -1}, v.failed("refresh", key, err)
-	}
-	return v.state(en, key), nil
 }

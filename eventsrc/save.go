@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -97,13 +98,14 @@ func (s *Stream[E]) Save(ctx context.Context, key string, operations ...Operatio
 // round is what the calls that share an append pass on.
 type round[E any] struct {
 	events []typed.Event[E] // the new ones, as a reader gets them
+	expiry *erasure.Expiry  // of these events
 	views  []usedView[E]    // whose states the operations have seen
 }
 
 // usedView is a view with its entry for the stream of a round.
 type usedView[E any] interface {
 	// with returns a copy that has all events of the round.
-	with(events []typed.Event[E]) usedView[E]
+	with(events []typed.Event[E], expiry *erasure.Expiry) usedView[E]
 	// commit keeps the entry in memory, and reports whether it is time for saveSnapshot.
 	commit() (isDue bool)
 	saveSnapshot(ctx context.Context)
@@ -189,7 +191,7 @@ func (a *attempt[E]) check() error {
 
 // decide lets all operations add their events. It returns none if a condition is not met.
 func (a *attempt[E]) decide(ctx context.Context, t *engine.Turn[round[E]]) (_ []eventstore.EventData, err error) {
-	a.turn, a.round = t, round[E]{t.State.events, slices.Clone(t.State.views)}
+	a.turn, a.round = t, round[E]{t.State.events, t.State.expiry, slices.Clone(t.State.views)}
 	a.data, a.reasons, a.rejected, a.earlier = nil, nil, 0, nil
 	defer func() {
 		if err != nil {
@@ -216,9 +218,9 @@ func (a *attempt[E]) decide(ctx context.Context, t *engine.Turn[round[E]]) (_ []
 		return nil, nil
 	}
 	for i, v := range a.views {
-		a.views[i] = v.with(a.numbered())
+		a.views[i] = v.with(a.numbered(), a.expiry)
 	}
-	t.State = round[E]{a.numbered(), a.views}
+	t.State = round[E]{a.numbered(), a.expiry, a.views}
 	return a.data, nil
 }
 
@@ -229,7 +231,7 @@ func (a *attempt[E]) add(ctx context.Context, events []E, options []WriteOption)
 		return err
 	}
 	a.events = engine.Add(a.turn, a.events, &encoded, a.turn.Last()+int64(len(a.data)))
-	a.data = append(a.data, encoded.Data...)
+	a.data, a.expiry = append(a.data, encoded.Data...), a.expiry.And(encoded.Expiry)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -143,17 +144,17 @@ func (v *View[E, A]) use(ctx context.Context, a *attempt[E], key string) (s Stat
 		}
 		i, a.views = len(a.views), append(a.views, &viewUse[E, A]{v, a.key, en, en})
 	}
-	a.views[i] = a.views[i].with(a.numbered())
+	a.views[i] = a.views[i].with(a.numbered(), a.expiry)
 	return v.state(a.views[i].(*viewUse[E, A]).now, key), nil
 }
 
-func (u *viewUse[E, A]) with(events []typed.Event[E]) usedView[E] {
+func (u *viewUse[E, A]) with(events []typed.Event[E], expiry *erasure.Expiry) usedView[E] {
 	events = events[u.now.Last-u.stored.Last:]
 	if len(events) == 0 {
 		return u
 	}
 	next := u.now.copy()
-	if next.read == nil {
+	if next.Expiry = next.Expiry.And(expiry); next.read == nil {
 		next.read = u.stored
 	}
 	for _, e := range events {

@@ -38,10 +38,12 @@ type ViewConfig[E, A any] struct {
 	// Default: the name of the type of the value.
 	Name string
 	// Version is a part of each snapshot. Raise it when Evolve returns other values than before. Then the view does not use
-	// the old snapshots any more. It notices by itself when the fields of the value or the registered event types change.
+	// the old snapshots any more. It notices by itself when the fields of the value or of the event types change.
+	// See typed.Registry.Checksum.
 	Version int
 	// Snapshots is where the view stores its values, so that it need not read all events again after a restart. The values
-	// are stored as JSON, and personal data are not encrypted. Call Refresh after you have erased the key of a person.
+	// are stored as JSON. A value is not stored if it was computed from personal data, or if JSON does not give it back
+	// exactly. Logger gets a warning for the latter.
 	// Default: no snapshots.
 	Snapshots SnapshotStorage
 	// The view stores a snapshot when one of these limits is reached. It checks them when a program uses the key.
@@ -82,10 +84,11 @@ type View[E, A any] struct {
 	tail   int64 // the value needs only so many of the last events. 0: all
 	outage outage
 
-	// version is that of the epochs: ViewConfig.Version and a checksum of the fields of the value. That of the snapshots also
-	// has a checksum of the event types and of the package of the value. During an update, an old program may skip new event
-	// types, and its snapshots lack these events.
-	version, snapshotVersion string
+	// version is that of the epochs: ViewConfig.Version and a checksum of the fields of the value. oldVersion is that of the
+	// snapshots of earlier releases. It also has a checksum of the names of the event types and of the package of the value:
+	// during an update, an old program may skip new event types. snapshotVersion adds the checksum of the registry.
+	version, oldVersion, snapshotVersion string
+	isPersonal                           bool // the view has snapshots, and events can have personal data
 }
 
 // NewView returns a view of a stream. It panics if the configuration is not valid, because that is a mistake in the
@@ -135,7 +138,8 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 		}
 		v.version = fmt.Sprintf("%d.%s", cfg.Version, shape)
 		types := append(stream.events.Names(), reflect.TypeFor[A]().PkgPath())
-		v.snapshotVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
+		v.oldVersion = fmt.Sprintf("%s.%08x", v.version, crc32.ChecksumIEEE([]byte(strings.Join(types, "\n"))))
+		v.snapshotVersion, v.isPersonal = v.oldVersion+"."+stream.events.Checksum(), stream.events.IsPersonal()
 	}
 	stream.mu.Lock()
 	defer stream.mu.Unlock()
@@ -185,8 +189,9 @@ func (v *View[E, A]) refresh(ctx context.Context, key string, known *entry[A]) (
 
 // load computes an entry from a snapshot and the events after it, or from all events.
 func (v *View[E, A]) load(ctx context.Context, key string, s span[E, A]) (*entry[A], error) {
+	v.tidy(ctx, key)
 	if !v.outage.lasts() {
-		if next, err := v.loadStored(ctx, key, s, false); !errors.Is(err, errNoSnapshot) {
+		if next, err := v.loadStored(ctx, key, s, toSaveTime); !errors.Is(err, errNoSnapshot) {
 			return next, err
 		}
 	}
@@ -197,7 +202,7 @@ func (v *View[E, A]) load(ctx context.Context, key string, s span[E, A]) (*entry
 	// Only an epoch can help. Another process may store one and delete events between these reads, so there are several tries.
 	var err error
 	for range 5 {
-		if next, err = v.loadStored(ctx, key, s, true); !errors.Is(err, errNoSnapshot) {
+		if next, err = v.loadStored(ctx, key, s, toReplaceEvents); !errors.Is(err, errNoSnapshot) {
 			return next, err
 		}
 	}
@@ -214,11 +219,11 @@ func (v *View[E, A]) load(ctx context.Context, key string, s span[E, A]) (*entry
 
 var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 
-// loadStored computes an entry from a snapshot, and the events after it. See View.stored for epochs. The error is
-// errNoSnapshot if there is none that fits. It then also has the reason why a snapshot could not be used.
-func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], epochs bool) (*entry[A], error) {
+// loadStored computes an entry from a snapshot, and the events after it. The error is errNoSnapshot
+// if there is none that fits. It then also has the reason why a snapshot could not be used.
+func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], why purpose) (*entry[A], error) {
 	none := errNoSnapshot
-	for en, err := range v.stored(ctx, key, s.Until, epochs) {
+	for en, err := range v.stored(ctx, key, s.Until, why) {
 		if err != nil {
 			if !errors.Is(err, errEpochVersion) {
 				v.warn(ctx, "read", key, err)

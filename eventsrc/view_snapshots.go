@@ -6,14 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 )
 
@@ -42,7 +45,7 @@ func (v *View[E, A]) snapshotName() string {
 // due reports whether it is time to store a snapshot.
 func (v *View[E, A]) due(en *entry[A]) bool {
 	c, age := &v.cfg, en.age
-	return c.Snapshots != nil && age.events > 0 && age.events >= en.many.size() && (age.events >= c.SnapshotEvery ||
+	return c.Snapshots != nil && en.Expiry == nil && age.events > 0 && age.events >= en.many.size() && (age.events >= c.SnapshotEvery ||
 		c.SnapshotBytes > 0 && age.bytes >= c.SnapshotBytes || c.SnapshotAfter > 0 && time.Since(age.first) >= c.SnapshotAfter)
 }
 
@@ -59,7 +62,11 @@ func (v *View[E, A]) saveSnapshot(ctx context.Context, key string, en *entry[A])
 	}
 	limited, cancel := context.WithTimeoutCause(ctx, v.cfg.SnapshotTimeout, errSnapshotTimeout)
 	defer cancel()
-	if err := v.store(limited, key, kindSnapshot, saved, keptSnapshots); err != nil {
+	s, err := v.snapshotOf(key, saved)
+	if err == nil {
+		err = v.store(limited, key, kindSnapshot, s, keptSnapshots)
+	}
+	if err != nil {
 		v.outage.note(ctx, limited)
 		v.warn(ctx, "store", key, err)
 	}
@@ -67,16 +74,21 @@ func (v *View[E, A]) saveSnapshot(ctx context.Context, key string, en *entry[A])
 }
 
 // store stores a snapshot or an epoch. keep is the argument of SnapshotStorage.Store.
-func (v *View[E, A]) store(ctx context.Context, key, kind string, en *entry[A], keep int) error {
-	s, err := v.snapshotOf(en)
-	if err != nil {
-		return err
-	}
-	if kind == kindSnapshot {
+func (v *View[E, A]) store(ctx context.Context, key, kind string, s Snapshot, keep int) error {
+	switch {
+	case kind == kindSnapshot:
+		if keep > 1 && v.removeOld(ctx, key, false) != nil {
+			keep = 1 // the new snapshot must not hide old ones with personal data
+		}
 		s.Version = v.snapshotVersion
+	case v.isPersonal:
+		s.Version += notPersonal
 	}
-	return v.cfg.Snapshots.Store(ctx, snapshotName(v.snapshotName(), kind, key), s, keep)
+	return v.cfg.Snapshots.Store(ctx, v.names(kind, key)[0], s, keep)
 }
+
+// notPersonal ends the version of an epoch that has no personal data, although the events can have some.
+const notPersonal = ".clear"
 
 // outage notes that the storage for snapshots did not answer. For some seconds, the view then reads and stores no
 // snapshots that it can do without. Otherwise each call would wait for SnapshotTimeout.
@@ -95,7 +107,14 @@ func (o *outage) note(ctx, limited context.Context) {
 
 var errSnapshotTimeout = errors.New("the storage for snapshots did not answer within SnapshotTimeout")
 
-func (v *View[E, A]) snapshotOf(en *entry[A]) (Snapshot, error) {
+var errPersonal = fmt.Errorf("%w: the value can have personal data, which nobody could erase in an epoch: keep the events, "+
+	"or move these data to another stream", eventstore.ErrArgument)
+
+// snapshotOf returns the snapshot of an entry. It returns an error if the entry must not be stored.
+func (v *View[E, A]) snapshotOf(key string, en *entry[A]) (Snapshot, error) {
+	if en.Expiry != nil {
+		return Snapshot{}, errPersonal
+	}
 	s := Snapshot{Sequence: en.Last, Event: en.ID, Time: en.time, Version: v.version, Values: make(map[string]SnapshotValue)}
 	var failed error
 	add := func(key string, state State[A]) {
@@ -107,6 +126,9 @@ func (v *View[E, A]) snapshotOf(en *entry[A]) (Snapshot, error) {
 			}
 			value.Value = data
 		}
+		if !utf8.ValidString(key) {
+			failed = fmt.Errorf("%w: JSON cannot store the key %q of the view: use valid UTF-8", eventstore.ErrArgument, key)
+		}
 		if state.Status != StatusNone {
 			s.Values[key] = value
 		}
@@ -116,25 +138,26 @@ func (v *View[E, A]) snapshotOf(en *entry[A]) (Snapshot, error) {
 	} else {
 		en.many.all(add)
 	}
-	return s, failed
+	if failed != nil {
+		return s, failed
+	}
+	return s, v.checkRestored(key, en, s)
 }
 
-// checkRestored returns an error if a snapshot does not give back the same values.
-func (v *View[E, A]) checkRestored(key string, en *entry[A]) error {
-	s, err := v.snapshotOf(en)
-	if err != nil {
-		return err
-	}
+// checkRestored returns an error if a snapshot does not give back exactly the values of an entry.
+func (v *View[E, A]) checkRestored(key string, en *entry[A], s Snapshot) error {
 	restored, err := v.restore(key, s)
 	if err != nil {
 		return fmt.Errorf("the value cannot be read back: %w", err)
 	}
-	same := jsonshape.Same(en.one.Value, restored.one.Value)
+	err = jsonshape.Exact(en.one.Value, restored.one.Value)
 	en.many.all(func(key string, state State[A]) {
-		same = same && jsonshape.Same(state.Value, restored.many.get(key).Value)
+		if err == nil {
+			err = jsonshape.Exact(state.Value, restored.many.get(key).Value)
+		}
 	})
-	if !same {
-		return fmt.Errorf("%w: JSON does not store the whole value of the type %T: correct its methods", eventstore.ErrArgument, en.one.Value)
+	if err != nil {
+		return fmt.Errorf("%w: %w", eventstore.ErrArgument, err)
 	}
 	return nil
 }
@@ -145,32 +168,113 @@ const (
 	kindEpoch    = "epoch"
 )
 
-// snapshotName returns the name of the snapshots of a kind. view is the result of View.snapshotName.
-func snapshotName(view, kind, key string) string { return view + "_" + kind + "-" + key }
-
-// stored returns the snapshots that end at the event until or before it, the newest first. With epochs, these follow. The
-// error of one that cannot be used is followed by the next ones.
+// snapshotNames returns the names of the snapshots of a kind. New ones get the first name.
 //
-// Without epochs, the snapshots only save time. So the view waits for the storage for SnapshotTimeout at most.
-func (v *View[E, A]) stored(ctx context.Context, key string, until int64, epochs bool) iter.Seq2[*entry[A], error] {
-	kinds, limit := []string{kindSnapshot}, v.cfg.SnapshotTimeout
-	if epochs {
-		kinds, limit = []string{kindSnapshot, kindEpoch}, 0
+// With "_" in the category or the view, two views can have the same text before the kind. So the length of the category is
+// added. The second name is then that of earlier releases, which can have snapshots of other views too.
+func snapshotNames(category, view, kind, key string) []string {
+	name := category + "_" + view + "_" + kind
+	if !strings.Contains(category, "_") && !strings.Contains(view, "_") {
+		return []string{name + "-" + key}
 	}
+	return []string{name + strconv.Itoa(len(category)) + "-" + key, name + "-" + key}
+}
+
+func (v *View[E, A]) names(kind, key string) []string {
+	return snapshotNames(v.stream.category, v.cfg.Name, kind, key)
+}
+
+// purpose says why snapshots are read.
+type purpose int
+
+const (
+	toSaveTime      purpose = iota // exact snapshots. The view waits for the storage for SnapshotTimeout at most
+	toShow                         // also epochs
+	toReplaceEvents                // at last also snapshots that may differ from the events, because these are gone
+)
+
+// stored returns the snapshots that end at the event until or before it, the newest of each kind first. The error of one that
+// cannot be used is followed by the next ones.
+func (v *View[E, A]) stored(ctx context.Context, key string, until int64, why purpose) iter.Seq2[*entry[A], error] {
 	return func(yield func(*entry[A], error) bool) {
 		if v.cfg.Snapshots == nil {
 			return
 		}
-		for _, kind := range kinds {
-			for s, err := range v.limited(ctx, limit, snapshotName(v.snapshotName(), kind, key)) {
-				if err == nil && (s.Sequence > until || s.Event == uuid.Nil || kind == kindSnapshot && s.Version != v.snapshotVersion) {
-					continue
+		limit := time.Duration(0)
+		if why == toSaveTime {
+			limit = v.cfg.SnapshotTimeout
+		}
+		var doubtful []Snapshot
+		hasChanged := false // a snapshot shows that the registry was another one, which the older ones cannot
+		for s, err := range v.ofKind(ctx, limit, kindSnapshot, key) {
+			isOld := s.Version == v.oldVersion && !v.isPersonal
+			isOther := s.Version != v.snapshotVersion && strings.HasPrefix(s.Version, v.oldVersion+".")
+			switch hasChanged = hasChanged || isOther; {
+			case err != nil:
+				if !yield(nil, err) {
+					return
 				}
-				var en *entry[A]
-				if err == nil {
-					en, err = v.restore(key, s)
+			case s.Sequence > until:
+			case s.Version == v.snapshotVersion, isOld && !hasChanged && wasExact[A](s):
+				if !yield(v.restore(key, s)) {
+					return
 				}
-				if !yield(en, err) {
+			case why == toReplaceEvents && (isOld || isOther):
+				doubtful = append(doubtful, s)
+			}
+		}
+		if why == toSaveTime || !v.yieldEpochs(ctx, key, until, why, yield) {
+			return
+		}
+		for _, s := range doubtful {
+			if !yield(v.restore(key, s)) {
+				return
+			}
+		}
+	}
+}
+
+// yieldEpochs is the part of stored for epochs. It returns false if yield does.
+func (v *View[E, A]) yieldEpochs(ctx context.Context, key string, until int64, why purpose, yield func(*entry[A], error) bool) bool {
+	for s, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+		isPersonal := v.isPersonal && !strings.HasSuffix(s.Version, notPersonal) // an earlier release has stored it
+		if err == nil && (s.Sequence > until || isPersonal && why != toReplaceEvents) {
+			continue
+		}
+		var en *entry[A]
+		if err == nil {
+			en, err = v.restore(key, s)
+		}
+		if err == nil && isPersonal {
+			en.Expiry = new(erasure.Expiry) // the data stay in this epoch, but are not stored again
+		}
+		if !yield(en, err) {
+			return false
+		}
+	}
+	return true
+}
+
+// wasExact reports whether a snapshot of an earlier release is sure to have the values from which it was made.
+func wasExact[A any](s Snapshot) bool {
+	for key, saved := range s.Values {
+		if strings.ContainsRune(key, utf8.RuneError) || !jsonshape.WasExact(reflect.TypeFor[A](), saved.Value) {
+			return false
+		}
+	}
+	return true
+}
+
+// ofKind returns the snapshots of a kind that belong to the view, under all their names. See limited for limit.
+func (v *View[E, A]) ofKind(ctx context.Context, limit time.Duration, kind, key string) iter.Seq2[Snapshot, error] {
+	return func(yield func(Snapshot, error) bool) {
+		for i, name := range v.names(kind, key) {
+			for s, err := range v.limited(ctx, limit, name) {
+				isOwn := s.Event != uuid.Nil
+				if err == nil && isOwn && i > 0 {
+					isOwn, err = v.stream.hasEventOf(ctx, key, s)
+				}
+				if (isOwn || err != nil) && !yield(s, err) {
 					return
 				}
 			}
@@ -227,7 +331,7 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 }
 
 func (v *View[E, A]) decodeValue(version string, data json.RawMessage) (value A, err error) {
-	if version == v.version || version == v.snapshotVersion {
+	if version == v.version || strings.HasPrefix(version, v.version+".") {
 		return v.decode(data)
 	}
 	number, _, _ := strings.Cut(version, ".")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -77,11 +78,16 @@ func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[
 	f := &Feed{client: c, cfg: cfg, index: index}
 	pacer := newPacer(cfg.Rate)
 	f.write = func(ctx context.Context, g *generation, events []eventstore.ResolvedEvent) error {
-		documents, err := source(ctx, events)
+		traced, trace := erasure.Begin(ctx)
+		documents, err := source(traced, events)
 		if err != nil || len(documents) == 0 {
 			return err
 		}
-		if err := pacer.wait(ctx, &g.isLive, len(documents)); err != nil {
+		waited, err := pacer.wait(ctx, &g.isLive, len(documents))
+		if err == nil && waited && trace.Expiry().IsOver() { // a person may have been erased meanwhile
+			documents, err = source(ctx, events)
+		}
+		if err != nil || len(documents) == 0 {
 			return err
 		}
 		g.markSent(events[len(events)-1].Checkpoint())

@@ -30,18 +30,18 @@ func newPacer(rate float64) *pacer {
 	return &pacer{rate: rate, live: empty, all: empty}
 }
 
-// wait waits until n documents may be sent.
-func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) error {
-	for p.rate > 0 {
+// wait waits until n documents may be sent, and reports whether that has taken time.
+func (p *pacer) wait(ctx context.Context, isLive *atomic.Bool, n int) (waited bool, err error) {
+	for ; p.rate > 0; waited = true {
 		d := p.take(isLive.Load(), float64(n))
 		if d == 0 {
 			break
 		}
 		if err := pause.For(ctx, min(d, 50*time.Millisecond)); err != nil { // because isLive can change
-			return err
+			return true, err
 		}
 	}
-	return ctx.Err()
+	return waited, ctx.Err()
 }
 
 // take takes n documents from the budget, or returns how long to wait before the next attempt.

@@ -7,8 +7,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -18,7 +20,8 @@ const DefaultCacheBytes = 64 << 20
 // Entry is a part of each state in a Cache.
 type Entry struct {
 	Mark
-	bytes int // of all events that were included
+	Expiry *erasure.Expiry // nil if the state has no personal data
+	bytes  int             // of all events that were included
 }
 
 // Include makes an event the last one of the entry.
@@ -37,7 +40,7 @@ type State interface {
 }
 
 // Cache has the states of the streams that were used last. A state that is too large for the cache by itself pushes out no
-// others, but only the last such state.
+// others, but only the last such state. A state is removed at its Entry.Expiry.
 type Cache[S State] struct {
 	MaxBytes  int
 	MaxWeight int
@@ -58,6 +61,7 @@ type item[S State] struct {
 	state         S
 	bytes, weight int
 	size
+	timer *time.Timer // removes the item at the expiry of its state; may be nil
 }
 
 // size is the memory that a state needed when Entry.bytes was at.
@@ -67,11 +71,37 @@ type size struct{ measured, at int }
 func (c *Cache[S]) Get(key string) (state S) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if place := c.items[key]; place != nil {
+	if place := c.find(key); place != nil {
 		c.used.MoveToFront(place)
 		state = place.Value.(*item[S]).state
 	}
 	return state
+}
+
+// find returns the place of a key, or nil. It removes a state that has expired.
+func (c *Cache[S]) find(key string) *list.Element {
+	place := c.items[key]
+	if place != nil && place.Value.(*item[S]).state.entry().Expiry.IsOver() {
+		c.remove(place)
+		return nil
+	}
+	return place
+}
+
+// watch removes an item at its expiry, also if nobody asks for it.
+func (c *Cache[S]) watch(it *item[S]) {
+	expiry, key := it.state.entry().Expiry, it.key
+	switch {
+	case expiry == nil || expiry.Until.IsZero():
+	case it.timer != nil:
+		it.timer.Reset(time.Until(expiry.Until))
+	default:
+		it.timer = time.AfterFunc(time.Until(expiry.Until), func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.find(key)
+		})
+	}
 }
 
 // Load calls read with the state of a key. If there is none, only one caller at a time reads, so that the others can begin
@@ -79,7 +109,7 @@ func (c *Cache[S]) Get(key string) (state S) {
 func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (none S, err error) {
 	for {
 		c.mu.Lock()
-		if c.items[key] != nil {
+		if c.find(key) != nil {
 			c.mu.Unlock()
 			return read(c.Get(key))
 		}
@@ -115,12 +145,19 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 }
 
 // Replace stores a state that was computed from the state old. If another goroutine has stored one meanwhile, the newer one
-// stays. Replace reports whether next was stored.
+// stays. Replace reports whether next was stored. If next has expired, the key is left without a state.
 func (c *Cache[S]) Replace(key string, old, next S) bool {
 	var now size
 	en := next.entry()
 	c.mu.Lock()
-	place := c.items[key]
+	place := c.find(key)
+	if en.Expiry.IsOver() {
+		if place != nil {
+			c.remove(place)
+		}
+		c.mu.Unlock()
+		return false
+	}
 	if place != nil {
 		now = place.Value.(*item[S]).size
 	}
@@ -132,7 +169,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		c.mu.Unlock()
 		now = size{sizeOf(next), en.bytes}
 		c.mu.Lock()
-		place = c.items[key]
+		place = c.find(key)
 	}
 	defer c.mu.Unlock()
 	if place == nil {
@@ -148,6 +185,7 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 		}
 	}
 	it.state, it.size = next, now
+	c.watch(it)
 	c.used.MoveToFront(place)
 	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
 	if c.count(place, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
@@ -175,7 +213,10 @@ func (c *Cache[S]) count(place *list.Element, bytes, weight int) {
 
 func (c *Cache[S]) remove(place *list.Element) {
 	c.count(place, 0, 0)
-	delete(c.items, c.used.Remove(place).(*item[S]).key)
+	it := c.used.Remove(place).(*item[S])
+	if delete(c.items, it.key); it.timer != nil {
+		it.timer.Stop()
+	}
 }
 
 // Keys returns the keys with a state, in alphabetical order.

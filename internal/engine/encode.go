@@ -9,12 +9,14 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // NewEvents are encoded events, and the same events as a reader gets them.
 type NewEvents[E any] struct {
 	Data    typed.NewEvents
+	Expiry  *erasure.Expiry // of the decoded events
 	decoded []typed.Event[E]
 	ownIDs  bool
 	isAdded bool
@@ -25,7 +27,6 @@ type NewEvents[E any] struct {
 func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
 ) (n NewEvents[E], err error) {
-	registry = registry.WithContext(ctx)
 	n.Data = registry.EncodeContext(ctx, values...)
 	if len(options) > 0 {
 		made := slices.Clone(n.Data)
@@ -37,7 +38,6 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	if r.ID != "" {
 		n.Data = n.Data.With(e.Requests.key, r.ID)
 	}
-	n.decoded = make([]typed.Event[E], len(n.Data))
 	for i := range n.Data {
 		data := &n.Data[i]
 		if err := data.Err(); err != nil {
@@ -46,12 +46,33 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 		if data.ID == uuid.Nil {
 			*data = data.WithNewID()
 		}
-		event := &eventstore.Event{Stream: r.Stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
-		if n.decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); err != nil {
-			return n, fmt.Errorf("the new event cannot be read back, correct its encoding: %w", err)
+	}
+	err = n.Decode(ctx, registry, r.Stream)
+	return n, err
+}
+
+// Decode decodes the events. Encode calls it. Call it again if they have expired while their request has waited.
+func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], stream string) (err error) {
+	registry, trace := Traced(ctx, registry)
+	decoded := make([]typed.Event[E], len(n.Data))
+	for i := range n.Data {
+		data := &n.Data[i]
+		event := &eventstore.Event{Stream: stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
+		if decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); err != nil {
+			return fmt.Errorf("the new event cannot be read back, correct its encoding: %w", err)
 		}
 	}
-	return n, nil
+	n.decoded, n.Expiry, n.isAdded = decoded, trace.Expiry(), false
+	return nil
+}
+
+// Traced returns a registry for one call, and the trace of the keys with which it decrypts. Without keys, the trace is nil.
+func Traced[E any](ctx context.Context, registry *typed.Registry[E]) (*typed.Registry[E], *erasure.Trace) {
+	if registry.WithContext(ctx) == registry { // only a registry with keys needs a context
+		return registry, nil
+	}
+	ctx, trace := erasure.Begin(ctx)
+	return registry.WithContext(ctx), trace
 }
 
 // Add appends the events to a list, as they will be stored after the event with the number last. The server does not return

@@ -1,0 +1,181 @@
+package eventsrc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
+)
+
+// Refresh computes the state of a key from all events again, and replaces all its snapshots and epochs. If the value cannot
+// be stored, it removes them. Use it if snapshots were stored with a faulty Evolve, and you do not want to raise
+// ViewConfig.Version. Restart the other processes first, because they may have the faulty value in memory. Do not call Epoch
+// for the key at the same time.
+//
+// If events were deleted, Refresh returns ErrTruncated, unless the stream is empty and AllowTruncated is set. It still removes
+// the snapshots and epochs of a deleted stream, and the snapshots of earlier releases that can have personal data.
+func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) {
+	stream := v.streamKey(key)
+	err := checkKey(stream)
+	var en *entry[A]
+	if err == nil {
+		en, err = v.replay(ctx, stream)
+	}
+	if err == nil {
+		en.age = snapshotAge{}
+		v.cache.Replace(stream, v.cache.Get(stream), en)
+	}
+	switch {
+	case v.cfg.Snapshots == nil:
+	case err == nil && en.ID != uuid.Nil:
+		err = v.replaceSnapshots(ctx, stream, en)
+	case err == nil, errors.Is(err, ErrTruncated), errors.Is(err, eventstore.ErrStreamDeleted):
+		// The caller must not take a failure of the storage for the error that a deleted stream always has.
+		if failed := errors.Join(v.removeUnused(ctx, stream), v.removeOld(ctx, stream, true)); failed != nil {
+			err = failed
+		}
+	}
+	if err != nil {
+		return State[A]{Sequence: -1}, v.failed("refresh", key, err)
+	}
+	return v.state(en, key), nil
+}
+
+// replay computes an entry from all events.
+func (v *View[E, A]) replay(ctx context.Context, key string) (*entry[A], error) {
+	en, err := v.advance(ctx, key, v.noEvents(key), v.until(engine.End))
+	if errors.Is(err, ErrTruncated) && v.cfg.AllowTruncated {
+		if page, failed := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1); failed == nil && len(page.Events) == 0 {
+			en, err = v.noEvents(key), nil
+			en.Last = page.Last
+		}
+	}
+	return en, err
+}
+
+// replaceSnapshots leaves one snapshot, and one epoch if there are any. It leaves none if the entry cannot be stored.
+func (v *View[E, A]) replaceSnapshots(ctx context.Context, key string, en *entry[A]) error {
+	s, refused := v.snapshotOf(key, en)
+	if refused != nil && en.Expiry == nil {
+		v.warn(ctx, "store", key, refused)
+	}
+	hasEpochs := false
+	for _, err := range v.ofKind(ctx, 0, kindEpoch, key) {
+		if hasEpochs = true; err != nil {
+			return err
+		}
+		break
+	}
+	var errs []error
+	for _, kind := range []string{kindSnapshot, kindEpoch} {
+		for i, name := range v.names(kind, key) {
+			switch {
+			case i == 0 && refused == nil && (kind == kindSnapshot || hasEpochs):
+				errs = append(errs, v.store(ctx, key, kind, s, 1))
+			case i == 0 || kind == kindSnapshot && v.isPersonal:
+				errs = append(errs, v.remove(ctx, name, nil))
+			default:
+				errs = append(errs, v.remove(ctx, name, func(s Snapshot) (bool, error) {
+					isOwn, err := v.stream.hasEventOf(ctx, key, s)
+					return !isOwn, err // another view may need it
+				}))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// removeUnused removes the snapshots and epochs of a key if the stream has none of their events.
+func (v *View[E, A]) removeUnused(ctx context.Context, key string) error {
+	isUsed := func(s Snapshot) (bool, error) { return v.stream.hasEventOf(ctx, key, s) }
+	return errors.Join(v.remove(ctx, v.names(kindSnapshot, key)[0], isUsed), v.remove(ctx, v.names(kindEpoch, key)[0], isUsed))
+}
+
+// remove removes all snapshots of a name, unless isNeeded returns true for one of them. isNeeded may be nil.
+func (v *View[E, A]) remove(ctx context.Context, name string, isNeeded func(Snapshot) (bool, error)) error {
+	found := false
+	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
+		if err == nil && s.Event == uuid.Nil {
+			continue
+		}
+		if found = true; isNeeded == nil {
+			break
+		}
+		needed := false
+		if err == nil {
+			needed, err = isNeeded(s)
+		}
+		if needed || err != nil {
+			return err
+		}
+	}
+	if !found {
+		return nil
+	}
+	return v.cfg.Snapshots.Store(ctx, name, Snapshot{}, 1) // a storage can only replace. No view uses a snapshot without an event
+}
+
+// tidy is removeOld for a caller that does not get the error.
+func (v *View[E, A]) tidy(ctx context.Context, key string) {
+	if !v.isPersonal || v.outage.lasts() {
+		return
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, v.cfg.SnapshotTimeout, errSnapshotTimeout)
+	defer cancel()
+	if err := v.removeOld(limited, key, false); err != nil {
+		v.outage.note(ctx, limited)
+		v.warn(ctx, "remove", key, err)
+	}
+}
+
+// removeOld removes the snapshots of earlier releases if they can have personal data. Without always, it leaves one that is
+// the only record of deleted events: the program must decide to lose that.
+func (v *View[E, A]) removeOld(ctx context.Context, key string, always bool) error {
+	if !v.isPersonal {
+		return nil
+	}
+	for _, name := range v.names(kindSnapshot, key) {
+		s, err := v.newest(ctx, name) // store removes the old ones before it adds a new one
+		isOld := s.Event != uuid.Nil && strings.Count(s.Version, ".") < strings.Count(v.snapshotVersion, ".")
+		isNeeded := false
+		if isOld && !always {
+			isNeeded, err = v.isOnlyRecord(ctx, key, s)
+		}
+		if err == nil && isOld && !isNeeded {
+			err = v.remove(ctx, name, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("remove the snapshots of %.200q that may have personal data: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// newest returns the newest snapshot of a name that can be read. It is zero if there is none.
+func (v *View[E, A]) newest(ctx context.Context, name string) (Snapshot, error) {
+	var failed error
+	for s, err := range v.cfg.Snapshots.Snapshots(ctx, name) {
+		if failed = err; err == nil && s.Event != uuid.Nil {
+			return s, nil
+		}
+	}
+	return Snapshot{}, failed
+}
+
+// isOnlyRecord reports whether a snapshot includes deleted events that the view needs and no epoch has.
+func (v *View[E, A]) isOnlyRecord(ctx context.Context, key string, s Snapshot) (bool, error) {
+	if has, err := v.stream.hasEventOf(ctx, key, s); !has || v.cfg.AllowTruncated {
+		return false, err
+	}
+	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
+	if err != nil || findEvent(page, 0) != nil {
+		return false, err
+	}
+	last, err := v.stream.lastEpoch(ctx, key, v)
+	return last < 0, err
+}
