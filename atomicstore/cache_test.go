@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // placeAtOnce stores n bids of one cent with one request.
@@ -63,6 +64,22 @@ func TestAScopeIsReadOnce(t *testing.T) {
 
 		folded = openFolded(t, srv, "") // the last 1,001 events have only a part of the request
 		require.Equal(t, []int64{2, 3}, bids(request().Stored))
+	})
+}
+
+func TestAConflictDoesNotCopyTheScope(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		s, other := open(t, srv), open(t, srv)
+		placeAtOnce(t, s, "1", 100)
+		lists := make(map[*typed.Event[LotEvent]]bool)
+		for range 10 {
+			place(t, other, "1", 1)
+			result, err := s.StoreIfValid(t.Context(), "1", BidPlaced{2}, accept)
+			require.NoError(t, err)
+			lists[&result.Events[0]] = true
+		}
+		require.LessOrEqual(t, len(lists), 2, "the list may grow once")
+		requireBids(t, s, "1", append(slices.Repeat([]int64{1}, 100), slices.Repeat([]int64{1, 2}, 10)...)...)
 	})
 }
 

@@ -85,7 +85,7 @@ func (s *FoldedStore[E, S]) StoreAllIfValid(
 	}
 	if r.earlier != nil {
 		if err := r.untilClosed(ctx, r.readEarlier); err != nil {
-			return FoldedResult[E, S]{}, fmt.Errorf("store in %q: the request was accepted before, but its result cannot be read: %w", r.stream(r.scope), err)
+			return FoldedResult[E, S]{}, engine.NoResult(r.stream(r.scope), err)
 		}
 	}
 	return FoldedResult[E, S]{State: r.after.state, Stored: r.stored}, nil
@@ -104,11 +104,8 @@ func (r *request[E, S]) readEarlier(ctx context.Context) (err error) {
 			}
 			return nil
 		})
-	if known := r.after.older; err == nil && r.after.Last != r.earlier.Last {
-		if known != nil && known.Last > r.earlier.Last {
-			known = r.after.oldest
-		}
-		r.after, err = r.upTo(ctx, r.scope, known, r.earlier.Last)
+	if err == nil && r.after.Last != r.earlier.Last {
+		r.after, err = r.upTo(ctx, r.scope, r.after.trail.UpTo(r.earlier.Last), r.earlier.Last)
 	}
 	return err
 }

@@ -15,11 +15,9 @@ import (
 type past[S any] struct {
 	engine.Entry
 	state     S
-	isDeleted bool          // the stream was deleted, and has no new event yet
-	covered   *atomic.Int64 // the number of the last event that is in a snapshot, or -1. Later pasts share it
-
-	// A folded store keeps two earlier pasts, a window apart. From them it computes the result of a repeated request.
-	older, oldest *past[S]
+	isDeleted bool                   // the stream was deleted, and has no new event yet
+	covered   *atomic.Int64          // the number of the last event that is in a snapshot, or -1. Later pasts share it
+	trail     engine.Trail[*past[S]] // only of a folded store
 }
 
 func newPast[S any](m engine.Mark, state S) *past[S] {
@@ -30,10 +28,10 @@ func newPast[S any](m engine.Mark, state S) *past[S] {
 
 // add adds the next event to a past that no other goroutine can see.
 func (s *scopes[E, S]) add(p *past[S], e typed.Event[E]) {
-	if s.window > 0 && (p.older == nil || p.Last-p.older.Last >= s.window) {
+	if s.window > 0 && p.trail.IsDue(p.Last) {
 		older := *p
-		older.older, older.oldest = nil, nil
-		p.older, p.oldest = &older, p.older
+		older.trail = engine.Trail[*past[S]]{}
+		p.trail.Add(&older)
 	}
 	p.state, p.isDeleted = s.fold(p.state, e), false
 	p.Include(e.Original())

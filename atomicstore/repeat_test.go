@@ -67,6 +67,41 @@ func TestARequestThatAnotherProcessHasStored(t *testing.T) {
 	})
 }
 
+func TestADeletedScopeForgetsItsRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		s := open(t, srv)
+		for _, before := range [][]int64{nil, nil, {2}} {
+			requireBids(t, s, "1")
+			place(t, s, "1", before...)
+			_, err := s.StoreIfValid(t.Context(), "1", BidPlaced{1}, accept, atomicstore.RequestID("order 17"))
+			require.NoError(t, err)
+			requireBids(t, open(t, srv), "1", append(before, 1)...)
+			_, err = srv.Client(t).Delete(t.Context(), "lot-1", eventstore.Any)
+			require.NoError(t, err)
+		}
+	})
+}
+
+// Another process stores an event before each read.
+func TestARepeatedRequestOnABusyScope(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		id, other := atomicstore.RequestID("order 17"), open(t, srv)
+		_, err := other.StoreIfValid(t.Context(), "1", BidPlaced{1}, accept, id)
+		require.NoError(t, err)
+		s, err := atomicstore.New(srv.Client(t, eventstore.WithHooks(beforeCall(func() { place(t, other, "1", 2) }))),
+			atomicstore.Config[LotEvent]{Category: "lot", Events: lotEvents})
+		require.NoError(t, err)
+		result, err := s.StoreIfValid(t.Context(), "1", BidPlaced{1}, accept, id)
+		require.NoError(t, err)
+		require.Equal(t, []int64{1}, bids(result.Events))
+		requireBids(t, other, "1", 1, 2, 2)
+	})
+}
+
+type beforeCall func()
+
+func (f beforeCall) OnCallStart(eventstore.CallStartInfo) { f() }
+
 // The caller does not learn whether the event was stored, and repeats the request.
 func TestALostReply(t *testing.T) {
 	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {

@@ -53,6 +53,7 @@ type request[E, S any] struct {
 	events   engine.NewEvents[E]
 	validate func(context.Context, S) error
 
+	before    *past[S] // nil unless it has added its events
 	after     *past[S] // with the events of the request, and those that were stored before it in its round
 	stored    []typed.Event[E]
 	rejection error
@@ -110,7 +111,10 @@ func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
 
 // decide validates the request, which has the turn.
 func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (data []eventstore.EventData, err error) {
-	if t.State.now == nil {
+	if t.WasUnseen && r.undo != nil && r.before != nil {
+		r.undo(r.before.state, r.after.state)
+	}
+	if r.before = nil; t.State.now == nil {
 		p := r.cache.Get(r.stream(r.scope))
 		isOld := p == nil || t.IsOld(p.Mark)
 		if isOld {
@@ -140,7 +144,7 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 	for _, e := range r.stored {
 		r.add(&next, e)
 	}
-	r.after, t.State.now = &next, &next
+	r.before, r.after, t.State.now = r.after, &next, &next
 	return data, nil
 }
 

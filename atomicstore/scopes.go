@@ -17,7 +17,8 @@ type scopes[E, S any] struct {
 	cfg    Config[E]
 	server engine.Server
 	fold   func(state S, e typed.Event[E]) S
-	window int64 // for how many further events a RequestID is remembered; 0: all
+	undo   func(before, after S) // gives back what fold has taken for a state that nobody uses; may be nil
+	window int64                 // for how many further events a RequestID is remembered; 0: all
 	engine engine.Engine[round[S]]
 	cache  engine.Cache[*past[S]] // by stream
 

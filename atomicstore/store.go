@@ -32,8 +32,8 @@ type Config[E any] struct {
 	// scope that is too large by itself. Default: 100,000 and 64 MiB.
 	CacheSize  int
 	CacheBytes int
-	// AllowTruncated gives validations the events that are left of a scope whose first events were deleted, such as by
-	// $maxCount. Default: such a scope has the error ErrTruncated.
+	// AllowTruncated lets validations work without the first events of a scope if these were deleted, such as by $maxCount.
+	// They still get those that the store has in memory. Default: such a scope has the error ErrTruncated.
 	AllowTruncated bool
 	// CallOptions are used for each request to the server.
 	CallOptions []eventstore.CallOption
@@ -56,6 +56,13 @@ func (s events[E]) with(e typed.Event[E]) events[E] {
 		s.used.Store(n + 1)
 	}
 	return events[E]{append(s.list, e), s.used}
+}
+
+// undo gives back the room of the events that were added to get after. Otherwise each conflict would copy the list.
+func (s events[E]) undo(after events[E]) {
+	if s.used != nil && s.used == after.used {
+		s.used.CompareAndSwap(int64(len(after.list)), int64(len(s.list)))
+	}
 }
 
 // all returns the list for the program, which gets a new one if it appends to it.
@@ -81,6 +88,7 @@ func New[E any](client *eventstore.Client, cfg Config[E]) (*Store[E], error) {
 	if err != nil {
 		return nil, err
 	}
+	s.undo = events[E].undo
 	return &Store[E]{s}, nil
 }
 

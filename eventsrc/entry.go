@@ -23,8 +23,9 @@ type entry[A any] struct {
 
 	// read is the newest entry that was computed only from events that were read. A new event that this process has stored
 	// has the time of this computer, until it is read. read is nil if it is this entry.
-	read *entry[A]
-	age  snapshotAge
+	read  *entry[A]
+	age   snapshotAge
+	trail engine.Trail[*entry[A]] // only if the program uses RequestID
 }
 
 // noEvents returns the entry before the first event.
@@ -133,6 +134,11 @@ func (v *View[E, A]) addPage(
 	included := 0
 	include := func(until int64) {
 		for ; included < len(events) && events[included].Original().Number <= until; included++ {
+			if v.stream.usesIDs.Load() && v.tail == 0 && en.trail.IsDue(en.Last) {
+				older := en.copy()
+				older.trail, en.many.shared = engine.Trail[*entry[A]]{}, true
+				en.trail.Add(older)
+			}
 			en.include(events[included].Original())
 		}
 	}

@@ -137,7 +137,11 @@ func (v *View[E, A]) At(ctx context.Context, key string, sequence int64) (State[
 
 // from returns the entry at the end of a span. It begins with the entry in memory if that is early enough.
 func (v *View[E, A]) from(ctx context.Context, key string, s span[E, A]) (*entry[A], error) {
-	if en := v.cache.Get(key); en != nil && en.Last <= s.Until {
+	en := v.cache.Get(key)
+	if en != nil && en.Last > s.Until {
+		en = en.trail.UpTo(s.Until)
+	}
+	if en != nil {
 		if next, err := v.advance(ctx, key, en, s); err == nil {
 			return next, nil
 		}

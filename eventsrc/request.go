@@ -10,7 +10,7 @@ import (
 )
 
 // RequestID makes it safe to repeat a call of Update or Save, also after a restart and in another process. If a call with
-// the same id has stored events for the key before, it returns the result of that time, and does not call your functions. A
+// the same id has stored events in the stream before, it returns the result of that time, and does not call your functions. A
 // call that has stored nothing is decided again. For Stream.Save, give it to Operation.With of any of the operations.
 //
 // The id is recognized if at most 1,000 events were stored in the stream since then, and its events were not deleted. It is

@@ -52,6 +52,39 @@ func TestRepeatedChangesOfAValue(t *testing.T) {
 	require.Len(t, storedEvents(t, storage, "price-7"), len(operations))
 }
 
+func TestARepeatedCallReadsOnlyTheLastEvents(t *testing.T) {
+	storage := &counting{Storage: eventsrc.Memory()}
+	_, accounts := newAccounts(storage, accountConfig{})
+	deposit(t, accounts, 4000)
+	for range 2 {
+		storage.events.Store(0)
+		after, err := accounts.Update(t.Context(), "7", withdraw(1), eventsrc.RequestID("a"))
+		require.NoError(t, err)
+		require.EqualValues(t, 3999, after.Value.Cents)
+		deposit(t, accounts, 1)
+	}
+	require.Less(t, storage.events.Load(), int64(2000))
+}
+
+func TestARepeatedChangeWhoseEventsAreDeleted(t *testing.T) {
+	storage := eventsrc.Memory()
+	prices := eventsrc.NewValues[int](storage, "price")
+	put := func(price int) (eventsrc.Change[int], error) {
+		return prices.Save(t.Context(), "7", eventsrc.Put(price), eventsrc.RequestID(string(rune('a'+price))))
+	}
+	for price := range 3 {
+		_, err := put(price)
+		require.NoError(t, err)
+	}
+	require.NoError(t, storage.TruncateBefore(t.Context(), "price-7", 2))
+	change, err := put(2)
+	require.NoError(t, err)
+	require.Equal(t, eventsrc.Updated, change.Kind)
+	_, err = put(1)
+	require.ErrorIs(t, err, eventsrc.ErrTruncated)
+	require.True(t, eventstore.MaybeApplied(err))
+}
+
 func TestRequestIDsThatAreRefused(t *testing.T) {
 	storage := eventsrc.Memory()
 	_, accounts := newAccounts(storage, accountConfig{})

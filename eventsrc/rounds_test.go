@@ -154,6 +154,23 @@ func TestWaitingCallersShareAnAppend(t *testing.T) {
 	})
 }
 
+// The first conflict is that of a value in memory, which does not count.
+func TestEachCallerOfARoundCountsItsRetries(t *testing.T) {
+	withHotKey(t, inMemory, func(t *testing.T, h *hotKey) {
+		h.fault = func(events []eventstore.EventData) (int, error) {
+			h.fault = h.otherWriter
+			return h.otherWriter(events)
+		}
+		for range 2 {
+			h.start(func() (any, error) {
+				result, err := h.stream.Save(t.Context(), "7", h.accounts.If("7", func(Account) error { return nil }, Deposited{1}))
+				return result.Retries, err
+			})
+		}
+		h.require(22, []int{2, 2, 2}, "1 after 4s", "1 after 4s")
+	})
+}
+
 func TestCallersWithoutAConditionGetNoConflict(t *testing.T) {
 	withHotKey(t, inMemory, func(t *testing.T, h *hotKey) {
 		h.fault = h.otherWriter
@@ -246,7 +263,7 @@ func TestTheLimitsOfARound(t *testing.T) {
 	}
 }
 
-// The slow caller keeps its place, and decides again.
+// The slow caller keeps its place and its answer.
 func TestARoundDoesNotWaitForASlowCaller(t *testing.T) {
 	withHotKey(t, inMemory, func(t *testing.T, h *hotKey) {
 		h.update(t.Context(), withdraw(1))
@@ -255,7 +272,13 @@ func TestARoundDoesNotWaitForASlowCaller(t *testing.T) {
 		time.Sleep(2*latency + 200*time.Millisecond)
 		synctest.Wait()
 		require.Equal(t, "9 after 2s", h.results[1])
-		h.require(4, []int{1, 1, 1}, "9 after 2s", "7 after 4s", "4 after 5s")
+		h.require(4, []int{1, 1, 1}, "9 after 2s", "7 after 3s", "4 after 4s")
+	})
+	withHotKey(t, inMemory, func(t *testing.T, h *hotKey) { // its answer is for events that are not stored
+		h.fault = h.otherWriter
+		h.update(t.Context(), withdraw(10))
+		h.update(t.Context(), slowly(900*time.Millisecond, withdraw(2)))
+		h.require(3, []int{1, 1, 1})
 	})
 }
 

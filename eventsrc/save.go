@@ -181,6 +181,7 @@ func (a *attempt[E]) check() error {
 				return fmt.Errorf("%w: a call can have one RequestID, got %q and %q", eventstore.ErrArgument, a.request.ID, id)
 			}
 			a.request.ID = id
+			a.stream.usesIDs.Store(true)
 		}
 		a.request.Blind = a.request.Blind && o.isBlind && len(o.ids) == 0
 	}

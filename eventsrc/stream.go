@@ -7,6 +7,7 @@ import (
 	"math"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -26,6 +27,7 @@ type Stream[E any] struct {
 	events   *typed.Registry[E]
 	options  streamOptions
 	engine   engine.Engine[round[E]]
+	usesIDs  atomic.Bool // a call has had a RequestID
 
 	mu    sync.Mutex
 	views []viewOfStream // those of NewView, in their order

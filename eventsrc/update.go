@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/typed"
@@ -62,13 +64,24 @@ func (v *View[E, A]) update(ctx context.Context, key string, decide func(State[A
 	return u, err
 }
 
-// repeated returns a state for the result of a call that has stored its events before.
+// repeated returns the state after the events that a call has stored before.
 func (v *View[E, A]) repeated(ctx context.Context, key string, sequence int64) (State[A], error) {
-	s, err := v.At(ctx, key, sequence)
-	if err != nil {
-		err = fmt.Errorf("the events of the request were stored before, but its result cannot be read: %w", err)
+	stream := v.streamKey(key)
+	en := v.cache.Get(stream)
+	var err error
+	if en == nil || en.Last < sequence { // further calls can begin with this entry or its trail
+		_, err = v.latest(ctx, stream)
 	}
-	return s, err
+	if err == nil {
+		en, err = v.from(ctx, stream, v.until(sequence))
+	}
+	if err == nil && (en.Last != sequence || en.ID == uuid.Nil) {
+		err = engine.Truncated(en.name, sequence+1)
+	}
+	if err != nil {
+		return State[A]{Sequence: -1}, engine.NoResult(v.stream.name(stream), err)
+	}
+	return v.state(en, key), nil
 }
 
 // Decide is an operation for Stream.Save. It stores the events that a function returns for the current state of a key. If

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"reflect"
 
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -80,6 +81,9 @@ const (
 
 // Save changes the value of a key. If a condition If, IfState or IfEqual is not met, the error is a *RejectedError. IfExists
 // and IfAbsent give no error: look at Change.Kind. With any other error, the Change is empty.
+//
+// A call that repeats a RequestID reads its Change from the stream. If the version before it is gone, Old has no value, and
+// Kind is Updated in place of Inserted.
 func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperation[V], opts ...WriteOption) (Change[V], error) {
 	kind := Unchanged
 	u, err := s.view.update(ctx, key, func(now State[V]) ([]valueEvent, error) {
@@ -97,10 +101,12 @@ func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperati
 		}
 	}, opts)
 	if err == nil && u.earlier != nil {
-		switch u.before, err = s.view.repeated(ctx, key, u.earlier.First-1); {
+		switch u.before, err = s.view.At(ctx, key, u.earlier.First-1); {
+		case err != nil:
+			err = engine.NoResult(s.view.stream.name(key), err)
 		case !u.after.Exists():
 			kind = Deleted
-		case u.before.Exists():
+		case u.before.Status != StatusDeleted && u.earlier.First > 0: // the old value may be gone
 			kind = Updated
 		default:
 			kind = Inserted

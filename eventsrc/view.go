@@ -64,7 +64,8 @@ type ViewConfig[E, A any] struct {
 	AllowTruncated bool
 
 	// CacheSize is the number of streams whose values stay in memory, and CacheBytes is how much memory they may need. The
-	// view also keeps the last value that is too large by itself. Default: 10,000 and 64 MiB.
+	// view also keeps the last value that is too large by itself. To estimate the size of a value, it reads all that the value
+	// points to, except for structs with a field of package sync. Default: 10,000 and 64 MiB.
 	CacheSize  int
 	CacheBytes int
 	// Logger gets a warning when a snapshot cannot be stored or read. Default: the logger of the client of the events

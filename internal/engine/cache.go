@@ -128,9 +128,13 @@ func (c *Cache[S]) Replace(key string, old, next S) bool {
 	// than the events.
 	if c.Size != nil {
 		now = size{c.Size(next), en.bytes}
-	} else if added := en.bytes - now.at; place == nil || added < 0 || added > now.measured/4 {
+	} else if added := en.bytes - now.at; place == nil || added < 0 || added > min(now.at, now.measured/4) {
 		c.mu.Unlock()
-		now = size{sizeOf(next), en.bytes}
+		bytes, isWhole := sizeOf(next)
+		if !isWhole { // a long stream need not have a large state, so its events count only up to a limit
+			bytes += min(en.bytes, c.MaxBytes/4)
+		}
+		now = size{bytes, en.bytes}
 		c.mu.Lock()
 		place = c.items[key]
 	}

@@ -57,8 +57,8 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 // Add appends the events to a list, as they will be stored after the event with the number last. The server does not return
 // their time. So it is that of this computer, until a program reads them.
 func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int64) []typed.Event[E] {
-	t.ownIDs = t.ownIDs || n.ownIDs
-	if n.isAdded { // a state from an earlier attempt can still have them
+	t.isAlone = t.isAlone || n.ownIDs // a server recognizes repeated events only at the start of an append
+	if n.isAdded {                    // a state from an earlier attempt can still have them
 		n.decoded = slices.Clone(n.decoded)
 		for i := range n.decoded {
 			event := *n.decoded[i].Event

@@ -110,7 +110,7 @@ func (e *Engine[S]) serveCaller(ctx context.Context, c *caller[S]) (Result, erro
 			if c.tidy != nil {
 				c.tidy(ctx)
 			}
-			return Result{c.last, retry.count}, c.err
+			return Result{c.last, retry.count + c.conflicts}, c.err
 		case ctx.Err() != nil:
 			err = pause.ContextError(ctx, nil)
 		case t.conflict != nil:
@@ -130,14 +130,24 @@ func (e *Engine[S]) decide(ctx context.Context, c *caller[S], t *Turn[S]) error 
 	if t.isFirst {
 		t.began = time.Now()
 	}
-	events, err := c.Decide(ctx, t)
-	if err != nil && !errors.Is(err, errOutdated) {
+	var events []eventstore.EventData
+	var err error
+	if t.late != nil { // the events on which it has decided are stored now
+		t.State, t.base, t.isAlone, events = t.late.state, *t.late.round.end, true, t.late.events
+	} else if events, err = c.Decide(ctx, t); err != nil && !errors.Is(err, errOutdated) {
 		return err
 	}
 	if e.accept(c, t, events, err) {
 		e.send(ctx, t.round, false)
 	}
 	return nil
+}
+
+// late is a decision for a round that has gone on without it.
+type late[S any] struct {
+	round  *round[S]
+	state  S
+	events []eventstore.EventData
 }
 
 // conflict is a refusal of an append that came after a read.
@@ -189,7 +199,10 @@ type Turn[S any] struct {
 	round    *round[S]
 	conflict *conflict // the caller must pause first
 	isFirst  bool      // in the round
-	ownIDs   bool      // the program has chosen the ids of the events
+	isAlone  bool      // the decision shares no append
+	late     *late[S]
+	// WasUnseen says that no other caller has got the State of the last attempt, which has failed.
+	WasUnseen bool
 }
 
 // progress is what the callers of a round have decided until now.

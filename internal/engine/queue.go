@@ -17,7 +17,7 @@ const (
 	mostCallers = 256
 	mostBytes   = 256 << 10
 	mostTime    = 10 * time.Millisecond
-	// After cutTime the round is sent without the caller that still decides. That one decides again in the next round.
+	// After cutTime the round is sent without the caller that still decides. Its answer counts if that round is stored.
 	cutTime = 100 * time.Millisecond
 )
 
@@ -41,7 +41,9 @@ type round[S any] struct {
 	present  int // members that have not left
 	events   []eventstore.EventData
 	bytes    int
+	isSeen   bool               // a further caller has had the turn
 	cancel   context.CancelFunc // ends a shared append
+	end      *Mark              // its last event; nil unless the round is confirmed
 }
 
 // member is a caller that has decided. Its events are round.events[from:to].
@@ -76,7 +78,10 @@ type place[S any] struct {
 	round     *round[S]     // while deciding, decided or tidying
 	hasEvents bool          // in that round
 	alone     bool          // it shares no round
-	conflict  *conflict     // for its next turn
+	conflict  *conflict     // for its next turn, like the next two
+	late      *late[S]
+	wasUnseen bool
+	conflicts int           // of rounds in which it was not the first. They do not count for Engine.Backoff
 	isUnused  bool          // no other caller uses its own queue
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
@@ -184,8 +189,14 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 		return nil, nil //nolint:nilnil // see above
 	}
 	r := c.round
-	c.turn = Turn[S]{progress: r.progress, engine: e, caller: c, round: r, conflict: c.conflict, isFirst: len(r.members) == 0}
-	c.conflict = nil
+	if c.late != nil && (len(r.members) > 0 || c.late.round.end == nil) {
+		c.late = nil
+	}
+	c.turn = Turn[S]{
+		progress: r.progress, engine: e, caller: c, round: r, isFirst: len(r.members) == 0,
+		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen,
+	}
+	c.conflict, c.late, c.wasUnseen = nil, nil, false
 	return &c.turn, nil
 }
 
@@ -194,11 +205,13 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := t.round
-	if r.deciding != c {
-		return false
-	}
-	if c.alone = c.alone || t.ownIDs; c.alone && !t.isFirst { // a server recognizes repeated events only at the start of an append
+	if c.alone = c.alone || t.isAlone; r.deciding == c && c.alone && !t.isFirst {
 		e.cut(r)
+	}
+	if r.deciding != c {
+		if outdated == nil {
+			c.late = &late[S]{r, t.State, events}
+		}
 		return false
 	}
 	r.progress, r.deciding = t.progress, nil
@@ -248,6 +261,7 @@ func (e *Engine[S]) proceed(r *round[S]) {
 	}
 	if c := e.next(r); c != nil {
 		r.queue.waiting.Remove(c.element)
+		r.isSeen = true
 		r.give(c)
 		return
 	}
@@ -297,6 +311,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 // settle gives the callers of a round their results, or puts them back into the queue.
 func (e *Engine[S]) settle(r *round[S], o outcome) {
 	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
+	isCounted := isConflict && (r.checked || r.base.Last == Unknown) // otherwise no other writer has been faster
+	r.end = o.end
 	var first *caller[S] // of those that decide again
 	for _, m := range slices.Backward(r.members) {
 		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
@@ -314,12 +330,15 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 			m.set(done)
 		default:
 			// Another caller can be the cause of a refusal, such as of an append that is too large.
-			m.alone = m.alone || !isConflict && !eventstore.MaybeApplied(o.err)
-			first = m.caller
+			m.alone = m.alone || !isConflict && (!eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped))
+			if first != nil && isCounted {
+				first.conflicts++
+			}
+			first, m.wasUnseen = m.caller, !r.isSeen
 			e.putBack(first)
 		}
 	}
-	if first != nil && isConflict && (r.checked || r.base.Last == Unknown) { // otherwise no other writer has been faster
+	if first != nil && isCounted {
 		first.conflict = &conflict{o.err, r.base.Last}
 	}
 	q := e.queues[r.stream]

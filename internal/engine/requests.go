@@ -35,6 +35,28 @@ type request struct {
 	Earlier
 }
 
+// Trail has two earlier states of a stream, RequestWindow events apart. The result of a repeated request is computed from them.
+type Trail[S State] struct{ older, oldest S }
+
+// IsDue reports whether Add should get the state after the event with a number.
+func (t *Trail[S]) IsDue(last int64) bool {
+	var none S
+	return t.older == none || last-t.older.entry().Last >= RequestWindow
+}
+
+// Add adds a state that has no trail itself.
+func (t *Trail[S]) Add(state S) { t.older, t.oldest = state, t.older }
+
+// UpTo returns the newest state that ends with the event last or before it, or nil.
+func (t *Trail[S]) UpTo(last int64) (none S) {
+	for _, state := range []S{t.older, t.oldest} {
+		if state != none && state.entry().Last <= last {
+			return state
+		}
+	}
+	return none
+}
+
 // Requests finds the events of requests by their ids, which are in the metadata. It is not enough to compute the ids of the
 // events from them: a server that gets an id again replies that the event is stored, also if the data are not the same.
 type Requests struct {
@@ -112,12 +134,12 @@ func (t *Turn[S]) Repeated(ctx context.Context) (e Earlier, found bool, err erro
 	if i := slices.IndexFunc(t.requests, func(r request) bool { return r.id == id }); i >= 0 {
 		return t.requests[i].Earlier, true, nil
 	}
-	in := r.cache.Get(stream)
-	isOld := in == nil || t.IsOld(in.Mark)
-	if isOld && t.Last()-int64(t.count) == -1 { // a new stream has no requests
-		in, isOld = newIndex().after(t.base), false
-		r.cache.Replace(stream, r.cache.Get(stream), in)
+	if t.base.Last == -1 { // a new stream has no requests
+		r.cache.Replace(stream, r.cache.Get(stream), newIndex().after(t.base))
+		return e, false, nil
 	}
+	in := r.cache.Get(stream)
+	isOld := in == nil || t.IsOld(in.Mark) || t.base.Last != Unknown && t.base.ID != in.ID // the event may have been deleted
 	if isOld {
 		if in, err = r.read(ctx, t.engine.Streams, stream, in, r.window); err != nil {
 			return e, false, err
@@ -129,10 +151,18 @@ func (t *Turn[S]) Repeated(ctx context.Context) (e Earlier, found bool, err erro
 		}
 		e, found = in.find(id)
 	}
-	if found && e.Last > in.Last { // another round has just stored it
-		return e, false, errOutdated
+	if t.base.Last == Unknown || in.Last <= t.base.Last { // an index with further events answers the question too
+		err = t.Use(in.Mark, isOld)
 	}
-	return e, found, t.Use(in.Mark, isOld)
+	if err == nil && found && e.Last > t.base.Last {
+		err = errOutdated
+	}
+	return e, found, err
+}
+
+// NoResult returns the error for a repeated request whose first result cannot be read. eventstore.MaybeApplied is true for it.
+func NoResult(stream string, err error) error {
+	return unknown(stream, fmt.Errorf("the request was accepted before, but its result cannot be read: %w", err))
 }
 
 func newIndex() *index {
@@ -142,7 +172,7 @@ func newIndex() *index {
 // read returns the index up to the end of the stream. It needs only the events in the window.
 func (r *Requests) read(ctx context.Context, streams *Streams, stream string, known *index, window int64) (*index, error) {
 	in, span := known, Span{Until: End, Gaps: true}
-	if in == nil {
+	if in == nil || in.Last < 0 {
 		if in = newIndex(); window > 0 {
 			span.Tail = window + 1
 		}
@@ -172,14 +202,14 @@ func (r *Requests) read(ctx context.Context, streams *Streams, stream string, kn
 	return in, err
 }
 
-// commit adds the requests of a round that has stored events after base.
-func (r *Requests) commit(stream string, base Mark, events []eventstore.EventData, requests []request) {
+// commit adds the requests of a round that has stored the events from after base to end.
+func (r *Requests) commit(stream string, base, end Mark, requests []request) {
 	in := r.cache.Get(stream)
-	if in == nil || !in.isSame(base) || in.Connection != base.Connection {
+	if in == nil || in.Mark != base {
 		return // the next request with an id reads them
 	}
 	for _, stored := range requests {
 		in.add(stored, r.window)
 	}
-	r.cache.Replace(stream, in, in.after(Mark{base.Last + int64(len(events)), events[len(events)-1].ID, base.Connection}))
+	r.cache.Replace(stream, in, in.after(end))
 }

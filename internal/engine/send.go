@@ -16,6 +16,7 @@ type outcome struct {
 	// stored is how many of them are known to be stored. If there are some, the others are known not to be.
 	stored   int
 	err      error // nil if the whole round is confirmed
+	end      *Mark // the last event of a shared round that is confirmed
 	panicked any
 	tidy     func(context.Context)
 }
@@ -46,11 +47,21 @@ func (e *Engine[S]) send(ctx context.Context, r *round[S], isShared bool) {
 	base := r.base
 	o = e.Streams.confirm(ctx, r.stream, &base, r.checked, r.events)
 	// The numbers differ if the stream was deleted, or if the server has recognized the ids.
-	if o.err != nil || len(r.events) == 0 || o.first != base.Last+1 || base.Last == Unknown {
+	if o.err != nil || o.first != base.Last+1 || base.Last == Unknown {
+		return
+	}
+	end := base
+	if n := len(r.events); n > 0 {
+		end.Last, end.ID = base.Last+int64(n), r.events[n-1].ID
+	}
+	if isShared {
+		o.end = &Mark{end.Last, end.ID, end.Connection}
+	}
+	if len(r.events) == 0 {
 		return
 	}
 	if e.Requests != nil {
-		e.Requests.commit(r.stream, base, r.events, r.requests)
+		e.Requests.commit(r.stream, base, end, r.requests)
 	}
 	if e.Commit != nil {
 		o.tidy = e.Commit(r.stream, r.State)

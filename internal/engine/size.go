@@ -4,34 +4,47 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"google.golang.org/protobuf/runtime/protoimpl"
 )
 
-// sizeOf returns about how many bytes a value needs, with all that it points to.
-func sizeOf(value any) int {
+// sizeOf returns about how many bytes a value needs, with all that it points to. It does not look into structs with a lock,
+// because others can change them. isWhole is false if there was one.
+func sizeOf(value any) (bytes int, isWhole bool) {
 	var m measurement
-	m.add(reflect.ValueOf(value))
-	return m.bytes
+	for m.add(reflect.ValueOf(value), 0); len(m.later) > 0; {
+		next := m.later[len(m.later)-1]
+		m.later = m.later[:len(m.later)-1]
+		m.add(next, 0)
+	}
+	return m.bytes, !m.hasLock
 }
 
 type measurement struct {
-	bytes int
-	seen  map[uintptr]bool // so that shared memory counts once, and a cycle ends
+	bytes   int
+	hasLock bool
+	seen    map[uintptr]bool // so that shared memory counts once, and a cycle ends
+	later   []reflect.Value  // so that a long linked list needs no deep stack
 }
 
 // add adds the memory that a value points to.
-func (m *measurement) add(v reflect.Value) {
+func (m *measurement) add(v reflect.Value, depth int) {
+	if depth++; depth > 100 {
+		m.later = append(m.later, v)
+		return
+	}
 	switch v.Kind() { //nolint:exhaustive // the others point to nothing that can be measured
 	case reflect.String:
 		m.bytes += v.Len()
 	case reflect.Pointer, reflect.Interface:
-		if !v.IsNil() && (v.Kind() == reflect.Interface || m.isNew(v)) && !shapeOf(v.Elem().Type()).hasLock {
-			m.addWhole(v.Elem())
+		if !v.IsNil() && (v.Kind() == reflect.Interface || m.isNew(v)) {
+			m.addWhole(v.Elem(), depth)
 		}
 	case reflect.Struct:
-		if s := shapeOf(v.Type()); !s.hasLock {
-			for _, i := range s.fields {
-				m.add(v.Field(i))
-			}
+		s := shapeOf(v.Type())
+		m.hasLock = m.hasLock || s.hasLock
+		for _, i := range s.fields {
+			m.add(v.Field(i), depth)
 		}
 	case reflect.Slice, reflect.Array:
 		element := v.Type().Elem()
@@ -43,21 +56,21 @@ func (m *measurement) add(v reflect.Value) {
 			m.bytes += v.Len() * int(element.Size())
 		}
 		for i := 0; !isFlat && i < v.Len(); i++ {
-			m.add(v.Index(i))
+			m.add(v.Index(i), depth)
 		}
 	case reflect.Map:
 		if v.Len() > 0 && m.isNew(v) {
 			for entries := v.MapRange(); entries.Next(); {
-				m.addWhole(entries.Key())
-				m.addWhole(entries.Value())
+				m.addWhole(entries.Key(), depth)
+				m.addWhole(entries.Value(), depth)
 			}
 		}
 	}
 }
 
-func (m *measurement) addWhole(v reflect.Value) {
+func (m *measurement) addWhole(v reflect.Value, depth int) {
 	m.bytes += int(v.Type().Size())
-	m.add(v)
+	m.add(v, depth)
 }
 
 func (m *measurement) isNew(v reflect.Value) bool {
@@ -75,8 +88,8 @@ func (m *measurement) isNew(v reflect.Value) bool {
 // shape is what a measurement needs to know of a type.
 type shape struct {
 	isFlat  bool  // its values point to nothing
-	fields  []int // of a struct: those that are not flat
-	hasLock bool  // a struct with a field of package sync. Others can change it, so it is not read
+	fields  []int // of a struct: those that are not flat; none if it has a lock
+	hasLock bool  // it has a field of package sync
 }
 
 var shapes sync.Map // of *shape, by reflect.Type
@@ -85,7 +98,9 @@ func shapeOf(t reflect.Type) *shape {
 	if known, ok := shapes.Load(t); ok {
 		return known.(*shape)
 	}
-	s := &shape{isFlat: t.Kind() <= reflect.Complex128 || t == reflect.TypeFor[time.Time]()}
+	// The pointers in these are shared by the whole program, and some change while they are in use.
+	isShared := t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[protoimpl.MessageState]() || t.PkgPath() == "sync/atomic"
+	s := &shape{isFlat: t.Kind() <= reflect.Complex128 || isShared}
 	switch {
 	case t.Kind() == reflect.Array:
 		s.isFlat = shapeOf(t.Elem()).isFlat
@@ -100,7 +115,9 @@ func shapeOf(t reflect.Type) *shape {
 			}
 			s.hasLock = s.hasLock || field.PkgPath() == "sync"
 		}
-		s.isFlat = len(s.fields) == 0
+		if s.isFlat = len(s.fields) == 0; s.hasLock {
+			s.fields = nil
+		}
 	}
 	shapes.Store(t, s)
 	return s

@@ -1,12 +1,14 @@
 package engine
 
 import (
+	"runtime/debug"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 func TestSizeOf(t *testing.T) {
@@ -22,6 +24,11 @@ func TestSizeOf(t *testing.T) {
 	large := strings.Repeat("x", size)
 	cycle, list := &node{text: large}, []any{large, nil}
 	cycle.next, list[1] = cycle, list
+	var long *node
+	for range size {
+		long = &node{next: long}
+	}
+	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
 	for name, c := range map[string]struct {
 		value any
 		want  int
@@ -32,9 +39,13 @@ func TestSizeOf(t *testing.T) {
 		"an array in an any": {struct{ v any }{[2]string{large, large}}, 2 * size},
 		"a cycle":            {&node{large, cycle}, 2 * size},
 		"a cycle of slices":  {[]any{large, list}, 2 * size},
+		"a long list":        {long, 24 * size},
+		"a message":          {wrapperspb.String(large), size},
 		"a time":             {time.Now(), 0},
 		"a shared struct":    {&service{byName: map[string]string{"": large}}, 0},
 	} {
-		require.InDelta(t, c.want, sizeOf(c.value), 1000, name)
+		bytes, isWhole := sizeOf(c.value)
+		require.InDelta(t, c.want, bytes, 1000, name)
+		require.Equal(t, name != "a shared struct", isWhole, name)
 	}
 }
