@@ -132,7 +132,7 @@ func (s *search) see(name eventName) {
 
 func (s *search) foundAt(place eventstore.Checkpoint) {
 	for _, w := range s.seen {
-		w.found(place)
+		w.found(place, s.end)
 	}
 	s.seen = nil
 }

@@ -33,7 +33,8 @@ var (
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
 // keeps waiting while the listener is paused or stopped, so give ctx a deadline. Only if Run has failed, and the store
-// has no leases, it returns the error of Run.
+// has no leases, it returns the error of Run. A checkpoint beyond the end of the stream does not count: WaitFor keeps
+// waiting, and its error also matches ErrBeyondEnd.
 //
 // The handler must not call WaitFor of its own listener.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
@@ -64,7 +65,7 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	}
 	w := &waiter{event: eventName{stream, event.Number}, created: event.Created, done: make(chan error, 1)}
 	if stream == l.cfg.Stream && !l.picks() {
-		w.found(eventstore.At(event.Number))
+		w.found(eventstore.At(event.Number), eventstore.After(event.Number))
 	}
 	if err := l.await(ctx, w); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,9 +29,21 @@ type waiter struct {
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
 	place   eventstore.Checkpoint
 	isFound bool
+
+	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
+	end      eventstore.Checkpoint // the stream reaches at least so far
 }
 
-func (w *waiter) found(place eventstore.Checkpoint) { w.place, w.isFound = place, true }
+func (w *waiter) found(place, end eventstore.Checkpoint) {
+	w.place, w.end, w.isFound = place, end, true
+}
+
+func (w *waiter) isPassedBy(at eventstore.Checkpoint) bool { return w.isFound && isAfter(at, w.place) }
+
+// isOver reports whether the event is handled if the listener has the checkpoint at.
+func (w *waiter) isOver(at eventstore.Checkpoint) bool {
+	return w.isFound && w.place.IsStart() || w.isPassedBy(at) && !w.passedBy.IsStart() && !isAfter(w.passedBy, w.end)
+}
 
 // waiters are the calls of WaitFor of a listener. One goroutine serves them all, so that they share their requests. The
 // first call starts it, and the last one stops it.
@@ -159,7 +172,8 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (l.cfg.Stream == eventstore.AllStreams) {
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q is not one of the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
 	}
-	return at, l.search(ctx, list, at)
+	searchErr := l.search(ctx, list, at)
+	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at))
 }
 
 // finishWaiters gives their results to the waiters that have one after a look. before is Status.Checkpoint before the look.
@@ -182,7 +196,7 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventst
 	}
 	for _, w := range list {
 		switch {
-		case w.isFound && (w.place.IsStart() || isAfter(at, w.place)):
+		case w.isOver(at):
 			w.done <- nil
 			delete(ws.pending, w)
 		case final != nil:
