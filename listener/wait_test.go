@@ -295,3 +295,17 @@ func TestWaitForAnEventBeyondTheSearch(t *testing.T) {
 		require.NoError(t, errors.Join(<-result, stop()))
 	})
 }
+
+type panickingStore struct{ listener.Store }
+
+func (panickingStore) Load(context.Context, string) (eventstore.Checkpoint, error) {
+	panic("a mistake")
+}
+
+func TestWaitForReturnsAPanicOfTheStore(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		l := stuckAt(t, c, listener.Config{Stream: "s", Store: panickingStore{listener.MemoryStore()}}, nil)
+		require.ErrorAs(t, waitBriefly(t, l, "s", 0), new(*listener.PanicError))
+	})
+}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -138,7 +139,11 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 		ws.wakeAfter = eventstore.End
 		l.mu.Unlock()
 
-		at, err := l.look(ctx, list)
+		var at eventstore.Checkpoint
+		err := consumer.Call(func() (err error) { // no caller could recover from a panic of the store in this goroutine
+			at, err = l.look(ctx, list)
+			return err
+		})
 		l.finishWaiters(ws, list, before, at, err)
 
 		timer := time.NewTimer(polls.NextBackOff())
