@@ -142,7 +142,11 @@ func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter) error {
 		if !ok || f.Listener != l.cfg.Name {
 			continue
 		}
-		if failed := targetOf(&e); failed.stream == w.event.stream && failed.number <= w.event.number {
+		failed := targetOf(&e)
+		if f.Stream == w.event.stream { // the written event can be a link itself
+			failed = eventName{f.Stream, f.Number}
+		}
+		if failed.stream == w.event.stream && failed.number <= w.event.number {
 			// ReplayFailed cannot always remove the records that it has passed.
 			replayed, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
 			switch {

@@ -309,3 +309,16 @@ func TestWaitForReturnsAPanicOfTheStore(t *testing.T) {
 		require.ErrorAs(t, waitBriefly(t, l, "s", 0), new(*listener.PanicError))
 	})
 }
+
+func TestWaitForALinkThatWasSkipped(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		linkTo(t, c, "chosen", "0@s")
+		l, err := listener.New(c, listener.Config{Stream: "chosen", OnFailure: listener.RetryThenSkip(1)},
+			func(context.Context, eventstore.ResolvedEvent) error { return errors.New("broken") })
+		require.NoError(t, err)
+		stop := start(t, l)
+		require.ErrorIs(t, waitBriefly(t, l, "chosen", 0), listener.ErrGivenUp)
+		require.NoError(t, stop())
+	})
+}
