@@ -26,6 +26,7 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/google/uuid"
 	_ "modernc.org/sqlite" // the driver "sqlite"
@@ -115,7 +116,12 @@ func openDatabase(source string) (*sql.DB, error) {
 
 const usage = "commands: add ROOM, rename ROOM NEW, reserve ROOM DATE GUEST, confirm ROOM DATE GUEST, show ROOM"
 
+var errNotUTF8 = errors.New("the command is not UTF-8")
+
 func (h *hotel) execute(ctx context.Context, request, line string) (answer string, err error) {
+	if !utf8.ValidString(line) { // JSON would replace such bytes, so that the stored name is not the one that was checked
+		return "", errNotUTF8
+	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	ctx = typed.WithMetadata(ctx, "via", "terminal")

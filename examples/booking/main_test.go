@@ -73,6 +73,7 @@ func TestTwoProcessesShareNamesAndNights(t *testing.T) {
 		defer stopTwo()
 		do(t, one, "add blue", "add red")
 		refused(t, two, "add blue", errTaken)
+		refused(t, two, "add gr\xfcn", errNotUTF8)
 		refused(t, two, "rename red blue", errTaken)
 		require.Equal(t, "2027-03-01 ann reserved", do(t, two, "reserve blue 2027-03-01 ann", "rename blue green", "show green"))
 		refused(t, one, "reserve green 2027-03-01 bob", errReserved)
