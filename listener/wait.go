@@ -27,8 +27,9 @@ var (
 // The listener must follow this stream, its category, the type of the event, or eventstore.AllStreams. Otherwise the
 // error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of
 // types leaves out counts as handled when the events before it are. So does an event before Config.From. If the
-// listener has skipped or parked an event of the write, the error is ErrGivenUp. If the event does not appear within
-// 10 s, or was deleted together with all later ones, the error is eventstore.ErrEventNotFound.
+// listener has skipped or parked the event, or an earlier one of its stream since the write, the error is ErrGivenUp. If
+// the event does not appear within 10 s, or was deleted together with all later ones, the error is
+// eventstore.ErrEventNotFound.
 //
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
