@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/internal/consumer"
 )
 
 // checkWithinStream looks whether the checkpoints that have passed the events of waiters are within the stream. After the
@@ -48,25 +48,13 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 // lastValidCheckpoint returns the last checkpoint that a listener can have now. Unlike endOfStream, it counts events that were
 // deleted, and the records that $all hides.
 func (l *Listener) lastValidCheckpoint(ctx context.Context) (eventstore.Checkpoint, error) {
-	if l.cfg.Stream != eventstore.AllStreams {
-		page, err := l.client.ReadPage(ctx, l.cfg.Stream, eventstore.End, 1,
-			eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward())
-		if errors.Is(err, eventstore.ErrStreamNotFound) {
-			return eventstore.End, nil // it was deleted just now, so nothing says where it ends
-		}
-		return eventstore.At(page.Last + 1), err
+	if l.cfg.Stream == eventstore.AllStreams {
+		return consumer.EndOfLog(ctx, l.client, l.cfg.CallOptions)
 	}
-	// A forward read from (-1, -1) returns the end of the log. ReadPage does not send it.
-	r, err := l.client.Call(ctx, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, l.cfg.CallOptions...)
-	if err != nil {
-		return eventstore.Start, err
+	page, err := l.client.ReadPage(ctx, l.cfg.Stream, eventstore.End, 1,
+		eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward())
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
+		return eventstore.End, nil // it was deleted just now, so nothing says where it ends
 	}
-	var page messages.AllPage
-	if err := page.Decode(r.Body); err != nil {
-		return eventstore.Start, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
-	}
-	if page.Result != messages.ReadAllSuccess {
-		return eventstore.End, nil // as in a subscription, the checkpoint then counts as valid
-	}
-	return eventstore.AfterPosition(eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}), nil
+	return eventstore.At(page.Last + 1), err
 }

@@ -2,11 +2,11 @@ package subscription
 
 import (
 	"context"
-	"fmt"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -118,16 +118,7 @@ func (s *Subscription) isPastEnd(ctx context.Context) (bool, error) {
 	case !s.all:
 		return false, nil
 	}
-	// The end of the log is a valid checkpoint, and it is after the confirmed position. A read from (-1, -1) returns
-	// it.
-	r, err := s.client.Call(ctx, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, s.cfg.CallOptions...)
-	if err != nil {
-		return false, err
-	}
-	var end messages.AllPage
-	if err := end.Decode(r.Body); err != nil {
-		return false, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
-	}
-	p, _ := s.from.Position()
-	return end.Result == messages.ReadAllSuccess && p.Commit > end.NextCommit, nil
+	// The end of the log is a valid checkpoint, and it is after the confirmed position.
+	end, err := consumer.EndOfLog(ctx, s.client, s.cfg.CallOptions)
+	return err == nil && before(end, s.from), err
 }
