@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -23,8 +24,9 @@ type entry[A any] struct {
 
 	// read is the newest entry that was computed only from events that were read. A new event that this process has stored
 	// has the time of this computer, until it is read. read is nil if it is this entry.
-	read *entry[A]
-	age  snapshotAge
+	read  *entry[A]
+	age   snapshotAge
+	trail engine.Trail[*entry[A]] // only if the program uses RequestID
 }
 
 // noEvents returns the entry before the first event.
@@ -110,8 +112,7 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 		if next == en {
 			next = en.copy()
 		}
-		stopped = v.addPage(next, key, registry, events, s.visit)
-		next.Expiry = next.Expiry.And(trace.Expiry())
+		stopped = v.addPage(next, key, registry, trace, events, s.visit)
 		return stopped
 	})
 	switch {
@@ -131,11 +132,18 @@ func (v *View[E, A]) advance(ctx context.Context, key string, en *entry[A], s sp
 
 // addPage adds the events of a page.
 func (v *View[E, A]) addPage(
-	en *entry[A], key string, registry *typed.Registry[E], events []eventstore.ResolvedEvent, visit func(*entry[A], typed.Event[E]) bool,
+	en *entry[A], key string, registry *typed.Registry[E], trace *erasure.Trace, events []eventstore.ResolvedEvent,
+	visit func(*entry[A], typed.Event[E]) bool,
 ) error {
 	included := 0
 	include := func(until int64) {
+		en.Expiry = en.Expiry.And(trace.Expiry()) // before the trail gets a copy
 		for ; included < len(events) && events[included].Original().Number <= until; included++ {
+			if v.stream.usesIDs.Load() && v.tail == 0 && en.trail.IsDue(en.Last) {
+				older := en.copy()
+				older.trail, en.many.shared = engine.Trail[*entry[A]]{}, true
+				en.trail.Add(older)
+			}
 			en.include(events[included].Original())
 		}
 	}

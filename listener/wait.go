@@ -27,13 +27,15 @@ var (
 // The listener must follow this stream, its category, the type of the event, or eventstore.AllStreams. Otherwise the
 // error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of
 // types leaves out counts as handled when the events before it are. So does an event before Config.From. If the
-// listener has skipped or parked an event of the write, the error is ErrGivenUp. If the event does not appear within
-// 10 s, or was deleted together with all later ones, the error is eventstore.ErrEventNotFound.
+// listener has skipped or parked the event, or an earlier one of its stream since the write, the error is ErrGivenUp. If
+// the event does not appear within 10 s, or was deleted together with all later ones, the error is
+// eventstore.ErrEventNotFound.
 //
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
 // keeps waiting while the listener is paused or stopped, so give ctx a deadline. Only if Run has failed, and the store
-// has no leases, it returns the error of Run.
+// has no leases, it returns the error of Run. A checkpoint beyond the end of the stream does not count: WaitFor keeps
+// waiting, and its error also matches ErrBeyondEnd.
 //
 // The handler must not call WaitFor of its own listener.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
@@ -64,7 +66,7 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	}
 	w := &waiter{event: eventName{stream, event.Number}, created: event.Created, done: make(chan error, 1)}
 	if stream == l.cfg.Stream && !l.picks() {
-		w.found(eventstore.At(event.Number))
+		w.found(eventstore.At(event.Number), eventstore.After(event.Number))
 	}
 	if err := l.await(ctx, w); err != nil {
 		return err
@@ -141,7 +143,11 @@ func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter) error {
 		if !ok || f.Listener != l.cfg.Name {
 			continue
 		}
-		if failed := targetOf(&e); failed.stream == w.event.stream && failed.number <= w.event.number {
+		failed := targetOf(&e)
+		if f.Stream == w.event.stream { // the written event can be a link itself
+			failed = eventName{f.Stream, f.Number}
+		}
+		if failed.stream == w.event.stream && failed.number <= w.event.number {
 			// ReplayFailed cannot always remove the records that it has passed.
 			replayed, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
 			switch {
