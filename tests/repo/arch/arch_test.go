@@ -142,6 +142,7 @@ var table = []row{
 	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
 	{pkg: "internal/testkit/faultnet"},
 	{pkg: "internal/testkit/kills"},
+	{pkg: "internal/testkit/shapes"},
 	{pkg: "internal/testkit/apicheck"},
 	{pkg: "internal/testkit/testenv"},
 	{pkg: "internal/testkit/npm", imports: []string{"internal/testkit/testenv"}},
