@@ -3,47 +3,71 @@
 package quickjson
 
 import (
+	"encoding"
 	"encoding/json"
 	"reflect"
+	"regexp"
 )
 
 // For returns a function that decodes values of a type, as json.Unmarshal does. The errors are those of the standard
 // library too.
 func For[T any]() func(data []byte) (T, error) {
-	exact := func(data []byte) (v T, err error) {
-		err = json.Unmarshal(data, &v)
+	decode := ForType(reflect.TypeFor[T]())
+	return func(data []byte) (v T, err error) {
+		err = decode(data, &v)
 		return v, err
-	}
-	if hasNumber(reflect.TypeFor[T](), make(map[reflect.Type]bool)) {
-		return exact
-	}
-	return func(data []byte) (T, error) {
-		var v T
-		if unmarshal(data, &v) != nil {
-			return exact(data)
-		}
-		return v, nil
 	}
 }
 
-// hasNumber reports whether a type contains json.Number, which the quick implementation treats as a string.
-func hasNumber(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if t == reflect.TypeFor[json.Number]() || seen[t] {
-		return !seen[t]
+// ForType is For with a type that is known at run time. The function needs a pointer to a zero value of the type.
+func ForType(t reflect.Type) func(data []byte, pointer any) error {
+	if canDiffer(t, make(map[reflect.Type]bool)) {
+		return json.Unmarshal
+	}
+	return func(data []byte, pointer any) error {
+		if unmarshal(data, pointer) == nil {
+			return nil
+		}
+		reflect.ValueOf(pointer).Elem().SetZero()
+		return json.Unmarshal(data, pointer)
+	}
+}
+
+// commonTag matches the tags that mean the same to both implementations. The quick one has more options, such as inline,
+// and other rules for names.
+var commonTag = regexp.MustCompile(`^(-|([\w$@.][\w$@.-]*)?(,omitempty|,omitzero)*)$`)
+
+// canDiffer reports whether the quick implementation may read a type in another way than the standard library.
+func canDiffer(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
 	}
 	seen[t] = true
+	if _, ok := reflect.PointerTo(t).MethodByName("UnmarshalJSONFrom"); ok || t == reflect.TypeFor[json.Number]() {
+		return true // only the quick one calls this method, and it treats a Number as a string
+	}
+	if t.Name() != "" && reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
+		return false // both call the method
+	}
 	switch t.Kind() {
 	case reflect.Struct:
 		for i := range t.NumField() {
-			if hasNumber(t.Field(i).Type, seen) {
+			f := t.Field(i)
+			oddEmbedding := f.Anonymous && (f.Type.Kind() != reflect.Struct || decodesItself(f.Type))
+			if oddEmbedding || !commonTag.MatchString(f.Tag.Get("json")) || canDiffer(f.Type, seen) {
 				return true
 			}
 		}
 	case reflect.Map:
-		return hasNumber(t.Key(), seen) || hasNumber(t.Elem(), seen)
+		return decodesItself(t.Key()) || canDiffer(t.Key(), seen) || canDiffer(t.Elem(), seen)
 	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return hasNumber(t.Elem(), seen)
+		return canDiffer(t.Elem(), seen)
 	default: // it contains no other type
 	}
 	return false
+}
+
+func decodesItself(t reflect.Type) bool {
+	pointer := reflect.PointerTo(t)
+	return pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }

@@ -26,7 +26,6 @@ type sample struct {
 	Time     time.Time
 	Duration time.Duration
 	Raw      json.RawMessage
-	Quoted   int `json:",string"`
 	embedded
 }
 
@@ -68,4 +67,21 @@ func TestNumbers(t *testing.T) {
 	}
 	requireSame(t, For[list](), []byte(`{"Next":{"Numbers":{"a":[12.50,"7"]}}}`))
 	requireSame(t, For[list](), []byte(`{"Next":{"Numbers":{"a":["x"]}}}`))
+}
+
+// The quick implementation knows more tags than the standard library.
+func TestTags(t *testing.T) {
+	data := []byte(`{"A":{"Inner":"a"},"Inner":"b","B":"AAAA","C":"7","c d":1,"D":2}`)
+	requireSame(t, For[struct {
+		A embedded `json:",inline"`
+	}](), data)
+	requireSame(t, For[[]struct {
+		A map[string]any `json:",unknown"`
+	}](), []byte("["+string(data)+"]"))
+	requireSame(t, For[struct {
+		B []byte `json:",format:hex"`
+	}](), data)
+	requireSame(t, For[struct {
+		C int `json:",string"`
+	}](), data)
 }
