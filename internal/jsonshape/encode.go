@@ -1,0 +1,193 @@
+package jsonshape
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+	"unsafe"
+)
+
+// Encode returns the JSON of v if decode, which returns a value of the same type, reads all its content back. Otherwise
+// the error wraps a *LossError, the error of encoding or decoding, or both.
+//
+// The JSON is that of json.Marshal(v) if this is whole. If not, Encode tries &v, so that methods of pointers are called.
+func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
+	data, err := json.Marshal(v)
+	if err == nil && isPlain(reflect.ValueOf(v), 0) {
+		return data, nil
+	}
+	value := Addressable(reflect.ValueOf(v))
+	if err == nil && readBack(value, data, decode, place{byValue: true}) == nil {
+		return data, nil
+	}
+	if data, err = json.Marshal(value.Addr().Interface()); err != nil {
+		return nil, err
+	}
+	if err := readBack(value, data, decode, place{}); err != nil {
+		return nil, err
+	}
+	return data, nil
+}
+
+func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at place) error {
+	back, err := decode(data) // after an error it has the fields before the one that has failed
+	var c comparison
+	switch loss := c.lost(v, Addressable(reflect.ValueOf(back)), at); {
+	case loss != nil && err != nil:
+		return fmt.Errorf("%w (%w)", loss, err)
+	case loss != nil:
+		return loss
+	case err != nil:
+		return fmt.Errorf("its JSON cannot be read back: %w", err)
+	}
+	return nil
+}
+
+// Bare has the JSON of its value. Encode checks that value as if nothing were around it.
+type Bare[V any] struct{ Value V }
+
+// MarshalJSON returns the value alone.
+func (b Bare[V]) MarshalJSON() ([]byte, error) { return json.Marshal(&b.Value) }
+
+// UnmarshalJSON reads the value alone.
+func (b *Bare[V]) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &b.Value) }
+
+func (Bare[V]) bare() {}
+
+// Addressable returns v, or a copy of it that has an address.
+func Addressable(v reflect.Value) reflect.Value {
+	if v.CanAddr() {
+		return v
+	}
+	c := reflect.New(v.Type()).Elem()
+	c.Set(v)
+	return c
+}
+
+// Field returns a field of an addressable struct. It can be used like an exported field also if it is none.
+func Field(v reflect.Value, i int) reflect.Value {
+	f := v.Field(i)
+	if f.CanInterface() {
+		return f
+	}
+	return reflect.NewAt(f.Type(), unsafe.Pointer(f.UnsafeAddr())).Elem() //nolint:gosec // the type is that of the field
+}
+
+// EncodesItself reports whether a type or its pointer has the method MarshalJSON or MarshalText.
+func EncodesItself(t reflect.Type) bool { return traitsOf(t).encodes }
+
+// traits are the facts about a type that take long to find out.
+type traits struct {
+	encodes, decodes bool // the type or its pointer has a method for this
+	needsPointer     bool // only the pointer has the method that encodes
+	bare             bool
+	plain            bool                  // it has no such methods, and each field has a key of its own in JSON
+	fields           []reflect.StructField // those that have content
+}
+
+var (
+	knownTraits sync.Map // reflect.Type to *traits
+	timeType    = reflect.TypeFor[time.Time]()
+)
+
+func traitsOf(t reflect.Type) *traits {
+	if known, ok := knownTraits.Load(t); ok {
+		return known.(*traits)
+	}
+	pointer := reflect.PointerTo(t)
+	tr := &traits{
+		encodes: pointer.Implements(jsonMarshaler) || pointer.Implements(textMarshaler),
+		decodes: pointer.Implements(jsonUnmarshaler) || pointer.Implements(textUnmarshaler),
+		bare:    t.Kind() == reflect.Struct && t.Implements(reflect.TypeFor[interface{ bare() }]()),
+	}
+	tr.needsPointer = tr.encodes && !t.Implements(jsonMarshaler) && !t.Implements(textMarshaler)
+	_, omits := pointer.MethodByName("IsZero") // for the option omitzero
+	tr.plain = !tr.encodes && !tr.decodes && !omits
+	if t.Kind() == reflect.Struct {
+		_, message := pointer.MethodByName("ProtoReflect")
+		keys := make(map[string]bool)
+		for i := range t.NumField() {
+			f := t.Field(i)
+			tag := f.Tag.Get("json")
+			if tag == "-" || f.Name == "_" || isLock(f.Type) || message && (f.Name == "state" || f.Name == "sizeCache") {
+				continue
+			}
+			tr.fields = append(tr.fields, f)
+			key, _, _ := strings.Cut(tag, ",")
+			if key == "" {
+				key = f.Name
+			}
+			if f.Anonymous || keys[key] || strings.Trim(key, keyCharacters) != "" {
+				tr.plain = false
+			}
+			keys[key] = true
+		}
+	}
+	knownTraits.Store(t, tr)
+	return tr
+}
+
+const keyCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-$@."
+
+func isLock(t reflect.Type) bool {
+	return t == reflect.TypeFor[sync.Mutex]() || t == reflect.TypeFor[sync.RWMutex]() || t == reflect.TypeFor[sync.Once]()
+}
+
+// maxPlainDepth is far below the depth that encoding/json refuses to decode.
+const maxPlainDepth = 100
+
+// isPlain reports whether a value that json.Marshal has accepted is so simple that it need not be read back.
+func isPlain(v reflect.Value, depth int) bool {
+	t := v.Type()
+	if t == timeType {
+		_, offset := v.Interface().(time.Time).Zone()
+		return offset%60 == 0 // JSON has only the minutes
+	}
+	var tr *traits
+	if v.Kind() == reflect.Struct || t.PkgPath() != "" { // no other type has methods of its own
+		if tr = traitsOf(t); tr.bare {
+			return isPlain(v.Field(0), depth)
+		} else if !tr.plain {
+			return false
+		}
+	}
+	if depth++; depth > maxPlainDepth {
+		return false
+	}
+	switch v.Kind() {
+	case reflect.String:
+		return utf8.ValidString(v.String())
+	case reflect.Pointer:
+		return v.IsNil() || isPlain(v.Elem(), depth)
+	case reflect.Interface:
+		return v.IsNil() || t.NumMethod() == 0 && isPlain(v.Elem(), depth)
+	case reflect.Struct:
+		for i := range tr.fields {
+			f := &tr.fields[i]
+			if value := v.Field(f.Index[0]); f.IsExported() && !isPlain(value, depth) || !f.IsExported() && !value.IsZero() {
+				return false
+			}
+		}
+	case reflect.Map:
+		for entries := v.MapRange(); entries.Next(); {
+			if t.Key() == timeType || !isPlain(entries.Key(), depth) || !isPlain(entries.Value(), depth) {
+				return false
+			}
+		}
+	case reflect.Slice, reflect.Array:
+		if t.Elem() == reflect.TypeFor[byte]() {
+			return true
+		}
+		for i := range v.Len() {
+			if !isPlain(v.Index(i), depth) {
+				return false
+			}
+		}
+	default: // numbers and booleans
+	}
+	return true
+}

@@ -1,0 +1,300 @@
+package jsonshape
+
+import (
+	"bytes"
+	"cmp"
+	"encoding"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"reflect"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// LossError says which part of a value JSON does not store. It has no content of the value, not even the key of a map.
+type LossError struct {
+	path string // such as .Lines[].price
+	cure string
+}
+
+// Error returns the field and what to do.
+func (e *LossError) Error() string {
+	what := "the value"
+	if e.path != "" {
+		what = "the field " + strings.TrimPrefix(e.path, ".")
+	}
+	return fmt.Sprintf("%s would not be read back from JSON: %s", what, cmp.Or(e.cure, cureOther))
+}
+
+const (
+	cureHidden  = `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-" if it need not be stored`
+	cureText    = "it is not valid UTF-8: use []byte"
+	cureZone    = "the offset of its time zone has seconds: use UTC"
+	curePointer = "in a map or an interface, use a pointer, because only the pointer has the method that encodes it"
+	cureOther   = `give it a key of its own, check the methods MarshalJSON and UnmarshalJSON in and around it (in a map, those of ` +
+		`a pointer are not called), or tag it json:"-" if it need not be stored`
+)
+
+// in adds a step to the beginning of the path. e may be nil.
+func (e *LossError) in(step string) *LossError {
+	if e != nil {
+		e.path = step + e.path
+	}
+	return e
+}
+
+// place says what is around a value.
+type place struct {
+	byValue bool // encoding/json has no address of it, and does not call the methods of its pointer
+	methods bool // methods of the program have encoded or decoded it. They may change it, but not drop it
+	untyped bool // it is in an interface, and the program reads it as maps, slices and strings
+}
+
+// comparison compares a value with what was read back.
+type comparison struct {
+	seen    map[visit]bool // ends cycles
+	changes int            // how many values methods of the program have changed
+}
+
+type visit struct {
+	a, b uintptr
+	t    reflect.Type
+}
+
+// lost returns the first content of a that b does not have. Both are addressable and have the same type.
+func (c *comparison) lost(a, b reflect.Value, at place) *LossError {
+	t := a.Type()
+	tr := traitsOf(t)
+	switch {
+	case tr.bare:
+		return c.lost(Field(a, 0), Field(b, 0), place{})
+	case tr.needsPointer && at.byValue:
+		at.methods = false
+		loss := c.lostInside(a, b, tr, at)
+		if loss != nil {
+			loss.cure = curePointer
+		}
+		return loss
+	case t == timeType || !tr.encodes && !tr.decodes:
+		return c.lostInside(a, b, tr, at)
+	case at.untyped && !tr.decodes, t == reflect.TypeFor[big.Float](): // a big.Float has all its digits, but another precision
+		return nil
+	}
+	at.methods, at.byValue = true, at.byValue && !tr.encodes
+	if loss := c.lostInside(a, b, tr, at); loss != nil && !saysEqual(a, b) {
+		return loss
+	}
+	return nil
+}
+
+func (c *comparison) lostInside(a, b reflect.Value, tr *traits, at place) (loss *LossError) {
+	if k := a.Kind(); (k == reflect.Pointer || k == reflect.Map) && !a.IsNil() {
+		v := visit{a.Pointer(), b.Pointer(), a.Type()}
+		if c.seen[v] {
+			return nil
+		} else if c.seen == nil {
+			c.seen = make(map[visit]bool)
+		}
+		c.seen[v] = true
+		defer func() { c.seen[v] = loss == nil }()
+	}
+	switch a.Kind() {
+	case reflect.Struct:
+		if !a.CanConvert(timeType) {
+			return c.lostField(a, b, tr, at)
+		}
+		x, y := a.Convert(timeType).Interface().(time.Time), b.Convert(timeType).Interface().(time.Time)
+		switch _, offset := x.Zone(); {
+		case x.Equal(y) || x.IsZero():
+			return nil
+		case y.IsZero():
+			return &LossError{}
+		case y.Sub(x) == time.Duration(offset%60)*time.Second:
+			return &LossError{cure: cureZone}
+		}
+		return c.changed(at)
+	case reflect.Pointer:
+		if a.IsNil() {
+			return nil
+		}
+		at.byValue = false
+		if !b.IsNil() {
+			return c.lost(a.Elem(), b.Elem(), at)
+		}
+		if k := a.Elem().Kind(); (k <= reflect.Float64 || k == reflect.String) && a.Elem().IsZero() && !EncodesItself(a.Type().Elem()) {
+			return &LossError{} // false, 0 and "" say more than nil
+		}
+		if raw, ok := a.Interface().(*json.RawMessage); ok && string(*raw) == "null" {
+			return nil
+		}
+		return c.lost(a.Elem(), reflect.New(a.Type().Elem()).Elem(), at)
+	case reflect.Interface:
+		return c.lostInInterface(a, b, at)
+	case reflect.Map, reflect.Slice, reflect.Array:
+		return c.lostElement(a, b, at)
+	case reflect.Func, reflect.Chan:
+		if !a.IsNil() && b.IsNil() {
+			return &LossError{}
+		}
+		return nil
+	default:
+		switch {
+		case a.IsZero() || a.Equal(b):
+			return nil
+		case b.IsZero():
+			return &LossError{}
+		case a.Kind() == reflect.String && !utf8.ValidString(a.String()) && strings.ContainsRune(b.String(), utf8.RuneError):
+			return &LossError{cure: cureText}
+		}
+		return c.changed(at)
+	}
+}
+
+// changed judges a value that has come back as another one.
+func (c *comparison) changed(at place) *LossError {
+	if !at.methods {
+		return &LossError{}
+	}
+	c.changes++
+	return nil
+}
+
+func (c *comparison) lostField(a, b reflect.Value, tr *traits, at place) *LossError {
+	var hidden *LossError
+	changes := c.changes
+	for i := range tr.fields {
+		f := &tr.fields[i]
+		loss := c.lost(Field(a, f.Index[0]), Field(b, f.Index[0]), at)
+		switch {
+		case loss == nil:
+		case f.IsExported() || f.Anonymous:
+			return loss.in("." + f.Name)
+		case tr.encodes:
+			hidden = cmp.Or(hidden, loss.in("."+f.Name))
+		case hidden == nil:
+			hidden = &LossError{path: "." + f.Name, cure: cureHidden}
+		}
+	}
+	if tr.encodes && tr.decodes && c.changes > changes && !embedsMethods(tr) {
+		return nil // its methods have chosen another form, such as 1 for 100 hundredths
+	}
+	return hidden
+}
+
+// embedsMethods reports whether the methods of a struct may be those of one of its fields.
+func embedsMethods(tr *traits) bool {
+	for _, f := range tr.fields {
+		if f.Anonymous && traitsOf(f.Type).encodes {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *comparison) lostInInterface(a, b reflect.Value, at place) *LossError {
+	if a.IsNil() {
+		return nil
+	}
+	a, at.byValue = Addressable(a.Elem()), true
+	if !b.IsNil() && b.Elem().Type() == a.Type() {
+		return c.lost(a, Addressable(b.Elem()), at)
+	}
+	// JSON does not have the Go type. The content is whole if it can be read into that type.
+	data, err := json.Marshal(a.Interface())
+	if b.IsNil() && !at.untyped && string(data) != "null" || err != nil && !at.methods {
+		return &LossError{}
+	}
+	back := reflect.New(a.Type())
+	_ = json.Unmarshal(data, back.Interface()) // it reads what it can, and the comparison finds the rest
+	at.untyped = true
+	return c.lost(a, back.Elem(), at)
+}
+
+func (c *comparison) lostElement(a, b reflect.Value, at place) *LossError {
+	switch {
+	case a.Len() == 0:
+		return nil
+	case b.Len() == 0 && !at.untyped:
+		return &LossError{}
+	case a.Len() != b.Len() && at.untyped && traitsOf(a.Type().Elem()).encodes:
+		return nil
+	case a.Len() != b.Len():
+		return c.changed(at)
+	case a.Kind() != reflect.Map && a.Type().Elem() == reflect.TypeFor[byte]() && bytes.Equal(a.Bytes(), b.Bytes()):
+		return nil
+	case a.Kind() == reflect.Map:
+		return c.lostEntry(a, b, at)
+	}
+	at.byValue = at.byValue && a.Kind() == reflect.Array
+	for i := range a.Len() {
+		if loss := c.lost(a.Index(i), b.Index(i), at); loss != nil && (!at.methods || !c.contains(b, a.Index(i))) {
+			return loss.in("[]")
+		}
+	}
+	return nil
+}
+
+// contains reports whether a list has an element at any index. Methods of the program may have sorted the list.
+func (c *comparison) contains(list, element reflect.Value) bool {
+	for i := range list.Len() {
+		if c.lost(element, list.Index(i), place{}) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *comparison) lostEntry(a, b reflect.Value, at place) *LossError {
+	at.byValue = true
+	values := make(map[any]reflect.Value, b.Len())
+	for entries := b.MapRange(); entries.Next(); {
+		values[keyOf(entries.Key())] = entries.Value()
+	}
+	for entries := a.MapRange(); entries.Next(); {
+		key := entries.Key()
+		value, found := values[keyOf(key)]
+		var loss *LossError
+		switch {
+		case found:
+			loss = c.lost(Addressable(entries.Value()), Addressable(value), at)
+		case key.Kind() == reflect.String && !utf8.ValidString(key.String()):
+			loss = &LossError{cure: "its key is not valid UTF-8: encode the key, for example in base64"}
+		case !traitsOf(key.Type()).decodes:
+			loss = c.changed(at)
+		}
+		if loss != nil {
+			return loss.in("[]")
+		}
+	}
+	return nil
+}
+
+// keyOf returns what identifies the key of a map in JSON.
+func keyOf(key reflect.Value) any {
+	if m, ok := key.Interface().(encoding.TextMarshaler); ok && !key.IsZero() {
+		if text, err := m.MarshalText(); err == nil {
+			return string(text)
+		}
+	}
+	return key.Interface()
+}
+
+// saysEqual reports whether a method Equal or Cmp of the type takes the values for the same.
+func saysEqual(a, b reflect.Value) bool {
+	return result(a.Addr().MethodByName("Equal"), b) == true || result(a.Addr().MethodByName("Cmp"), b) == 0
+}
+
+// result calls a method with v or its address. It returns nil if there is no such method.
+func result(method, v reflect.Value) any {
+	if !method.IsValid() || method.Type().NumIn() != 1 || method.Type().NumOut() != 1 {
+		return nil
+	}
+	for _, argument := range []reflect.Value{v, v.Addr()} {
+		if method.Type().In(0) == argument.Type() {
+			return method.Call([]reflect.Value{argument})[0].Interface()
+		}
+	}
+	return nil
+}
