@@ -27,3 +27,18 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 	events := customerEvents.Personal(typed.StreamKeys(c, "person"))
 	require.Equal(t, []any{registered{Customer: 7, Name: "Ann", Country: "SE"}}, valuesOf(t, events, c, "customers"))
 }
+
+// Data of the program that look like an encrypted value are stored with an escape, and read as they were written.
+func TestDataThatLookEncrypted(t *testing.T) {
+	const sealed = "5QMba2tjele06+jX2StYpz7u5tQazFG0/K0BLpWyNbCuNUYb/VOqmV0="
+	type form struct{ Answers map[string]string }
+	e, back := roundTrip(t, form{map[string]string{"$person": "7", "$sealed": sealed}})
+	require.Equal(t, []byte(`{"Answers":{"$person":"7","\u0024sealed":"`+sealed+`"}}`), e.Data) //nolint:testifylint // the bytes matter
+	require.Equal(t, form{map[string]string{"$person": "7", "$sealed": sealed}}, back)
+
+	more := form{map[string]string{"$person": "7", "$sealed": sealed, "topic": "refund"}}
+	_, back = roundTrip(t, more)
+	require.Equal(t, more, back)
+	_, list := roundTrip(t, []string{"$sealed"})
+	require.Equal(t, []string{"$sealed"}, list)
+}

@@ -18,9 +18,9 @@ const (
 type NewEvents []eventstore.EventData
 
 // With returns the events with a value in their metadata, which are a JSON object. It replaces an earlier value with
-// the same key.
+// the same key. Metadata are not encrypted, so a value with personal fields is refused.
 func (events NewEvents) With(key string, value any) NewEvents {
-	raw, err := json.Marshal(value)
+	raw, err := encodeMetadata(value)
 	if err != nil {
 		err = fmt.Errorf("encode %q of the metadata as JSON: %w", key, err)
 	}
@@ -29,6 +29,13 @@ func (events NewEvents) With(key string, value any) NewEvents {
 		changed[i] = withMetadata(e, key, raw, err)
 	}
 	return changed
+}
+
+func encodeMetadata(value any) ([]byte, error) {
+	if field := exposedField(value, nil, true); field != "" {
+		return nil, fmt.Errorf("the field %s has personal data, and metadata are not encrypted: put it into the event", field)
+	}
+	return json.Marshal(value)
 }
 
 func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err error) eventstore.EventData {

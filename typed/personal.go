@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/goeventstore/eventstore/listener"
@@ -18,7 +18,11 @@ import (
 const personalTag = "personal"
 
 // personalField is a field that is encrypted, with the JSON keys of the two fields.
-type personalField struct{ name, key, person string }
+type personalField struct {
+	name, key, person string
+	index             []int // as for reflect.Value.FieldByIndex
+	embedded          bool
+}
 
 // secret takes the place of an encrypted value in the JSON of an event. It names the person, so that the value can be
 // read whatever the Go type looks like by then.
@@ -30,24 +34,36 @@ type secret struct {
 // secretMark is in the data of each event with encrypted values.
 var secretMark = []byte(`"$sealed"`)
 
+// escapedMark is the same string to every reader of JSON, but marks nothing.
+var escapedMark = []byte(`"\u0024sealed"`)
+
+// secretIn returns the secret that a JSON value is, if it has exactly that form.
+func secretIn(value json.RawMessage) (s secret, ok bool) {
+	const least = keyIDSize + 12 + 16 // the nonce and the tag of GCM
+	var keys map[string]json.RawMessage
+	ok = bytes.Contains(value, secretMark) && json.Unmarshal(value, &keys) == nil && len(keys) == 2 &&
+		json.Unmarshal(keys["$person"], &s.Person) == nil && json.Unmarshal(keys["$sealed"], &s.Sealed) == nil
+	return s, ok && s.Person != "" && len(s.Sealed) >= least
+}
+
 // personalFields returns the fields of a type that are encrypted. It panics if a tag is not valid.
 func personalFields(t reflect.Type) (fields []personalField) {
-	t = elementOf(t)
-	if t.Kind() != reflect.Struct {
+	outer := t
+	if t = elementOf(t); t.Kind() != reflect.Struct {
 		return nil
 	}
 	wrong := func(f reflect.StructField, problem string) {
 		panic(fmt.Sprintf("typed: the tag %s of the field %s in %v %s", personalTag, f.Name, t, problem))
 	}
 	seen := make(map[reflect.Type]bool)
-	var visit func(in reflect.Type, nested bool)
-	visit = func(in reflect.Type, nested bool) {
+	var visit func(in reflect.Type, index []int, nested bool)
+	visit = func(in reflect.Type, index []int, nested bool) {
 		if in.Kind() != reflect.Struct || seen[in] {
 			return
 		}
 		seen[in] = true
 		for i := range in.NumField() {
-			f := in.Field(i)
+			f, index := in.Field(i), append(slices.Clone(index), i)
 			if of, tagged := f.Tag.Lookup(personalTag); tagged {
 				person, exists := t.FieldByName(of)
 				if nested {
@@ -56,26 +72,35 @@ func personalFields(t reflect.Type) (fields []personalField) {
 				if !exists || of == f.Name || jsonKey(f) == "" || jsonKey(person) == "" {
 					wrong(f, fmt.Sprintf("is %q: it must name another field that is in the JSON and says whose data these are", of))
 				}
-				fields = append(fields, personalField{name: f.Name, key: jsonKey(f), person: jsonKey(person)})
+				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), index, f.Anonymous})
 			}
-			embedded := f.Anonymous && f.Tag.Get("json") == "" // its fields are in the same JSON object
-			visit(elementOf(f.Type), nested || !embedded)
+			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type) // its fields are in the same JSON object
+			visit(elementOf(f.Type), index, nested || !embedded)
 		}
 	}
-	visit(t, false)
+	visit(t, nil, !isStruct(outer))
+	for _, f := range fields {
+		if slices.ContainsFunc(fields, func(other personalField) bool { return other.key == f.person }) {
+			wrong(t.FieldByIndex(f.index), "names a field that has the tag too: the field that says whose data these are stays in clear text")
+		}
+	}
 	return fields
+}
+
+// isStruct reports whether a type is a struct or a pointer to one.
+func isStruct(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct || t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct
 }
 
 // elementOf returns the type of the values in pointers, slices, arrays and maps.
 func elementOf(t reflect.Type) reflect.Type {
-	for {
-		switch t.Kind() {
-		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-			t = t.Elem()
-		default:
-			return t
+	for seen := make(map[reflect.Type]bool); !seen[t]; t = t.Elem() { // a map can contain its own type
+		seen[t] = true
+		if k := t.Kind(); k != reflect.Pointer && k != reflect.Slice && k != reflect.Array && k != reflect.Map {
+			break
 		}
 	}
+	return t
 }
 
 // jsonKey returns the key of a field in JSON, "" if it has none.
@@ -106,12 +131,44 @@ func (e *KeysError) Error() string {
 // Unwrap returns the cause, and the error that tells a listener that the event has not failed.
 func (e *KeysError) Unwrap() []error { return []error{e.Err, listener.ErrStoreUnavailable} }
 
-// protect encrypts the personal fields in the JSON of an event.
-func protect(keys keyring, fields []personalField, data []byte) ([]byte, error) {
-	var all map[string]json.RawMessage
-	if err := json.Unmarshal(data, &all); err != nil {
-		return nil, fmt.Errorf("the type has personal fields, and its JSON is not an object: %w", err)
+// dataOf returns the data that are stored for a value.
+func (t *Type) dataOf(keys keyring, v any) ([]byte, error) {
+	if field := exposedField(v, t.personal, t.isJSON); field != "" {
+		return nil, fmt.Errorf("the field %s has personal data and is inside of another field, where it is not encrypted: "+
+			"tag the outer field of an event that is registered with typed.JSON", field)
 	}
+	encode := t.encode
+	if len(t.personal) > 0 {
+		encode = discreet(encode)
+	}
+	data, err := encode(v)
+	if err != nil || !t.isJSON || len(t.personal) == 0 && !bytes.Contains(data, secretMark) {
+		return data, err
+	}
+	var all map[string]json.RawMessage
+	if json.Unmarshal(data, &all) != nil {
+		if len(t.personal) > 0 {
+			return nil, errors.New("the type has personal fields, and its JSON is not an object: give its embedded fields names, or change its method MarshalJSON")
+		}
+		return data, nil
+	}
+	if err := checkKeys(v, t.personal, all); err != nil {
+		return nil, err
+	}
+	changed := len(t.personal) > 0
+	for key, value := range all {
+		if _, ok := secretIn(value); ok { // data of the program, which only look encrypted
+			all[key], changed = bytes.ReplaceAll(value, secretMark, escapedMark), true
+		}
+	}
+	if !changed {
+		return data, nil
+	}
+	return protect(keys, t.personal, all)
+}
+
+// protect encrypts the personal fields in the JSON object of an event.
+func protect(keys keyring, fields []personalField, all map[string]json.RawMessage) ([]byte, error) {
 	for _, f := range fields {
 		value, there := all[f.key]
 		if !there || string(value) == "null" {
@@ -149,13 +206,13 @@ func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
 		return data, false, nil
 	}
 	var all map[string]json.RawMessage
-	if err := json.Unmarshal(data, &all); err != nil {
-		return nil, false, err
+	if json.Unmarshal(data, &all) != nil {
+		return data, false, nil //nolint:nilerr // only objects have encrypted values, and the decoder reports bad JSON
 	}
 	changed := false
 	for key, value := range all {
-		var s secret
-		if !bytes.Contains(value, secretMark) || json.Unmarshal(value, &s) != nil || s.Person == "" || len(s.Sealed) < keyIDSize {
+		s, ok := secretIn(value)
+		if !ok {
 			continue
 		}
 		k, found, err := keys.find(s.Person, keyID(s.Sealed))
@@ -183,7 +240,7 @@ func newCipher(k Key) cipher.AEAD {
 	block, err := aes.NewCipher(k[keyIDSize:])
 	if err == nil {
 		var c cipher.AEAD
-		if c, err = cipher.NewGCM(block); err == nil {
+		if c, err = cipher.NewGCMWithRandomNonce(block); err == nil {
 			return c
 		}
 	}
@@ -192,18 +249,9 @@ func newCipher(k Key) cipher.AEAD {
 
 // seal encrypts a value. It can only be decrypted as the same field of the same person.
 func seal(k Key, person, field string, value []byte) []byte {
-	c := newCipher(k)
-	nonce := make([]byte, c.NonceSize())
-	_, _ = rand.Read(nonce) // it never fails
-	out := append(bytes.Clone(k[:keyIDSize]), nonce...)
-	return c.Seal(out, nonce, value, []byte(person+"\x00"+field))
+	return newCipher(k).Seal(bytes.Clone(k[:keyIDSize]), nil, value, []byte(person+"\x00"+field))
 }
 
 func open(k Key, person, field string, data []byte) ([]byte, error) {
-	c := newCipher(k)
-	data = data[keyIDSize:]
-	if len(data) < c.NonceSize() {
-		return nil, errors.New("the encrypted value is too short")
-	}
-	return c.Open(nil, data[:c.NonceSize()], data[c.NonceSize():], []byte(person+"\x00"+field))
+	return newCipher(k).Open(nil, nil, data[keyIDSize:], []byte(person+"\x00"+field))
 }

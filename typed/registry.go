@@ -1,6 +1,7 @@
 package typed
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -126,17 +127,25 @@ func (r *Registry[E]) encode(keys keyring, v E) eventstore.EventData {
 	}
 	t := r.byType[reflect.TypeOf(any(v))]
 	if t == nil {
-		return e.WithError(fmt.Errorf("%w: %T is not in the registry: add it to the arguments of NewRegistry", ErrUnknownType, any(v)))
+		return e.WithError(r.notRegistered(v))
 	}
 	var err error
 	e.Type, e.JSON = t.name, t.isJSON
-	if e.Data, err = t.encode(v); err == nil && len(t.personal) > 0 {
-		e.Data, err = protect(keys, t.personal, e.Data)
-	}
+	e.Data, err = t.dataOf(keys, v)
 	if err != nil {
 		return e.WithError(fmt.Errorf("encode the event %q: %w", t.name, err))
 	}
 	return e
+}
+
+func (r *Registry[E]) notRegistered(v any) error {
+	cure := "add it to the arguments of NewRegistry"
+	if t := reflect.TypeOf(v); t != nil && t.Kind() == reflect.Pointer && r.byType[t.Elem()] != nil {
+		cure = "pass the value and not a pointer to it"
+	} else if t != nil && r.byType[reflect.PointerTo(t)] != nil {
+		cure = "pass a pointer to it"
+	}
+	return fmt.Errorf("%w: %T is not in the registry: %s", ErrUnknownType, v, cure)
 }
 
 // Decode returns the event with its Go value. Skip and Keep do not matter here. The error is a *DecodeError, or a
@@ -163,17 +172,21 @@ func (r *Registry[E]) decode(keys keyring, e eventstore.ResolvedEvent) (Event[E]
 		decode = t.former[e.Event.Type]
 	}
 	data, err := e.Event.Data, error(nil)
-	if t.isJSON {
+	if t.isJSON || e.Event.JSON || t.formerJSON[e.Event.Type] {
 		data, typed.Erased, err = reveal(keys, data)
+	}
+	if len(t.personal) > 0 || !bytes.Equal(data, e.Event.Data) {
+		decode = discreet(decode)
 	}
 	var v any
 	if err == nil {
 		v, err = decode(data)
 	}
 	switch {
+	case err == nil:
 	case errors.As(err, new(*KeysError)):
 		return typed, err
-	case err != nil:
+	default:
 		return typed, &DecodeError{Event: e.Event, Err: err}
 	}
 	typed.Value = v.(E) // NewRegistry has checked the type

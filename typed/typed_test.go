@@ -399,6 +399,41 @@ func BenchmarkDecode(b *testing.B) {
 	})
 }
 
+func BenchmarkEncode(b *testing.B) {
+	type line struct {
+		Article string
+		Count   int
+		Price   float64
+	}
+	type plain struct {
+		Customer, Street, City string
+		At                     time.Time
+		Lines                  []line
+	}
+	type withMethods struct {
+		Order plain
+		ID    uuid.UUID
+	}
+	order := plain{"Ann", "Main Street 1", "Springfield", time.Now(), []line{{"chair", 4, 49.5}, {"table", 1, 199}}}
+	r := typed.NewRegistry[any](typed.JSON[plain]("plain"), typed.JSON[withMethods]("methods"))
+	for name, v := range map[string]any{"plain": order, "methods": withMethods{order, uuid.New()}} {
+		b.Run(name+"/JSONEvent", func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				eventstore.JSONEvent(name, v)
+			}
+		})
+		b.Run(name+"/typed", func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if err := r.Encode(v)[0].Err(); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
 // A registry for events of all types returns them as they are stored.
 func TestRawEvents(t *testing.T) {
 	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)

@@ -1,12 +1,12 @@
 package typed
 
 import (
-	"encoding/json"
 	"fmt"
 	"reflect"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/jsonshape"
 	"github.com/goeventstore/eventstore/internal/quickjson"
 )
 
@@ -19,7 +19,8 @@ type Type struct {
 	decode decoder
 	former map[string]decoder // by former name
 
-	personal []personalField // are encrypted
+	personal   []personalField // are encrypted
+	formerJSON map[string]bool // the former names of Formerly
 }
 
 // decoder returns a value of the Go type.
@@ -27,13 +28,16 @@ type decoder func(data []byte) (any, error)
 
 // JSON registers the type T, whose data are JSON.
 //
-// Fields with the tag personal are encrypted; see Registry.Personal.
+// An event whose content would not be read back, such as that of an unexported field, is refused. The tag json:"-" says
+// that a field need not be stored. Fields with the tag personal are encrypted; see Registry.Personal.
 //
 // The name is stored with each event. It also is the version of the type. If a new version of the program cannot read
 // the old data, or needs another name, choose a new name and pass Formerly for the old one. New fields do not need
 // that: they are zero in old events.
 func JSON[T any](name string, former ...Former[T]) Type {
-	return newType(name, true, func(v T) ([]byte, error) { return json.Marshal(v) }, quickjson.For[T](), former)
+	decode := quickjson.For[T]()
+	readBack := untyped(decode)
+	return newType(name, true, func(v T) ([]byte, error) { return jsonshape.Encode(v, readBack) }, decode, former)
 }
 
 // Proto registers a message of Protocol Buffers in its binary form. T is the pointer type, such as *pb.Deposited.
@@ -56,13 +60,14 @@ func Encoded[T any](name string, encode func(T) ([]byte, error), decode func(dat
 type Former[T any] struct {
 	name   string
 	decode func(data []byte) (T, error)
+	isJSON bool
 }
 
 // Formerly reads events that an earlier version of the program has stored under another name. convert gets their data,
 // which are JSON. If the data are the same, and only the name has changed, use FormerName.
 func Formerly[Old, T any](name string, convert func(old Old) (T, error)) Former[T] {
 	decode := quickjson.For[Old]()
-	return Former[T]{name, func(data []byte) (v T, err error) {
+	return Former[T]{name: name, isJSON: true, decode: func(data []byte) (v T, err error) {
 		old, err := decode(data)
 		if err != nil {
 			return v, err
@@ -76,7 +81,7 @@ func FormerName[T any](name string) Former[T] { return Former[T]{name: name} }
 
 // FormerlyEncoded is Formerly for data that are not JSON.
 func FormerlyEncoded[T any](name string, decode func(data []byte) (T, error)) Former[T] {
-	return Former[T]{name, decode}
+	return Former[T]{name: name, decode: decode}
 }
 
 func newType[T any](name string, isJSON bool, encode func(T) ([]byte, error), decode func([]byte) (T, error), former []Former[T]) Type {
@@ -89,7 +94,7 @@ func newType[T any](name string, isJSON bool, encode func(T) ([]byte, error), de
 		panic(fmt.Sprintf("typed: %v has personal fields, which only typed.JSON encrypts", t.goType))
 	}
 	if len(former) > 0 {
-		t.former = make(map[string]decoder, len(former))
+		t.former, t.formerJSON = make(map[string]decoder), make(map[string]bool)
 	}
 	for _, f := range former {
 		if f.decode == nil {
@@ -98,7 +103,7 @@ func newType[T any](name string, isJSON bool, encode func(T) ([]byte, error), de
 		if t.former[f.name] != nil {
 			panic(fmt.Sprintf("typed: the former name %q is given twice for %q", f.name, name))
 		}
-		t.former[f.name] = untyped(f.decode)
+		t.former[f.name], t.formerJSON[f.name] = untyped(f.decode), f.isJSON
 	}
 	return t
 }

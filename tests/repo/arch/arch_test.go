@@ -67,7 +67,7 @@ var table = []row{
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
 	{
-		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson"},
+		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson", "internal/jsonshape"},
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause"}},
