@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore/internal/jsonshape"
 )
 
 // ValueOperation decides what Values.Save stores for the current value of a key. Put, Delete and Modify return one, and
@@ -93,14 +96,18 @@ func (o ValueOperation[V]) IfState(condition func(State[V]) error) ValueOperatio
 var ErrNotEqual = errors.New("the value differs from the expected one")
 
 // IfEqual runs the operation only if the current value is the expected one. It compares their JSON. Otherwise the change is
-// Rejected, and the reason is ErrNotEqual.
+// Rejected, and the reason is ErrNotEqual. If Save would refuse to store the expected value, the reason says why.
 func (o ValueOperation[V]) IfEqual(expected V) ValueOperation[V] {
 	return o.IfState(func(now State[V]) error {
-		want, err := json.Marshal(expected)
+		want, err := jsonshape.Encode(jsonshape.Bare[V]{Value: expected}, func(data []byte) (any, error) {
+			var back jsonshape.Bare[V]
+			err := json.Unmarshal(data, &back)
+			return back, err
+		})
 		if err != nil {
-			return err
+			return fmt.Errorf("encode the argument of IfEqual: %w", err)
 		}
-		if have, err := json.Marshal(now.Value); err != nil || now.Status != StatusValue || !bytes.Equal(have, want) {
+		if have, err := json.Marshal(&now.Value); err != nil || now.Status != StatusValue || !bytes.Equal(have, want) {
 			return ErrNotEqual
 		}
 		return nil

@@ -3,7 +3,6 @@ package eventsrc
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -22,17 +21,12 @@ type Values[V any] struct {
 type valueEvent interface{ valueEvent() }
 
 type (
-	valueInserted[V any] struct{ value V }
+	valueInserted[V any] struct{ jsonshape.Bare[V] }
 	valueDeleted         struct{}
 )
 
 func (valueInserted[V]) valueEvent() {}
 func (valueDeleted) valueEvent()     {}
-
-// MarshalJSON returns the value alone.
-func (e valueInserted[V]) MarshalJSON() ([]byte, error) { return json.Marshal(&e.value) }
-
-func (e *valueInserted[V]) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &e.value) }
 
 // NewValues returns the values of a category. They are stored as JSON, in events of the type insert. The value of the key 7
 // is in the stream <category>-7. Only the last event is needed, so you can set $maxCount for these streams. NewValues panics
@@ -47,7 +41,7 @@ func NewValues[V any](storage Storage, category string, opts ...StreamOption) *V
 		AllowTruncated: true, // each event has the whole value
 		EvolveState: func(_ string, s State[V], e typed.Event[valueEvent]) State[V] {
 			if inserted, ok := e.Value.(valueInserted[V]); ok {
-				return s.With(inserted.value)
+				return s.With(inserted.Value)
 			}
 			if e.Original().Number > 0 { // the view may not have read the value that was deleted
 				s.Status = StatusValue
@@ -86,7 +80,7 @@ func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperati
 		d := operation(now)
 		switch kind = d.Kind; kind {
 		case Inserted, Updated:
-			return []valueEvent{valueInserted[V]{d.Value}}, nil
+			return []valueEvent{valueInserted[V]{jsonshape.Bare[V]{Value: d.Value}}}, nil
 		case Deleted:
 			return []valueEvent{valueDeleted{}}, nil
 		case Rejected:

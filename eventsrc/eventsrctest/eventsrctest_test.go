@@ -184,3 +184,14 @@ func TestWrongExpectationsFail(t *testing.T) {
 		})
 	}
 }
+
+// Events that JSON cannot tell apart are refused, so a test cannot take them for equal.
+func TestEventsThatLoseContent(t *testing.T) {
+	type paid struct{ cents int }
+	view := eventsrc.NewView(
+		eventsrc.NewStream(eventsrc.Memory(), "invoice", typed.NewRegistry[paid](typed.JSON[paid]("paid"))),
+		eventsrc.ViewConfig[paid, int]{Evolve: func(sum int, e typed.Event[paid]) int { return sum + e.Value.cents }},
+	)
+	_, err := view.Given(t.Context(), "1", nil, func(eventsrc.State[int]) ([]paid, error) { return []paid{{100}}, nil })
+	require.ErrorContains(t, err, "the field cents would not be read back")
+}
