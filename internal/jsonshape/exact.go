@@ -133,10 +133,10 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 // WasExact reports whether JSON data are sure to give the value from which they were made. It is for data that were stored
 // without a call of Exact, so it can only judge by the type. The type must pass Check.
 func WasExact(t reflect.Type, data []byte) bool {
-	return !bytes.Contains(data, []byte(`\ufffd`)) && isPlain(t, make(map[reflect.Type]bool)) // JSON writes that for bytes that are not UTF-8
+	return !bytes.Contains(data, []byte(`\ufffd`)) && isAlwaysExact(t, make(map[reflect.Type]bool)) // JSON writes that for bytes that are not UTF-8
 }
 
-func isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
+func isAlwaysExact(t reflect.Type, seen map[reflect.Type]bool) bool {
 	if seen[t] {
 		return true
 	}
@@ -150,18 +150,18 @@ func isPlain(t reflect.Type, seen map[reflect.Type]bool) bool {
 			f := t.Field(i)
 			_, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 			isKept := options == "" || options == "omitempty" && f.Type.Kind() != reflect.Map && f.Type.Kind() != reflect.Slice
-			if !isKept || f.Anonymous && f.Type.Kind() == reflect.Pointer || !isPlain(f.Type, seen) {
+			if !isKept || f.Anonymous && f.Type.Kind() == reflect.Pointer || !isAlwaysExact(f.Type, seen) {
 				return false
 			}
 		}
 		return true
 	case reflect.Map:
-		return isPlain(t.Key(), seen) && isPlain(t.Elem(), seen)
+		return isAlwaysExact(t.Key(), seen) && isAlwaysExact(t.Elem(), seen)
 	case reflect.Pointer: // a pointer to nil comes back as nil
 		to := t.Elem().Kind()
-		return to != reflect.Pointer && to != reflect.Map && to != reflect.Slice && isPlain(t.Elem(), seen)
+		return to != reflect.Pointer && to != reflect.Map && to != reflect.Slice && isAlwaysExact(t.Elem(), seen)
 	case reflect.Slice, reflect.Array:
-		return isPlain(t.Elem(), seen)
+		return isAlwaysExact(t.Elem(), seen)
 	default:
 		return t.Kind() != reflect.Interface
 	}

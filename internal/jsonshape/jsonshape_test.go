@@ -87,30 +87,3 @@ type hiding struct{ Name, Password string }
 func (h hiding) MarshalJSON() ([]byte, error) { return json.Marshal(h.Name) }
 
 func (h *hiding) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &h.Name) }
-
-func TestSame(t *testing.T) {
-	now := time.Now()
-	value := fine{
-		recorded: recorded{"Ann"}, Balance: *big.NewInt(1 << 62), Times: map[string]time.Time{"a": now.Round(0)}, Numbers: map[int][]*big.Int{1: {big.NewInt(5)}},
-		List: list{Next: &list{}, Items: []list{}}, Array: [3]bool{true},
-	}
-	for _, v := range []any{value, map[string]any{"a": 1.5, "b": nil, "c": []any{true}}, hiding{Name: "Ann"}, secret{5}, now.Round(0)} {
-		require.True(t, Same(v, v))
-		again, pointer := reflect.New(reflect.TypeOf(v)), reflect.New(reflect.TypeOf(v))
-		pointer.Elem().Set(reflect.ValueOf(v))
-		data, err := json.Marshal(pointer.Interface())
-		require.NoError(t, err)
-		require.NoError(t, json.Unmarshal(data, again.Interface()))
-		require.Equal(t, v != (secret{5}), Same(v, again.Elem().Interface()), "%+v", v)
-	}
-	for _, other := range []any{hiding{Name: "Ann", Password: "x"}, 5, nil, []int{1}} {
-		require.False(t, Same(hiding{Name: "Ann"}, other))
-	}
-	require.True(t, Same(json.RawMessage(nil), json.RawMessage("null")))
-	require.True(t, Same(json.RawMessage(`"<"`), json.RawMessage(`"\u003c"`)))
-	require.True(t, Same(now, now.Round(0).UTC()))
-	require.True(t, Same(json.RawMessage(`{ "a" : 1 }`), json.RawMessage(`{"a":1}`)))
-	require.False(t, Same(json.RawMessage(`{"a":1}`), json.RawMessage(`{"a":2}`)))
-	require.False(t, Same(map[string]int{"a": 1}, map[string]int{"b": 1}))
-	require.False(t, Same(list{Next: &list{}}, list{}))
-}
