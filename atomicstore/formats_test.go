@@ -45,3 +45,24 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 		requireBids(t, open(t, srv), "1", 7)
 	})
 }
+
+// A snapshot with checksums, and the event that replaces removed snapshots. These texts never change.
+func TestStoredDataWithChecksums(t *testing.T) {
+	inBubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		write := func(stream, eventType, data string) {
+			t.Helper()
+			event := eventstore.EventData{Type: eventType, JSON: true, Data: []byte(data)}
+			if stream == "lot-1" {
+				event.ID = uuid.MustParse("11111111-1111-1111-1111-111111111111")
+			}
+			_, err := srv.Client(t).AppendOne(t.Context(), stream, eventstore.Any, event)
+			require.NoError(t, err)
+		}
+		write("lot-1", "bid-placed", `{"Cents":5}`)
+		write("lotsum-1", "snapshot", `{"event":0,"id":"11111111-1111-1111-1111-111111111111","state":1005,`+
+			`"version":{"state":"55e4fa49","events":"86d75fd9c4e7474b"},"partial":true}`)
+		requireSum(t, openFolded(t, srv, "lotsum"), 1005)
+		write("lotsum-1", "snapshot-removed", `{}`)
+		requireSum(t, openFolded(t, srv, "lotsum"), 5)
+	})
+}

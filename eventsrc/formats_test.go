@@ -1,6 +1,7 @@
 package eventsrc_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // Data that earlier versions have stored. These texts never change. The values in the snapshots are not those of the
@@ -82,4 +84,29 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 	now, err = accounts.Update(t.Context(), "9", store(Deposited{5}), eventsrc.RequestID("order 17"))
 	require.NoError(t, err)
 	require.EqualValues(t, 5, now.Value.Cents)
+}
+
+// A snapshot with the checksum of the registry, the mark of removed snapshots, and an epoch without personal data, under the
+// names for a category with "_". These texts never change.
+func TestStoredDataWithChecksums(t *testing.T) {
+	withClient(t, func(t *testing.T, client *eventstore.Client, _ *bytes.Buffer) {
+		const id = "11111111-1111-1111-1111-111111111111"
+		const rest = `"sequence":0,"event":"` + id + `","time":"2026-12-26T09:00:00Z",` +
+			`"values":{"":{"value":{"Owner":"","Cents":100},"sequence":0,"time":"2026-12-26T09:00:00Z"}}}`
+		for stream, data := range map[string]string{
+			"my_bank_Account_snapshot7-1": `{"version":"0.03cd9d83.5e1683e1.bde76f0f110d3fba",` + rest,
+			"my_bank_Account_snapshot7-2": `{"sequence":0,"event":"00000000-0000-0000-0000-000000000000","time":"0001-01-01T00:00:00Z","version":"","values":null}`,
+			"my_bank_Account_epoch7-2":    `{"version":"0.03cd9d83.clear",` + rest,
+		} {
+			_, err := client.AppendOne(t.Context(), stream, eventstore.Any, eventstore.EventData{Type: "snapshot", JSON: true, Data: []byte(data)})
+			require.NoError(t, err)
+		}
+		stream := eventsrc.NewStream(eventsrc.On(client), "my_bank", accountEvents.Personal(typed.MemoryKeys()))
+		accounts := eventsrc.NewView(stream, accountConfig{Evolve: evolve, Snapshots: eventsrc.SnapshotsOn(client)})
+		for _, key := range []string{"1", "2"} {
+			stored, err := accounts.Get(t.Context(), key, eventsrc.Stored())
+			require.NoError(t, err)
+			require.EqualValues(t, 100, stored.Value.Cents, key)
+		}
+	})
 }

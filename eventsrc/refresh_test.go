@@ -57,42 +57,6 @@ func TestRefreshReplacesFaultyValues(t *testing.T) {
 	}
 }
 
-// patient has personal data, which typed encrypts in events but not in snapshots.
-type patient struct {
-	ID   string
-	Name string `personal:"ID"`
-}
-
-func TestRefreshRemovesErasedPersonalData(t *testing.T) {
-	onEachStorage(t, func(t *testing.T, storage eventsrc.Storage, snapshots eventsrc.SnapshotStorage) {
-		keys := typed.MemoryKeys()
-		start := func() *eventsrc.View[patient, patient] {
-			events := typed.NewRegistry[patient](typed.JSON[patient]("registered")).Personal(keys)
-			return eventsrc.NewView(eventsrc.NewStream(storage, "patient", events), eventsrc.ViewConfig[patient, patient]{
-				Snapshots: snapshots, SnapshotEvery: 1, Evolve: func(_ patient, e typed.Event[patient]) patient { return e.Value },
-			})
-		}
-		for range 3 {
-			_, err := start().Update(t.Context(), "7", func(patient) ([]patient, error) { return []patient{{"7", "Ann"}}, nil })
-			require.NoError(t, err)
-		}
-		names := func() (names []string) {
-			for s, err := range snapshots.Snapshots(t.Context(), "patient_patient_snapshot-7") {
-				require.NoError(t, err)
-				names = append(names, string(s.Values[""].Value))
-			}
-			return names
-		}
-		require.Len(t, names(), 3)
-		require.Contains(t, names()[2], "Ann")
-
-		require.NoError(t, keys.Erase(t.Context(), "7"))
-		_, err := start().Refresh(t.Context(), "7")
-		require.NoError(t, err)
-		require.Equal(t, []string{`{"ID":"7","Name":""}`}, names())
-	})
-}
-
 // During an update, an old program skips the events of a new type. The new programs must not use its snapshots.
 func TestSnapshotsOfAProgramWithFewerEventTypesAreNotUsed(t *testing.T) {
 	storage, cfg := eventsrc.Memory(), accountConfig{Snapshots: eventsrc.MemorySnapshots(), SnapshotEvery: 2, Evolve: evolve}

@@ -312,6 +312,9 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 	if s.Sequence < 0 {
 		return nil, fmt.Errorf("%w: the snapshot has the sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
+	if v.cfg.Keys == nil { // EvolveState gets them also if there is no value
+		en.one.Sequence, en.one.Time = s.Sequence, s.Time
+	}
 	for key, saved := range s.Values {
 		state := State[A]{Status: StatusDeleted, Sequence: saved.Sequence, Time: saved.Time}
 		if !saved.Deleted {

@@ -82,7 +82,10 @@ var table = []row{
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
-	{pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"}},
+	{
+		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
+		tests: []string{"atomicstore"},
+	},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
 	{pkg: "eventsrc/storagetest", imports: []string{".", "eventsrc"}},
 	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/quickjson"}},
