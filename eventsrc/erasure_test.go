@@ -251,6 +251,10 @@ func TestSnapshotsOfEarlierReleasesWithPersonalData(t *testing.T) {
 		require.NoError(t, err)
 		requireStored(t, client, false, "c_v_snapshot-deleted", "c_v_epoch-deleted", "state-deleted")
 
+		lenient := eventsrc.NewView(eventsrc.NewStream(eventsrc.On(client), "c", events), eventsrc.ViewConfig[any, string]{Evolve: nameOf, AllowTruncated: true})
+		_, err = lenient.Refresh(ctx, "deleted")
+		require.NoError(t, err)
+
 		// What replaces deleted events is kept, and its data are not stored again.
 		require.NoError(t, client.TruncateBefore(ctx, "c-cut", 1))
 		now, err := view.Update(ctx, "cut", treat)

@@ -90,8 +90,13 @@ func (v *View[E, A]) replaceSnapshots(ctx context.Context, key string, en *entry
 	return errors.Join(errs...)
 }
 
-// removeUnused removes the snapshots and epochs of a key if the stream has none of their events.
+// removeUnused removes the snapshots and epochs of a key if the stream has none of their events. They can be the only
+// record of a stream that was truncated too far, so those stay, unless they can have personal data.
 func (v *View[E, A]) removeUnused(ctx context.Context, key string) error {
+	page, err := v.stream.storage.ReadPage(ctx, v.stream.name(key), 0, 1)
+	if !errors.Is(err, eventstore.ErrStreamDeleted) && (err != nil || len(page.Events) > 0 && !v.isPersonal) {
+		return err
+	}
 	isUsed := func(s Snapshot) (bool, error) { return v.stream.hasEventOf(ctx, key, s) }
 	return errors.Join(v.remove(ctx, v.names(kindSnapshot, key)[0], isUsed), v.remove(ctx, v.names(kindEpoch, key)[0], isUsed))
 }

@@ -220,8 +220,8 @@ func (v *View[E, A]) load(ctx context.Context, key string, s span[E, A]) (*entry
 
 var errNoSnapshot = errors.New("the view has no snapshot that replaces them")
 
-// loadStored computes an entry from a snapshot, and the events after it. The error is errNoSnapshot
-// if there is none that fits. It then also has the reason why a snapshot could not be used.
+// loadStored computes an entry from a snapshot, and the events after it. The error is errNoSnapshot if there is none that
+// fits. It then also has the reason why a snapshot could not be used.
 func (v *View[E, A]) loadStored(ctx context.Context, key string, s span[E, A], why purpose) (*entry[A], error) {
 	none := errNoSnapshot
 	for en, err := range v.stored(ctx, key, s.Until, why) {
