@@ -50,6 +50,16 @@ func TestKilledServersKeepWhatTheyAcknowledged(t *testing.T) {
 	require.Positive(t, k.parked)
 }
 
+// TestKillsDuringScavengesLoseNothing does the same with a server that scavenges, and so replaces its file, all the time.
+func TestKillsDuringScavengesLoseNothing(t *testing.T) {
+	plan := kills.Make(t, testenv.ByLane(2, 10))
+	k := newKilling(t, plan, scavengingStore)
+	for range plan.Kills {
+		require.NoError(t, k.round(t))
+	}
+	require.NoError(t, k.finish(t))
+}
+
 // TestAServerThatAcknowledgesEarlyIsCaught checks the checker: it has to find out a store that reports commits which it
 // has not done.
 func TestAServerThatAcknowledgesEarlyIsCaught(t *testing.T) {
@@ -69,10 +79,11 @@ func TestAServerThatAcknowledgesEarlyIsCaught(t *testing.T) {
 
 // servedVariable makes the test program run as a server of this kind. Its argument is the folder of the log.
 const (
-	servedVariable = "SERVED"
-	correctStore   = "correct"
-	earlyStore     = "early"
-	smallStore     = "small" // its file cannot grow until the test sends a line
+	servedVariable  = "SERVED"
+	correctStore    = "correct"
+	earlyStore      = "early"
+	scavengingStore = "scavenging"
+	smallStore      = "small" // its file cannot grow until the test sends a line
 )
 
 // serveFolder is the main function of such a server. It prints its address, and ends when its input ends.
@@ -103,6 +114,13 @@ func serveFolder(kind, folder string) error {
 			return commit()
 		}
 		log.commit.Store(&nowAndThen)
+	}
+	if kind == scavengingStore {
+		go func() { // it ends with the process
+			for range time.Tick(5 * time.Millisecond) {
+				s.core.StartScavenge(administrator)
+			}
+		}()
 	}
 	fmt.Println(s.listener.Addr())
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

@@ -18,7 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// smallFile is smaller than a file of bbolt after it has grown six times.
+// smallFile is the size up to which the file of a smallStore can grow.
 const smallFile = 1 << 20
 
 // limitFiles limits the size of all files of this process. A write beyond it fails as on a full disk.

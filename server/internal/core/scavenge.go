@@ -28,7 +28,7 @@ const (
 )
 
 // scavenge is one run. A separate goroutine finds the records that can be removed, and the writer then removes them in
-// small steps.
+// small steps. At the end it compacts the store, and other requests wait for that.
 type scavenge struct {
 	request *Request
 	id      uuid.UUID
@@ -169,7 +169,9 @@ func (w *writer) stepScavenge() {
 			Signal(w.scavenging)
 			return
 		}
-		s.err = err
+		if s.err = err; err == nil { // also if nothing was found, because an earlier run may have ended before this step
+			s.err = w.store.Compact(s.stop)
+		}
 	}
 	w.scavenge = nil
 	w.node.scavenging.Store(nil)

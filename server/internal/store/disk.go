@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 
 	"go.etcd.io/bbolt"
@@ -24,10 +25,17 @@ import (
 //
 // The memory of a Disk does not grow with the log. A start reads only the state and the end of the log.
 type Disk struct {
-	db     *guardedDB
-	file   *diskFile
+	path   string // absolute
 	isNew  bool
-	commit func(*bbolt.Tx) error // replaced by tests, to wait or to fail
+	commit func(*bbolt.Tx) error       // replaced by tests, to wait or to fail
+	rename func(from, to string) error // the same
+	// renamesOpen says that the system can rename open files.
+	renamesOpen bool
+
+	// Compact replaces db and file under this lock. The writer reads them without it.
+	replacing sync.RWMutex
+	db        *guardedDB
+	file      *diskFile
 
 	tip       atomic.Pointer[Tip]
 	scavenged atomic.Int64
@@ -67,13 +75,17 @@ func (d *Disk) Tip() Tip { return *d.tip.Load() }
 func (d *Disk) ScavengedTo() int64 { return d.scavenged.Load() }
 
 // Path returns the path of the file.
-func (d *Disk) Path() string { return d.file.path }
+func (d *Disk) Path() string { return d.path }
 
 // IsNew reports whether OpenDisk has created the file.
 func (d *Disk) IsNew() bool { return d.isNew }
 
 // Missing returns an error that wraps ErrRemoved if the file was removed, replaced or shortened since it was opened.
-func (d *Disk) Missing() error { return d.file.missing() }
+func (d *Disk) Missing() error {
+	d.replacing.RLock()
+	defer d.replacing.RUnlock()
+	return d.file.missing()
+}
 
 // Close implements Store.
 func (d *Disk) Close() error {
@@ -237,7 +249,7 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 	if errors.Is(err, ErrDamaged) {
 		err = d.explained(err)
 	} else {
-		err = fmt.Errorf("write %s: %w", d.db.Path(), err)
+		err = fmt.Errorf("write %s: %w", d.path, err)
 	}
 	if readErr != nil || (id > 0 && reached >= id) {
 		d.fatal = fmt.Errorf("%w: the last write may or may not be stored, and nothing can be written until the store is opened again", err)

@@ -114,8 +114,9 @@ func mapSize(fileSize int64) int {
 	return int(fileSize + mapRoom)
 }
 
-// growth returns by how many bytes a file of this size grows when it is full.
+// growth returns by how many bytes a file of this size grows when it is full. It is a small part, so that a
+// file stays small after Compact.
 func growth(size int64) int {
 	const least, most = 32 << 10, 16 << 20
-	return int(min(max(size, least), most))
+	return int(min(max(size/8, least), most))
 }

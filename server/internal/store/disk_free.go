@@ -6,9 +6,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// bbolt writes the list of all free pages with each commit. After a scavenge of 1 GB that would be 2 MB for each event.
-// So a long list is left out, and written when the store is closed. If the process is killed before that, the next
-// start finds the free pages by reading the page headers of the whole file.
+// bbolt writes the list of all free pages with each commit. Between a scavenge of 1 GB and a Compact that succeeds, that
+// would be 2 MB for each event. So a long list is left out, and written when the store is closed. If the process is
+// killed before that, the next start finds the free pages by reading the page headers of the whole file.
 
 // freeList decides whether a commit leaves out the list of free pages. It is for the writer only.
 type freeList struct {

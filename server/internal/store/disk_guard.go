@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/bbolt"
 )
@@ -20,6 +21,8 @@ type guardedDB struct {
 	pageSize int64 // kept here, because Info of bbolt touches the mapping
 	// begin closes broken after it has set cause. Nothing is sent.
 	broken chan struct{}
+	// sharers is how many backups use the database beside its Disk. See release.
+	sharers atomic.Int32
 
 	gate  sync.Mutex
 	cause error // why the database is broken, nil if it is not
@@ -74,6 +77,14 @@ func (db *guardedDB) commit(tx *bbolt.Tx, do func(*bbolt.Tx) error) error {
 		return err
 	case <-db.broken:
 		return db.cause
+	}
+}
+
+// release ends the use of the database by its Disk or by a backup. The last of them closes it. That happens only to a
+// file that Compact has replaced, so an error does not matter.
+func (db *guardedDB) release() {
+	if db.sharers.Add(-1) < 0 {
+		_ = db.Close()
 	}
 }
 

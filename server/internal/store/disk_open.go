@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -67,7 +68,13 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Disk{db: db, file: file, isNew: isNew, commit: (*bbolt.Tx).Commit, streams: make(map[headName]*stagedStream)}
+	if replaced(path, file.info) {
+		return nil, errors.Join(errInUse(folder), db.Close())
+	}
+	d := &Disk{
+		path: file.path, db: db, file: file, isNew: isNew, commit: (*bbolt.Tx).Commit, rename: os.Rename,
+		renamesOpen: runtime.GOOS != "windows", streams: make(map[headName]*stagedStream),
+	}
 	if size, err := file.freeListSize(db); err == nil {
 		d.free.opened(size)
 	}
@@ -78,7 +85,17 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 		}
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	if _, next, err := d.compactPaths(); err == nil {
+		_ = os.Remove(next) // left by a server that was killed; if it stays, the next Compact reports it
+	}
 	return d, nil
+}
+
+// replaced reports whether a path leads to another file than the one that was opened. A process that waits for the lock
+// of a file gets it when the server has replaced the file with Compact. That server still runs.
+func replaced(path string, opened fs.FileInfo) bool {
+	now, err := os.Stat(path)
+	return err == nil && !os.SameFile(now, opened)
 }
 
 // checkSaved returns an error if a folder has saved copies. It names the newest one.
@@ -150,7 +167,9 @@ func syncFolder(folder string) error {
 	if err != nil {
 		return err
 	}
-	_ = dir.Sync() // not supported by all systems
+	if err := dir.Sync(); errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) { // others mean "not supported"
+		return errors.Join(err, dir.Close())
+	}
 	return dir.Close()
 }
 
@@ -231,7 +250,7 @@ func errInUse(folder string) error {
 func (d *Disk) load() error {
 	var tip Tip
 	err := d.read(func(tx *bbolt.Tx) error {
-		info, err := os.Stat(d.db.Path())
+		info, err := os.Stat(d.path)
 		if err != nil {
 			return err
 		}

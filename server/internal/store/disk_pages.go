@@ -265,10 +265,15 @@ func lockPages(path string) (p *pageFile, unlock func(), err error) {
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, nil, errors.Join(err, f.Close())
 	}
-	return readPages(f, info.Size()), func() {
+	unlock = func() {
 		if db != nil {
 			_ = db.Close()
 		}
 		_ = f.Close()
-	}, nil
+	}
+	if replaced(path, info) {
+		unlock()
+		return nil, nil, bolterrors.ErrTimeout
+	}
+	return readPages(f, info.Size()), unlock, nil
 }

@@ -95,6 +95,8 @@ func (p *page) full() bool { return len(p.found) >= p.limit || p.bytes >= pageBy
 // read runs look in a read transaction. The bytes that look gets are not valid after it has returned.
 func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 	err := catchPanics(func() error {
+		d.replacing.RLock()
+		defer d.replacing.RUnlock()
 		tx, err := d.db.begin(false)
 		if err != nil {
 			return err
@@ -108,11 +110,11 @@ func (d *Disk) read(look func(tx *bbolt.Tx) error) error {
 // explained adds to an error about damage what was done to the file, or else what helps.
 func (d *Disk) explained(err error) error {
 	if errors.Is(err, ErrDamaged) {
-		if missing := d.file.missing(); missing != nil {
+		if missing := d.Missing(); missing != nil {
 			return missing
 		}
 	}
-	return withAdvice(d.file.path, err)
+	return withAdvice(d.path, err)
 }
 
 // firstLimit returns how many records the first transaction reads: all if there are few, judging by their numbers.

@@ -152,6 +152,9 @@ func TestDiskAndMemoryDoTheSame(t *testing.T) {
 							more, err = found.Apply()
 							require.NoError(t, err)
 						}
+						if luck%2 == 0 {
+							require.NoError(t, s.Compact(nil))
+						}
 					}
 					// After a scavenge, readers of an older position see the log as it was at the scavenge.
 					require.Equal(t, everything(t, memory, at, names...), everything(t, disk, at, names...))

@@ -43,3 +43,8 @@ func (d *Disk) Measure() (last func() int64) {
 	}
 	return func() int64 { return size }
 }
+
+// Renaming lets a test do the rename of Compact. With open false, Compact closes the files first, as on Windows.
+func (d *Disk) Renaming(open bool, do func(from, to string) error) {
+	d.renamesOpen, d.rename = d.renamesOpen && open, do
+}

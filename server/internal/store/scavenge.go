@@ -50,6 +50,9 @@ func (m *Memory) Scavenge(drop func(*Record) (bool, error)) (Scavenged, error) {
 	return s, nil
 }
 
+// Compact implements Store. The garbage collector does the work.
+func (m *Memory) Compact(<-chan struct{}) error { return nil }
+
 // ScavengedTo implements Store. The log is the first list that Apply replaces.
 func (m *Memory) ScavengedTo() int64 {
 	_, scavenged := m.log.all()

@@ -114,6 +114,9 @@ type Store interface {
 	// tombstone has to stay, because the head of the stream depends on it. Only one Scavenge may run at a time, in any
 	// goroutine.
 	Scavenge(drop func(*Record) (bool, error)) (Scavenged, error)
+	// Compact gives the room of removed records back, and leaves none of their bytes in a file. It may take as long as
+	// a copy of the log, and gives up when stop is closed. An error loses no record. For the writer only.
+	Compact(stop <-chan struct{}) error
 	// ScavengedTo returns the last Commit that the last applied Scavenge has examined, -1 if there was none. Positions
 	// up to there may have lost their records.
 	ScavengedTo() int64

@@ -1,0 +1,11 @@
+//go:build !unix
+
+package store
+
+import (
+	"io/fs"
+	"os"
+)
+
+// copyOwner does nothing. On these systems, a new file gets its rights from its folder.
+func copyOwner(*os.File, fs.FileInfo) {}
