@@ -9,12 +9,15 @@ import (
 // statements are the SQL statements of a storage. They are the same for both databases. SQLite numbers the arguments in the
 // order of their first use, so each statement begins with $1 and leaves out none.
 type statements struct {
-	create              []string
+	create              []table
 	lock, last, setLast string // of a stream
 	insert, ids, events string
 	truncate, rewrite   string
 	names               string // of the streams
 }
+
+// table is the quoted name of a table, and the statement that creates it.
+type table struct{ name, create string }
 
 func newStatements(d sqlstore.Dialect, name string) statements {
 	bytes := "BYTEA"
@@ -23,9 +26,9 @@ func newStatements(d sqlstore.Dialect, name string) statements {
 	}
 	in := strings.NewReplacer("{streams}", `"`+name+`_streams"`, "{events}", `"`+name+`_events"`, "{bytes}", bytes).Replace
 	return statements{
-		create: []string{
-			in(`CREATE TABLE IF NOT EXISTS {streams} (name TEXT NOT NULL PRIMARY KEY, last BIGINT NOT NULL)`),
-			in(`CREATE TABLE IF NOT EXISTS {events} (
+		create: []table{
+			{in(`{streams}`), in(`CREATE TABLE IF NOT EXISTS {streams} (name TEXT NOT NULL PRIMARY KEY, last BIGINT NOT NULL)`)},
+			{in(`{events}`), in(`CREATE TABLE IF NOT EXISTS {events} (
 	stream   TEXT NOT NULL,
 	number   BIGINT NOT NULL,
 	id       TEXT NOT NULL,
@@ -35,7 +38,7 @@ func newStatements(d sqlstore.Dialect, name string) statements {
 	data     {bytes},
 	metadata {bytes},
 	PRIMARY KEY (stream, number)
-)`),
+)`)},
 		},
 		lock:    in(`INSERT INTO {streams} (name, last) VALUES ($1, -1) ON CONFLICT (name) DO UPDATE SET last = {streams}.last RETURNING last`),
 		last:    in(`SELECT last FROM {streams} WHERE name = $1`),

@@ -103,8 +103,8 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, name string, opts 
 		return s, nil // the user of the database may not be allowed to create tables
 	}
 	err := s.do(ctx, "", func(tx *sql.Tx) error {
-		for _, create := range s.sql.create {
-			if _, err := tx.ExecContext(ctx, create); err != nil {
+		for _, t := range s.sql.create {
+			if err := s.db.CreateTable(ctx, tx, t.name, t.create); err != nil {
 				return err
 			}
 		}

@@ -34,6 +34,7 @@ func (d Dialect) String() string {
 
 // statements are the SQL statements of a store, for its table and dialect.
 type statements struct {
+	quoted        string // the name of the table
 	dialect       Dialect
 	create, probe string
 	clock         string // reads the time of the database
@@ -84,6 +85,7 @@ func (d Dialect) statements(table string) (*statements, error) {
 		}
 		return text
 	}
+	s.quoted = quoted
 	s.create = in(`CREATE TABLE IF NOT EXISTS {table} (
 	name       TEXT NOT NULL PRIMARY KEY,
 	checkpoint TEXT,
@@ -121,8 +123,8 @@ func quote(table string) (string, error) {
 	return `"` + strings.ReplaceAll(table, ".", `"."`) + `"`, nil
 }
 
-// CreateTable creates the table of a store if it does not exist. An existing table is not changed. The table has
-// these columns:
+// CreateTable creates the table of a store if it does not exist. An existing table is not changed. That includes
+// one in a later schema of the search path. The table has these columns:
 //
 //	name       TEXT NOT NULL PRIMARY KEY
 //	checkpoint TEXT                        -- NULL: no checkpoint
@@ -137,7 +139,7 @@ func CreateTable(ctx context.Context, db *sql.DB, d Dialect, table string) error
 	if err := s.checkDialect(ctx); err != nil {
 		return err
 	}
-	_, err = s.exec(ctx, sqltx.IdleLimit, s.create)
+	err = s.tx.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error { return s.tx.CreateTable(ctx, tx, s.quoted, s.create) })
 	if err != nil && s.check(ctx) == nil {
 		return nil // PostgreSQL returns an error if two processes create the table at the same time
 	}

@@ -10,6 +10,12 @@
 // Erase deletes a row. The database may overwrite it on the disk only later: PostgreSQL after a VACUUM, and SQLite when
 // it needs the space, or at once with PRAGMA secure_delete = ON.
 //
+// The table cannot tell an erased key from one that was never there. With a wrong table or database, all personal data look
+// erased.
+//
+// PostgreSQL refuses a person with a zero byte, with invalid UTF-8, or with more than about 2,700 bytes. The error wraps
+// eventstore.ErrArgument.
+//
 // Behind a pooler such as PgBouncer, use the settings that package sqlstore names.
 package sqlkeys
 
@@ -35,8 +41,8 @@ type keys struct {
 
 var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}$`)
 
-// New returns keys in a table. It creates the table if it does not exist. The name of the table has up to 63 letters,
-// digits and underscores, and does not begin with a digit.
+// New returns keys in a table. It creates the table if no schema of the search path has it. The name of the table has up
+// to 63 letters, digits and underscores, and does not begin with a digit.
 func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, table string) (typed.Keys, error) {
 	var bytes, first string
 	switch d {
@@ -57,7 +63,7 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, table string) (typ
 		deleteWith: fmt.Sprintf(`DELETE FROM "%s" WHERE person = %s`, table, first),
 	}
 	create := fmt.Sprintf(`CREATE TABLE IF NOT EXISTS "%s" (person TEXT NOT NULL PRIMARY KEY, secret %s NOT NULL)`, table, bytes)
-	err := k.exec(ctx, create)
+	err := k.db.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error { return k.db.CreateTable(ctx, tx, `"`+table+`"`, create) })
 	if err != nil {
 		if _, _, findErr := k.Find(ctx, ""); findErr == nil {
 			err = nil // PostgreSQL returns an error if two processes create the table at the same time
@@ -87,7 +93,7 @@ func (k *keys) Key(ctx context.Context, person string) (typed.Key, error) {
 // Find implements typed.Keys.
 func (k *keys) Find(ctx context.Context, person string) (key typed.Key, found bool, err error) {
 	var secret []byte
-	err = k.inTx(ctx, func(tx *sql.Tx) error { return tx.QueryRowContext(ctx, k.find, person).Scan(&secret) })
+	err = k.inTx(ctx, person, func(tx *sql.Tx) error { return tx.QueryRowContext(ctx, k.find, person).Scan(&secret) })
 	switch {
 	case errors.Is(err, sql.ErrNoRows):
 		return key, false, nil
@@ -104,15 +110,27 @@ func (k *keys) Erase(ctx context.Context, person string) error {
 	return k.exec(ctx, k.deleteWith, person)
 }
 
-func (k *keys) exec(ctx context.Context, statement string, args ...any) error {
-	return k.inTx(ctx, func(tx *sql.Tx) error {
-		_, err := tx.ExecContext(ctx, statement, args...)
+func (k *keys) exec(ctx context.Context, statement, person string, more ...any) error {
+	return k.inTx(ctx, person, func(tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, statement, append([]any{person}, more...)...)
 		return err
 	})
 }
 
 // inTx calls f in a transaction, because a pooler may send the two steps of a single statement to different connections. It
 // may call f several times.
-func (k *keys) inTx(ctx context.Context, f func(tx *sql.Tx) error) error {
-	return k.db.Do(ctx, sqltx.IdleLimit, f)
+func (k *keys) inTx(ctx context.Context, person string, f func(tx *sql.Tx) error) error {
+	err := k.db.Do(ctx, sqltx.IdleLimit, f)
+	if refuses(err, person) {
+		return fmt.Errorf("sqlkeys: %w: PostgreSQL refuses the id of the person: use a short text in UTF-8 without zero bytes: %w", eventstore.ErrArgument, err)
+	}
+	return err
+}
+
+// refuses reports whether PostgreSQL will never accept a person: the text is not valid, or too long for the index. The
+// second code is also that of an outage, so it counts only for a text that is long enough.
+func refuses(err error, person string) bool {
+	const dataException, limitExceeded, long = "22", "54000", 2000
+	state := sqltx.State(err)
+	return strings.HasPrefix(state, dataException) || state == limitExceeded && len(person) > long
 }

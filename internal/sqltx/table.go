@@ -1,0 +1,30 @@
+package sqltx
+
+import (
+	"context"
+	"database/sql"
+	"strings"
+)
+
+// CreateTable executes the statement create, unless the quoted name already stands for a table. CREATE TABLE IF NOT EXISTS
+// alone looks only into the first schema of the search path, or into the main database of SQLite. An empty table there
+// would hide the one that other programs use.
+func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted, create string) error {
+	exists, err := db.hasTable(ctx, tx, quoted)
+	if err == nil && !exists {
+		_, err = tx.ExecContext(ctx, create)
+	}
+	return err
+}
+
+func (db DB) hasTable(ctx context.Context, tx *sql.Tx, quoted string) (exists bool, err error) {
+	if !db.SQLite {
+		err = tx.QueryRowContext(ctx, `SELECT to_regclass($1::text) IS NOT NULL`, quoted).Scan(&exists)
+		return exists, err
+	}
+	_, err = tx.ExecContext(ctx, `SELECT 1 FROM `+quoted+` LIMIT 0`) // #nosec G202 -- the callers have checked the name
+	if err != nil && strings.Contains(err.Error(), "no such table") {
+		return false, nil
+	}
+	return err == nil, err
+}
