@@ -47,7 +47,7 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 	if time.Now().Before(known.until) {
 		return known.key, !known.gone, nil
 	}
-	k, found, err := c.Find(ctx, person)
+	k, found, err := findStored(ctx, c.Keys, person, id)
 	if err != nil {
 		return k, false, err
 	}

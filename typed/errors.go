@@ -10,6 +10,10 @@ import (
 // ErrUnknownType says that an event type or a Go type is not in the registry.
 var ErrUnknownType = errors.New("unknown event type")
 
+// ErrKeyMissing says that the key of personal data is not in StreamKeys, and was not erased there either. It is the cause
+// in a *KeysError.
+var ErrKeyMissing = errors.New("the key is missing and was not erased")
+
 // errNoTarget says that there is only a link, and no event to decode.
 var errNoTarget = errors.New("the event that the link points to does not exist any more")
 

@@ -26,4 +26,10 @@ func TestStoredDataOfEarlierVersions(t *testing.T) {
 	require.NoError(t, err)
 	events := customerEvents.Personal(typed.StreamKeys(c, "person"))
 	require.Equal(t, []any{registered{Customer: 7, Name: "Ann", Country: "SE"}}, valuesOf(t, events, c, "customers"))
+
+	// What their Erase has stored.
+	_, err = c.AppendOne(t.Context(), "person-7", eventstore.Any, eventstore.EventData{Type: "personal-key-erased"})
+	require.NoError(t, err)
+	require.NoError(t, c.TruncateBefore(t.Context(), "person-7", 1))
+	require.Equal(t, []any{registered{Customer: 7, Country: "SE"}}, valuesOf(t, events, c, "customers"))
 }

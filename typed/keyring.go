@@ -54,7 +54,7 @@ func (l lookup) key(person string) (Key, error) {
 	defer cancel()
 	k, err := l.keys.Key(ctx, person)
 	if err != nil {
-		err = &KeysError{person, err}
+		err = keysError(person, err)
 	}
 	return k, err
 }
@@ -68,10 +68,10 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	if cached, ok := l.keys.(*cachedKeys); ok {
 		k, found, err = cached.findID(ctx, person, id)
 	} else {
-		k, found, err = l.keys.Find(ctx, person)
+		k, found, err = findStored(ctx, l.keys, person, id)
 	}
 	if err != nil {
-		err = &KeysError{person, err}
+		err = keysError(person, err)
 	}
 	return k, found && k.id() == id, err // a new key cannot read data from before the erasure
 }

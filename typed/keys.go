@@ -26,14 +26,39 @@ func NewKey() Key {
 }
 
 // Keys stores a key for each person. Implementations are safe for concurrent use.
+//
+// An error counts as an outage, see KeysError. If a store can never have a key for a person, for example because it cannot
+// store that text, its error wraps eventstore.ErrArgument. Then only the event fails.
 type Keys interface {
 	// Key returns the key of a person. If the person has no key, or it was erased, Key stores a new one. Callers in several
 	// processes that ask at the same time get the same key.
 	Key(ctx context.Context, person string) (Key, error)
 	// Find returns the key of a person. It returns false if there is none, or not any more.
 	Find(ctx context.Context, person string) (k Key, found bool, err error)
-	// Erase deletes the key of a person, so that nobody can read the personal data any more.
+	// Erase deletes the key of a person, so that nobody can read the personal data any more. It returns nil only
+	// if the store has no key of the person afterwards.
 	Erase(ctx context.Context, person string) error
+}
+
+// findStored reads the key of a person from the store, past each cache, to decrypt data of the key with this id. The
+// caller compares the ids.
+func findStored(ctx context.Context, keys Keys, person string, id keyID) (k Key, found bool, err error) {
+	switch keys := keys.(type) {
+	case *cachedKeys:
+		return findStored(ctx, keys.Keys, person, id)
+	case *streamKeys:
+		return keys.findID(ctx, person, id)
+	default:
+		return keys.Find(ctx, person)
+	}
+}
+
+// keysError returns the error of a call of Keys as a *KeysError, unless the person is at fault.
+func keysError(person string, err error) error {
+	if errors.Is(err, eventstore.ErrArgument) {
+		return fmt.Errorf("the person %q cannot have a key: %w", person, err)
+	}
+	return &KeysError{person, err}
 }
 
 // MemoryKeys returns keys in memory, for tests.
@@ -72,7 +97,12 @@ func (m *memoryKeys) Erase(_ context.Context, person string) error {
 // StreamKeys returns keys in streams: the key of the person 7 is the last event of the stream prefix-7. Everybody may
 // read these streams by default, and with them the personal data. If the prefix begins with $, only administrators may.
 //
-// Erase truncates the stream. The server removes the key from the disk with the next scavenge, but not from backups.
+// In a cluster all calls go to the leader, whatever the client prefers, because a follower may not know yet of a key or of
+// its erasure.
+//
+// Erase appends an event and truncates the stream before it. So the stream shows that there was a key, and data whose key
+// was never there give ErrKeyMissing. The key stays in $all and on the disk until a scavenge removes it.
+// docs/typed-events.md says when each version of the server does so.
 func StreamKeys(c *eventstore.Client, prefix string) Keys { return &streamKeys{c, prefix} }
 
 type streamKeys struct {
@@ -87,25 +117,40 @@ const (
 	typeErased = "personal-key-erased"
 )
 
+// atLeader is the option of each call.
+var atLeader = eventstore.RequireLeader(true)
+
 func (s *streamKeys) stream(person string) string { return s.prefix + "-" + person }
 
-// last returns the last event of the stream, or nil if the stream has no events.
-func (s *streamKeys) last(ctx context.Context, person string) (*eventstore.Event, error) {
-	e, err := s.client.LastEvent(ctx, s.stream(person), eventstore.RawLinks())
+// last returns the last event of the stream, or nil if the stream has no events. exists is false if the server does not
+// find the stream.
+func (s *streamKeys) last(ctx context.Context, person string) (last *eventstore.Event, exists bool, err error) {
+	e, err := s.client.LastEvent(ctx, s.stream(person), eventstore.RawLinks(), atLeader)
 	switch {
-	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound):
-		return nil, nil //nolint:nilnil // there is no event and no error
+	case errors.Is(err, eventstore.ErrStreamNotFound):
+		return nil, false, nil
+	case errors.Is(err, eventstore.ErrEventNotFound):
+		return nil, true, nil
 	case err != nil:
-		return nil, err
+		return nil, false, err
 	case e.Event.Type != typeErased && (e.Event.Type != typeKey || len(e.Event.Data) != len(Key{})):
-		return nil, fmt.Errorf("the last event of the stream %q is not a key: use a prefix that no other stream has", s.stream(person))
+		return nil, false, fmt.Errorf("the last event of the stream %q is not a key: use a prefix that no other stream has", s.stream(person))
 	}
-	return e.Event, nil
+	return e.Event, true, nil
+}
+
+// history is last, and also counts a stream that somebody has soft-deleted as one that exists.
+func (s *streamKeys) history(ctx context.Context, person string) (last *eventstore.Event, exists bool, err error) {
+	if last, exists, err = s.last(ctx, person); exists || err != nil {
+		return last, exists, err
+	}
+	m, err := s.client.Metadata(ctx, s.stream(person), atLeader)
+	return nil, m.SoftDeleted(), err
 }
 
 func (s *streamKeys) Key(ctx context.Context, person string) (Key, error) {
 	for {
-		e, err := s.last(ctx, person)
+		e, _, err := s.last(ctx, person)
 		expected := eventstore.NoStream
 		switch {
 		case err != nil:
@@ -116,7 +161,7 @@ func (s *streamKeys) Key(ctx context.Context, person string) (Key, error) {
 			expected = e.Version()
 		}
 		k := NewKey()
-		_, err = s.client.AppendOne(ctx, s.stream(person), expected, eventstore.EventData{Type: typeKey, Data: k[:]})
+		_, err = s.client.AppendOne(ctx, s.stream(person), expected, eventstore.EventData{Type: typeKey, Data: k[:]}, atLeader)
 		if err == nil || !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return k, err
 		}
@@ -125,25 +170,46 @@ func (s *streamKeys) Key(ctx context.Context, person string) (Key, error) {
 }
 
 func (s *streamKeys) Find(ctx context.Context, person string) (k Key, found bool, err error) {
-	e, err := s.last(ctx, person)
+	e, _, err := s.last(ctx, person)
 	if err != nil || e == nil || e.Type != typeKey {
 		return k, false, err
 	}
 	return Key(e.Data), true, nil
 }
 
+// findID is Find with ErrKeyMissing if the stream shows that it never had the key with this id: it does not exist, or its
+// only event is another key.
+func (s *streamKeys) findID(ctx context.Context, person string, id keyID) (k Key, found bool, err error) {
+	e, exists, err := s.history(ctx, person)
+	if err != nil {
+		return k, false, err
+	}
+	if found = e != nil && e.Type == typeKey; found {
+		k = Key(e.Data)
+	}
+	if !exists || found && e.Number == 0 && k.id() != id {
+		return Key{}, false, fmt.Errorf("%w: the stream %q never had it: use the prefix that the writer has used, or copy the streams of the keys to this server",
+			ErrKeyMissing, s.stream(person))
+	}
+	return k, found, nil
+}
+
+// Erase always writes. A leader that was cut off still answers reads for a while, and may not know the newest key. It
+// cannot confirm a write.
 func (s *streamKeys) Erase(ctx context.Context, person string) error {
-	e, err := s.last(ctx, person)
-	if err != nil || e == nil {
+	_, exists, err := s.history(ctx, person)
+	if err != nil {
 		return err
 	}
-	last := e.Number
-	if e.Type == typeKey {
-		w, err := s.client.AppendOne(ctx, s.stream(person), eventstore.Any, eventstore.EventData{Type: typeErased})
-		if err != nil {
+	if !exists { // an append without events checks this, and creates no stream that would make missing keys look erased
+		_, err := s.client.Append(ctx, s.stream(person), eventstore.NoStream, nil, atLeader)
+		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 			return err
 		}
-		last = int64(w.Last)
 	}
-	return s.client.TruncateBefore(ctx, s.stream(person), last)
+	w, err := s.client.AppendOne(ctx, s.stream(person), eventstore.Any, eventstore.EventData{Type: typeErased}, atLeader)
+	if err != nil {
+		return err
+	}
+	return s.client.TruncateBefore(ctx, s.stream(person), int64(w.Last), atLeader)
 }

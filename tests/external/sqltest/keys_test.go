@@ -1,12 +1,15 @@
 package sqltest
 
 import (
+	"crypto/rand"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 	"github.com/goeventstore/eventstore/typed"
 	"github.com/goeventstore/eventstore/typed/sqlkeys"
@@ -65,4 +68,25 @@ func TestKeysRefuseOtherDatabases(t *testing.T) {
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 	_, err = sqlkeys.New(t.Context(), db, sqlstore.SQLite, `k" (`)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
+}
+
+func TestAPersonThatPostgresRefusesIsNoOutage(t *testing.T) {
+	t.Parallel()
+	keys, err := sqlkeys.New(t.Context(), postgres(t).open(t), sqlstore.Postgres, "person_keys")
+	require.NoError(t, err)
+	var long strings.Builder // random, because PostgreSQL compresses it
+	for range 400 {
+		long.WriteString(rand.Text())
+	}
+	for _, person := range []string{"7\x00", "\xff", long.String()} {
+		_, err := keys.Key(t.Context(), person)
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+	}
+	type guest struct {
+		ID   string
+		Name string `personal:"ID"`
+	}
+	err = typed.NewRegistry[any](typed.JSON[guest]("guest")).Personal(keys).Encode(guest{"7\x00", "Ann"})[0].Err()
+	require.ErrorIs(t, err, eventstore.ErrArgument)
+	require.NotErrorIs(t, err, listener.ErrStoreUnavailable)
 }
