@@ -48,7 +48,7 @@ func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, 
 	known, erased := c.known[id], c.erased.Load()
 	c.mu.Unlock()
 	if now := time.Now(); !now.Before(known.until) {
-		k, found, err := c.Find(ctx, person)
+		k, found, err := findStored(ctx, c.Keys, person, id)
 		if err != nil {
 			return k, nil, err
 		}

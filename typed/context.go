@@ -43,7 +43,7 @@ func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}
 	maps.Copy(values.byKey, old.byKey)
 	var err error
-	if values.byKey[key], err = json.Marshal(value); err != nil {
+	if values.byKey[key], err = encodeMetadata(value); err != nil {
 		values.err = fmt.Errorf("encode %q of the metadata as JSON: %w", key, err)
 	} else if err = checkNoRequestKey(key); err != nil {
 		values.err = err

@@ -56,7 +56,7 @@ func (l lookup) key(person string) (Key, error) {
 	defer cancel()
 	k, err := l.keys.Key(ctx, person)
 	if err != nil {
-		err = &KeysError{person, err}
+		err = keysError(person, err)
 	}
 	return k, err
 }
@@ -73,10 +73,10 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		found = expiry != nil
 	} else {
 		expiry = &erasure.Expiry{Until: time.Now()}
-		k, found, err = l.keys.Find(ctx, person)
+		k, found, err = findStored(ctx, l.keys, person, id)
 	}
 	if err != nil {
-		return k, false, &KeysError{person, err}
+		return k, false, keysError(person, err)
 	}
 	if !found || k.id() != id { // a new key cannot read data from before the erasure
 		return k, false, nil
