@@ -101,7 +101,7 @@ func TestAnErasedNameIsNowhere(t *testing.T) {
 			return name
 		}
 		start := func() (keys typed.Keys, use func(event any)) {
-			c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug}))))
+			c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(logs, &slog.HandlerOptions{Level: slog.LevelDebug})))) //nolint:contextcheck // it has that of the test
 			keys = typed.CachedKeys(typed.StreamKeys(c, "person"), time.Minute)
 			cfg := atomicstore.Config[any]{Category: "member", Events: memberEvents.Personal(keys)}
 			view := eventsrc.NewView(eventsrc.NewStream(eventsrc.On(c), "member", cfg.Events), eventsrc.ViewConfig[any, string]{
@@ -112,7 +112,7 @@ func TestAnErasedNameIsNowhere(t *testing.T) {
 			folded, err := atomicstore.NewFolded(c, atomicstore.FoldedConfig[any, string]{Config: cfg, Fold: nameOf, Snapshots: "state", SnapshotEvery: 1})
 			require.NoError(t, err)
 			feedText(t, c, 0, feed.Values(view, nil), index)
-			feedText(t, c, 0, feed.Events(cfg.Events), index)
+			feedText(t, c, 0, feed.Events(cfg.Events), index) //nolint:contextcheck // as above
 			var follower sync.WaitGroup
 			follower.Go(func() {
 				for s, err := range view.Follow(ctx, "7", eventstore.Start) {

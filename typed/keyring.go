@@ -83,7 +83,7 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	}
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
 		trace.AddKey(string(id[:]), expiry, func(ctx context.Context) (bool, error) {
-			_, found, err := lookup{ctx, keys}.find(person, id)
+			_, found, err := lookup{ctx, keys}.find(person, id) //nolint:contextcheck // the lookup has it
 			return found, err
 		})
 	}

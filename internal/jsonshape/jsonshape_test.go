@@ -1,7 +1,6 @@
 package jsonshape
 
 import (
-	"encoding/json"
 	"math/big"
 	"reflect"
 	"testing"
@@ -20,7 +19,7 @@ type (
 		Next  *list
 		Items []list
 	}
-	secret struct{ cents int64 }
+	secret struct{ cents int64 } //nolint:unused // Check must find it
 	fine   struct {
 		recorded
 		ID       uuid.UUID `json:"id"`
@@ -81,9 +80,3 @@ func TestChecksums(t *testing.T) {
 		require.Equal(t, sum, got)
 	}
 }
-
-type hiding struct{ Name, Password string }
-
-func (h hiding) MarshalJSON() ([]byte, error) { return json.Marshal(h.Name) }
-
-func (h *hiding) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &h.Name) }
