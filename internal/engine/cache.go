@@ -52,8 +52,8 @@ type Cache[S State] struct {
 	used     list.List // of *item[S], the last used first
 	bytes    int
 	weight   int
-	oversize *list.Element            // does not count in bytes and weight
-	loading  map[string]chan struct{} // closed when the load of a key has ended; nil while nobody waits for it
+	oversize *list.Element       // does not count in bytes and weight
+	loading  map[string]*loading // the keys that are being read; nil while nobody waits for the read
 }
 
 type item[S State] struct {
@@ -62,6 +62,12 @@ type item[S State] struct {
 	bytes, weight int
 	size
 	timer *time.Timer // removes the item at the expiry of its state; may be nil
+}
+
+// loading is a read for which other callers wait.
+type loading struct {
+	done       chan struct{} // the reader closes it after it has set hasExpired. Nothing is sent
+	hasExpired bool          // the result is of no use to the others
 }
 
 // size is the memory that a state needed when Entry.bytes was at.
@@ -105,8 +111,9 @@ func (c *Cache[S]) watch(it *item[S]) {
 }
 
 // Load calls read with the state of a key. If there is none, only one caller at a time reads, so that the others can begin
-// with its state.
-func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (none S, err error) {
+// with its state. If that state has expired at once, they all read at the same time.
+func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (state S, err error) {
+	var none S
 	for {
 		c.mu.Lock()
 		if c.find(key) != nil {
@@ -118,26 +125,30 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 			break
 		}
 		if other == nil {
-			other = make(chan struct{})
+			other = &loading{done: make(chan struct{})}
 			c.loading[key] = other
 		}
 		c.mu.Unlock()
 		select {
-		case <-other:
+		case <-other.done:
+			if other.hasExpired {
+				return read(c.Get(key))
+			}
 		case <-ctx.Done():
 			return none, fmt.Errorf("wait for other callers: %w", pause.ContextError(ctx, nil))
 		}
 	}
 	if c.loading == nil {
-		c.loading = make(map[string]chan struct{})
+		c.loading = make(map[string]*loading)
 	}
 	c.loading[key] = nil
 	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if done := c.loading[key]; done != nil {
-			close(done)
+		if l := c.loading[key]; l != nil {
+			l.hasExpired = state != none && state.entry().Expiry.IsOver()
+			close(l.done)
 		}
 		delete(c.loading, key)
 	}()
