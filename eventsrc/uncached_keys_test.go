@@ -56,3 +56,17 @@ func TestReadersWithoutCachedKeysDoNotTakeTurns(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+func TestRequestsWithoutCachedKeysShareARead(t *testing.T) {
+	withManyPersons(t, func(t *testing.T, view *eventsrc.View[any, string], _ typed.Keys) {
+		var callers sync.WaitGroup
+		for i := range 10 {
+			callers.Go(func() {
+				if _, err := view.Update(t.Context(), "1", treat, eventsrc.RequestID(strconv.Itoa(i))); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}

@@ -248,6 +248,9 @@ func (t *Turn[S]) Use(m Mark, wasRead bool) error {
 	case m.ID == uuid.Nil:
 		m = t.base
 	}
+	if t.isFirst && wasRead { // otherwise a slow read after Repeated would leave no time for further callers
+		t.began = time.Now()
+	}
 	t.base, t.checked = m, t.checked || wasRead
 	return nil
 }
