@@ -70,3 +70,18 @@ func TestRequestsWithoutCachedKeysShareARead(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+func TestHistoryDoesNotReadAllKeysForEachValue(t *testing.T) {
+	withManyPersons(t, func(t *testing.T, view *eventsrc.View[any, string], keys typed.Keys) {
+		_, err := view.Update(t.Context(), "1", treat)
+		require.NoError(t, err)
+		for s, err := range view.History(t.Context(), "1", eventstore.Start) {
+			require.NoError(t, err)
+			require.Equal(t, s.Sequence < 100, s.Value == "Ann")
+			if s.Sequence == 99 {
+				require.NoError(t, keys.Erase(t.Context(), "99"))
+				time.Sleep(100 * time.Millisecond)
+			}
+		}
+	})
+}

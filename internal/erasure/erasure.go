@@ -55,7 +55,11 @@ type Trace struct {
 	expiry    *Expiry
 	keys      map[string]Find // by the id of the key
 	isPartial bool            // keys lacks those of a value that was computed earlier
+	rest      time.Time       // Renew reads no keys before it
 }
+
+// fewKeys is how many keys without a cache Renew reads at each call.
+const fewKeys = 16
 
 type traceKey struct{}
 
@@ -104,10 +108,17 @@ func (t *Trace) Expiry() *Expiry {
 
 // Renew reports whether what was computed can still be used. After the expiry it reads the keys again, which is cheaper than
 // reading all events. ctx is the result of Begin. If Renew returns false, the trace is empty.
+//
+// Keys without a cache expire at once, and a call for each event would need the square of their number. So after Renew has
+// read many of them, it trusts them for as long as that has taken. The first of them was that old already when it returned.
 func (t *Trace) Renew(ctx context.Context) (bool, error) {
-	if !t.Expiry().IsOver() {
+	t.mu.Lock()
+	expiry, rest := t.expiry, t.rest
+	t.mu.Unlock()
+	if !expiry.IsOver() || time.Now().Before(rest) {
 		return true, nil
 	}
+	began := time.Now()
 	keys, isPartial := t.take()
 	if isPartial {
 		return false, nil
@@ -117,6 +128,11 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 			t.take()
 			return false, err
 		}
+	}
+	if len(keys) > fewKeys && expiry.Erasures == nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.rest = time.Now().Add(time.Since(began))
 	}
 	return true, nil
 }
