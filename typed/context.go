@@ -36,8 +36,8 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 type addMetadata = func(context.Context, []eventstore.EventData) []eventstore.EventData
 
 // WithMetadata returns a context with a value for the metadata of new events, see Registry.MetadataFromContext. It encodes
-// the value as JSON at once. If that fails, or if the key is one under which eventsrc and atomicstore keep the ids of
-// requests, the append of the events returns an error.
+// the value as JSON at once. If that fails, if the value has personal fields, or if the key is one under which eventsrc and
+// atomicstore keep the ids of requests, the append of the events returns an error.
 func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	old, _ := ctx.Value(valuesKey{}).(contextValues)
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}

@@ -39,6 +39,13 @@ func TestMetadataFromContext(t *testing.T) {
 	require.ErrorContains(t, r.EncodeContext(typed.WithMetadata(ctx, "f", t.Log), opened{})[0].Err(), `encode "f"`)
 }
 
+func TestTheContextCannotSetPersonalData(t *testing.T) {
+	ctx := typed.WithMetadata(typed.WithMetadata(t.Context(), "cards", []any{card}), "user", "7")
+	e := accountEvents.MetadataFromContext().EncodeContext(ctx, opened{})[0]
+	require.ErrorContains(t, e.Err(), "the field Card.Holder has personal data")
+	require.Empty(t, e.Metadata)
+}
+
 func TestTheContextCannotSetARequestID(t *testing.T) {
 	for _, key := range []string{"atomicStoreRequest", "eventsrcRequest", "EVENTSRCREQUEST"} {
 		events := accountEvents.MetadataFromContext().EncodeContext(typed.WithMetadata(t.Context(), key, "1"), opened{})

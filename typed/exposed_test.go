@@ -101,6 +101,20 @@ type loud string
 
 func (l loud) MarshalText() ([]byte, error) { return nil, errors.New(string(l)) }
 
+func TestATagThatNamesTwoPersonsIsRefused(t *testing.T) {
+	type customer struct {
+		ID   string `json:"customer"`
+		Name string `personal:"ID"`
+	}
+	type ordered struct {
+		ID string `json:"order"`
+		customer
+	}
+	require.ErrorContains(t, encodeError(ordered{"12", customer{"7", "Ann"}}), "two fields with different persons")
+	roundTrip(t, ordered{"7", customer{"7", "Ann"}})
+	roundTrip(t, ordered{"7", customer{"", "Ann"}})
+}
+
 func TestErrorsHaveNoPersonalData(t *testing.T) {
 	type personal[T any] struct {
 		Person string

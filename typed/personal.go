@@ -2,6 +2,7 @@ package typed
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/json"
@@ -20,7 +21,8 @@ const personalTag = "personal"
 // personalField is a field that is encrypted, with the JSON keys of the two fields.
 type personalField struct {
 	name, key, person string
-	index             []int // as for reflect.Value.FieldByIndex
+	ownPerson         string // like person, but in the struct that declares the field. An outer field can have the same name
+	index             []int  // as for reflect.Value.FieldByIndex
 	embedded          bool
 }
 
@@ -72,7 +74,8 @@ func personalFields(t reflect.Type) (fields []personalField) {
 				if !exists || of == f.Name || jsonKey(f) == "" || jsonKey(person) == "" {
 					wrong(f, fmt.Sprintf("is %q: it must name another field that is in the JSON and says whose data these are", of))
 				}
-				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), index, f.Anonymous})
+				next, _ := in.FieldByName(of)
+				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), jsonKey(next), index, f.Anonymous})
 			}
 			embedded := f.Anonymous && f.Tag.Get("json") == "" && isStruct(f.Type) // its fields are in the same JSON object
 			visit(elementOf(f.Type), index, nested || !embedded)
@@ -177,6 +180,10 @@ func protect(keys keyring, fields []personalField, all map[string]json.RawMessag
 		person := personIn(all[f.person])
 		if person == "" {
 			return nil, fmt.Errorf("the field %s has personal data, and the field that says whose is empty", f.name)
+		}
+		if f.ownPerson != "" && f.ownPerson != f.person && cmp.Or(personIn(all[f.ownPerson]), person) != person {
+			return nil, fmt.Errorf("the tag of the field %s names two fields with different persons, one of them in an embedded struct: "+
+				"rename one, and keep its key with the tag json", f.name)
 		}
 		k, err := keys.key(person)
 		if err != nil {
