@@ -199,6 +199,15 @@ func TestHarmlessDifferencesAreAccepted(t *testing.T) {
 	accepted(t, object)
 }
 
+// If each element were searched from the beginning of the list, this would take many minutes.
+func TestALongListThatIsSortedByItsMethod(t *testing.T) {
+	list := make(sorted, 100_000)
+	for i := range len(list) / 2 {
+		list[i] = i + 1
+	}
+	require.Len(t, accepted(t, list), len(list))
+}
+
 func TestMethodsOfPointersAreCalled(t *testing.T) {
 	amount := accepted(t, *big.NewInt(5000))
 	require.Equal(t, "5000", amount.String())

@@ -228,18 +228,36 @@ func (c *comparison) lostElement(a, b reflect.Value, at place) *LossError {
 		return c.lostEntry(a, b, at)
 	}
 	at.byValue = at.byValue && a.Kind() == reflect.Array
+	list := unordered{Value: b}
 	for i := range a.Len() {
-		if loss := c.lost(a.Index(i), b.Index(i), at); loss != nil && (!at.methods || !c.contains(b, a.Index(i))) {
+		if loss := c.lost(a.Index(i), b.Index(i), at); loss != nil && (!at.methods || !c.contains(&list, a.Index(i))) {
 			return loss.in("[]")
 		}
 	}
 	return nil
 }
 
-// contains reports whether a list has an element at any index. Methods of the program may have sorted the list.
-func (c *comparison) contains(list, element reflect.Value) bool {
+// unordered is a list that methods of the program may have sorted.
+type unordered struct {
+	reflect.Value
+	byJSON map[string]int // where a search begins; nil until the first one
+}
+
+// contains reports whether a list has an element at any index.
+func (c *comparison) contains(list *unordered, element reflect.Value) bool {
+	text := func(v reflect.Value) string {
+		data, _ := json.Marshal(v.Addr().Interface()) // after an error, the search only takes longer
+		return string(data)
+	}
+	if list.byJSON == nil {
+		list.byJSON = make(map[string]int, list.Len())
+		for i := range list.Len() {
+			list.byJSON[text(list.Index(i))] = i
+		}
+	}
+	first := list.byJSON[text(element)]
 	for i := range list.Len() {
-		if c.lost(element, list.Index(i), place{}) == nil {
+		if c.lost(element, list.Index((first+i)%list.Len()), place{}) == nil {
 			return true
 		}
 	}
