@@ -80,6 +80,8 @@ func (c compared) find(a, b reflect.Value) *difference {
 func (c compared) findBehind(a, b reflect.Value) *difference {
 	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big" // zero has no digits, either nil or empty
 	switch {
+	case a.IsNil() && !b.IsNil() && a.Type() == reflect.TypeFor[json.RawMessage]():
+		return &difference{problem: "is nil, and comes back as the text null: add omitempty"}
 	case a.IsNil() != b.IsNil() && !isDigits:
 		return &difference{problem: "is nil only before or only after it is stored: remove omitempty, or use nil for an empty value"}
 	case a.IsNil() && b.IsNil():

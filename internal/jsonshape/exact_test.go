@@ -44,6 +44,8 @@ func TestExact(t *testing.T) {
 		require.ErrorContains(t, afterJSON(t, c), problem)
 	}
 
+	require.ErrorContains(t, afterJSON(t, json.RawMessage(nil)), "add omitempty")
+
 	type ring struct{ next *ring }
 	a, b := new(ring), new(ring)
 	a.next, b.next = a, b
