@@ -63,7 +63,7 @@ func TestValuesReadOnlyTheVersionThatIsNeeded(t *testing.T) {
 	}
 	then, err := reader.At(t.Context(), "7", 70)
 	requireValue(70, then, err)
-	require.Less(t, storage.events.Load(), int64(12))
+	require.EqualValues(t, 10, storage.events.Load())
 
 	_, err = storage.Append(t.Context(), "price-7", eventstore.Any, []eventstore.EventData{{Type: "$other"}})
 	require.NoError(t, err)

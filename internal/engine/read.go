@@ -78,7 +78,7 @@ func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, a
 		}
 		next = first
 	}
-	for page, err := range pagesFrom(ctx, s, stream, page) {
+	for page, err := range pagesFrom(ctx, s, stream, page, span.Until) {
 		if err != nil {
 			return at, err
 		}
@@ -128,7 +128,7 @@ func Events(ctx context.Context, storage Storage, stream string, from int64) ite
 			yield(eventstore.ResolvedEvent{}, err)
 			return
 		}
-		for page, err := range pagesFrom(ctx, storage, stream, first) {
+		for page, err := range pagesFrom(ctx, storage, stream, first, End) {
 			if err != nil {
 				yield(eventstore.ResolvedEvent{}, err)
 				return
@@ -142,11 +142,15 @@ func Events(ctx context.Context, storage Storage, stream string, from int64) ite
 	}
 }
 
-// pagesFrom returns a page and those after it. It reads the next page while the caller works with the current one.
-func pagesFrom(ctx context.Context, storage Storage, stream string, first eventstore.Page) iter.Seq2[eventstore.Page, error] {
+// pagesFrom returns a page and those after it, up to the one with the event until. It reads the next page while the caller works
+// with the current one.
+func pagesFrom(ctx context.Context, storage Storage, stream string, first eventstore.Page, until int64) iter.Seq2[eventstore.Page, error] {
 	return func(yield func(eventstore.Page, error) bool) {
 		page, err := first, error(nil)
 		for count, more := PageSize, true; !page.End && err == nil; {
+			if n := len(page.Events); n > 0 && page.Events[n-1].Original().Number >= until {
+				break
+			}
 			count = min(2*count, eventstore.MaxPageSize)
 			if page.NextCount > 0 {
 				count = min(count, page.NextCount)
