@@ -316,3 +316,11 @@ func (r *Reader) guessProtocol(b []byte) string {
 	}
 	return ""
 }
+
+// malformed returns the error for a message whose fields could not be read. It returns nil if err is nil.
+func malformed(err error, message string) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %s: %w", ErrMalformed, message, err)
+}

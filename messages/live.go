@@ -1,17 +1,19 @@
 package messages
 
+import "github.com/goeventstore/eventstore/internal/wire"
+
 // DecodeAppeared decodes the body of StreamEventAppeared into e.
 func DecodeAppeared(b []byte, names *Names, e *ResolvedEvent) error {
 	*e = ResolvedEvent{}
-	f := fields{rest: b}
-	for f.next() {
-		if f.is(1, text) {
-			if err := e.Decode(f.b, names); err != nil {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		if f.Is(1, wire.Text) {
+			if err := e.Decode(f.Bytes, names); err != nil {
 				return err
 			}
 		}
 	}
-	return f.wrapError("StreamEventAppeared")
+	return malformed(f.Err, "StreamEventAppeared")
 }
 
 // AppendAppeared appends the body of StreamEventAppeared. event and link are encoded records, or nil.

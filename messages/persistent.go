@@ -4,6 +4,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/messages/pb"
+
+	"github.com/goeventstore/eventstore/internal/wire"
 )
 
 // NakAction says what the server does with events that a consumer does not acknowledge.
@@ -32,30 +34,30 @@ func (m *PersistentEvent) Decode(b []byte, names *Names) error {
 	if m.decodeOrdered(b, names) {
 		return nil
 	}
-	f := fields{rest: b}
-	for f.next() {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
 		switch {
-		case f.is(1, text):
-			if err := m.Event.Decode(f.b, names); err != nil {
+		case f.Is(1, wire.Text):
+			if err := m.Event.Decode(f.Bytes, names); err != nil {
 				return err
 			}
-		case f.is(2, varint):
-			m.Retries = int32(f.u)
+		case f.Is(2, wire.Varint):
+			m.Retries = int32(f.Number)
 		}
 	}
 	m.Event.HasPosition, m.Event.Commit, m.Event.Prepare = false, 0, 0 // ResolvedIndexedEvent has no such fields
-	return f.wrapError("PersistentSubscriptionStreamEventAppeared")
+	return malformed(f.Err, "PersistentSubscriptionStreamEventAppeared")
 }
 
 // decodeOrdered is like EventRecord.decodeOrdered.
 func (m *PersistentEvent) decodeOrdered(b []byte, names *Names) bool {
-	event, rest, ok := cutField(b, 1<<3|text)
+	event, rest, ok := wire.CutField(b, 1<<3|wire.Text)
 	if !ok || !m.Event.decodeOrdered(event, names) || m.Event.HasPosition {
 		return false
 	}
-	if startsWith(rest, 2<<3|varint) {
+	if wire.StartsWith(rest, 2<<3|wire.Varint) {
 		var v uint64
-		v, rest = readNumber(rest)
+		v, rest = wire.ReadNumber(rest)
 		m.Retries = int32(v)
 	}
 	return len(rest) == 0
@@ -64,7 +66,7 @@ func (m *PersistentEvent) decodeOrdered(b []byte, names *Names) bool {
 // AppendPersistentEvent appends the body of PersistentSubscriptionStreamEventAppeared. event and link are encoded
 // records, or nil.
 func AppendPersistentEvent(b []byte, event, link []byte, retries int32) []byte {
-	return appendInt(AppendIndexed(b, 1, event, link), 2, int64(retries))
+	return wire.AppendInt(AppendIndexed(b, 1, event, link), 2, int64(retries))
 }
 
 // PersistentAck acknowledges events. The server does not reply.
@@ -78,26 +80,26 @@ func (*PersistentAck) Command() Command { return PersistentSubscriptionAckEvents
 
 // AppendTo implements Request.
 func (m *PersistentAck) AppendTo(b []byte) ([]byte, error) {
-	return appendIDs(appendString(b, 1, m.Subscription), m.IDs), nil
+	return appendIDs(wire.AppendString(b, 1, m.Subscription), m.IDs), nil
 }
 
 // Decode decodes a request into m, and reuses the memory of m.IDs.
 func (m *PersistentAck) Decode(b []byte, names *Names) error {
 	*m = PersistentAck{IDs: m.IDs[:0]}
-	f := fields{rest: b}
-	for f.next() {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
 		switch {
-		case f.is(1, text):
-			m.Subscription = names.String(f.b)
-		case f.is(2, text):
-			id, err := ParseGUID(f.b)
+		case f.Is(1, wire.Text):
+			m.Subscription = names.String(f.Bytes)
+		case f.Is(2, wire.Text):
+			id, err := ParseGUID(f.Bytes)
 			if err != nil {
 				return err
 			}
 			m.IDs = append(m.IDs, id)
 		}
 	}
-	return f.wrapError("PersistentSubscriptionAckEvents")
+	return malformed(f.Err, "PersistentSubscriptionAckEvents")
 }
 
 // PersistentNak says that events are not acknowledged. The server does not reply.
@@ -113,39 +115,39 @@ func (*PersistentNak) Command() Command { return PersistentSubscriptionNakEvents
 
 // AppendTo implements Request.
 func (m *PersistentNak) AppendTo(b []byte) ([]byte, error) {
-	b = appendIDs(appendString(b, 1, m.Subscription), m.IDs)
+	b = appendIDs(wire.AppendString(b, 1, m.Subscription), m.IDs)
 	if m.Message != "" {
-		b = appendString(b, 3, m.Message)
+		b = wire.AppendString(b, 3, m.Message)
 	}
-	return appendInt(b, 4, int64(m.Action)), nil
+	return wire.AppendInt(b, 4, int64(m.Action)), nil
 }
 
 // Decode decodes a request into m, and reuses the memory of m.IDs.
 func (m *PersistentNak) Decode(b []byte, names *Names) error {
 	*m = PersistentNak{IDs: m.IDs[:0]}
-	f := fields{rest: b}
-	for f.next() {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
 		switch {
-		case f.is(1, text):
-			m.Subscription = names.String(f.b)
-		case f.is(2, text):
-			id, err := ParseGUID(f.b)
+		case f.Is(1, wire.Text):
+			m.Subscription = names.String(f.Bytes)
+		case f.Is(2, wire.Text):
+			id, err := ParseGUID(f.Bytes)
 			if err != nil {
 				return err
 			}
 			m.IDs = append(m.IDs, id)
-		case f.is(3, text):
-			m.Message = string(f.b)
-		case f.is(4, varint):
-			m.Action = NakAction(f.u)
+		case f.Is(3, wire.Text):
+			m.Message = string(f.Bytes)
+		case f.Is(4, wire.Varint):
+			m.Action = NakAction(f.Number)
 		}
 	}
-	return f.wrapError("PersistentSubscriptionNakEvents")
+	return malformed(f.Err, "PersistentSubscriptionNakEvents")
 }
 
 func appendIDs(b []byte, ids []uuid.UUID) []byte {
 	for _, id := range ids {
-		b = AppendGUID(append(b, tag(2, text), 16), id)
+		b = AppendGUID(append(b, wire.Tag(2, wire.Text), 16), id)
 	}
 	return b
 }

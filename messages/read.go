@@ -1,6 +1,10 @@
 package messages
 
-import "google.golang.org/protobuf/encoding/protowire"
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/wire"
+)
 
 // StreamRead requests a page of a stream, with ReadStreamEventsForward or ReadStreamEventsBackward.
 type StreamRead struct {
@@ -22,32 +26,32 @@ func (m *StreamRead) Command() Command {
 
 // AppendTo implements Request.
 func (m *StreamRead) AppendTo(b []byte) ([]byte, error) {
-	b = appendString(b, 1, m.Stream)
-	b = appendInt(b, 2, m.From)
-	b = appendInt(b, 3, int64(m.Count))
-	b = appendBool(b, 4, m.ResolveLinks)
-	return appendBool(b, 5, m.RequireLeader), nil
+	b = wire.AppendString(b, 1, m.Stream)
+	b = wire.AppendInt(b, 2, m.From)
+	b = wire.AppendInt(b, 3, int64(m.Count))
+	b = wire.AppendBool(b, 4, m.ResolveLinks)
+	return wire.AppendBool(b, 5, m.RequireLeader), nil
 }
 
 // Decode decodes a request into m. The caller sets Backward according to the command.
 func (m *StreamRead) Decode(b []byte, names *Names) error {
 	*m = StreamRead{Backward: m.Backward}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
-			m.Stream = names.String(f.b)
-		case 2<<3 | varint:
-			m.From = int64(f.u)
-		case 3<<3 | varint:
-			m.Count = int32(f.u)
-		case 4<<3 | varint:
-			m.ResolveLinks = protowire.DecodeBool(f.u)
-		case 5<<3 | varint:
-			m.RequireLeader = protowire.DecodeBool(f.u)
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			m.Stream = names.String(f.Bytes)
+		case 2<<3 | wire.Varint:
+			m.From = int64(f.Number)
+		case 3<<3 | wire.Varint:
+			m.Count = int32(f.Number)
+		case 4<<3 | wire.Varint:
+			m.ResolveLinks = protowire.DecodeBool(f.Number)
+		case 5<<3 | wire.Varint:
+			m.RequireLeader = protowire.DecodeBool(f.Number)
 		}
 	}
-	return f.wrapError("ReadStreamEvents")
+	return malformed(f.Err, "ReadStreamEvents")
 }
 
 // StreamPage is the reply to a StreamRead. Decode only counts the events. Each and Events decode them, and return the
@@ -68,27 +72,27 @@ type StreamPage struct {
 // Decode decodes a page. m refers to the memory of body.
 func (m *StreamPage) Decode(body []byte) error {
 	*m = StreamPage{body: body, record: m.record}
-	f := fields{rest: body}
-	m.Count, f.rest = countFields(body, 1<<3|text)
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
+	f := wire.Fields{Rest: body}
+	m.Count, f.Rest = wire.CountFields(body, 1<<3|wire.Text)
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
 			m.Count++
-		case 2<<3 | varint:
-			m.Result = ReadStreamResult(f.u)
-		case 3<<3 | varint:
-			m.Next = int64(f.u)
-		case 4<<3 | varint:
-			m.Last = int64(f.u)
-		case 5<<3 | varint:
-			m.EndOfStream = protowire.DecodeBool(f.u)
-		case 6<<3 | varint:
-			m.LastCommit = int64(f.u)
-		case 7<<3 | text:
-			m.Error = string(f.b)
+		case 2<<3 | wire.Varint:
+			m.Result = ReadStreamResult(f.Number)
+		case 3<<3 | wire.Varint:
+			m.Next = int64(f.Number)
+		case 4<<3 | wire.Varint:
+			m.Last = int64(f.Number)
+		case 5<<3 | wire.Varint:
+			m.EndOfStream = protowire.DecodeBool(f.Number)
+		case 6<<3 | wire.Varint:
+			m.LastCommit = int64(f.Number)
+		case 7<<3 | wire.Text:
+			m.Error = string(f.Bytes)
 		}
 	}
-	return f.wrapError("ReadStreamEventsCompleted")
+	return malformed(f.Err, "ReadStreamEventsCompleted")
 }
 
 // Each calls yield with each event, until it returns false. The record is reused for the next event. Its slices refer
@@ -99,7 +103,7 @@ func (m *StreamPage) Each(names *Names, yield func(*ResolvedEvent) bool) error {
 
 // Events returns an iterator over the events of the page.
 func (m *StreamPage) Events() Events {
-	return Events{rest: m.body, key: 1<<3 | text, message: "ReadStreamEventsCompleted"}
+	return Events{rest: m.body, key: 1<<3 | wire.Text, message: "ReadStreamEventsCompleted"}
 }
 
 // Events iterates over the events of a page. The zero value has no events.
@@ -113,14 +117,14 @@ type Events struct {
 // and on an error.
 func (p *Events) Next(e *ResolvedEvent, names *Names) (bool, error) {
 	for {
-		event, rest, ok := cutField(p.rest, p.key)
+		event, rest, ok := wire.CutField(p.rest, p.key)
 		if !ok {
-			f := fields{rest: p.rest}
-			if !f.next() {
-				return false, f.wrapError(p.message)
+			f := wire.Fields{Rest: p.rest}
+			if !f.Next() {
+				return false, malformed(f.Err, p.message)
 			}
-			if rest = f.rest; f.key == uint64(p.key) {
-				event, ok = f.b, true
+			if rest = f.Rest; f.Key == uint64(p.key) {
+				event, ok = f.Bytes, true
 			}
 		}
 		if p.rest = rest; ok {
@@ -148,12 +152,12 @@ func (p Events) each(record **ResolvedEvent, names *Names, yield func(*ResolvedE
 // AppendTo appends the fields after the events. The caller has appended the events before, with AppendIndexed as field
 // 1. The error text is written even if it is empty, as real servers do.
 func (m *StreamPage) AppendTo(b []byte) []byte {
-	b = appendInt(b, 2, int64(m.Result))
-	b = appendInt(b, 3, m.Next)
-	b = appendInt(b, 4, m.Last)
-	b = appendBool(b, 5, m.EndOfStream)
-	b = appendInt(b, 6, m.LastCommit)
-	return appendString(b, 7, m.Error)
+	b = wire.AppendInt(b, 2, int64(m.Result))
+	b = wire.AppendInt(b, 3, m.Next)
+	b = wire.AppendInt(b, 4, m.Last)
+	b = wire.AppendBool(b, 5, m.EndOfStream)
+	b = wire.AppendInt(b, 6, m.LastCommit)
+	return wire.AppendString(b, 7, m.Error)
 }
 
 // EventRead requests one event, with ReadEvent.
@@ -169,29 +173,29 @@ func (*EventRead) Command() Command { return ReadEvent }
 
 // AppendTo implements Request.
 func (m *EventRead) AppendTo(b []byte) ([]byte, error) {
-	b = appendString(b, 1, m.Stream)
-	b = appendInt(b, 2, m.Number)
-	b = appendBool(b, 3, m.ResolveLinks)
-	return appendBool(b, 4, m.RequireLeader), nil
+	b = wire.AppendString(b, 1, m.Stream)
+	b = wire.AppendInt(b, 2, m.Number)
+	b = wire.AppendBool(b, 3, m.ResolveLinks)
+	return wire.AppendBool(b, 4, m.RequireLeader), nil
 }
 
 // Decode decodes a request into m.
 func (m *EventRead) Decode(b []byte, names *Names) error {
 	*m = EventRead{}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
-			m.Stream = names.String(f.b)
-		case 2<<3 | varint:
-			m.Number = int64(f.u)
-		case 3<<3 | varint:
-			m.ResolveLinks = protowire.DecodeBool(f.u)
-		case 4<<3 | varint:
-			m.RequireLeader = protowire.DecodeBool(f.u)
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			m.Stream = names.String(f.Bytes)
+		case 2<<3 | wire.Varint:
+			m.Number = int64(f.Number)
+		case 3<<3 | wire.Varint:
+			m.ResolveLinks = protowire.DecodeBool(f.Number)
+		case 4<<3 | wire.Varint:
+			m.RequireLeader = protowire.DecodeBool(f.Number)
 		}
 	}
-	return f.wrapError("ReadEvent")
+	return malformed(f.Err, "ReadEvent")
 }
 
 // EventReadCompleted is the reply to an EventRead. After a failure, the event is empty. It is also empty, with HasEvent
@@ -205,29 +209,29 @@ type EventReadCompleted struct {
 // Decode decodes a reply into m.
 func (m *EventReadCompleted) Decode(b []byte, names *Names) error {
 	*m = EventReadCompleted{}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | varint:
-			m.Result = ReadEventResult(f.u)
-		case 2<<3 | text:
-			if err := m.Event.Decode(f.b, names); err != nil {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Varint:
+			m.Result = ReadEventResult(f.Number)
+		case 2<<3 | wire.Text:
+			if err := m.Event.Decode(f.Bytes, names); err != nil {
 				return err
 			}
-		case 3<<3 | text:
-			m.Error = string(f.b)
+		case 3<<3 | wire.Text:
+			m.Error = string(f.Bytes)
 		}
 	}
-	return f.wrapError("ReadEventCompleted")
+	return malformed(f.Err, "ReadEventCompleted")
 }
 
 // AppendEventRead appends the reply to an EventRead. event and link are encoded records, or nil. An empty errText is
 // left out.
 func AppendEventRead(b []byte, result ReadEventResult, event, link []byte, errText string) []byte {
-	b = appendInt(b, 1, int64(result))
+	b = wire.AppendInt(b, 1, int64(result))
 	b = AppendIndexed(b, 2, event, link)
 	if errText != "" {
-		b = appendString(b, 3, errText)
+		b = wire.AppendString(b, 3, errText)
 	}
 	return b
 }

@@ -1,6 +1,10 @@
 package messages
 
-import "google.golang.org/protobuf/encoding/protowire"
+import (
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/wire"
+)
 
 // AllRead requests a page of all streams, with ReadAllEventsForward or ReadAllEventsBackward.
 type AllRead struct {
@@ -21,32 +25,32 @@ func (m *AllRead) Command() Command {
 
 // AppendTo implements Request.
 func (m *AllRead) AppendTo(b []byte) ([]byte, error) {
-	b = appendInt(b, 1, m.Commit)
-	b = appendInt(b, 2, m.Prepare)
-	b = appendInt(b, 3, int64(m.Count))
-	b = appendBool(b, 4, m.ResolveLinks)
-	return appendBool(b, 5, m.RequireLeader), nil
+	b = wire.AppendInt(b, 1, m.Commit)
+	b = wire.AppendInt(b, 2, m.Prepare)
+	b = wire.AppendInt(b, 3, int64(m.Count))
+	b = wire.AppendBool(b, 4, m.ResolveLinks)
+	return wire.AppendBool(b, 5, m.RequireLeader), nil
 }
 
 // Decode decodes a request into m. The caller sets Backward according to the command.
 func (m *AllRead) Decode(b []byte) error {
 	*m = AllRead{Backward: m.Backward}
-	f := fields{rest: b}
-	for f.next() {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
 		switch {
-		case f.is(1, varint):
-			m.Commit = int64(f.u)
-		case f.is(2, varint):
-			m.Prepare = int64(f.u)
-		case f.is(3, varint):
-			m.Count = int32(f.u)
-		case f.is(4, varint):
-			m.ResolveLinks = protowire.DecodeBool(f.u)
-		case f.is(5, varint):
-			m.RequireLeader = protowire.DecodeBool(f.u)
+		case f.Is(1, wire.Varint):
+			m.Commit = int64(f.Number)
+		case f.Is(2, wire.Varint):
+			m.Prepare = int64(f.Number)
+		case f.Is(3, wire.Varint):
+			m.Count = int32(f.Number)
+		case f.Is(4, wire.Varint):
+			m.ResolveLinks = protowire.DecodeBool(f.Number)
+		case f.Is(5, wire.Varint):
+			m.RequireLeader = protowire.DecodeBool(f.Number)
 		}
 	}
-	return f.wrapError("ReadAllEvents")
+	return malformed(f.Err, "ReadAllEvents")
 }
 
 // AllPage is the reply to an AllRead or a FilteredReadAllEvents. Like StreamPage, it decodes the events later. An empty
@@ -68,32 +72,32 @@ type AllPage struct {
 // Decode decodes a page. m refers to the memory of body.
 func (m *AllPage) Decode(body []byte) error {
 	*m = AllPage{body: body, record: m.record, Filtered: m.Filtered}
-	f := fields{rest: body}
+	f := wire.Fields{Rest: body}
 	result := protowire.Number(6)
 	if m.Filtered {
 		result = 7
 	}
-	for f.next() {
+	for f.Next() {
 		switch {
-		case f.is(1, varint):
-			m.Commit = int64(f.u)
-		case f.is(2, varint):
-			m.Prepare = int64(f.u)
-		case f.is(3, text):
+		case f.Is(1, wire.Varint):
+			m.Commit = int64(f.Number)
+		case f.Is(2, wire.Varint):
+			m.Prepare = int64(f.Number)
+		case f.Is(3, wire.Text):
 			m.Count++
-		case f.is(4, varint):
-			m.NextCommit = int64(f.u)
-		case f.is(5, varint):
-			m.NextPrepare = int64(f.u)
-		case f.is(result, varint):
-			m.Result = ReadAllResult(f.u)
-		case f.is(result+1, text):
-			m.Error = string(f.b)
-		case m.Filtered && f.is(6, varint):
-			m.EndOfStream = protowire.DecodeBool(f.u)
+		case f.Is(4, wire.Varint):
+			m.NextCommit = int64(f.Number)
+		case f.Is(5, wire.Varint):
+			m.NextPrepare = int64(f.Number)
+		case f.Is(result, wire.Varint):
+			m.Result = ReadAllResult(f.Number)
+		case f.Is(result+1, wire.Text):
+			m.Error = string(f.Bytes)
+		case m.Filtered && f.Is(6, wire.Varint):
+			m.EndOfStream = protowire.DecodeBool(f.Number)
 		}
 	}
-	return f.wrapError("ReadAllEventsCompleted")
+	return malformed(f.Err, "ReadAllEventsCompleted")
 }
 
 // Each calls yield with each event, like StreamPage.Each.
@@ -103,25 +107,25 @@ func (m *AllPage) Each(names *Names, yield func(*ResolvedEvent) bool) error {
 
 // Events returns an iterator over the events of the page.
 func (m *AllPage) Events() Events {
-	return Events{rest: m.body, key: 3<<3 | text, message: "ReadAllEventsCompleted"}
+	return Events{rest: m.body, key: 3<<3 | wire.Text, message: "ReadAllEventsCompleted"}
 }
 
 // AppendHead appends the fields before the events. The caller then appends the events, with AppendResolved as field 3.
 func (m *AllPage) AppendHead(b []byte) []byte {
-	b = appendInt(b, 1, m.Commit)
-	return appendInt(b, 2, m.Prepare)
+	b = wire.AppendInt(b, 1, m.Commit)
+	return wire.AppendInt(b, 2, m.Prepare)
 }
 
 // AppendTo appends the fields after the events. It leaves out the result if it is a success, and the error text if it
 // is empty, as real servers do.
 func (m *AllPage) AppendTo(b []byte) []byte {
-	b = appendInt(b, 4, m.NextCommit)
-	b = appendInt(b, 5, m.NextPrepare)
+	b = wire.AppendInt(b, 4, m.NextCommit)
+	b = wire.AppendInt(b, 5, m.NextPrepare)
 	if m.Result != ReadAllSuccess {
-		b = appendInt(b, 6, int64(m.Result))
+		b = wire.AppendInt(b, 6, int64(m.Result))
 	}
 	if m.Error != "" {
-		b = appendString(b, 7, m.Error)
+		b = wire.AppendString(b, 7, m.Error)
 	}
 	return b
 }

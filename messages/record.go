@@ -5,6 +5,8 @@ import (
 
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/wire"
 )
 
 // EventRecord is a stored event. After Decode, Data and Metadata refer to the decoded bytes.
@@ -47,16 +49,16 @@ func (e *EventRecord) CreatedTime() time.Time {
 
 // AppendTo appends the encoded record with all fields, as real servers do.
 func (e *EventRecord) AppendTo(b []byte) []byte {
-	b = appendString(b, 1, e.Stream)
-	b = appendInt(b, 2, e.Number)
-	b = AppendGUID(append(b, tag(3, text), 16), e.ID)
-	b = appendString(b, 4, e.Type)
-	b = appendInt(b, 5, int64(e.ContentType))
-	b = appendInt(b, 6, int64(e.MetadataType))
-	b = appendBytes(b, 7, e.Data)
-	b = appendBytes(b, 8, e.Metadata)
-	b = appendInt(b, 9, e.Created)
-	return appendInt(b, 10, e.CreatedEpoch)
+	b = wire.AppendString(b, 1, e.Stream)
+	b = wire.AppendInt(b, 2, e.Number)
+	b = AppendGUID(append(b, wire.Tag(3, wire.Text), 16), e.ID)
+	b = wire.AppendString(b, 4, e.Type)
+	b = wire.AppendInt(b, 5, int64(e.ContentType))
+	b = wire.AppendInt(b, 6, int64(e.MetadataType))
+	b = wire.AppendBytes(b, 7, e.Data)
+	b = wire.AppendBytes(b, 8, e.Metadata)
+	b = wire.AppendInt(b, 9, e.Created)
+	return wire.AppendInt(b, 10, e.CreatedEpoch)
 }
 
 // Decode decodes a record into e. It does not change the fields of e that are missing in b.
@@ -64,36 +66,36 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 	if e.decodeOrdered(b, names) {
 		return nil
 	}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
-			e.Stream = names.String(f.b)
-		case 2<<3 | varint:
-			e.Number = int64(f.u)
-		case 3<<3 | text:
-			id, err := ParseGUID(f.b)
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			e.Stream = names.String(f.Bytes)
+		case 2<<3 | wire.Varint:
+			e.Number = int64(f.Number)
+		case 3<<3 | wire.Text:
+			id, err := ParseGUID(f.Bytes)
 			if err != nil {
 				return err
 			}
 			e.ID = id
-		case 4<<3 | text:
-			e.Type = names.String(f.b)
-		case 5<<3 | varint:
-			e.ContentType = int32(f.u)
-		case 6<<3 | varint:
-			e.MetadataType = int32(f.u)
-		case 7<<3 | text:
-			e.Data = f.b[:len(f.b):len(f.b)]
-		case 8<<3 | text:
-			e.Metadata = f.b[:len(f.b):len(f.b)]
-		case 9<<3 | varint:
-			e.Created = int64(f.u)
-		case 10<<3 | varint:
-			e.CreatedEpoch = int64(f.u)
+		case 4<<3 | wire.Text:
+			e.Type = names.String(f.Bytes)
+		case 5<<3 | wire.Varint:
+			e.ContentType = int32(f.Number)
+		case 6<<3 | wire.Varint:
+			e.MetadataType = int32(f.Number)
+		case 7<<3 | wire.Text:
+			e.Data = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+		case 8<<3 | wire.Text:
+			e.Metadata = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+		case 9<<3 | wire.Varint:
+			e.Created = int64(f.Number)
+		case 10<<3 | wire.Varint:
+			e.CreatedEpoch = int64(f.Number)
 		}
 	}
-	return f.wrapError("EventRecord")
+	return malformed(f.Err, "EventRecord")
 }
 
 // decodeOrdered decodes a record that has each field at most once, ordered by number, as servers write it. That is
@@ -101,42 +103,42 @@ func (e *EventRecord) Decode(b []byte, names *Names) error {
 // the general way, since some fields may be set.
 func (e *EventRecord) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
-	if field, rest, ok := cutField(b, 1<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
 		e.Stream, b = names.String(field), rest
 	}
-	if startsWith(b, 2<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 2<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		e.Number = int64(v)
 	}
-	if startsWith(b, 3<<3|text) {
+	if wire.StartsWith(b, 3<<3|wire.Text) {
 		if len(b) < 2+16 || b[1] != 16 {
 			return false
 		}
 		e.ID, b = parseGUID(b[2:2+16]), b[2+16:]
 	}
-	if field, rest, ok := cutField(b, 4<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 4<<3|wire.Text); ok {
 		e.Type, b = names.String(field), rest
 	}
-	if startsWith(b, 5<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 5<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		e.ContentType = int32(v)
 	}
-	if startsWith(b, 6<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 6<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		e.MetadataType = int32(v)
 	}
-	if field, rest, ok := cutField(b, 7<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 7<<3|wire.Text); ok {
 		e.Data, b = field[:len(field):len(field)], rest
 	}
-	if field, rest, ok := cutField(b, 8<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 8<<3|wire.Text); ok {
 		e.Metadata, b = field[:len(field):len(field)], rest
 	}
-	if startsWith(b, 9<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 9<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		e.Created = int64(v)
 	}
-	if startsWith(b, 10<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 10<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		e.CreatedEpoch = int64(v)
 	}
 	return len(b) == 0
@@ -166,49 +168,49 @@ func (r *ResolvedEvent) Decode(b []byte, names *Names) error {
 	if r.decodeOrdered(b, names) {
 		return nil
 	}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
 			r.HasEvent = true
-			if err := r.Event.Decode(f.b, names); err != nil {
+			if err := r.Event.Decode(f.Bytes, names); err != nil {
 				return err
 			}
-		case 2<<3 | text:
+		case 2<<3 | wire.Text:
 			r.HasLink = true
-			if err := r.Link.Decode(f.b, names); err != nil {
+			if err := r.Link.Decode(f.Bytes, names); err != nil {
 				return err
 			}
-		case 3<<3 | varint:
+		case 3<<3 | wire.Varint:
 			r.HasPosition = true
-			r.Commit = int64(f.u)
-		case 4<<3 | varint:
+			r.Commit = int64(f.Number)
+		case 4<<3 | wire.Varint:
 			r.HasPosition = true
-			r.Prepare = int64(f.u)
+			r.Prepare = int64(f.Number)
 		}
 	}
-	return f.wrapError("ResolvedEvent")
+	return malformed(f.Err, "ResolvedEvent")
 }
 
 // decodeOrdered is like EventRecord.decodeOrdered.
 func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 	var v uint64
-	if field, rest, ok := cutField(b, 1<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 1<<3|wire.Text); ok {
 		if r.HasEvent, b = true, rest; !r.Event.decodeOrdered(field, names) {
 			return false
 		}
 	}
-	if field, rest, ok := cutField(b, 2<<3|text); ok {
+	if field, rest, ok := wire.CutField(b, 2<<3|wire.Text); ok {
 		if r.HasLink, b = true, rest; !r.Link.decodeOrdered(field, names) {
 			return false
 		}
 	}
-	if startsWith(b, 3<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 3<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		r.HasPosition, r.Commit = true, int64(v)
 	}
-	if startsWith(b, 4<<3|varint) {
-		v, b = readNumber(b)
+	if wire.StartsWith(b, 4<<3|wire.Varint) {
+		v, b = wire.ReadNumber(b)
 		r.HasPosition, r.Prepare = true, int64(v)
 	}
 	return len(b) == 0
@@ -219,35 +221,35 @@ func (r *ResolvedEvent) decodeOrdered(b []byte, names *Names) bool {
 func AppendIndexed(b []byte, num protowire.Number, event, link []byte) []byte {
 	size := 0
 	if event != nil {
-		size += sizeText(len(event))
+		size += wire.SizeText(len(event))
 	}
 	if link != nil {
-		size += sizeText(len(link))
+		size += wire.SizeText(len(link))
 	}
-	return appendRecords(appendHead(b, num, size), event, link)
+	return appendRecords(wire.AppendHead(b, num, size), event, link)
 }
 
 // AppendResolved appends a ResolvedEvent with its position as the field num. event and link are encoded records, or
 // nil.
 func AppendResolved(b []byte, num protowire.Number, event, link []byte, commit, prepare int64) []byte {
-	size := sizeInt(commit) + sizeInt(prepare)
+	size := wire.SizeInt(commit) + wire.SizeInt(prepare)
 	if event != nil {
-		size += sizeText(len(event))
+		size += wire.SizeText(len(event))
 	}
 	if link != nil {
-		size += sizeText(len(link))
+		size += wire.SizeText(len(link))
 	}
-	b = appendRecords(appendHead(b, num, size), event, link)
-	b = appendInt(b, 3, commit)
-	return appendInt(b, 4, prepare)
+	b = appendRecords(wire.AppendHead(b, num, size), event, link)
+	b = wire.AppendInt(b, 3, commit)
+	return wire.AppendInt(b, 4, prepare)
 }
 
 func appendRecords(b, event, link []byte) []byte {
 	if event != nil {
-		b = appendBytes(b, 1, event)
+		b = wire.AppendBytes(b, 1, event)
 	}
 	if link != nil {
-		b = appendBytes(b, 2, link)
+		b = wire.AppendBytes(b, 2, link)
 	}
 	return b
 }

@@ -3,6 +3,8 @@ package messages
 import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/wire"
 )
 
 // NewEvent is an event to write. After Decode, Data and Metadata refer to the decoded bytes.
@@ -16,9 +18,9 @@ type NewEvent struct {
 }
 
 func (e *NewEvent) size() int {
-	n := sizeText(16) + sizeText(len(e.Type)) + sizeInt(int64(e.ContentType)) + sizeInt(int64(e.MetadataType)) + sizeText(len(e.Data))
+	n := wire.SizeText(16) + wire.SizeText(len(e.Type)) + wire.SizeInt(int64(e.ContentType)) + wire.SizeInt(int64(e.MetadataType)) + wire.SizeText(len(e.Data))
 	if e.Metadata != nil {
-		n += sizeText(len(e.Metadata))
+		n += wire.SizeText(len(e.Metadata))
 	}
 	return n
 }
@@ -36,69 +38,69 @@ func (*Append) Command() Command { return WriteEvents }
 
 // AppendTo implements Request.
 func (m *Append) AppendTo(b []byte) ([]byte, error) {
-	b = appendString(b, 1, m.Stream)
-	b = appendInt(b, 2, m.Expected)
+	b = wire.AppendString(b, 1, m.Stream)
+	b = wire.AppendInt(b, 2, m.Expected)
 	for i := range m.Events {
 		e := &m.Events[i]
-		b = appendHead(b, 3, e.size())
-		b = AppendGUID(append(b, tag(1, text), 16), e.ID)
-		b = appendString(b, 2, e.Type)
-		b = appendInt(b, 3, int64(e.ContentType))
-		b = appendInt(b, 4, int64(e.MetadataType))
-		b = appendBytes(b, 5, e.Data)
+		b = wire.AppendHead(b, 3, e.size())
+		b = AppendGUID(append(b, wire.Tag(1, wire.Text), 16), e.ID)
+		b = wire.AppendString(b, 2, e.Type)
+		b = wire.AppendInt(b, 3, int64(e.ContentType))
+		b = wire.AppendInt(b, 4, int64(e.MetadataType))
+		b = wire.AppendBytes(b, 5, e.Data)
 		if e.Metadata != nil {
-			b = appendBytes(b, 6, e.Metadata)
+			b = wire.AppendBytes(b, 6, e.Metadata)
 		}
 	}
-	return appendBool(b, 4, m.RequireLeader), nil
+	return wire.AppendBool(b, 4, m.RequireLeader), nil
 }
 
 // Decode decodes a request into m, and reuses the memory of m.Events.
 func (m *Append) Decode(b []byte, names *Names) error {
 	*m = Append{Events: m.Events[:0]}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
-			m.Stream = names.String(f.b)
-		case 2<<3 | varint:
-			m.Expected = int64(f.u)
-		case 3<<3 | text:
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			m.Stream = names.String(f.Bytes)
+		case 2<<3 | wire.Varint:
+			m.Expected = int64(f.Number)
+		case 3<<3 | wire.Text:
 			var e NewEvent
-			if err := e.decode(f.b, names); err != nil {
+			if err := e.decode(f.Bytes, names); err != nil {
 				return err
 			}
 			m.Events = append(m.Events, e)
-		case 4<<3 | varint:
-			m.RequireLeader = protowire.DecodeBool(f.u)
+		case 4<<3 | wire.Varint:
+			m.RequireLeader = protowire.DecodeBool(f.Number)
 		}
 	}
-	return f.wrapError("WriteEvents")
+	return malformed(f.Err, "WriteEvents")
 }
 
 func (e *NewEvent) decode(b []byte, names *Names) error {
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | text:
-			id, err := ParseGUID(f.b)
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			id, err := ParseGUID(f.Bytes)
 			if err != nil {
 				return err
 			}
 			e.ID = id
-		case 2<<3 | text:
-			e.Type = names.String(f.b)
-		case 3<<3 | varint:
-			e.ContentType = int32(f.u)
-		case 4<<3 | varint:
-			e.MetadataType = int32(f.u)
-		case 5<<3 | text:
-			e.Data = f.b[:len(f.b):len(f.b)]
-		case 6<<3 | text:
-			e.Metadata = f.b[:len(f.b):len(f.b)]
+		case 2<<3 | wire.Text:
+			e.Type = names.String(f.Bytes)
+		case 3<<3 | wire.Varint:
+			e.ContentType = int32(f.Number)
+		case 4<<3 | wire.Varint:
+			e.MetadataType = int32(f.Number)
+		case 5<<3 | wire.Text:
+			e.Data = f.Bytes[:len(f.Bytes):len(f.Bytes)]
+		case 6<<3 | wire.Text:
+			e.Metadata = f.Bytes[:len(f.Bytes):len(f.Bytes)]
 		}
 	}
-	return f.wrapError("NewEvent")
+	return malformed(f.Err, "NewEvent")
 }
 
 // AppendCompleted is the reply to WriteEvents.
@@ -118,18 +120,18 @@ func (*AppendCompleted) Command() Command { return WriteEventsCompleted }
 
 // AppendTo implements Request.
 func (m *AppendCompleted) AppendTo(b []byte) ([]byte, error) {
-	b = appendInt(b, 1, int64(m.Result))
+	b = wire.AppendInt(b, 1, int64(m.Result))
 	if m.Message != "" {
-		b = appendString(b, 2, m.Message)
+		b = wire.AppendString(b, 2, m.Message)
 	}
-	b = appendInt(b, 3, m.First)
-	b = appendInt(b, 4, m.Last)
+	b = wire.AppendInt(b, 3, m.First)
+	b = wire.AppendInt(b, 4, m.Last)
 	if m.HasPosition {
-		b = appendInt(b, 5, m.Prepare)
-		b = appendInt(b, 6, m.Commit)
+		b = wire.AppendInt(b, 5, m.Prepare)
+		b = wire.AppendInt(b, 6, m.Commit)
 	}
 	if m.HasCurrent {
-		b = appendInt(b, 7, m.CurrentVersion)
+		b = wire.AppendInt(b, 7, m.CurrentVersion)
 	}
 	return b, nil
 }
@@ -141,38 +143,38 @@ func (m *AppendCompleted) Decode(b []byte) error {
 		return nil
 	}
 	*m = AppendCompleted{}
-	f := fields{rest: b}
-	for f.next() {
-		switch f.key {
-		case 1<<3 | varint:
-			m.Result = OperationResult(f.u)
-		case 2<<3 | text:
-			m.Message = string(f.b)
-		case 3<<3 | varint:
-			m.First = int64(f.u)
-		case 4<<3 | varint:
-			m.Last = int64(f.u)
-		case 5<<3 | varint:
-			m.Prepare, m.HasPosition = int64(f.u), true
-		case 6<<3 | varint:
-			m.Commit, m.HasPosition = int64(f.u), true
-		case 7<<3 | varint:
-			m.CurrentVersion, m.HasCurrent = int64(f.u), true
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Varint:
+			m.Result = OperationResult(f.Number)
+		case 2<<3 | wire.Text:
+			m.Message = string(f.Bytes)
+		case 3<<3 | wire.Varint:
+			m.First = int64(f.Number)
+		case 4<<3 | wire.Varint:
+			m.Last = int64(f.Number)
+		case 5<<3 | wire.Varint:
+			m.Prepare, m.HasPosition = int64(f.Number), true
+		case 6<<3 | wire.Varint:
+			m.Commit, m.HasPosition = int64(f.Number), true
+		case 7<<3 | wire.Varint:
+			m.CurrentVersion, m.HasCurrent = int64(f.Number), true
 		}
 	}
-	return f.wrapError("WriteEventsCompleted")
+	return malformed(f.Err, "WriteEventsCompleted")
 }
 
 // decodeSuccess decodes the reply to a successful append, which is the most frequent one. It has all fields in order
 // and without unnecessary bytes. decodeSuccess returns false for all other replies.
 func (m *AppendCompleted) decodeSuccess(b []byte) bool {
 	var v [5]uint64
-	if len(b) < 2 || b[0] != 1<<3|varint || b[1] != byte(Success) {
+	if len(b) < 2 || b[0] != 1<<3|wire.Varint || b[1] != byte(Success) {
 		return false
 	}
 	b = b[2:]
 	for i := range v {
-		if len(b) < 2 || b[0] != byte(i+3)<<3|varint {
+		if len(b) < 2 || b[0] != byte(i+3)<<3|wire.Varint {
 			if i != 4 {
 				return false
 			}
