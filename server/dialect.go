@@ -2,6 +2,9 @@ package server
 
 import (
 	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -81,22 +84,33 @@ func Dialect2310() Dialect {
 	return d
 }
 
-// presets has the dialects by name, the oldest version first.
-var presets = []struct {
-	name string
-	make func() Dialect
-}{
-	{"3.9.3", Dialect393},
-	{"3.9.4", Dialect394},
-	{"4.1", Dialect41},
-	{"5.0", Dialect50},
-	{"20.10", Dialect20},
-	{"21.10", Dialect2110},
-	{"22.6", Dialect226},
-	{"23.10", Dialect2310},
+// Dialect261 is the behaviour of KurrentDB 26.1. A real one has TCP only with a licensed plugin, of which there are no
+// recordings. So this dialect follows Dialect2310 over TCP.
+func Dialect261() Dialect {
+	d := Dialect2310()
+	d.generation = core.Generation261
+	return d
 }
 
-// DialectNames returns the names that ParseDialect accepts, the oldest version first.
+// presets has the dialects by name, the oldest version first. Each stands for the versions from its first one up to the
+// first one of the next dialect.
+var presets = []struct {
+	name  string
+	first []int
+	make  func() Dialect
+}{
+	{"3.9.3", []int{1, 0, 0}, Dialect393},
+	{"3.9.4", []int{3, 9, 4}, Dialect394},
+	{"4.1", []int{4, 0, 0}, Dialect41},
+	{"5.0", []int{5, 0, 0}, Dialect50},
+	{"20.10", []int{20, 0, 0}, Dialect20}, // 21.2 and 21.6 still delete streams as 20.10 does
+	{"21.10", []int{21, 10, 0}, Dialect2110},
+	{"22.6", []int{22, 0, 0}, Dialect226},
+	{"23.10", []int{23, 0, 0}, Dialect2310}, // 23.6 refuses anonymous clients already
+	{"26.1", []int{25, 0, 0}, Dialect261},   // 25.0 is the first KurrentDB
+}
+
+// DialectNames returns the names of the presets, the oldest version first.
 func DialectNames() []string {
 	names := make([]string, len(presets))
 	for i := range presets {
@@ -105,20 +119,41 @@ func DialectNames() []string {
 	return names
 }
 
-// ParseDialect returns the preset with a name, such as "4.1" or "20.10".
+// ParseDialect returns the preset that behaves most like a version of a real server. The version is a name of
+// DialectNames, or any other, such as "22.10", "v24.10.4", "5.0.11.0" or "23.10.1-bookworm-slim".
 func ParseDialect(name string) (Dialect, error) {
-	for i := range presets {
-		if presets[i].name == name {
-			return presets[i].make(), nil
+	if version, ok := parseVersion(name); ok {
+		for _, preset := range slices.Backward(presets) {
+			if slices.Compare(version, preset.first) >= 0 {
+				return preset.make(), nil
+			}
 		}
 	}
-	return Dialect{}, fmt.Errorf("no dialect is called %q: there are %s", name, strings.Join(DialectNames(), ", "))
+	return Dialect{}, fmt.Errorf("no dialect is called %q: there are %s; or name the version of a real server, such as 22.10.5",
+		name, strings.Join(DialectNames(), ", "))
+}
+
+// versionPattern matches two to four numbers, and the suffix that a build or an image may have. The first number is 1
+// to 5, or a year from 20 on: there are no releases in between.
+var versionPattern = regexp.MustCompile(`^v?([1-5]|[2-9]\d)\.(\d\d?)(?:\.(\d{1,4})(?:\.\d+)?)?(?:[-+][\w.+-]+)?$`)
+
+// parseVersion returns the first three numbers of a version.
+func parseVersion(text string) (version []int, ok bool) {
+	match := versionPattern.FindStringSubmatch(text)
+	if match == nil {
+		return nil, false
+	}
+	for _, digits := range match[1:] {
+		n, _ := strconv.Atoi(digits) // a missing number is 0
+		version = append(version, n)
+	}
+	return version, true
 }
 
 // rules returns the dialect in the form that the internal packages use.
 func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
-		TLS: d.TLS, NoAnonymous: d.NoAnonymous, Generation: d.generation,
+		TLS: d.TLS, NoAnonymous: d.NoAnonymous, Kurrent: d.generation >= core.Generation261, Generation: d.generation,
 	}
 }

@@ -48,10 +48,36 @@ func TestDialectsHaveNames(t *testing.T) {
 		seen[d] = true
 		require.True(t, strings.HasPrefix(d.rules().Version(), strings.Split(name, ".")[0]+"."), d.rules().Version())
 	}
-	require.Len(t, seen, 8)
+	require.Len(t, seen, 9)
 	require.True(t, seen[Dialect{}], "the zero value is 4.1")
-	_, err := ParseDialect("6")
-	require.ErrorContains(t, err, `no dialect is called "6": there are 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10`)
+}
+
+func TestAVersionSelectsTheNearestDialect(t *testing.T) {
+	for want, versions := range map[Dialect]string{
+		Dialect393():  "3.9.3 2.0.1 3.0 3.9 3.9.0 3.9.3.0",
+		Dialect394():  "3.9.4 3.9.4.0 3.9.5",
+		Dialect41():   "4.1 4.0.2 4.1.1-hotfix1 4.1.4.0",
+		Dialect50():   "5.0 5.0.11.0",
+		Dialect20():   "20.10 20.6 20.10.5 21.2 21.6.0",
+		Dialect2110(): "21.10 21.10.11.0",
+		Dialect226():  "22.6 22.10 22.10.5",
+		Dialect2310(): "23.10 23.6 23.10.1-bookworm-slim 24.2 v24.10.4",
+		Dialect261():  "26.1 25.0.1.2345 25.1 26.0 26.1.0 27.0",
+	} {
+		for version := range strings.FieldsSeq(versions) {
+			d, err := ParseDialect(version)
+			require.NoError(t, err)
+			require.Equal(t, want, d, version)
+			require.Equal(t, want == Dialect261(), d.rules().Kurrent, version)
+		}
+		d, err := ParseDialect(want.rules().Version())
+		require.NoError(t, err)
+		require.Equal(t, want, d, "the version that the dialect reports")
+	}
+	for _, text := range []string{"", "6", "22", "latest", "0.0", "6.0", "19.10", "2310.0", "22.100", "22.", "22.x", "-4.1", "4,1", "4.1.4.0.0", "4.1\n"} {
+		_, err := ParseDialect(text)
+		require.ErrorContains(t, err, fmt.Sprintf("no dialect is called %q: there are 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.1; or", text))
+	}
 }
 
 // refusal checks that a request is a BadRequest that calls the command by this name.

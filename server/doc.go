@@ -9,12 +9,13 @@
 // differences are listed in docs/embedded-server.md with their reasons. Most of them are cases in which a real server
 // hangs, ends, or sends something that clients cannot read.
 //
-// Config.Dialect chooses another version, from 3.9.3 to 23.10:
+// Config.Dialect chooses another version, from 3.9.3 to 26.1:
 //
 //	server.Start(server.Config{Dialect: server.Dialect393()})
 //
-// A dialect is a set of switches, which can also be set one by one. All dialects but 5.0 were compared with
-// recordings of real servers. 5.0 follows the published code. The projections are those of 4.1 in all dialects.
+// A dialect is a set of switches, which can also be set one by one. All dialects but 5.0 and 26.1 were compared
+// with recordings of real servers over TCP. Those two follow the published code. The projections are those of 4.1 in
+// all dialects.
 //
 // StartCluster starts a cluster of servers in one process, with elections, gossip and forwarded writes. Its nodes can
 // be killed, paused and separated from each other.

@@ -22,7 +22,7 @@ type serve struct {
 	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
 	DB          string `name:"db" placeholder:"DIR" help:"Folder to store the events in. Without it they are in memory only, and are lost at the end."`
 	Cluster     int    `placeholder:"N" help:"Run a cluster of N nodes in this process, for tests and demos. The events are in memory only. The ports of each node are 10 higher than those of the node before."`
-	Dialect     string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStore: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6 or 23.10 (default: ${default})."`
+	Dialect     string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStore: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the nearest of them (default: ${default})."`
 	Projections string `enum:"none,system" default:"none" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc- (default: ${default})."`
 	AtomPub     bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
 	Log         string `enum:"text,json,off" default:"text" help:"Format of the log on the standard error: text, json or off (default: ${default})."`

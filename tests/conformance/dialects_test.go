@@ -104,6 +104,7 @@ var skippedInDialect = map[string]map[string]string{
 	"21.10": withoutOldHTTP(scavengesThatBegin),
 	"22.6":  withoutOldHTTP(withoutZeros),
 	"23.10": withoutOldHTTP(withoutZeros),
+	"26.1":  withoutOldHTTP(withoutZeros),
 }
 
 // scavengesThatBegin has the tests for servers that reply when a scavenge ends.

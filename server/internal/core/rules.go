@@ -11,6 +11,9 @@ import (
 type Rules struct {
 	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous bool
 
+	// Kurrent is true for the dialect 26.1. Its gRPC side follows KurrentDB 26.1.0, and that of all others 23.10.6.
+	Kurrent bool
+
 	Generation Generation
 }
 
@@ -27,11 +30,14 @@ const (
 	Generation2110
 	Generation226
 	Generation2310
+	Generation261
 )
 
 // Version returns the version that the server reports.
 func (d *Rules) Version() string {
-	return [...]string{"3.9.3.0", "3.9.4.0", "4.1.4.0", "5.0.11.0", "20.10.5.0", "21.10.11.0", "22.10.5.0", "23.10.6.0"}[d.Generation-Generation393]
+	return [...]string{
+		"3.9.3.0", "3.9.4.0", "4.1.4.0", "5.0.11.0", "20.10.5.0", "21.10.11.0", "22.10.5.0", "23.10.6.0", "26.1.0",
+	}[d.Generation-Generation393]
 }
 
 // StateName returns the name that the server reports for the role of a node.
