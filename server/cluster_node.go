@@ -127,20 +127,29 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 // hint returns the leader to name in a refusal. If RewriteHints names none, only its HTTP address is sent, like from
 // versions from 20.6 on whose leader has TCP switched off.
 func (n *clusterNode) hint(s *nodeRole) *pb.LeaderInfo {
-	c := n.cluster
+	named, ok := n.namedLeader(s)
+	if !ok {
+		return &pb.LeaderInfo{HttpAddress: s.leader.HttpAddress, HttpPort: s.leader.HttpPort}
+	}
+	return leaderInfo(named)
+}
+
+// namedLeader returns the leader of a role, or the node that RewriteHints names in its place. It returns false if that
+// is none.
+func (n *clusterNode) namedLeader(s *nodeRole) (httpapi.Identity, bool) {
+	c, named := n.cluster, s.whom
 	c.mu.Lock()
 	rewrite := c.rewriteHint
 	c.mu.Unlock()
-	if rewrite == nil {
-		return s.leader
+	if rewrite != nil {
+		named = rewrite(n.id, s.whom)
 	}
-	named := rewrite(n.id, s.whom)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.exists(named) {
-		return &pb.LeaderInfo{HttpAddress: s.leader.HttpAddress, HttpPort: s.leader.HttpPort}
+		return httpapi.Identity{}, false
 	}
-	return leaderInfo(c.slots[named].identity)
+	return c.slots[named].identity, true
 }
 
 func notHandled(reason pb.NotHandled_NotHandledReason, leader *pb.LeaderInfo) *pb.NotHandled {

@@ -4,8 +4,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
-	"slices"
 
 	"github.com/goeventstore/eventstore/internal/secure"
 )
@@ -54,39 +54,100 @@ func listenHTTP(cfg *Config) (l net.Listener, url string, err error) {
 		return nil, "", fmt.Errorf("listen on %s: %w", cfg.HTTP, err)
 	}
 	address := dialable(l.Addr().String())
+	if cfg.TLS != nil {
+		l = &webListener{Listener: l, tls: withBothProtocols(cfg.TLS), plainToo: !cfg.Dialect.TLS}
+	}
 	if cfg.Dialect.TLS {
-		return secure.Listen(l, withoutHTTP2(cfg.TLS)), "https://" + address, nil
+		return l, "https://" + address, nil
 	}
 	return l, "http://" + address, nil
 }
 
-// The protocols that clients and servers choose from during the TLS handshake.
-const (
-	protocolHTTP1 = "http/1.1"
-	protocolHTTP2 = "h2"
-)
-
-// withoutHTTP2 returns a configuration that does not offer HTTP/2, which the HTTP side does not speak. Those of
-// autocert and others offer it.
-func withoutHTTP2(cfg *tls.Config) *tls.Config {
-	cfg = cfg.Clone()
-	if slices.Contains(cfg.NextProtos, protocolHTTP2) {
-		kept := []string{protocolHTTP1}
-		for _, name := range cfg.NextProtos {
-			if name != protocolHTTP1 && name != protocolHTTP2 {
-				kept = append(kept, name)
-			}
-		}
-		cfg.NextProtos = kept
-	}
+// withBothProtocols returns a configuration that prefers HTTP/1.1, and has HTTP/2 for clients that offer nothing else.
+// Those are the gRPC clients. All others get HTTP/1.1, because only its replies can have the reasons of a real server.
+func withBothProtocols(cfg *tls.Config) *tls.Config {
+	cfg = secure.AtLeast12(cfg)
+	cfg.NextProtos = append([]string{"http/1.1", "h2"}, cfg.NextProtos...)
 	if choose := cfg.GetConfigForClient; choose != nil {
 		cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 			chosen, err := choose(hello)
 			if chosen != nil {
-				chosen = withoutHTTP2(chosen)
+				chosen = withBothProtocols(chosen)
 			}
 			return chosen, err
 		}
 	}
 	return cfg
+}
+
+// webListener accepts connections with TLS for HTTP and gRPC. The http package does not see that they have TLS, and tells
+// HTTP/2 from HTTP/1.1 by the first bytes.
+type webListener struct {
+	net.Listener
+	tls      *tls.Config
+	plainToo bool // connections without TLS are accepted too
+}
+
+// Accept implements net.Listener.
+func (l *webListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &webConn{Conn: c, listener: l}, nil
+}
+
+// webConn is a connection of a webListener. The server reads before it writes, and the first Read decides about TLS.
+type webConn struct {
+	net.Conn
+	listener *webListener
+	inner    net.Conn // nil before the first byte
+}
+
+// Read implements net.Conn.
+func (c *webConn) Read(b []byte) (int, error) {
+	if c.inner == nil {
+		const handshake = 0x16 // the first byte of TLS, which begins no request
+		first := make([]byte, 1)
+		if _, err := io.ReadFull(c.Conn, first); err != nil {
+			return 0, err
+		}
+		c.inner = &unreadConn{c.Conn, first}
+		if first[0] == handshake || !c.listener.plainToo {
+			c.inner = secure.Server(c.inner, c.listener.tls)
+		}
+	}
+	return c.inner.Read(b)
+}
+
+// Write implements net.Conn.
+func (c *webConn) Write(b []byte) (int, error) {
+	if c.inner == nil {
+		return 0, net.ErrClosed // the client has sent nothing
+	}
+	return c.inner.Write(b)
+}
+
+// CloseWrite lets the http package end a reply while the client still sends.
+func (c *webConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
+// unreadConn is a connection whose first bytes were read already.
+type unreadConn struct {
+	net.Conn
+	first []byte
+}
+
+// Read implements net.Conn.
+func (c *unreadConn) Read(b []byte) (int, error) {
+	if len(c.first) == 0 {
+		return c.Conn.Read(b)
+	}
+	n := copy(b, c.first)
+	c.first = c.first[n:]
+	return n, nil
 }

@@ -15,6 +15,8 @@ import (
 
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/grpcapi"
+	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 	"github.com/goeventstore/eventstore/server/internal/projections"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -26,12 +28,16 @@ import (
 type Config struct {
 	// TCP is the address for clients. The default is "127.0.0.1:0", a free port of the loopback interface.
 	TCP string
-	// HTTP is the address of the HTTP side, such as "127.0.0.1:2113". The default is "127.0.0.1:0". With Off there is
-	// no HTTP side.
+	// HTTP is the address for HTTP and gRPC, such as "127.0.0.1:2113". The default is "127.0.0.1:0". With Off there is
+	// neither. With Config.TLS it accepts TLS, and with Dialect.TLS nothing else.
 	HTTP string
 	// EnableAtomPubOverHTTP makes the server offer its streams over HTTP, below /streams/. In dialects from 20.10 on
 	// they are off without it, as on a real server. Older dialects always offer them.
 	EnableAtomPubOverHTTP bool
+	// NoAuth switches rights off, as on an insecure real server: each request has the rights of an administrator, with
+	// any credentials and without. Official clients need it without TLS, because they send no login then. Use it only if
+	// nobody else can reach the addresses of the server.
+	NoAuth bool
 	// Projections makes the server index all events of user streams, like a real server with its system projections: by
 	// category in $ce-CATEGORY, by type in $et-TYPE, the streams in $streams, and the streams of a category in
 	// $category-CATEGORY. In dialects from 5.0 on, $bc-ID also has the events with each correlation id. The links follow
@@ -93,7 +99,9 @@ type Server struct {
 	projections *projections.Projector // nil without projections
 	tcp         *tcp.Server
 	http        *httpapi.Server // nil without an HTTP side
-	cluster     *clusterNode    // nil without a cluster
+	grpc        *grpcapi.Server
+	memory      *held.Memory // of the HTTP side and of gRPC
+	cluster     *clusterNode // nil without a cluster
 
 	disk *store.Disk // nil for a log in memory
 
@@ -143,7 +151,7 @@ func (cfg Config) withDefaults() (Config, func() time.Time) {
 
 // start starts a server with a store.
 func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err error) {
-	s := &Server{log: cfg.Logger, cluster: cfg.node, stop: make(chan struct{})}
+	s := &Server{log: cfg.Logger, cluster: cfg.node, memory: held.New(held.Limit), stop: make(chan struct{})}
 	s.disk, _ = log.(*store.Disk)
 	var httpListener net.Listener
 	defer func() {
@@ -172,7 +180,7 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 		s.http = httpapi.New(&httpapi.Config{
 			Listener: httpListener, URL: s.httpURL, TCPURL: s.url, SecureURL: s.SecureURL(), AdvertiseHost: cfg.AdvertiseHost,
 			Node: s.core, Users: s.users, Groups: s.groups, Projections: s.projections, Host: (*httpHost)(s),
-			Dialect: cfg.Dialect.rules(), AtomPub: cfg.EnableAtomPubOverHTTP, Log: cfg.Logger,
+			Dialect: cfg.Dialect.rules(), AtomPub: cfg.EnableAtomPubOverHTTP, Log: cfg.Logger, Memory: s.memory, GRPC: s.grpc,
 		})
 	}
 	s.run()
@@ -196,6 +204,9 @@ func (s *Server) open(cfg *Config, log store.Store, now func() time.Time) (err e
 		return err
 	}
 	s.users = users.New(s.core)
+	if cfg.NoAuth {
+		s.users.SwitchRightsOff()
+	}
 	if cfg.Projections {
 		s.projections = projections.New(s.core)
 	}
@@ -205,12 +216,16 @@ func (s *Server) open(cfg *Config, log store.Store, now func() time.Time) (err e
 		clients.Refuse = s.cluster.refusal
 	}
 	s.tcp = tcp.New(clients)
+	s.grpc = grpcapi.New(&grpcapi.Config{
+		Node: s.core, Users: s.users, Groups: s.groups, Projections: s.projections, Host: (*grpcHost)(s), Memory: s.memory,
+	})
 
 	s.core.OnCommit(s.users.Committed)
 	if s.projections != nil {
 		s.core.OnCommit(s.projections.Committed)
 	}
 	s.core.OnCommit(s.tcp.Committed)
+	s.core.OnCommit(s.grpc.Committed)
 	s.core.OnCommit(s.groups.Committed)
 	if s.cluster != nil {
 		return nil // becameLeader loads the groups

@@ -25,6 +25,7 @@ func (s *Server) shutDown() (rest func()) {
 func (s *Server) dropClientsAndClose() {
 	s.tcp.DropSubscriptions()
 	s.groups.EndAll()
+	s.grpc.EndCalls()
 	after := shutdownTime
 	if s.cluster != nil {
 		after = nodeShutdownTime

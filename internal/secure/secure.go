@@ -10,12 +10,15 @@ import (
 
 // Listen returns a listener whose connections use TLS. The first Read of a connection makes the handshake. So a client
 // that does not complete the handshake does not delay Accept, and the read deadline of the server applies to it.
-func Listen(l net.Listener, cfg *tls.Config) net.Listener {
+func Listen(l net.Listener, cfg *tls.Config) net.Listener { return listener{l, AtLeast12(cfg)} }
+
+// AtLeast12 returns a copy of a configuration whose lowest version is TLS 1.2, unless it has another one.
+func AtLeast12(cfg *tls.Config) *tls.Config {
 	cfg = cfg.Clone()
 	if cfg.MinVersion == 0 {
 		cfg.MinVersion = tls.VersionTLS12
 	}
-	return listener{l, cfg}
+	return cfg
 }
 
 type listener struct {
@@ -29,7 +32,12 @@ func (l listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{Conn: tls.Server(nc, l.cfg), handshakeDone: make(chan struct{})}, nil
+	return Server(nc, l.cfg), nil
+}
+
+// Server returns the server's side of a connection. Its first Read makes the handshake.
+func Server(nc net.Conn, cfg *tls.Config) *Conn {
+	return &Conn{Conn: tls.Server(nc, cfg), handshakeDone: make(chan struct{})}
 }
 
 // Client makes the handshake of a client on nc. If the handshake fails, Client closes nc.

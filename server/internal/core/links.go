@@ -22,6 +22,8 @@ type Resolved struct {
 	// Target is the stream that the link names, whether or not the event exists. A read needs the right to read this
 	// stream, a subscription does not. It is "" if the event is not a link, or a link that names no stream.
 	Target string
+	// TargetAt is the position of Event if there is a link to it.
+	TargetAt store.Position
 }
 
 // resolve follows a link by one step. The target has to be readable: events that are deleted, truncated or too old are
@@ -36,7 +38,7 @@ func (v View) resolve(r *store.Record) (Resolved, error) {
 	}
 	out := Resolved{Link: r.Encoded, Target: stream}
 	if target != nil {
-		out.Event = target.Encoded
+		out.Event, out.TargetAt = target.Encoded, target.Position()
 	}
 	return out, err
 }

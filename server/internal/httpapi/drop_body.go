@@ -4,9 +4,11 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
-// Limits of bodies that nobody wants. A client also has to send 64 KiB in each second (idleTransfer).
+// Limits of bodies that nobody wants. A client also has to send 64 KiB in each second (held.IdleAfter).
 const (
 	maxDropped   = 256 << 20
 	dropDeadline = time.Minute
@@ -31,9 +33,9 @@ func dropBody(w http.ResponseWriter, r *http.Request) {
 	}
 	r.Body = http.NoBody
 	control := http.NewResponseController(w)
-	for begun, dropped := time.Now(), 0; dropped < maxDropped && time.Since(begun) < dropDeadline; dropped += heldBlock {
-		_ = control.SetReadDeadline(time.Now().Add(idleTransfer)) // a failure shows in the next line
-		if _, err := io.CopyN(io.Discard, body, heldBlock); err != nil {
+	for begun, dropped := time.Now(), 0; dropped < maxDropped && time.Since(begun) < dropDeadline; dropped += held.Block {
+		_ = control.SetReadDeadline(time.Now().Add(held.IdleAfter)) // a failure shows in the next line
+		if _, err := io.CopyN(io.Discard, body, held.Block); err != nil {
 			return
 		}
 	}

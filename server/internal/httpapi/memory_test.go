@@ -14,46 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/server/internal/held"
 )
-
-// TestTransfersShareTheMemory checks which transfers end to make room for another one.
-func TestTransfersShareTheMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := memory{limit: 100}
-		var cut []string
-		begin := func(name string, size int64) *transfer {
-			got, ok := m.begin(size, func() { cut = append(cut, name) })
-			require.Equal(t, ok, got != nil)
-			return got
-		}
-		alone := begin("alone", 200)
-		require.NotNil(t, alone, "it is the only one")
-		require.Nil(t, begin("", 1))
-		alone.end()
-		a, b, c := begin("a", 30), begin("b", 30), begin("c", 30)
-		require.Nil(t, begin("", 30), "all clients are busy")
-		time.Sleep(idleTransfer)
-		a.advance()
-		b.received()
-		require.NotNil(t, begin("d", 30))
-		require.Equal(t, []string{"c"}, cut)
-		require.Nil(t, begin("", 30))
-		c.end() // its memory is free already
-		require.EqualValues(t, 90, m.held)
-		time.Sleep(idleTransfer)
-		require.NotNil(t, begin("e", 60))
-		require.ElementsMatch(t, []string{"c", "a", "d"}, cut)
-		b.end()
-		(*transfer)(nil).end()
-		require.EqualValues(t, 60, m.held)
-	})
-}
 
 // memoryServer returns the address of a server that replies to a GET with 32 MiB, and to other requests with the length
 // of their body. It has memory for one of them.
 func memoryServer(t *testing.T, network *memnet.Network) string {
 	t.Helper()
-	a := &api{memory: memory{limit: 1}}
+	a := &api{memory: held.New(1)}
 	page := make([]byte, 32<<20) // more than the network buffers
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
@@ -61,7 +29,7 @@ func memoryServer(t *testing.T, network *memnet.Network) string {
 			return
 		}
 		c := &call{Request: r, api: a, control: http.NewResponseController(w)}
-		defer func() { c.received.end() }()
+		defer func() { c.received.End() }()
 		b, refusal := c.readBody(maxPost)
 		if refusal == nil {
 			refusal = &response{status: http.StatusOK, body: fmt.Append(nil, len(b))}
@@ -97,7 +65,7 @@ func TestIdleClientsGiveWay(t *testing.T) {
 				_, err = io.WriteString(idle, request)
 				require.NoError(t, err)
 				synctest.Wait() // the server begins with it
-				for _, size := range []int{heldBlock - 1, heldBlock, heldBlock + 1, 1_000_000, maxPost} {
+				for _, size := range []int{held.Block - 1, held.Block, held.Block + 1, 1_000_000, maxPost} {
 					for _, body := range []io.Reader{bytes.NewReader(make([]byte, size)), io.MultiReader(bytes.NewReader(make([]byte, size)))} {
 						r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+addr, body) // the second one has no length
 						require.NoError(t, err)
@@ -124,19 +92,19 @@ func isTimeout(err error) bool {
 
 // TestNoMemoryForAReply checks that a client is told so when others are busy.
 func TestNoMemoryForAReply(t *testing.T) {
-	a := &api{memory: memory{limit: 1}}
-	busy, ok := a.memory.begin(1, nil)
+	a := &api{memory: held.New(1)}
+	busy, ok := a.memory.Begin(1, nil)
 	require.True(t, ok)
 	send := func() *httptest.ResponseRecorder {
 		w := httptest.NewRecorder()
 		a.send(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody), &response{
-			status: http.StatusOK, header: []string{"Etag", "1"}, body: make([]byte, 2*heldBlock),
+			status: http.StatusOK, header: []string{"Etag", "1"}, body: make([]byte, 2*held.Block),
 		})
 		return w
 	}
 	refused := send()
 	require.Equal(t, http.StatusServiceUnavailable, refused.Code)
 	require.Empty(t, refused.Header().Get("Etag"))
-	busy.end()
-	require.Equal(t, 2*heldBlock, send().Body.Len())
+	busy.End()
+	require.Equal(t, 2*held.Block, send().Body.Len())
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/projections"
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
@@ -41,7 +42,7 @@ type api struct {
 	atomPub   bool         // streams are served
 	null      any          // stands for a missing value in JSON: null from 21.6 on; before, such a value is left out
 	hashes    maphash.Seed // for the ETags of versions from 20.6 on
-	memory    memory
+	memory    *held.Memory
 	building  chan struct{} // has an element for each page that is being built
 }
 
@@ -66,7 +67,7 @@ type call struct {
 	body   string       // of the body of the request
 
 	control  *http.ResponseController
-	received *transfer // the body of the request, nil for a small one
+	received *held.Transfer // the body of the request, nil for a small one
 }
 
 // response is the reply to a request. The reason is that of a real server, although clients should not depend on it.
@@ -113,7 +114,7 @@ func newAPI(side *Server, cfg *Config) *api {
 	a := &api{
 		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, projector: cfg.Projections, host: cfg.Host, dialect: cfg.Dialect, log: cfg.Log,
 		server: side, identity: newNodeIdentity(cfg), started: time.Now(), hashes: maphash.MakeSeed(),
-		memory: memory{limit: maxHeld}, building: make(chan struct{}, maxBuilding),
+		memory: cfg.Memory, building: make(chan struct{}, maxBuilding),
 		atomPub: cfg.AtomPub || cfg.Dialect.Generation < core.Generation20,
 	}
 	if a.since(core.Generation2110) {
@@ -166,7 +167,7 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 		return response{status: http.StatusMethodNotAllowed}
 	}
 	c := &call{Request: r, api: a, user: u, params: found.params, control: http.NewResponseController(w)}
-	defer func() { c.received.end() }()
+	defer func() { c.received.End() }()
 	if found.consumes != nil {
 		c.body, _, _ = mime.ParseMediaType(r.Header.Get("Content-Type"))
 		if !slices.Contains(found.consumes, c.body) && (c.body == "" || !slices.Equal(found.consumes, anyMedia)) {
@@ -284,7 +285,7 @@ func mediaByWeight(accept string) []string {
 func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 	login, password, ok := r.BasicAuth()
 	if !ok {
-		return nil, nil
+		return a.users.Anonymous(), nil
 	}
 	if len(login)+len(password) > maxCredentials {
 		return nil, a.wrongCredentials()

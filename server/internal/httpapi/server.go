@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/projections"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/users"
@@ -23,9 +24,14 @@ type Server struct {
 	scheme   string // such as http://
 	listener net.Listener
 	server   http.Server
-	running  sync.WaitGroup // the goroutines of the listener and the connections
+	plain    http.Handler
+	grpc     http.Handler
+	running  sync.WaitGroup // the goroutines of the listener, the connections and the requests
 
 	connections connections
+
+	mu     sync.Mutex
+	closed bool
 }
 
 // Config says what the HTTP side serves.
@@ -42,6 +48,8 @@ type Config struct {
 	Groups      *groupservice.Service
 	Projections *projections.Projector // nil without projections
 	Host        Host
+	Memory      *held.Memory
+	GRPC        http.Handler // serves the requests of gRPC clients
 	Dialect     *core.Rules
 	AtomPub     bool // serve streams in versions from 20.6 on too
 	Log         *slog.Logger
@@ -80,14 +88,29 @@ const (
 	maxHeader      = 64 << 10
 )
 
+// Limits of a connection with HTTP/2. They are those of a real server.
+const (
+	maxCalls         = 100
+	callWindow       = 768 << 10 // the bytes that a client may send ahead in one call
+	connectionWindow = 1 << 20
+	pingAfter        = 10 * time.Second // of silence; the client has the same time for its reply
+)
+
 // New returns an HTTP side that does not accept connections yet.
 func New(cfg *Config) *Server {
 	scheme, _, _ := strings.Cut(cfg.URL, "//")
 	h := &Server{listener: cfg.Listener, scheme: scheme + "//"}
 	h.connections.open = make(map[net.Conn]*connection)
 	h.api = newAPI(h, cfg)
+	h.plain = &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.AdvertiseHost}, &h.connections}}
+	h.grpc = &roomCheck{cfg.GRPC, &h.connections} // browsers cannot make such requests, so their host and origin do not matter
 	h.server = http.Server{
-		Handler:           &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.AdvertiseHost}, &h.connections}},
+		Handler:   h,
+		Protocols: new(http.Protocols),
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: maxCalls, MaxReceiveBufferPerStream: callWindow, MaxReceiveBufferPerConnection: connectionWindow,
+			SendPingTimeout: pingAfter, PingTimeout: pingAfter, WriteByteTimeout: answerDeadline,
+		},
 		ReadHeaderTimeout: headerDeadline,
 		ReadTimeout:       idleDeadline,
 		WriteTimeout:      answerDeadline,
@@ -97,12 +120,33 @@ func New(cfg *Config) *Server {
 		ConnState:         h.connState,
 		ConnContext:       h.connContext,
 	}
+	h.server.Protocols.SetHTTP1(true)
+	h.server.Protocols.SetUnencryptedHTTP2(true) // also for TLS, which the listener hides
 	return h
 }
 
 // ServeHTTP implements http.Handler.
 func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	h.server.Handler.ServeHTTP(w, r)
+	if r.ProtoMajor < 2 {
+		h.plain.ServeHTTP(w, r)
+		return
+	}
+	// With HTTP/2 each request has its own goroutine, which can outlast that of its connection.
+	h.mu.Lock()
+	closed := h.closed
+	if !closed {
+		h.running.Add(1)
+	}
+	h.mu.Unlock()
+	if closed {
+		panic(http.ErrAbortHandler)
+	}
+	defer h.running.Done()
+	if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+		h.grpc.ServeHTTP(w, r)
+	} else {
+		h.plain.ServeHTTP(w, r)
+	}
 }
 
 // Addr returns the address that the HTTP side listens on.
@@ -128,6 +172,9 @@ func (a acceptor) Accept() (net.Conn, error) { return a.node.Accept(a.Listener) 
 
 // Close ends all connections and waits for their goroutines.
 func (h *Server) Close() error {
+	h.mu.Lock()
+	h.closed = true
+	h.mu.Unlock()
 	err := h.server.Close()
 	h.running.Wait()
 	if errors.Is(err, net.ErrClosed) {

@@ -62,7 +62,7 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 	case id.hasDefault:
 		return c.verifyCredentials(&id.standard, id.standard.login, id.standard.password)
 	}
-	return nil, nil
+	return c.server.users.Anonymous(), nil
 }
 
 // verifyCredentials returns the user with a login and a password. memo has the last valid result.

@@ -82,7 +82,8 @@ type account struct {
 // Service checks passwords and manages users. It caches accounts. Events never change, so a cached account stays valid
 // for its event.
 type Service struct {
-	node *core.Node
+	node      *core.Node
+	everybody *access.User // the user of all requests if rights are switched off, else nil
 
 	// changes counts the changes of users.
 	changes atomic.Uint64
@@ -109,6 +110,9 @@ var (
 // SignIn returns the user with this login and password. The time that it takes does not depend on the password. Errors
 // other than ErrUnauthorized and ErrOtherLogin are those of the store.
 func (u *Service) SignIn(login, password string) (*access.User, error) {
+	if u.everybody != nil {
+		return u.everybody, nil
+	}
 	a, err := u.account(login)
 	switch {
 	case err != nil:
@@ -119,6 +123,15 @@ func (u *Service) SignIn(login, password string) (*access.User, error) {
 		return nil, ErrUnauthorized
 	}
 	return a.user, nil
+}
+
+// Anonymous returns the user of a request without credentials. It is nil unless rights are switched off.
+func (u *Service) Anonymous() *access.User { return u.everybody }
+
+// SwitchRightsOff gives all requests the rights of an administrator, whatever their credentials are. Nobody may use the
+// service yet.
+func (u *Service) SwitchRightsOff() {
+	u.everybody = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
 }
 
 // account returns the current account of a login.

@@ -40,9 +40,12 @@ var table = []row{
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
 	{pkg: "internal/gossipdoc"},
+	{pkg: "internal/wire"},
 	// protocol
 	{pkg: "messages/pb"},
-	{pkg: "messages", imports: []string{"messages/pb"}},
+	{pkg: "messages", imports: []string{"messages/pb", "internal/wire"}},
+	{pkg: "internal/rpc/rpcpb"},
+	{pkg: "internal/rpc", imports: []string{"messages", "internal/wire", "internal/rpc/rpcpb"}},
 	{pkg: "cluster", imports: []string{"internal/gossipdoc"}},
 	// connection
 	{pkg: "conn", imports: []string{"messages"}},
@@ -101,6 +104,7 @@ var table = []row{
 		pkg: "server", imports: []string{
 			"messages", "internal/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
+			"server/internal/grpcapi", "server/internal/held",
 		},
 		tests: []string{".", "server/internal/access", "server/internal/groups"}, // the client connects to Server.AdminURL
 	},
@@ -111,8 +115,17 @@ var table = []row{
 		},
 	},
 	{
+		pkg: "server/internal/grpcapi", imports: []string{
+			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
+			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
+			"server/internal/store", "server/internal/dotnet", "server/internal/held",
+		},
+		tests: []string{".", "subscription", "persistent", "admin"}, // they see the same as a gRPC client
+	},
+	{pkg: "server/internal/held"},
+	{
 		pkg: "server/internal/httpapi", imports: []string{
-			"messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/held", "messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
 			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "server/internal/dotnet",
 		},
 	},

@@ -1,0 +1,34 @@
+package server
+
+import (
+	"github.com/goeventstore/eventstore/server/internal/grpcapi"
+	"github.com/goeventstore/eventstore/server/internal/httpapi"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
+)
+
+// grpcHost is the server as its gRPC side sees it. It implements grpcapi.Host.
+type grpcHost Server
+
+// Role implements grpcapi.Host.
+func (h *grpcHost) Role() (quorum.State, *grpcapi.Address) {
+	if h.cluster == nil {
+		return quorum.Master, nil
+	}
+	role := h.cluster.role.Load()
+	if role.leader == nil {
+		return role.state, nil
+	}
+	leader, ok := h.cluster.namedLeader(role)
+	if !ok {
+		return role.state, nil
+	}
+	return role.state, grpcAddress(leader)
+}
+
+func grpcAddress(node httpapi.Identity) *grpcapi.Address {
+	at := node.Advertised().HTTP
+	return &grpcapi.Address{Instance: node.Instance, Host: at.IP, Port: at.Port}
+}
+
+// ShutDown implements grpcapi.Host.
+func (h *grpcHost) ShutDown() (rest func()) { return (*Server)(h).shutDown() }

@@ -1,0 +1,3 @@
+package grpcapi
+
+func (s *Server) groupMethods() []method { return nil }

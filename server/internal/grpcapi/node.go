@@ -1,0 +1,3 @@
+package grpcapi
+
+func (s *Server) nodeMethods() []method { return nil }

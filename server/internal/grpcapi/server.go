@@ -1,0 +1,197 @@
+// Package grpcapi serves the gRPC protocol on the HTTP port. It shares the log, the users and the groups with the TCP
+// side.
+//
+// It follows the recordings of 26.1.0 if the dialect is 26.1, and those of 23.10.6 in all other dialects. Rights are
+// those of the dialect.
+//
+// Each call has a goroutine, which runs the function of its method. The function returns the status as an error.
+package grpcapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
+	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/held"
+	"github.com/goeventstore/eventstore/server/internal/projections"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
+	"github.com/goeventstore/eventstore/server/internal/users"
+)
+
+// Config says what a Server serves.
+type Config struct {
+	Node        *core.Node
+	Users       *users.Service
+	Groups      *groupservice.Service
+	Projections *projections.Projector // nil without projections
+	Host        Host
+	Memory      *held.Memory
+}
+
+// Host gives access to what only the server around this package knows.
+type Host interface {
+	// Role returns the state of this node, and the leader if that is another node and this node knows it.
+	Role() (state quorum.State, leader *Address)
+	// ShutDown makes the server refuse requests. The caller sends its reply and then calls rest, which ends the server.
+	ShutDown() (rest func())
+}
+
+// Address says where clients reach a node.
+type Address struct {
+	Instance uuid.UUID
+	Host     string
+	Port     int
+}
+
+// Server is an http.Handler for gRPC calls.
+type Server struct {
+	Config
+	methods  []method
+	byPath   map[string]*method
+	watchers watchers
+	calls    atomic.Int64 // how many are open
+
+	ending    chan struct{} // closed by EndCalls
+	endedOnce sync.Once
+}
+
+// method is a method of a service.
+type method struct {
+	service, name string
+	serve         func(*call) error
+	features      []string // for GetSupportedMethods
+	refuses       bool     // it only says why it is not supported, and GetSupportedMethods does not list it
+	twoWay        bool     // the client may send for as long as it wants; else its requests must arrive within a minute
+	large         bool     // a request may have maxLargeRequest bytes
+}
+
+// Limits of calls. Package httpapi has those of connections.
+const (
+	maxCalls        = 10_000
+	maxRequest      = 256 << 10
+	maxLargeRequest = 16<<20 + 64<<10 // has room for the largest event
+	maxCredentials  = 8 << 10
+)
+
+// New returns a server. The caller registers Committed with the node.
+func New(cfg *Config) *Server {
+	s := &Server{Config: *cfg, byPath: make(map[string]*method), ending: make(chan struct{})}
+	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
+	for i := range s.methods {
+		m := &s.methods[i]
+		s.byPath["/"+m.service+"/"+m.name] = m
+	}
+	return s
+}
+
+// Committed wakes the subscriptions to these streams. The writer calls it after each commit.
+func (s *Server) Committed(streams []string) { s.watchers.wake(streams) }
+
+// EndCalls ends the calls that wait, because the server shuts down.
+func (s *Server) EndCalls() { s.endedOnce.Do(func() { close(s.ending) }) }
+
+// kurrent reports whether the server follows the recordings of 26.1.0.
+func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
+
+// ServeHTTP implements http.Handler.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := withTimeout(r.Context(), r.Header.Get("Grpc-Timeout"))
+	defer cancel()
+	c := &call{Server: s, ctx: ctx, request: r, w: w, control: http.NewResponseController(w)}
+	w.Header().Set("Content-Type", rpc.ContentType)
+	defer s.calls.Add(-1)
+	if s.calls.Add(1) > maxCalls {
+		c.end(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has as many open calls as it allows (%d). End some of them.", maxCalls)))
+		return
+	}
+	defer c.release() // also after a panic
+	err := c.serve()
+	cancel()
+	c.end(err)
+}
+
+// serve checks a call and runs its method.
+func (c *call) serve() (err error) {
+	if c.user, err = c.authenticate(); err != nil {
+		return err
+	}
+	c.method = c.byPath[c.request.URL.Path]
+	switch {
+	case c.method == nil || c.request.Method != http.MethodPost:
+		return rpc.NewStatus(rpc.Unimplemented, "Service is unimplemented.")
+	case c.Node.IsShuttingDown():
+		return errNotReady
+	}
+	// The deadlines of the HTTP side would end subscriptions. They can only fail to be set if the call has ended.
+	_ = c.control.SetWriteDeadline(time.Time{})
+	if c.method.twoWay {
+		_ = c.control.SetReadDeadline(time.Time{})
+	}
+	return c.method.serve(c)
+}
+
+// authenticate returns the user of a call, nil for an anonymous one. Wrong credentials are refused for every method.
+func (c *call) authenticate() (*access.User, error) {
+	login, password, ok := c.request.BasicAuth()
+	switch anonymous := c.Users.Anonymous(); {
+	case anonymous != nil || c.request.Header.Get("Authorization") == "":
+		return anonymous, nil
+	case !ok || len(login)+len(password) > maxCredentials:
+		return nil, errUnauthenticated
+	}
+	u, err := c.Users.SignIn(dotnet.DecodeUTF8(login), dotnet.DecodeUTF8(password))
+	if errors.Is(err, users.ErrUnauthorized) || errors.Is(err, users.ErrOtherLogin) {
+		return nil, errUnauthenticated
+	}
+	return u, err
+}
+
+// withTimeout returns a context that ends as the header grpc-timeout says. A value such as 100m has up to eight digits
+// and a unit. Other values are ignored.
+func withTimeout(ctx context.Context, header string) (context.Context, context.CancelFunc) {
+	if n := len(header) - 1; n >= 1 && n <= 8 {
+		count, err := strconv.ParseUint(header[:n], 10, 32)
+		unit := timeoutUnits[header[n]]
+		if err == nil && unit > 0 && time.Duration(count) < maxTimeout/unit {
+			return context.WithTimeout(ctx, time.Duration(count)*unit)
+		}
+	}
+	return context.WithCancel(ctx)
+}
+
+const maxTimeout = 100_000 * time.Hour
+
+var timeoutUnits = map[byte]time.Duration{
+	'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': time.Nanosecond,
+}
+
+// statusOf returns the status that the client gets for the error of a method. It logs errors of the store.
+func (c *call) statusOf(err error) *rpc.Status {
+	var status *rpc.Status
+	switch {
+	case err == nil:
+		return &rpc.Status{}
+	case errors.As(err, &status):
+		return status
+	case errors.Is(err, context.DeadlineExceeded):
+		return rpc.NewStatus(rpc.DeadlineExceeded, err.Error())
+	case errors.Is(err, context.Canceled):
+		return rpc.NewStatus(rpc.Canceled, err.Error())
+	}
+	c.Node.Log.LogAttrs(c.ctx, slog.LevelError, "the store could not be read", slog.Any("err", err))
+	return rpc.NewStatus(rpc.Unknown, core.TextReadFailed)
+}

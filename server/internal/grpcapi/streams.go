@@ -1,0 +1,3 @@
+package grpcapi
+
+func (s *Server) streamMethods() []method { return nil }
