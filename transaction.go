@@ -67,8 +67,9 @@ func (c *Client) ContinueTransaction(id int64, opts ...CallOption) *Transaction 
 // ID returns the id of the transaction, for ContinueTransaction.
 func (t *Transaction) ID() int64 { return t.id }
 
-// Write adds events to the transaction. The server reports no error if it does not know the transaction. A
-// Write after Commit can succeed too, but its events are lost.
+// Write adds events to the transaction. Servers up to 5.0 report no error if they do not know the transaction. A
+// Write after Commit can succeed too, but its events are lost. So wait until each Write has returned before you commit:
+// from 20.6 on, a Commit can overtake a Write that is in flight.
 func (t *Transaction) Write(ctx context.Context, events []EventData) error {
 	const op = "write to transaction"
 	o, err := t.c.callOptions(t.opts)
@@ -109,9 +110,10 @@ func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
 }
 
 // Commit makes the events of the transaction visible. If the last event of the stream is not the one that
-// StartTransaction expected, the error is a *WrongExpectedVersionError. Another Commit of the same transaction succeeds
-// with the Position -1/-1 or that of the first one. If the server does not know the transaction, the error is
-// ErrAccessDenied.
+// StartTransaction expected, the error is a *WrongExpectedVersionError. Another Commit of the same transaction succeeds,
+// but without the Position of the commit: it has -1/-1, or from 20.6 on the place where the last event was written. If
+// the server does not know the transaction, the error is ErrAccessDenied. From 20.6 on it can also be ErrTimeout,
+// because these servers do not reply to some wrong IDs.
 func (t *Transaction) Commit(ctx context.Context) (WriteResult, error) {
 	const op = "commit transaction"
 	o, err := t.c.callOptions(t.opts)

@@ -86,11 +86,6 @@ func (f *Frame) parse(b []byte) error {
 		if f.Password, b, err = cutCredential(b, "password"); err != nil {
 			return err
 		}
-		// Real servers up to 5.x close the connection in this case, because they require one more byte after the login
-		// than the password has.
-		if len(f.Password) == 0 && len(b) == 0 {
-			return fmt.Errorf("%w: an empty password before an empty body", ErrMalformed)
-		}
 	}
 	f.Body = b
 	return nil

@@ -137,7 +137,6 @@ func TestReaderErrorsForBadFrames(t *testing.T) {
 		{"login cut short", "14000000 b001 00000000000000000000000000000001 0561", messages.ErrMalformed, "inside the login"},
 		{"no password", "14000000 b001 00000000000000000000000000000001 0161", messages.ErrMalformed, "inside the password"},
 		{"password cut short", "16000000 b001 00000000000000000000000000000001 0161 0562", messages.ErrMalformed, "inside the password"},
-		{"empty password, empty body", "15000000 f201 00000000000000000000000000000001 0161 00", messages.ErrMalformed, "empty password"},
 		{"an HTTP reply", hex.EncodeToString([]byte("HTTP/1.1 400 Bad Request\r\n")), messages.ErrFrameTooLarge, "is this the HTTP port?"},
 		{"an HTTP request", hex.EncodeToString([]byte("GET / HTTP/1.1\r\n")), messages.ErrFrameTooLarge, "this is the TCP port"},
 		{"a TLS alert", "15030300020228", messages.ErrMalformed, "speaks TLS"},

@@ -60,6 +60,41 @@ func TestWritesChangePlaces(t *testing.T) {
 	}
 }
 
+// From 20.6 on a commit overtakes a write of its transaction that is in flight, even for an administrator.
+func TestACommitOvertakesAWrite(t *testing.T) {
+	for g, last := range map[core.Generation]int64{core.Generation50: 1, core.Generation20: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			p := speaking(t, of(g)).peer(t)
+			id := p.start("s", core.ExpectNoStream)
+			p.addTo(id, "a")
+			write := messages.Of(messages.TransactionWrite, &pb.TransactionWrite{TransactionId: &id, Events: []*pb.NewEvent{{
+				EventId: messages.AppendGUID(nil, events("b")[0].ID), EventType: proto.String("t"), Data: []byte("b"),
+			}}})
+			commit := messages.Of(messages.TransactionCommit, &pb.TransactionCommit{TransactionId: &id})
+			p.write(append(frame(t, p.id(), write, admin...), frame(t, p.id(), commit, admin...)...))
+			p.next()
+			p.next()
+			require.Equal(t, last, p.forward("s", 0, 10).last)
+		})
+	}
+}
+
+// From 20.6 to 23.10 only the data count for the limit of an event, but the whole record must fit into 16 MiB.
+func TestTheSizeOfEvents(t *testing.T) {
+	zeros := make([]byte, maxEventSize+1)
+	for _, g := range []core.Generation{core.Generation50, core.Generation20, core.Generation2310, core.Generation261} {
+		fits := func(data, metadata int) bool {
+			e := events("a")
+			e[0].Type, e[0].Data, e[0].Metadata = "t", zeros[:data], zeros[:metadata]
+			return (&core.Rules{Generation: g}).ValidEvents(e)
+		}
+		require.True(t, fits(maxEventSize-3, 1))
+		require.Equal(t, g == core.Generation20 || g == core.Generation2310, fits(maxEventSize, 9998))
+		require.False(t, fits(maxEventSize, 9999))
+		require.False(t, fits(maxEventSize+1, 0))
+	}
+}
+
 // TestTheLastWriteOfAConnection checks that a write is stored even if the client closes the connection while the write
 // waits for another one.
 func TestTheLastWriteOfAConnection(t *testing.T) {

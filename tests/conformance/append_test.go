@@ -251,6 +251,7 @@ func TestRefusedAppends(t *testing.T) {
 }
 
 // maxEvent is the largest size of an event: its data, its metadata, and two bytes for each character of its type.
+// Servers from 20.6 to 23.10 count only the data. The client has the same limit for all servers.
 const maxEvent = 16<<20 - 10_000
 
 func TestLargeEvents(t *testing.T) {
@@ -270,12 +271,17 @@ func TestLargeEvents(t *testing.T) {
 		skipUntested(t, "the test writes 16 MiB, and -short is set")
 	}
 	p := dialPeer(t, srv)
-	data := bytes.Repeat([]byte{'x'}, maxEvent)
+	data := bytes.Repeat([]byte{'x'}, maxEvent+1)
 	sized := func(size int) []messages.NewEvent {
 		return []messages.NewEvent{{ID: uuid.New(), Type: "four", Data: data[:size-8-10], Metadata: data[:10]}}
 	}
 	requireWritten(t, p.appendEvents(stream, 0, sized(maxEvent)...), 1, 1)
-	p.refused(p.call(&messages.Append{Stream: stream, Expected: 1, Events: sized(maxEvent + 1)}), "WriteEvents")
+	tooLarge := sized(maxEvent + 1)
+	if since(t, "20.10") && !since(t, "26.1") {
+		requireWritten(t, p.appendEvents(newStream("large"), -1, tooLarge...), 0, 0)
+		tooLarge[0].Data = data
+	}
+	p.refused(p.call(&messages.Append{Stream: stream, Expected: 1, Events: tooLarge}), "WriteEvents")
 	_, err = client.Append(ctx, stream, 1, []eventstore.EventData{{Type: "four", Data: data[:maxEvent-7]}})
 	require.ErrorIs(t, err, eventstore.ErrTooLarge)
 	result, err := client.Append(ctx, stream, 1, []eventstore.EventData{{Type: "four", Data: data[:maxEvent-8]}})

@@ -106,7 +106,7 @@ func TestAuthenticatePipelined(t *testing.T) {
 	p.notAuthenticated(p.reply(last), "Not Authenticated")
 }
 
-// If the body is empty too, the server cannot tell an empty password from missing credentials.
+// If the body is empty too, servers up to 5.0 cannot tell an empty password from missing credentials.
 func TestEmptyPasswords(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)
@@ -116,6 +116,12 @@ func TestEmptyPasswords(t *testing.T) {
 	require.Equal(t, messages.Pong, p.call(ping("body"), name, "").command)
 	require.Equal(t, messages.Authenticated, p.authenticate(name, "").command)
 	p.is("somebody")
+	if since(t, "20.10") {
+		require.Equal(t, messages.Pong, p.call(ping(""), name, "").command)
+		require.Equal(t, messages.Authenticated, p.call(messages.Raw(messages.Authenticate, nil), name, "").command)
+		p.notAuthenticated(p.call(ping(""), "admin", ""), "Not Authenticated")
+		return
+	}
 	for _, r := range []messages.Request{ping(""), messages.Raw(messages.Authenticate, nil)} {
 		other := dialPeer(t, srv)
 		other.write(other.frame(other.id(), r, name, ""))
@@ -174,7 +180,8 @@ func TestAuthenticatedForGood(t *testing.T) {
 	p.is("refused")
 }
 
-// If the default credentials were wrong and become right later, the server must accept them.
+// If the default credentials were wrong and become right later, servers up to 5.0 accept them. Later servers need
+// another Authenticate.
 func TestWrongDefaultsAreLookedUpAgain(t *testing.T) {
 	p := dialPeer(t, serve(t))
 	name := "conformance-" + strings.ToLower(t.Name()) + "-" + p.of("").String()
@@ -182,5 +189,9 @@ func TestWrongDefaultsAreLookedUpAgain(t *testing.T) {
 	p.is("refused")
 	p.writeUser(name, name, "password", "")
 	p.t.Cleanup(func() { p.call(deleteOf("$user-"+name, -2, false), p.admin()...) })
+	if since(t, "20.10") {
+		p.is("refused")
+		require.Equal(t, messages.Authenticated, p.authenticate(name, "password").command)
+	}
 	p.is("somebody")
 }

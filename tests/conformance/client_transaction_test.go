@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,9 +35,14 @@ func TestClientTransaction(t *testing.T) {
 	result, err = tx.Commit(ctx)
 	require.NoError(t, err, "again")
 	require.Equal(t, []eventstore.ExpectedVersion{0, 2}, []eventstore.ExpectedVersion{result.First, result.Last})
-	if result.Position != first { // servers from 20.6 on return the position again
+	if !since(t, "20.10") {
 		require.Equal(t, eventstore.Position{Commit: -1, Prepare: -1}, result.Position)
+		return
 	}
+	// Later servers return where the last event was written, which is before the commit.
+	require.Equal(t, result.Position.Prepare, result.Position.Commit)
+	require.Greater(t, result.Position.Commit, tx.ID())
+	require.Less(t, result.Position.Commit, first.Commit)
 }
 
 func TestClientTransactionErrors(t *testing.T) {
@@ -51,7 +57,8 @@ func TestClientTransactionErrors(t *testing.T) {
 	require.ErrorAs(t, err, &wrong)
 	require.EqualValues(t, 7, wrong.Expected)
 	require.False(t, eventstore.MaybeApplied(err))
-	_, err = client.ContinueTransaction(1).Commit(ctx)
+	// From 20.6 on, a real server does not reply if the id is inside its log. TestUnknownTransactions has such ids.
+	_, err = client.ContinueTransaction(math.MaxInt64).Commit(ctx)
 	require.ErrorIs(t, err, eventstore.ErrAccessDenied, "the transaction does not exist")
 
 	for name, err := range map[string]error{

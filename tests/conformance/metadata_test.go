@@ -111,11 +111,12 @@ func TestMaxAge(t *testing.T) {
 	require.Empty(t, target(p.resolvedEvent(link, 0).GetEvent()))
 	require.Empty(t, target(p.resolvedEvent(link, 1).GetEvent()))
 	requireWrongVersion(t, p.append(stream, 8, "new"), 9)
-	requireRecognized(t, p.append(stream, 8, "j"), 9, 9)
+	requireHidden(t, p.append(stream, 8, "j"), 9, 9)
 
 	// The events come back with a longer age. An age that reaches to a time before the year 1 is an error.
 	p.setMetadata(stream, `{"$maxAge":3600}`)
 	require.Len(t, p.forward(stream, 0, 10).numbers, 10)
+	requireRecognized(t, p.append(stream, 8, "j"), 9, 9)
 	p.setMetadata(stream, `{"$maxAge":64000000000}`)
 	failed := p.forward(stream, 0, 10)
 	require.NotEmpty(t, failed.text)
@@ -134,6 +135,10 @@ func TestWhatCountsAsMetadata(t *testing.T) {
 	p := dialPeer(t, srv)
 	stream := p.tenEvents()
 	const all = 0
+	infinite := int64(all)
+	if since(t, "20.10") { // a number that is too large is no error any more
+		infinite = 2
+	}
 	for _, c := range []struct {
 		json  string
 		first int64 // the first event that can be read
@@ -174,7 +179,7 @@ func TestWhatCountsAsMetadata(t *testing.T) {
 		{`{"$tb":2,"$acl":{"$r":null}}`, all},
 		{`{"$tb":2,"$acl":{"$x":"$all"}}`, all},
 		{`{"$tb":2,"$acl":{"$r":["$all",1]}}`, all},
-		{`{"$tb":2,"a":1e400}`, all},
+		{`{"$tb":2,"a":1e400}`, infinite},
 		{`{"$tb":2,"a":tru}`, all},
 	} {
 		p.setMetadata(stream, c.json)

@@ -203,7 +203,11 @@ func TestProjectionsOfLinks(t *testing.T) {
 	p.append(last, -1, "last")
 
 	links := p.upTo("$ce-"+category, "0@"+last, "")[3:]
-	require.Equal(t, []string{"0@" + target, "-1@", "-1@", "0@" + target, "0@" + target, "0@" + last}, dataOf(links))
+	nothing := "-1@"
+	if since(t, "5.0") { // an event without a number is no link, and the projection copies its data
+		nothing = "nothing"
+	}
+	require.Equal(t, []string{"0@" + target, "-1@", nothing, "0@" + target, "0@" + target, "0@" + last}, dataOf(links))
 	require.Equal(t, fmt.Sprintf(`,"$o":"%s-1","$causedBy":"%s"}`, category, first.ID), links[0].metadata)
 	require.Equal(t, fmt.Sprintf(`,"$o":"%s-1"}`, category), links[1].metadata)
 	require.Equal(t, []string{target, gone, category + "-1", last}, dataOf(p.upTo("$category-"+category, last, "")), "a stream that begins with an invalid link must not be listed")

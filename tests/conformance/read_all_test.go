@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -203,17 +204,31 @@ func TestReadAllPositions(t *testing.T) {
 		}
 		require.Equal(t, messages.ReadAllSuccess, p.all(messages.AllRead{Commit: at[1], Prepare: at[1], Count: 4096, Backward: backward}).GetResult())
 	}
-	// Position 5 is inside the first record, which is an error when reading forward. Backward there are no events
-	// before it.
-	require.Equal(t, messages.ReadAllError, p.all(messages.AllRead{Commit: 5, Prepare: 5, Count: 1}).GetResult())
+	p.readInsideTheFirstRecord()
+}
+
+// readInsideTheFirstRecord reads from positions inside the first record of the log. Backward there are no events before
+// them. A forward read is an error, unless that part of the log was scavenged. A real server from 22.10 on scavenges
+// even a small log, so an earlier test may have caused that.
+func (p *peer) readInsideTheFirstRecord() {
+	p.t.Helper()
 	for _, m := range []messages.AllRead{{}, {Commit: 5, Prepare: 5}, {Commit: 7, Prepare: 1 << 62}} {
 		m.Count, m.Backward = 1, true
 		page := p.all(m)
-		require.Equal(t, messages.ReadAllSuccess, page.GetResult())
-		require.Empty(t, page.GetEvents())
-		require.Equal(t, beginOf(page), nextOf(page))
+		require.Equal(p.t, messages.ReadAllSuccess, page.GetResult())
+		require.Empty(p.t, page.GetEvents())
+		require.Equal(p.t, beginOf(page), nextOf(page))
 	}
-	require.Equal(t, messages.ReadAllError, p.all(messages.AllRead{Commit: 8, Prepare: 8, Count: 1, Backward: true}).GetResult())
+	page := p.all(messages.AllRead{Commit: 5, Prepare: 5, Count: 1})
+	if page.GetResult() == messages.ReadAllError {
+		require.Equal(p.t, messages.ReadAllError, p.all(messages.AllRead{Commit: 8, Prepare: 8, Count: 1, Backward: true}).GetResult())
+		return
+	}
+	scavenges := p.call(&messages.EventRead{Stream: "$scavenges", Number: -1}, p.admin()...)
+	require.Equal(p.t, messages.ReadEventSuccess, readEventResult(p.t, scavenges), "only a scavenged log accepts the position")
+	require.Equal(p.t, messages.ReadAllSuccess, page.GetResult())
+	require.Len(p.t, page.GetEvents(), 1)
+	require.Greater(p.t, page.GetEvents()[0].GetCommitPosition(), int64(5), "the read must begin at the next record")
 }
 
 // between reports whether another client has written something between two of our events.
@@ -249,8 +264,9 @@ func TestReadAllAtTheEnd(t *testing.T) {
 // subscription includes the commit of the transaction, but not the write. So only after such a transaction no page
 // ever reaches the confirmed position.
 func TestReadAllBehindTheLastEvent(t *testing.T) {
-	srv := serve(t)
-	p := dialPeer(t, srv)
+	ctx := testContext(t)
+	p := dialPeer(t, serve(t, eventstoretest.Projections()))
+	require.Equal(t, messages.Authenticated, p.authenticate(p.admin()...).command)
 	for name, nothing := range map[string]func(s string, last int64) (position int64, confirmed bool){
 		"a write": func(s string, last int64) (int64, bool) { return p.append(s, last).GetCommitPosition(), false },
 		"a transaction": func(s string, last int64) (int64, bool) {
@@ -259,7 +275,7 @@ func TestReadAllBehindTheLastEvent(t *testing.T) {
 			return m.GetCommitPosition(), true
 		},
 	} {
-		s := newStream("behind")
+		s := "$" + newStream("behind") // the projections write no links for a system stream
 		for try := 0; ; try++ {
 			last := p.append(s, int64(try)-1, "a").GetCommitPosition()
 			position, confirms := nothing(s, int64(try))
@@ -269,7 +285,7 @@ func TestReadAllBehindTheLastEvent(t *testing.T) {
 			_, subscribed := p.subscribe("", p.admin()...)
 			confirmed := subscribed.GetLastCommitPosition()
 			end := p.all(messages.AllRead{Commit: -1, Prepare: -1, Count: 1}).GetCommitPosition()
-			if (len(rest.GetEvents()) > 0 || confirmed > position) && try < 100 {
+			if (len(rest.GetEvents()) > 0 || confirmed > position) && ctx.Err() == nil {
 				continue // another client has written meanwhile
 			}
 			require.Len(t, page.GetEvents(), 1, name)

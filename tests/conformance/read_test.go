@@ -76,12 +76,12 @@ func TestReadEventRaw(t *testing.T) {
 		"$x" + p.in(metadataOnly): messages.ReadEventNoStream, "$x" + p.in(missing): messages.ReadEventNoStream,
 		"$": messages.ReadEventError,
 	} {
-		if since(t, "21.10") && want == messages.ReadEventSuccess && !strings.HasPrefix(name, "$$") { // it only treats metastreams so
+		if since(t, "21.10") && want != messages.ReadEventNoStream && !strings.HasPrefix(name, "$$") { // it only treats metastreams so
 			want = messages.ReadEventNoStream
 		}
 		require.Equal(t, want, read(name).GetResult(), name)
 	}
-	require.NotEmpty(t, read("$").GetError())
+	require.Equal(t, since(t, "21.10"), read("$").GetError() == "")
 }
 
 // ten has pages of a stream with ten events. They include the examples in docs/maintainers/protocol.md, "ReadStreamEvents forward

@@ -184,4 +184,5 @@ func TestScavengedPlaces(t *testing.T) {
 			require.Equal(t, all[:i], down)
 		}
 	}
+	p.readInsideTheFirstRecord()
 }

@@ -415,31 +415,44 @@ func TestRefusedTransactionRequests(t *testing.T) {
 	}
 }
 
-// Writes and commits that are sent without waiting must be handled in order.
+// Up to 5.0, writes and commits that are sent without waiting must be handled in order. Later servers change the order
+// by chance, also for administrators. A commit then has the writes that came before it, each of them once.
 func TestPipelinedTransaction(t *testing.T) {
-	srv := serve(t)
-	p := dialPeer(t, srv)
+	p := dialPeer(t, serve(t))
 	stream := newStream("transaction")
 	transaction := p.start(stream, -1)
+	p.addTo(transaction, "confirmed")
 	var segment []byte
-	var want []string
+	sent := []string{"confirmed"}
 	for i := range 50 {
-		want = append(want, fmt.Sprint(i))
-		segment = append(segment, p.frame(p.id(), writeTo(transaction, p.named(want[i])...), p.ordered()...)...)
+		sent = append(sent, fmt.Sprint(i))
+		segment = append(segment, p.frame(p.id(), writeTo(transaction, p.named(fmt.Sprint(i))...), p.ordered()...)...)
 	}
 	first, second := p.id(), p.id()
 	commit := commitOf(transaction)
 	p.write(slices.Concat(segment, p.frame(first, commit, p.ordered()...), p.frame(second, commit, p.ordered()...)))
-	var m pb.TransactionCommitCompleted
-	p.reply(first).into(t, messages.TransactionCommitCompleted, &m)
-	require.EqualValues(t, 49, m.GetLastEventNumber(), "%s", &m)
-	p.reply(second).into(t, messages.TransactionCommitCompleted, &m)
-	if m.GetResult() == messages.CommitTimeout { // on a real server the first commit may still be in flight
-		notCommitted(t, &m, messages.CommitTimeout, "Commit phase timeout.")
-		p.recommits(transaction, 0, 49)
+	winner, loser := new(pb.TransactionCommitCompleted), new(pb.TransactionCommitCompleted)
+	p.reply(first).into(t, messages.TransactionCommitCompleted, winner)
+	p.reply(second).into(t, messages.TransactionCommitCompleted, loser)
+	stored := p.data(stream)
+	last := int64(len(stored)) - 1
+	if since(t, "20.10") {
+		require.Subset(t, sent, stored)
+		require.Equal(t, 0, slices.Index(stored, "confirmed"))
+		require.Len(t, slices.Compact(slices.Sorted(slices.Values(stored))), len(stored), "no event may be stored twice")
+		if winner.GetResult() != messages.Success {
+			winner, loser = loser, winner
+		}
 	} else {
-		require.Equal(t, []int64{0, 49}, []int64{m.GetFirstEventNumber(), m.GetLastEventNumber()})
-		requireOldPosition(t, m.GetPreparePosition(), m.GetCommitPosition())
+		require.Equal(t, sent, stored)
 	}
-	require.Equal(t, want, p.data(stream))
+	require.Equal(t, messages.Success, winner.GetResult(), "%s", winner)
+	require.Equal(t, []int64{0, last}, []int64{winner.GetFirstEventNumber(), winner.GetLastEventNumber()})
+	if loser.GetResult() == messages.CommitTimeout { // on a real server the other commit may still be in flight
+		notCommitted(t, loser, messages.CommitTimeout, "Commit phase timeout.")
+		p.recommits(transaction, 0, last)
+		return
+	}
+	require.Equal(t, []int64{0, last}, []int64{loser.GetFirstEventNumber(), loser.GetLastEventNumber()})
+	requireOldPosition(t, loser.GetPreparePosition(), loser.GetCommitPosition())
 }

@@ -82,7 +82,7 @@ func (w *writer) undelete(u undeletion, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	data, ok := withTruncateBefore(old.Data, u.from)
+	data, ok := w.node.Dialect.withTruncateBefore(old.Data, u.from)
 	if !ok {
 		return nil
 	}

@@ -24,16 +24,18 @@ type Resolved struct {
 	Target string
 }
 
+// IsLink reports whether reads and projections treat an event as a link. From 5.0 on its data must begin with a number.
+func (d *Rules) IsLink(r *store.Record) bool {
+	return r.Type == TypeLink && (d.Generation < Generation50 || beginsWithNumber(EventData(r.Encoded)))
+}
+
 // resolve follows a link by one step. The target has to be readable: events that are deleted, truncated or too old are
 // not found.
 func (v View) resolve(r *store.Record) (Resolved, error) {
-	if r.Type != TypeLink {
+	if !v.dialect.IsLink(r) {
 		return Resolved{Event: r.Encoded}, nil
 	}
 	target, stream, err := v.Follow(r)
-	if stream == "" && v.dialect.Generation >= Generation50 && !beginsWithNumber(EventData(r.Encoded)) { // it is no link then
-		return Resolved{Event: r.Encoded}, err
-	}
 	out := Resolved{Link: r.Encoded, Target: stream}
 	if target != nil {
 		out.Event = target.Encoded

@@ -35,11 +35,14 @@ type Metadata struct {
 // NoMetadata is the metadata of a stream without any.
 var NoMetadata = new(Metadata)
 
+// ParseMetadata is Rules.ParseMetadata of the default dialect.
+func ParseMetadata(e *messages.EventRecord) *Metadata { return new(Rules).ParseMetadata(e) }
+
 // ParseMetadata reads a metadata event. It returns NoMetadata if the data is not a JSON object, or if one of the known
 // keys has a value of the wrong type. Text after the object is ignored.
-func ParseMetadata(e *messages.EventRecord) *Metadata {
+func (d *Rules) ParseMetadata(e *messages.EventRecord) *Metadata {
 	var m Metadata
-	if e.ContentType != 1 || !m.parse(dotnet.NewJSONReader(e.Data)) {
+	if e.ContentType != 1 || !m.parse(d.JSON(dotnet.NewJSONReader(e.Data))) {
 		return NoMetadata
 	}
 	m.maxCount, m.maxAge, m.TruncateBefore = max(m.maxCount, 0), max(m.maxAge, 0), max(m.TruncateBefore, 0)
@@ -233,7 +236,7 @@ func (v View) metadata(stream string, number int64) (*Metadata, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := ParseMetadata(&event)
+	m := v.dialect.ParseMetadata(&event)
 	v.cache.put(strings.Clone(stream), number, m) // it may be staged only; the writer calls forget if the commit fails
 	return m, nil
 }
@@ -258,8 +261,8 @@ func (v View) EventRecord(stream string, number int64) (e messages.EventRecord, 
 
 // withTruncateBefore sets $tb in metadata and keeps all other keys in their order. A write to a soft-deleted stream
 // needs it. It returns false if the metadata are not exactly one JSON object.
-func withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
-	r := dotnet.NewTextReader(raw)
+func (d *Rules) withTruncateBefore(raw []byte, number int64) ([]byte, bool) {
+	r := d.JSON(dotnet.NewTextReader(raw))
 	for r.Is(dotnet.Comment) {
 		continue
 	}

@@ -93,6 +93,16 @@ func TestParseMetadata(t *testing.T) {
 	require.Equal(t, NoMetadata, ParseMetadata(&messages.EventRecord{Data: []byte(`{"$tb":2}`)}), "not JSON by its own word")
 }
 
+// From 20.6 on a number that is too large is infinite. So a write can undelete a stream with such metadata.
+func TestInfiniteNumbersInMetadata(t *testing.T) {
+	data := []byte(`{"a":[1e400,-1e400]}`)
+	_, ok := (&Rules{Generation: Generation50}).withTruncateBefore(data, 3)
+	require.False(t, ok)
+	got, ok := (&Rules{Generation: Generation20}).withTruncateBefore(data, 3)
+	require.True(t, ok)
+	require.JSONEq(t, `{"a":["Infinity","-Infinity"],"$tb":3}`, string(got))
+}
+
 // TestRewrittenMetadata checks how a real server changes metadata when it undeletes a stream.
 func TestRewrittenMetadata(t *testing.T) {
 	for json, want := range map[string]string{
@@ -119,7 +129,7 @@ func TestRewrittenMetadata(t *testing.T) {
 		// Not changed.
 		``: "", `x`: "", `[1]`: "", `{"a":1} x`: "", `{"a":1}{`: "", `{"a":1`: "", `{"a":}`: "", "\ufeff{\"a\":1}": "", `{"a":1]`: "", `/*`: "",
 	} {
-		got, ok := withTruncateBefore([]byte(json), 3)
+		got, ok := new(Rules).withTruncateBefore([]byte(json), 3)
 		require.Equal(t, want, string(got), "%q", json)
 		require.Equal(t, want != "", ok, "%q", json)
 	}
@@ -134,11 +144,11 @@ func FuzzMetadata(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_ = parsed(string(data))
-		out, ok := withTruncateBefore(data, 7)
+		out, ok := new(Rules).withTruncateBefore(data, 7)
 		if !ok {
 			return
 		}
-		again, ok := withTruncateBefore(out, 7)
+		again, ok := new(Rules).withTruncateBefore(out, 7)
 		require.True(t, ok, "%q", out)
 		require.Equal(t, string(out), string(again))
 	})

@@ -87,15 +87,15 @@ func (r *Reader) resolvedEvent(m *messages.EventRead) (messages.ReadEventResult,
 	return result, out, err
 }
 
-// textTwoCharacters is the error of a real server for the stream name $. It tries to remove two characters from the
-// name.
+// textTwoCharacters is the error of a real server up to 20.10 for the stream name $. It tries to remove two characters
+// from the name.
 const textTwoCharacters = "startIndex cannot be larger than length of string.\nParameter name: startIndex"
 
 // Event reads one event of a stream. The number -1 stands for the last event.
 func (v View) Event(stream string, number int64) (messages.ReadEventResult, *store.Record, error) {
 	info, err := v.Info(stream)
 	switch {
-	case stream == "$":
+	case stream == "$" && v.dialect.Generation < Generation2110:
 		return messages.ReadEventError, nil, ReadError(textTwoCharacters)
 	case err != nil:
 		return messages.ReadEventError, nil, err

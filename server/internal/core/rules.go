@@ -2,6 +2,7 @@ package core
 
 import (
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
@@ -80,6 +81,12 @@ func (d *Rules) AdaptWriteAnswer(a *messages.AppendCompleted) {
 	case d.Generation >= Generation20 && a.Result == messages.AccessDenied:
 		a.Message = "Access Denied"
 	}
+}
+
+// JSON makes r read JSON as this version does, and returns it.
+func (d *Rules) JSON(r *dotnet.JSONReader) *dotnet.JSONReader {
+	r.Core = d.Generation >= Generation20
+	return r
 }
 
 // refusedRead returns the text of a refused read. Older versions have none.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"math"
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/messages"
@@ -16,8 +17,11 @@ const (
 	ExpectInvalid      int64 = -3
 )
 
-// maxEventSize bounds the data, the metadata and two bytes for each character of the type.
-const maxEventSize = 16<<20 - 10_000
+// The limits for the data, the metadata and two bytes for each character of the type, see Rules.fits.
+const (
+	maxRecordSize = 16 << 20
+	maxEventSize  = maxRecordSize - 10_000
+)
 
 // Texts of failed writes.
 const (
@@ -28,27 +32,43 @@ const (
 	textForwardTimeout = "Forwarding timeout"
 )
 
+// ValidWrite is Rules.ValidWrite of the default dialect.
+func ValidWrite(m *messages.Append) bool { return new(Rules).ValidWrite(m) }
+
+// ValidEvents is Rules.ValidEvents of the default dialect.
+func ValidEvents(events []messages.NewEvent) bool { return new(Rules).ValidEvents(events) }
+
 // ValidWrite reports whether a write is valid, whatever is in the log. It also replaces bytes in names that are not
 // UTF-8.
-func ValidWrite(m *messages.Append) bool {
+func (d *Rules) ValidWrite(m *messages.Append) bool {
 	m.Stream = dotnet.DecodeUTF8(m.Stream)
 	if m.Stream == "" || m.Stream == metaPrefix || m.Expected == ExpectInvalid || m.Expected < ExpectStreamExists {
 		return false
 	}
-	return ValidEvents(m.Events)
+	return d.ValidEvents(m.Events)
 }
 
 // ValidEvents reports whether events are valid, whatever is in the log. It also replaces bytes in their types that are
 // not UTF-8.
-func ValidEvents(events []messages.NewEvent) bool {
+func (d *Rules) ValidEvents(events []messages.NewEvent) bool {
 	for i := range events {
 		e := &events[i]
 		e.Type = dotnet.DecodeUTF8(e.Type)
-		if e.ID == (uuid.UUID{}) || e.Type == "" || len(e.Data)+len(e.Metadata)+2*dotnet.UTF16Length(e.Type) > maxEventSize {
+		if e.ID == (uuid.UUID{}) || e.Type == "" || !d.fits(e) {
 			return false
 		}
 	}
 	return true
+}
+
+// fits reports whether an event is small enough. From 20.6 to 23.10 a real server compares only the data with
+// maxEventSize. Its writer then fails on a record above maxRecordSize, which is refused here.
+func (d *Rules) fits(e *messages.NewEvent) bool {
+	size := len(e.Data) + len(e.Metadata) + 2*dotnet.UTF16Length(e.Type)
+	if d.Generation >= Generation20 && d.Generation <= Generation2310 {
+		return len(e.Data) <= maxEventSize && size <= maxRecordSize
+	}
+	return size <= maxEventSize
 }
 
 // verdict is the decision about a write.
@@ -254,15 +274,21 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 	return err
 }
 
-// repeatedWrite returns the reply to an idempotent write. Older versions do not say where the events are, and newer
-// ones not if the last one is hidden.
+// repeatedWrite returns the reply to an idempotent write. Older versions do not say where the events are. Newer ones
+// give the position at which the last one was written, unless it is hidden. In a transaction that is before the commit.
 func (w *writer) repeatedWrite(stream string, d *decision) (messages.AppendCompleted, error) {
 	position := int64(-1)
 	if w.node.Dialect.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
 		return completed(d.first, d.last, position), nil
 	}
-	err := w.store.Events(stream, d.last, d.last, store.Staged, func(r *store.Record) bool {
-		position = r.Commit
+	oldest, err := w.staged().oldestReadable(&d.info)
+	if err != nil { // $maxAge is so large that no event can be read
+		oldest = math.MaxInt64
+	}
+	err = w.store.Events(stream, d.last, d.last, store.Staged, func(r *store.Record) bool {
+		if r.Created >= oldest {
+			position = r.Prepare
+		}
 		return false
 	})
 	return completed(d.first, d.last, position), err

@@ -18,6 +18,9 @@ type JSONReader struct {
 	open  []byte // the objects and arrays around the next token: { or [
 	state jsonState
 
+	// Core makes the reader follow .NET Core, where a number that is too large for a float64 is infinite and no error.
+	Core bool
+
 	// The current token.
 	Kind    Kind
 	Text    string // of a member name or a string
@@ -254,8 +257,16 @@ func (r *JSONReader) number(c byte) bool {
 	case jsonFloat.MatchString(digits):
 		var f float64
 		f, err = strconv.ParseFloat(digits, 64)
-		r.Kind, r.literal = Number, formatFloat(f)
-		return err == nil
+		r.Kind = Number
+		switch {
+		case err == nil:
+			r.literal = formatFloat(f)
+		case f > 0:
+			r.literal = `"Infinity"`
+		default:
+			r.literal = `"-Infinity"`
+		}
+		return err == nil || r.Core
 	default:
 		return false
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -18,9 +19,9 @@ func TestCorrelations(t *testing.T) {
 		`{"$correlationId"`: "", `{"$correlationId":`: "", `["$correlationId"]`: "",
 	} {
 		e := messages.EventRecord{Stream: "s", Type: "t", ContentType: 1, Metadata: []byte(metadata)}
-		require.Equal(t, want, correlationOf(&store.Record{Encoded: e.AppendTo(nil)}), metadata)
+		require.Equal(t, want, correlationOf(new(core.Rules), &store.Record{Encoded: e.AppendTo(nil)}), metadata)
 		e.ContentType = 0
-		require.Empty(t, correlationOf(&store.Record{Encoded: e.AppendTo(nil)}), metadata)
+		require.Empty(t, correlationOf(new(core.Rules), &store.Record{Encoded: e.AppendTo(nil)}), metadata)
 	}
 }
 
@@ -32,7 +33,7 @@ func TestIndexedCorrelations(t *testing.T) {
 		`{"$correlationId":""}`: "", `{"$correlationId":"a","$correlationId":"b","c":[]}`: "b",
 	} {
 		e := messages.EventRecord{Stream: "s", Type: "t", Metadata: []byte(metadata)}
-		got, ok := correlationToIndex(&store.Record{Encoded: e.AppendTo(nil)})
+		got, ok := correlationToIndex(new(core.Rules), &store.Record{Encoded: e.AppendTo(nil)})
 		require.True(t, ok, metadata)
 		require.Equal(t, want, got, metadata)
 	}
@@ -42,7 +43,7 @@ func TestIndexedCorrelations(t *testing.T) {
 		`{"$correlationId":"a","$correlationId":null}`, `nope $correlationId`, "",
 	} {
 		e := messages.EventRecord{Stream: "s", Type: "t", ContentType: 1, Metadata: []byte(metadata)}
-		_, ok := correlationToIndex(&store.Record{Encoded: e.AppendTo(nil)})
+		_, ok := correlationToIndex(new(core.Rules), &store.Record{Encoded: e.AppendTo(nil)})
 		require.False(t, ok, metadata)
 	}
 }

@@ -76,7 +76,7 @@ func (p *Projector) index(r *store.Record) error {
 		return nil
 	}
 	s := source{record: r, event: r, owner: owner}
-	if r.Type == core.TypeLink {
+	if p.node.Dialect.IsLink(r) {
 		target, ok, err := p.follow(r)
 		if err != nil || !ok {
 			return err
@@ -88,7 +88,7 @@ func (p *Projector) index(r *store.Record) error {
 		if s.deletes, ok = isDelete(p.node.Dialect, s.event, isMeta); !ok {
 			return nil
 		}
-		s.correlation = correlationOf(s.event)
+		s.correlation = correlationOf(p.node.Dialect, s.event)
 	}
 	p.link(&s)
 	return nil
@@ -102,7 +102,7 @@ func (p *Projector) follow(r *store.Record) (target *store.Record, ok bool, err 
 		return nil, false, err
 	}
 	if len(e.Metadata) > 0 {
-		r := dotnet.NewTextReader(e.Metadata)
+		r := p.node.Dialect.JSON(dotnet.NewTextReader(e.Metadata))
 		if !r.SkipValue() || r.Kind != dotnet.ObjectEnd {
 			return nil, false, nil
 		}
@@ -135,7 +135,7 @@ func isDelete(d *core.Rules, r *store.Record, isMeta bool) (deletes, ok bool) {
 		return false, false
 	}
 	e.ContentType = 1 // the metadata count even if the event does not say that they are JSON
-	m := core.ParseMetadata(&e)
+	m := d.ParseMetadata(&e)
 	return m.TruncateBefore == d.SoftDeleteNumber(), m != core.NoMetadata
 }
 
@@ -162,7 +162,7 @@ func (p *Projector) link(s *source) {
 			switch {
 			case e == nil:
 				return append(b, "-1@"...)
-			case e.Type == core.TypeLink: // the target is a link too
+			case e.Type == core.TypeLink: // the target is a link too, or the event only has the type of one
 				return append(b, core.EventData(e.Encoded)...)
 			default:
 				return appendLinkData(b, e.Number, e.Stream)
@@ -179,7 +179,7 @@ func (p *Projector) link(s *source) {
 	}
 	// A link to an event of another stream is not indexed.
 	if e != nil && e.Stream == r.Stream && e.Type != core.TypeLink && p.wants(byCorrelation, r) {
-		if correlation, ok := correlationToIndex(e); ok {
+		if correlation, ok := correlationToIndex(p.node.Dialect, e); ok {
 			p.add(byCorrelation, correlation, "", s, func(b []byte) []byte { return appendLinkData(b, e.Number, e.Stream) })
 		}
 	}
@@ -264,7 +264,7 @@ const correlationKey = "$correlationId"
 
 // correlationToIndex returns the correlation id under which $by_correlation_id has an event. The metadata must be a
 // JSON object, but the event need not say that it is JSON. Of two equal keys the last one counts.
-func correlationToIndex(r *store.Record) (correlation string, ok bool) {
+func correlationToIndex(d *core.Rules, r *store.Record) (correlation string, ok bool) {
 	if !bytes.Contains(r.Encoded, []byte(correlationKey)) {
 		return "", false
 	}
@@ -272,7 +272,7 @@ func correlationToIndex(r *store.Record) (correlation string, ok bool) {
 	if err := e.Decode(r.Encoded, nil); err != nil {
 		return "", false
 	}
-	m := dotnet.NewTextReader(e.Metadata)
+	m := d.JSON(dotnet.NewTextReader(e.Metadata))
 	if !m.Is(dotnet.Object) {
 		return "", false
 	}
@@ -298,7 +298,7 @@ func correlationToIndex(r *store.Record) (correlation string, ok bool) {
 
 // correlationOf returns the value of $correlationId in the metadata of an event as a text, or "". The links for the
 // event get it too.
-func correlationOf(r *store.Record) string {
+func correlationOf(d *core.Rules, r *store.Record) string {
 	if !bytes.Contains(r.Encoded, []byte(correlationKey)) {
 		return ""
 	}
@@ -307,7 +307,7 @@ func correlationOf(r *store.Record) string {
 		return ""
 	}
 	// If the key is there twice, the first one counts.
-	m := dotnet.NewTextReader(e.Metadata)
+	m := d.JSON(dotnet.NewTextReader(e.Metadata))
 	if !m.Is(dotnet.Object) {
 		return ""
 	}

@@ -26,8 +26,8 @@ const (
 
 // identity has the users that a session acts for.
 type identity struct {
-	// The credentials for packages without any, set by Authenticate. If they were wrong, they are checked again with
-	// each package.
+	// The credentials for packages without any, set by Authenticate. If they were wrong, dialects up to 5.0 check them
+	// again with each package. Later ones refuse these packages until an Authenticate succeeds.
 	hasDefault bool
 	standard   credentials
 	// authenticated is the user that a successful Authenticate found. It stays valid until the connection ends, even if
@@ -59,6 +59,8 @@ func (c *session) user(f *messages.Frame) (*access.User, error) {
 		return c.verifyCredentials(&id.last, f.Login, f.Password)
 	case id.authenticated != nil:
 		return id.authenticated, nil
+	case id.hasDefault && c.server.dialect.Generation >= core.Generation20:
+		return nil, users.ErrUnauthorized
 	case id.hasDefault:
 		return c.verifyCredentials(&id.standard, id.standard.login, id.standard.password)
 	}

@@ -4,6 +4,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
@@ -13,7 +14,8 @@ const partnerWait = time.Millisecond
 
 // waitingWrite is a write of a user who is not an administrator. From 20.6 on, a real server looks up the rights of
 // each such write on its own, and processes first what it finds first. So writes that are in flight together change
-// places by chance, and those with an exact expected version fail.
+// places by chance, and those with an exact expected version fail. The writes and the commit of a transaction change
+// places for administrators too, because the server first looks up the stream of the transaction.
 //
 // Here they change places in a fixed way, so that tests can rely on it: a write waits for the next one of the same
 // connection, and the later one of the two is processed first. If no other write comes, it is processed alone.
@@ -25,7 +27,8 @@ type waitingWrite struct {
 
 // submitWrite submits a request that writes to the log.
 func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
-	if c.server.dialect.Generation < core.Generation20 || u.IsAdmin() {
+	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
+	if c.server.dialect.Generation < core.Generation20 || u.IsAdmin() && !inTransaction {
 		return c.submit(r, size)
 	}
 	r.Requester, r.Size = c, size

@@ -128,15 +128,17 @@ func (c *session) handle(f *messages.Frame) error {
 // maxCredential is the longest login and password from 20.6 on, in bytes.
 const maxCredential = 127
 
-// checkCredentials returns an error for credentials that a real server cannot decode from 20.6 on. It ends the
-// connection.
+// checkCredentials returns an error for credentials that a real server cannot decode. It ends the connection.
 func (c *session) checkCredentials(f *messages.Frame) error {
 	const text = "Received bad network package. Error: %s length must be less than %d bytes."
+	older := c.server.dialect.Generation < core.Generation20
 	switch {
-	case len(f.Login) > 0 && f.Login[0] >= 0x80 && c.server.dialect.Generation >= core.Generation20:
-		return errProtocol{text: "Received bad network package. Error: Credentials that begin with a byte over 127 are a token."}
-	case c.server.dialect.Generation < core.Generation20:
+	case older && f.HasCredentials && len(f.Password) == 0 && len(f.Body) == 0: // it wants two bytes after the login
+		return errProtocol{text: frameText(fmt.Errorf("%w: an empty password before an empty body", messages.ErrMalformed))}
+	case older:
 		return nil
+	case len(f.Login) > 0 && f.Login[0] >= 0x80:
+		return errProtocol{text: "Received bad network package. Error: Credentials that begin with a byte over 127 are a token."}
 	case len(f.Login) > maxCredential:
 		return errProtocol{text: fmt.Sprintf(text, "Login", maxCredential)}
 	case len(f.Password) > maxCredential:

@@ -12,7 +12,7 @@ import (
 func (c *session) writeEvents(f *messages.Frame, u *access.User) error {
 	r := c.server.node.NewRequest()
 	r.Body = append(r.Body, f.Body...)
-	if !decodeWrite(r.Body, &r.Write, &c.names, c.lenient()) || !core.ValidWrite(&r.Write) {
+	if !decodeWrite(r.Body, &r.Write, &c.names, c.lenient()) || !c.server.dialect.ValidWrite(&r.Write) {
 		c.server.node.Release(r)
 		c.badRequest(f, "")
 		return nil
@@ -54,7 +54,7 @@ func (c *session) transactionStart(f *messages.Frame, u *access.User) error {
 	r := c.server.node.NewRequest()
 	ok := c.decode(&transactionStartShape, f, &m)
 	r.Write.Stream, r.Write.Expected = m.GetEventStreamId(), m.GetExpectedVersion()
-	if !ok || r.Write.Expected < core.ExpectAny || !core.ValidWrite(&r.Write) {
+	if !ok || r.Write.Expected < core.ExpectAny || !c.server.dialect.ValidWrite(&r.Write) {
 		return c.rejectMalformed(r, f)
 	}
 	r.Transaction = -1
@@ -81,7 +81,7 @@ func (c *session) transactionWrite(f *messages.Frame, u *access.User) error {
 			ID: id, Type: e.GetEventType(), ContentType: e.GetDataContentType(), Data: e.GetData(), Metadata: e.GetMetadata(),
 		})
 	}
-	if !ok || !core.ValidEvents(r.Write.Events) {
+	if !ok || !c.server.dialect.ValidEvents(r.Write.Events) {
 		return c.rejectMalformed(r, f)
 	}
 	r.Transaction = m.GetTransactionId()
