@@ -24,14 +24,14 @@ import (
 const realHTTP = testenv.HTTP
 
 // httpServer returns the URL of the HTTP server to test. This is the real server that the environment names, or an
-// embedded one. When the tests run in a dialect, it is always an embedded one.
+// embedded one. From 20.10 on it is always an embedded one, because the tests cannot use the TLS of a real one.
 func httpServer(t *testing.T) (url string, isReal bool) {
 	t.Helper()
-	if url := realHTTP.Get(); url != "" && dialectOf(t) == "" {
+	skipInDialect(t)
+	if url := realHTTP.Get(); url != "" && dialectOf(t) == suiteDialect && !since(t, "20.10") {
 		t.Cleanup(func() { recordResult(t) })
 		return strings.TrimSuffix(url, "/"), true
 	}
-	skipInDialect(t)
 	s, err := server.Start(server.Config{Dialect: testDialect(t), EnableAtomPubOverHTTP: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })

@@ -78,12 +78,12 @@ func recordResult(t *testing.T) {
 	}
 }
 
-// skipUntested skips a test that the server or the environment does not support, and records the reason. Results in a
-// dialect are not recorded, because only the embedded server has dialects.
+// skipUntested skips a test that the server or the environment does not support, and records the reason. Results in
+// another dialect than that of the suite are not recorded, because they are those of the embedded server.
 func skipUntested(t *testing.T, format string, args ...any) {
 	t.Helper()
 	results.Lock()
-	if results.of[t.Name()] == "" && dialectOf(t) == "" {
+	if results.of[t.Name()] == "" && dialectOf(t) == suiteDialect {
 		results.of[t.Name()] = skipped + fmt.Sprintf(format, args...)
 	}
 	results.Unlock()
@@ -168,14 +168,22 @@ func readServerInfo() (info admin.Info, wanted bool, err error) {
 	if writeCompat.Get() == "" {
 		return info, false, nil
 	}
-	a, err := admin.New(realHTTP.Get(), eventstore.WithCredentials("admin", "changeit"))
-	if err != nil {
-		return info, true, fmt.Errorf("read the version of the server in %s: %w", realHTTP, err)
-	}
+	info, err = serverInfo(realHTTP.Get())
+	return info, true, err
+}
+
+// serverInfo asks the real server for its version.
+func serverInfo(httpURL string) (info admin.Info, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
-	info, err = a.Info(ctx)
-	return info, true, err
+	a, err := admin.New(httpURL, eventstore.WithCredentials("admin", "changeit"))
+	if err == nil {
+		info, err = a.Info(ctx)
+	}
+	if err != nil {
+		return info, fmt.Errorf("read the version of the server in %s: %w", realHTTP, err)
+	}
+	return info, nil
 }
 
 // writeResults writes the results of a run. If a test has failed, it writes that too. If the run has failed for

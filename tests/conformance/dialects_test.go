@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -24,42 +25,75 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// dialectName is the variable with the dialect of the embedded server, such as 20.10. CI runs the tests in each
-// dialect.
-const dialectName = testenv.Dialect
+// suiteDialect is the name of the dialect in which the tests run. TestMain sets it.
+var suiteDialect string
 
-// dialectOf returns the name of the dialect in which a test runs, or "" for the default. It comes from the
-// environment or from a subtest of TestDialects.
+// chooseDialect returns the name of the dialect that is nearest to a version. Without a version it asks the real server
+// at httpURL for one. Without either it returns the default.
+func chooseDialect(version, httpURL string) (string, error) {
+	if version == "" && httpURL != "" {
+		info, err := serverInfo(httpURL)
+		if err != nil {
+			return "", fmt.Errorf("%w; check the address, or set %s to the version", err, testenv.Dialect)
+		}
+		version = info.Version
+	}
+	want, err := server.ParseDialect(cmp.Or(version, "4.1"))
+	if err != nil {
+		return "", fmt.Errorf("%w; set it in %s", err, testenv.Dialect)
+	}
+	names := server.DialectNames()
+	return names[slices.IndexFunc(names, func(name string) bool {
+		d, _ := server.ParseDialect(name)
+		return d == want
+	})], nil
+}
+
+func TestTheSuiteTakesTheDialectOfTheServer(t *testing.T) {
+	for _, name := range server.DialectNames() {
+		d, err := server.ParseDialect(name)
+		require.NoError(t, err)
+		d.TLS = false
+		url := newServed(t, server.Config{Dialect: d}).HTTPURL()
+		for version, want := range map[string]string{"": name, "22.10.5": "22.6"} {
+			got, err := chooseDialect(version, url)
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		}
+	}
+	got, err := chooseDialect("", "")
+	require.NoError(t, err)
+	require.Equal(t, "4.1", got)
+	_, err = chooseDialect("latest", "")
+	require.ErrorContains(t, err, `no dialect is called "latest"`)
+	other := httptest.NewServer(http.NotFoundHandler())
+	defer other.Close()
+	_, err = chooseDialect("", other.URL)
+	require.ErrorContains(t, err, "set GOEVENTSTORE_TEST_DIALECT to the version")
+}
+
+// dialectOf returns the name of the dialect in which a test runs: that of the suite, or of a subtest of TestDialects.
 func dialectOf(tb testing.TB) string {
 	tb.Helper()
 	if parts := strings.Split(tb.Name(), "/"); parts[0] == "TestDialects" && len(parts) > 1 {
 		return parts[1]
 	}
-	return dialectName.Get()
+	return suiteDialect
 }
 
-// since reports whether a test meets a server with this or a newer dialect. For a real server, the variable
-// GOEVENTSTORE_TEST_DIALECT says which one it has.
+// since reports whether a test meets a server with this or a newer dialect.
 func since(tb testing.TB, name string) bool {
 	tb.Helper()
 	names := server.DialectNames()
-	is := dialectOf(tb)
-	if is == "" {
-		is = "4.1"
-	}
 	require.Contains(tb, names, name)
-	return slices.Index(names, is) >= slices.Index(names, name)
+	return slices.Index(names, dialectOf(tb)) >= slices.Index(names, name)
 }
 
 // testDialect returns the dialect without TLS, because the tests read and write plain frames. TestDialectOverTLS
 // tests TLS.
 func testDialect(t *testing.T) server.Dialect {
 	t.Helper()
-	name := dialectOf(t)
-	if name == "" {
-		return server.Dialect41()
-	}
-	d, err := server.ParseDialect(name)
+	d, err := server.ParseDialect(dialectOf(t))
 	require.NoError(t, err)
 	d.TLS = false
 	// The tests read and write without credentials. The recording acl-no-anonymous.jsonl and the tests of package
@@ -141,11 +175,8 @@ func skipInDialect(t *testing.T) {
 // dialectOptions returns the options for a server in the dialect of the test. A real server has its dialect already.
 func dialectOptions(t *testing.T, opts []eventstoretest.Option) []eventstoretest.Option {
 	t.Helper()
-	if dialectOf(t) == "" {
-		return opts
-	}
 	skipInDialect(t)
-	if testenv.TCP.Get() != "" && dialectOf(t) == dialectName.Get() {
+	if testenv.TCP.Get() != "" && dialectOf(t) == suiteDialect {
 		return opts
 	}
 	return append([]eventstoretest.Option{withDialect(testDialect(t))}, opts...)

@@ -4,7 +4,8 @@
 // the client. Some send frames themselves, because the client cannot send what they need.
 //
 // The database of the real server may contain other data. Each test uses new names for its streams. The tests expect
-// the behaviour of version 4.1.4. Where 3.9.4 differs, the test says so.
+// the dialect of the version in GOEVENTSTORE_TEST_DIALECT. Without it they ask the server in GOEVENTSTORE_TEST_HTTP for
+// its version, and without both they expect 4.1.
 //
 // GOEVENTSTORE_TEST_CLUSTER names a real cluster, and GOEVENTSTORE_TEST_CLUSTER_CTL a program that kills and starts its
 // nodes. If GOEVENTSTORE_TEST_COMPAT is set, a run against a real server writes its results to testdata/compat. The

@@ -7,12 +7,27 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 func TestMain(m *testing.M) {
 	// The parallel tests mostly wait, so more of them can run than there are processors. The flag -parallel overrides this.
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
+	}
+	var err error
+	if suiteDialect, err = chooseDialect(testenv.Dialect.Get(), realHTTP.Get()); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	switch {
+	case testenv.TCP.Get() == "":
+	case testenv.Dialect.Get() == "" && realHTTP.Get() == "":
+		fmt.Fprintf(os.Stderr, "The tests expect the dialect %s, because a server does not report its version over TCP. Set %s or %s.\n",
+			suiteDialect, realHTTP, testenv.Dialect)
+	default:
+		fmt.Fprintf(os.Stderr, "The tests expect the dialect %s.\n", suiteDialect)
 	}
 	info, wanted, err := readServerInfo()
 	if err != nil {

@@ -20,7 +20,7 @@ const (
 	HTTP Variable = "GOEVENTSTORE_TEST_HTTP"
 	// Disk makes embedded servers store their events on disk.
 	Disk Variable = "GOEVENTSTORE_TEST_DISK"
-	// Dialect has the dialect of embedded servers, such as 20.10.
+	// Dialect has the version that the conformance tests expect of the server, such as 20.10.
 	Dialect Variable = "GOEVENTSTORE_TEST_DIALECT"
 	// Compat makes a run against a real server write its results to testdata/compat.
 	Compat Variable = "GOEVENTSTORE_TEST_COMPAT"
