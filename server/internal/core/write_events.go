@@ -2,6 +2,7 @@ package core
 
 import (
 	"math"
+
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/messages"
