@@ -32,3 +32,29 @@ func grpcAddress(node httpapi.Identity) *grpcapi.Address {
 
 // ShutDown implements grpcapi.Host.
 func (h *grpcHost) ShutDown() (rest func()) { return (*Server)(h).shutDown() }
+
+// InCluster implements grpcapi.Host.
+func (h *grpcHost) InCluster() bool { return h.cluster != nil }
+
+// Members implements grpcapi.Host.
+func (h *grpcHost) Members() []grpcapi.Member {
+	known := h.http.Members()
+	members := make([]grpcapi.Member, len(known))
+	for i := range known {
+		m := &known[i]
+		members[i] = grpcapi.Member{Address: *grpcAddress(m.Identity), State: m.State, Alive: m.Alive, Time: m.Time}
+		members[i].Instance = m.Instance
+	}
+	return members
+}
+
+// SetPriority implements grpcapi.Host.
+func (h *grpcHost) SetPriority(priority int) error {
+	if h.cluster == nil {
+		return nil
+	}
+	return h.cluster.cluster.Prefer(h.cluster.id, priority)
+}
+
+// Statistics implements grpcapi.Host.
+func (h *grpcHost) Statistics() map[string]string { return h.http.Statistics() }

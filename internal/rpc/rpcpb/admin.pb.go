@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
+	sync "sync"
 	unsafe "unsafe"
 )
 
@@ -22,19 +23,1244 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type ScavengeReply_Result int32
+
+const (
+	ScavengeReply_Started    ScavengeReply_Result = 0
+	ScavengeReply_InProgress ScavengeReply_Result = 1
+	ScavengeReply_Stopped    ScavengeReply_Result = 2
+)
+
+// Enum value maps for ScavengeReply_Result.
+var (
+	ScavengeReply_Result_name = map[int32]string{
+		0: "Started",
+		1: "InProgress",
+		2: "Stopped",
+	}
+	ScavengeReply_Result_value = map[string]int32{
+		"Started":    0,
+		"InProgress": 1,
+		"Stopped":    2,
+	}
+)
+
+func (x ScavengeReply_Result) Enum() *ScavengeReply_Result {
+	p := new(ScavengeReply_Result)
+	*p = x
+	return p
+}
+
+func (x ScavengeReply_Result) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ScavengeReply_Result) Descriptor() protoreflect.EnumDescriptor {
+	return file_goeventstore_rpc_v1_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (ScavengeReply_Result) Type() protoreflect.EnumType {
+	return &file_goeventstore_rpc_v1_admin_proto_enumTypes[0]
+}
+
+func (x ScavengeReply_Result) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ScavengeReply_Result.Descriptor instead.
+func (ScavengeReply_Result) EnumDescriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{8, 0}
+}
+
+// The request of all methods about users but ChangePassword. Each method uses the fields that it needs.
+type UserRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *UserRequest_Options   `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserRequest) Reset() {
+	*x = UserRequest{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserRequest) ProtoMessage() {}
+
+func (x *UserRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserRequest.ProtoReflect.Descriptor instead.
+func (*UserRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *UserRequest) GetOptions() *UserRequest_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type PasswordChange struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Options       *PasswordChange_Options `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PasswordChange) Reset() {
+	*x = PasswordChange{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PasswordChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PasswordChange) ProtoMessage() {}
+
+func (x *PasswordChange) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PasswordChange.ProtoReflect.Descriptor instead.
+func (*PasswordChange) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PasswordChange) GetOptions() *PasswordChange_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type UserReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          *UserReply_User        `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserReply) Reset() {
+	*x = UserReply{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserReply) ProtoMessage() {}
+
+func (x *UserReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserReply.ProtoReflect.Descriptor instead.
+func (*UserReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *UserReply) GetUser() *UserReply_User {
+	if x != nil {
+		return x.User
+	}
+	return nil
+}
+
+// A request about a projection or a scavenge. It leaves out the options that the embedded server does not use.
+type NamedRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *NamedRequest_Options  `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamedRequest) Reset() {
+	*x = NamedRequest{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamedRequest) ProtoMessage() {}
+
+func (x *NamedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamedRequest.ProtoReflect.Descriptor instead.
+func (*NamedRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NamedRequest) GetOptions() *NamedRequest_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type ProjectionStatsRequest struct {
+	state         protoimpl.MessageState          `protogen:"open.v1"`
+	Options       *ProjectionStatsRequest_Options `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionStatsRequest) Reset() {
+	*x = ProjectionStatsRequest{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionStatsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionStatsRequest) ProtoMessage() {}
+
+func (x *ProjectionStatsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionStatsRequest.ProtoReflect.Descriptor instead.
+func (*ProjectionStatsRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ProjectionStatsRequest) GetOptions() *ProjectionStatsRequest_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// It leaves out the fields that are always empty on the embedded server.
+type ProjectionStats struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Details       *ProjectionStats_Details `protobuf:"bytes,1,opt,name=details,proto3" json:"details,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionStats) Reset() {
+	*x = ProjectionStats{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionStats) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionStats) ProtoMessage() {}
+
+func (x *ProjectionStats) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionStats.ProtoReflect.Descriptor instead.
+func (*ProjectionStats) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ProjectionStats) GetDetails() *ProjectionStats_Details {
+	if x != nil {
+		return x.Details
+	}
+	return nil
+}
+
+// The state or the result of a projection.
+type ProjectionValue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Value         *Value                 `protobuf:"bytes,1,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionValue) Reset() {
+	*x = ProjectionValue{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionValue) ProtoMessage() {}
+
+func (x *ProjectionValue) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionValue.ProtoReflect.Descriptor instead.
+func (*ProjectionValue) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ProjectionValue) GetValue() *Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type ScavengeRequest struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	Options       *ScavengeRequest_Options `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScavengeRequest) Reset() {
+	*x = ScavengeRequest{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScavengeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScavengeRequest) ProtoMessage() {}
+
+func (x *ScavengeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScavengeRequest.ProtoReflect.Descriptor instead.
+func (*ScavengeRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ScavengeRequest) GetOptions() *ScavengeRequest_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type ScavengeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Result        ScavengeReply_Result   `protobuf:"varint,2,opt,name=result,proto3,enum=goeventstore.rpc.v1.ScavengeReply_Result" json:"result,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScavengeReply) Reset() {
+	*x = ScavengeReply{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScavengeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScavengeReply) ProtoMessage() {}
+
+func (x *ScavengeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScavengeReply.ProtoReflect.Descriptor instead.
+func (*ScavengeReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ScavengeReply) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ScavengeReply) GetResult() ScavengeReply_Result {
+	if x != nil {
+		return x.Result
+	}
+	return ScavengeReply_Started
+}
+
+type PriorityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Priority      int32                  `protobuf:"varint,1,opt,name=priority,proto3" json:"priority,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PriorityRequest) Reset() {
+	*x = PriorityRequest{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PriorityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PriorityRequest) ProtoMessage() {}
+
+func (x *PriorityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PriorityRequest.ProtoReflect.Descriptor instead.
+func (*PriorityRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *PriorityRequest) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+type UserRequest_Options struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Login         string                 `protobuf:"bytes,1,opt,name=login,proto3" json:"login,omitempty"`
+	Password      string                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`
+	FullName      string                 `protobuf:"bytes,3,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
+	Groups        []string               `protobuf:"bytes,4,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserRequest_Options) Reset() {
+	*x = UserRequest_Options{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserRequest_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserRequest_Options) ProtoMessage() {}
+
+func (x *UserRequest_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserRequest_Options.ProtoReflect.Descriptor instead.
+func (*UserRequest_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{0, 0}
+}
+
+func (x *UserRequest_Options) GetLogin() string {
+	if x != nil {
+		return x.Login
+	}
+	return ""
+}
+
+func (x *UserRequest_Options) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
+func (x *UserRequest_Options) GetFullName() string {
+	if x != nil {
+		return x.FullName
+	}
+	return ""
+}
+
+func (x *UserRequest_Options) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+type PasswordChange_Options struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Login         string                 `protobuf:"bytes,1,opt,name=login,proto3" json:"login,omitempty"`
+	Current       string                 `protobuf:"bytes,2,opt,name=current,proto3" json:"current,omitempty"`
+	Password      string                 `protobuf:"bytes,3,opt,name=password,proto3" json:"password,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PasswordChange_Options) Reset() {
+	*x = PasswordChange_Options{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PasswordChange_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PasswordChange_Options) ProtoMessage() {}
+
+func (x *PasswordChange_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PasswordChange_Options.ProtoReflect.Descriptor instead.
+func (*PasswordChange_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{1, 0}
+}
+
+func (x *PasswordChange_Options) GetLogin() string {
+	if x != nil {
+		return x.Login
+	}
+	return ""
+}
+
+func (x *PasswordChange_Options) GetCurrent() string {
+	if x != nil {
+		return x.Current
+	}
+	return ""
+}
+
+func (x *PasswordChange_Options) GetPassword() string {
+	if x != nil {
+		return x.Password
+	}
+	return ""
+}
+
+type UserReply_Ticks struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In units of 100 ns since 1970.
+	Ticks         int64 `protobuf:"varint,1,opt,name=ticks,proto3" json:"ticks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserReply_Ticks) Reset() {
+	*x = UserReply_Ticks{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserReply_Ticks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserReply_Ticks) ProtoMessage() {}
+
+func (x *UserReply_Ticks) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserReply_Ticks.ProtoReflect.Descriptor instead.
+func (*UserReply_Ticks) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *UserReply_Ticks) GetTicks() int64 {
+	if x != nil {
+		return x.Ticks
+	}
+	return 0
+}
+
+type UserReply_User struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Login         string                 `protobuf:"bytes,1,opt,name=login,proto3" json:"login,omitempty"`
+	FullName      string                 `protobuf:"bytes,2,opt,name=full_name,json=fullName,proto3" json:"full_name,omitempty"`
+	Groups        []string               `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`
+	Updated       *UserReply_Ticks       `protobuf:"bytes,4,opt,name=updated,proto3" json:"updated,omitempty"`
+	Disabled      bool                   `protobuf:"varint,5,opt,name=disabled,proto3" json:"disabled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserReply_User) Reset() {
+	*x = UserReply_User{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserReply_User) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserReply_User) ProtoMessage() {}
+
+func (x *UserReply_User) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserReply_User.ProtoReflect.Descriptor instead.
+func (*UserReply_User) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{2, 1}
+}
+
+func (x *UserReply_User) GetLogin() string {
+	if x != nil {
+		return x.Login
+	}
+	return ""
+}
+
+func (x *UserReply_User) GetFullName() string {
+	if x != nil {
+		return x.FullName
+	}
+	return ""
+}
+
+func (x *UserReply_User) GetGroups() []string {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *UserReply_User) GetUpdated() *UserReply_Ticks {
+	if x != nil {
+		return x.Updated
+	}
+	return nil
+}
+
+func (x *UserReply_User) GetDisabled() bool {
+	if x != nil {
+		return x.Disabled
+	}
+	return false
+}
+
+type NamedRequest_Options struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamedRequest_Options) Reset() {
+	*x = NamedRequest_Options{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamedRequest_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamedRequest_Options) ProtoMessage() {}
+
+func (x *NamedRequest_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamedRequest_Options.ProtoReflect.Descriptor instead.
+func (*NamedRequest_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *NamedRequest_Options) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ProjectionStatsRequest_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Which:
+	//
+	//	*ProjectionStatsRequest_Options_Name
+	//	*ProjectionStatsRequest_Options_All
+	//	*ProjectionStatsRequest_Options_Transient
+	//	*ProjectionStatsRequest_Options_Continuous
+	//	*ProjectionStatsRequest_Options_OneTime
+	Which         isProjectionStatsRequest_Options_Which `protobuf_oneof:"which"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionStatsRequest_Options) Reset() {
+	*x = ProjectionStatsRequest_Options{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionStatsRequest_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionStatsRequest_Options) ProtoMessage() {}
+
+func (x *ProjectionStatsRequest_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionStatsRequest_Options.ProtoReflect.Descriptor instead.
+func (*ProjectionStatsRequest_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{4, 0}
+}
+
+func (x *ProjectionStatsRequest_Options) GetWhich() isProjectionStatsRequest_Options_Which {
+	if x != nil {
+		return x.Which
+	}
+	return nil
+}
+
+func (x *ProjectionStatsRequest_Options) GetName() string {
+	if x != nil {
+		if x, ok := x.Which.(*ProjectionStatsRequest_Options_Name); ok {
+			return x.Name
+		}
+	}
+	return ""
+}
+
+func (x *ProjectionStatsRequest_Options) GetAll() *Empty {
+	if x != nil {
+		if x, ok := x.Which.(*ProjectionStatsRequest_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *ProjectionStatsRequest_Options) GetTransient() *Empty {
+	if x != nil {
+		if x, ok := x.Which.(*ProjectionStatsRequest_Options_Transient); ok {
+			return x.Transient
+		}
+	}
+	return nil
+}
+
+func (x *ProjectionStatsRequest_Options) GetContinuous() *Empty {
+	if x != nil {
+		if x, ok := x.Which.(*ProjectionStatsRequest_Options_Continuous); ok {
+			return x.Continuous
+		}
+	}
+	return nil
+}
+
+func (x *ProjectionStatsRequest_Options) GetOneTime() *Empty {
+	if x != nil {
+		if x, ok := x.Which.(*ProjectionStatsRequest_Options_OneTime); ok {
+			return x.OneTime
+		}
+	}
+	return nil
+}
+
+type isProjectionStatsRequest_Options_Which interface {
+	isProjectionStatsRequest_Options_Which()
+}
+
+type ProjectionStatsRequest_Options_Name struct {
+	Name string `protobuf:"bytes,1,opt,name=name,proto3,oneof"`
+}
+
+type ProjectionStatsRequest_Options_All struct {
+	All *Empty `protobuf:"bytes,2,opt,name=all,proto3,oneof"`
+}
+
+type ProjectionStatsRequest_Options_Transient struct {
+	Transient *Empty `protobuf:"bytes,3,opt,name=transient,proto3,oneof"`
+}
+
+type ProjectionStatsRequest_Options_Continuous struct {
+	Continuous *Empty `protobuf:"bytes,4,opt,name=continuous,proto3,oneof"`
+}
+
+type ProjectionStatsRequest_Options_OneTime struct {
+	OneTime *Empty `protobuf:"bytes,5,opt,name=one_time,json=oneTime,proto3,oneof"`
+}
+
+func (*ProjectionStatsRequest_Options_Name) isProjectionStatsRequest_Options_Which() {}
+
+func (*ProjectionStatsRequest_Options_All) isProjectionStatsRequest_Options_Which() {}
+
+func (*ProjectionStatsRequest_Options_Transient) isProjectionStatsRequest_Options_Which() {}
+
+func (*ProjectionStatsRequest_Options_Continuous) isProjectionStatsRequest_Options_Which() {}
+
+func (*ProjectionStatsRequest_Options_OneTime) isProjectionStatsRequest_Options_Which() {}
+
+type ProjectionStats_Details struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       int64                  `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Epoch         int64                  `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	EffectiveName string                 `protobuf:"bytes,4,opt,name=effective_name,json=effectiveName,proto3" json:"effective_name,omitempty"`
+	Partitions    int32                  `protobuf:"varint,7,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Status        string                 `protobuf:"bytes,8,opt,name=status,proto3" json:"status,omitempty"`
+	Name          string                 `protobuf:"bytes,10,opt,name=name,proto3" json:"name,omitempty"`
+	Mode          string                 `protobuf:"bytes,11,opt,name=mode,proto3" json:"mode,omitempty"`
+	Position      string                 `protobuf:"bytes,12,opt,name=position,proto3" json:"position,omitempty"`
+	Progress      float32                `protobuf:"fixed32,13,opt,name=progress,proto3" json:"progress,omitempty"`
+	Checkpoint    string                 `protobuf:"bytes,14,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	Events        int64                  `protobuf:"varint,15,opt,name=events,proto3" json:"events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProjectionStats_Details) Reset() {
+	*x = ProjectionStats_Details{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProjectionStats_Details) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProjectionStats_Details) ProtoMessage() {}
+
+func (x *ProjectionStats_Details) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProjectionStats_Details.ProtoReflect.Descriptor instead.
+func (*ProjectionStats_Details) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *ProjectionStats_Details) GetVersion() int64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *ProjectionStats_Details) GetEpoch() int64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ProjectionStats_Details) GetEffectiveName() string {
+	if x != nil {
+		return x.EffectiveName
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetPartitions() int32 {
+	if x != nil {
+		return x.Partitions
+	}
+	return 0
+}
+
+func (x *ProjectionStats_Details) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetMode() string {
+	if x != nil {
+		return x.Mode
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetProgress() float32 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *ProjectionStats_Details) GetCheckpoint() string {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return ""
+}
+
+func (x *ProjectionStats_Details) GetEvents() int64 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
+type ScavengeRequest_Options struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Threads       int32                  `protobuf:"varint,1,opt,name=threads,proto3" json:"threads,omitempty"`
+	FirstChunk    int32                  `protobuf:"varint,2,opt,name=first_chunk,json=firstChunk,proto3" json:"first_chunk,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScavengeRequest_Options) Reset() {
+	*x = ScavengeRequest_Options{}
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScavengeRequest_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScavengeRequest_Options) ProtoMessage() {}
+
+func (x *ScavengeRequest_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScavengeRequest_Options.ProtoReflect.Descriptor instead.
+func (*ScavengeRequest_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_admin_proto_rawDescGZIP(), []int{7, 0}
+}
+
+func (x *ScavengeRequest_Options) GetThreads() int32 {
+	if x != nil {
+		return x.Threads
+	}
+	return 0
+}
+
+func (x *ScavengeRequest_Options) GetFirstChunk() int32 {
+	if x != nil {
+		return x.FirstChunk
+	}
+	return 0
+}
+
 var File_goeventstore_rpc_v1_admin_proto protoreflect.FileDescriptor
 
 const file_goeventstore_rpc_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x1fgoeventstore/rpc/v1/admin.proto\x12\x13goeventstore.rpc.v1B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
+	"\x1fgoeventstore/rpc/v1/admin.proto\x12\x13goeventstore.rpc.v1\x1a goeventstore/rpc/v1/common.proto\x1a!goeventstore/rpc/v1/several.proto\"\xc3\x01\n" +
+	"\vUserRequest\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2(.goeventstore.rpc.v1.UserRequest.OptionsR\aoptions\x1ap\n" +
+	"\aOptions\x12\x14\n" +
+	"\x05login\x18\x01 \x01(\tR\x05login\x12\x1a\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x1b\n" +
+	"\tfull_name\x18\x03 \x01(\tR\bfullName\x12\x16\n" +
+	"\x06groups\x18\x04 \x03(\tR\x06groups\"\xae\x01\n" +
+	"\x0ePasswordChange\x12E\n" +
+	"\aoptions\x18\x01 \x01(\v2+.goeventstore.rpc.v1.PasswordChange.OptionsR\aoptions\x1aU\n" +
+	"\aOptions\x12\x14\n" +
+	"\x05login\x18\x01 \x01(\tR\x05login\x12\x18\n" +
+	"\acurrent\x18\x02 \x01(\tR\acurrent\x12\x1a\n" +
+	"\bpassword\x18\x03 \x01(\tR\bpassword\"\x93\x02\n" +
+	"\tUserReply\x127\n" +
+	"\x04user\x18\x01 \x01(\v2#.goeventstore.rpc.v1.UserReply.UserR\x04user\x1a\x1d\n" +
+	"\x05Ticks\x12\x14\n" +
+	"\x05ticks\x18\x01 \x01(\x03R\x05ticks\x1a\xad\x01\n" +
+	"\x04User\x12\x14\n" +
+	"\x05login\x18\x01 \x01(\tR\x05login\x12\x1b\n" +
+	"\tfull_name\x18\x02 \x01(\tR\bfullName\x12\x16\n" +
+	"\x06groups\x18\x03 \x03(\tR\x06groups\x12>\n" +
+	"\aupdated\x18\x04 \x01(\v2$.goeventstore.rpc.v1.UserReply.TicksR\aupdated\x12\x1a\n" +
+	"\bdisabled\x18\x05 \x01(\bR\bdisabled\"r\n" +
+	"\fNamedRequest\x12C\n" +
+	"\aoptions\x18\x01 \x01(\v2).goeventstore.rpc.v1.NamedRequest.OptionsR\aoptions\x1a\x1d\n" +
+	"\aOptions\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xf5\x02\n" +
+	"\x16ProjectionStatsRequest\x12M\n" +
+	"\aoptions\x18\x01 \x01(\v23.goeventstore.rpc.v1.ProjectionStatsRequest.OptionsR\aoptions\x1a\x8b\x02\n" +
+	"\aOptions\x12\x14\n" +
+	"\x04name\x18\x01 \x01(\tH\x00R\x04name\x12.\n" +
+	"\x03all\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03all\x12:\n" +
+	"\ttransient\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\ttransient\x12<\n" +
+	"\n" +
+	"continuous\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\n" +
+	"continuous\x127\n" +
+	"\bone_time\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\aoneTimeB\a\n" +
+	"\x05which\"\x8c\x03\n" +
+	"\x0fProjectionStats\x12F\n" +
+	"\adetails\x18\x01 \x01(\v2,.goeventstore.rpc.v1.ProjectionStats.DetailsR\adetails\x1a\xb0\x02\n" +
+	"\aDetails\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x03R\aversion\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\x03R\x05epoch\x12%\n" +
+	"\x0eeffective_name\x18\x04 \x01(\tR\reffectiveName\x12\x1e\n" +
+	"\n" +
+	"partitions\x18\a \x01(\x05R\n" +
+	"partitions\x12\x16\n" +
+	"\x06status\x18\b \x01(\tR\x06status\x12\x12\n" +
+	"\x04name\x18\n" +
+	" \x01(\tR\x04name\x12\x12\n" +
+	"\x04mode\x18\v \x01(\tR\x04mode\x12\x1a\n" +
+	"\bposition\x18\f \x01(\tR\bposition\x12\x1a\n" +
+	"\bprogress\x18\r \x01(\x02R\bprogress\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\x0e \x01(\tR\n" +
+	"checkpoint\x12\x16\n" +
+	"\x06events\x18\x0f \x01(\x03R\x06events\"C\n" +
+	"\x0fProjectionValue\x120\n" +
+	"\x05value\x18\x01 \x01(\v2\x1a.goeventstore.rpc.v1.ValueR\x05value\"\x9f\x01\n" +
+	"\x0fScavengeRequest\x12F\n" +
+	"\aoptions\x18\x01 \x01(\v2,.goeventstore.rpc.v1.ScavengeRequest.OptionsR\aoptions\x1aD\n" +
+	"\aOptions\x12\x18\n" +
+	"\athreads\x18\x01 \x01(\x05R\athreads\x12\x1f\n" +
+	"\vfirst_chunk\x18\x02 \x01(\x05R\n" +
+	"firstChunk\"\x96\x01\n" +
+	"\rScavengeReply\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12A\n" +
+	"\x06result\x18\x02 \x01(\x0e2).goeventstore.rpc.v1.ScavengeReply.ResultR\x06result\"2\n" +
+	"\x06Result\x12\v\n" +
+	"\aStarted\x10\x00\x12\x0e\n" +
+	"\n" +
+	"InProgress\x10\x01\x12\v\n" +
+	"\aStopped\x10\x02\"-\n" +
+	"\x0fPriorityRequest\x12\x1a\n" +
+	"\bpriority\x18\x01 \x01(\x05R\bpriorityB7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
 
-var file_goeventstore_rpc_v1_admin_proto_goTypes = []any{}
+var (
+	file_goeventstore_rpc_v1_admin_proto_rawDescOnce sync.Once
+	file_goeventstore_rpc_v1_admin_proto_rawDescData []byte
+)
+
+func file_goeventstore_rpc_v1_admin_proto_rawDescGZIP() []byte {
+	file_goeventstore_rpc_v1_admin_proto_rawDescOnce.Do(func() {
+		file_goeventstore_rpc_v1_admin_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_admin_proto_rawDesc), len(file_goeventstore_rpc_v1_admin_proto_rawDesc)))
+	})
+	return file_goeventstore_rpc_v1_admin_proto_rawDescData
+}
+
+var file_goeventstore_rpc_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_goeventstore_rpc_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_goeventstore_rpc_v1_admin_proto_goTypes = []any{
+	(ScavengeReply_Result)(0),              // 0: goeventstore.rpc.v1.ScavengeReply.Result
+	(*UserRequest)(nil),                    // 1: goeventstore.rpc.v1.UserRequest
+	(*PasswordChange)(nil),                 // 2: goeventstore.rpc.v1.PasswordChange
+	(*UserReply)(nil),                      // 3: goeventstore.rpc.v1.UserReply
+	(*NamedRequest)(nil),                   // 4: goeventstore.rpc.v1.NamedRequest
+	(*ProjectionStatsRequest)(nil),         // 5: goeventstore.rpc.v1.ProjectionStatsRequest
+	(*ProjectionStats)(nil),                // 6: goeventstore.rpc.v1.ProjectionStats
+	(*ProjectionValue)(nil),                // 7: goeventstore.rpc.v1.ProjectionValue
+	(*ScavengeRequest)(nil),                // 8: goeventstore.rpc.v1.ScavengeRequest
+	(*ScavengeReply)(nil),                  // 9: goeventstore.rpc.v1.ScavengeReply
+	(*PriorityRequest)(nil),                // 10: goeventstore.rpc.v1.PriorityRequest
+	(*UserRequest_Options)(nil),            // 11: goeventstore.rpc.v1.UserRequest.Options
+	(*PasswordChange_Options)(nil),         // 12: goeventstore.rpc.v1.PasswordChange.Options
+	(*UserReply_Ticks)(nil),                // 13: goeventstore.rpc.v1.UserReply.Ticks
+	(*UserReply_User)(nil),                 // 14: goeventstore.rpc.v1.UserReply.User
+	(*NamedRequest_Options)(nil),           // 15: goeventstore.rpc.v1.NamedRequest.Options
+	(*ProjectionStatsRequest_Options)(nil), // 16: goeventstore.rpc.v1.ProjectionStatsRequest.Options
+	(*ProjectionStats_Details)(nil),        // 17: goeventstore.rpc.v1.ProjectionStats.Details
+	(*ScavengeRequest_Options)(nil),        // 18: goeventstore.rpc.v1.ScavengeRequest.Options
+	(*Value)(nil),                          // 19: goeventstore.rpc.v1.Value
+	(*Empty)(nil),                          // 20: goeventstore.rpc.v1.Empty
+}
 var file_goeventstore_rpc_v1_admin_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	11, // 0: goeventstore.rpc.v1.UserRequest.options:type_name -> goeventstore.rpc.v1.UserRequest.Options
+	12, // 1: goeventstore.rpc.v1.PasswordChange.options:type_name -> goeventstore.rpc.v1.PasswordChange.Options
+	14, // 2: goeventstore.rpc.v1.UserReply.user:type_name -> goeventstore.rpc.v1.UserReply.User
+	15, // 3: goeventstore.rpc.v1.NamedRequest.options:type_name -> goeventstore.rpc.v1.NamedRequest.Options
+	16, // 4: goeventstore.rpc.v1.ProjectionStatsRequest.options:type_name -> goeventstore.rpc.v1.ProjectionStatsRequest.Options
+	17, // 5: goeventstore.rpc.v1.ProjectionStats.details:type_name -> goeventstore.rpc.v1.ProjectionStats.Details
+	19, // 6: goeventstore.rpc.v1.ProjectionValue.value:type_name -> goeventstore.rpc.v1.Value
+	18, // 7: goeventstore.rpc.v1.ScavengeRequest.options:type_name -> goeventstore.rpc.v1.ScavengeRequest.Options
+	0,  // 8: goeventstore.rpc.v1.ScavengeReply.result:type_name -> goeventstore.rpc.v1.ScavengeReply.Result
+	13, // 9: goeventstore.rpc.v1.UserReply.User.updated:type_name -> goeventstore.rpc.v1.UserReply.Ticks
+	20, // 10: goeventstore.rpc.v1.ProjectionStatsRequest.Options.all:type_name -> goeventstore.rpc.v1.Empty
+	20, // 11: goeventstore.rpc.v1.ProjectionStatsRequest.Options.transient:type_name -> goeventstore.rpc.v1.Empty
+	20, // 12: goeventstore.rpc.v1.ProjectionStatsRequest.Options.continuous:type_name -> goeventstore.rpc.v1.Empty
+	20, // 13: goeventstore.rpc.v1.ProjectionStatsRequest.Options.one_time:type_name -> goeventstore.rpc.v1.Empty
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_goeventstore_rpc_v1_admin_proto_init() }
@@ -42,18 +1268,29 @@ func file_goeventstore_rpc_v1_admin_proto_init() {
 	if File_goeventstore_rpc_v1_admin_proto != nil {
 		return
 	}
+	file_goeventstore_rpc_v1_common_proto_init()
+	file_goeventstore_rpc_v1_several_proto_init()
+	file_goeventstore_rpc_v1_admin_proto_msgTypes[15].OneofWrappers = []any{
+		(*ProjectionStatsRequest_Options_Name)(nil),
+		(*ProjectionStatsRequest_Options_All)(nil),
+		(*ProjectionStatsRequest_Options_Transient)(nil),
+		(*ProjectionStatsRequest_Options_Continuous)(nil),
+		(*ProjectionStatsRequest_Options_OneTime)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_admin_proto_rawDesc), len(file_goeventstore_rpc_v1_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   0,
+			NumEnums:      1,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_goeventstore_rpc_v1_admin_proto_goTypes,
 		DependencyIndexes: file_goeventstore_rpc_v1_admin_proto_depIdxs,
+		EnumInfos:         file_goeventstore_rpc_v1_admin_proto_enumTypes,
+		MessageInfos:      file_goeventstore_rpc_v1_admin_proto_msgTypes,
 	}.Build()
 	File_goeventstore_rpc_v1_admin_proto = out.File
 	file_goeventstore_rpc_v1_admin_proto_goTypes = nil

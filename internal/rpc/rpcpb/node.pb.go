@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
+	sync "sync"
 	unsafe "unsafe"
 )
 
@@ -22,19 +23,558 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Gossip_State int32
+
+const (
+	Gossip_Initializing       Gossip_State = 0
+	Gossip_DiscoverLeader     Gossip_State = 1
+	Gossip_Unknown            Gossip_State = 2
+	Gossip_PreReplica         Gossip_State = 3
+	Gossip_CatchingUp         Gossip_State = 4
+	Gossip_Clone              Gossip_State = 5
+	Gossip_Follower           Gossip_State = 6
+	Gossip_PreLeader          Gossip_State = 7
+	Gossip_Leader             Gossip_State = 8
+	Gossip_Manager            Gossip_State = 9
+	Gossip_ShuttingDown       Gossip_State = 10
+	Gossip_Shutdown           Gossip_State = 11
+	Gossip_ReadOnlyLeaderless Gossip_State = 12
+	Gossip_PreReadOnlyReplica Gossip_State = 13
+	Gossip_ReadOnlyReplica    Gossip_State = 14
+	Gossip_ResigningLeader    Gossip_State = 15
+)
+
+// Enum value maps for Gossip_State.
+var (
+	Gossip_State_name = map[int32]string{
+		0:  "Initializing",
+		1:  "DiscoverLeader",
+		2:  "Unknown",
+		3:  "PreReplica",
+		4:  "CatchingUp",
+		5:  "Clone",
+		6:  "Follower",
+		7:  "PreLeader",
+		8:  "Leader",
+		9:  "Manager",
+		10: "ShuttingDown",
+		11: "Shutdown",
+		12: "ReadOnlyLeaderless",
+		13: "PreReadOnlyReplica",
+		14: "ReadOnlyReplica",
+		15: "ResigningLeader",
+	}
+	Gossip_State_value = map[string]int32{
+		"Initializing":       0,
+		"DiscoverLeader":     1,
+		"Unknown":            2,
+		"PreReplica":         3,
+		"CatchingUp":         4,
+		"Clone":              5,
+		"Follower":           6,
+		"PreLeader":          7,
+		"Leader":             8,
+		"Manager":            9,
+		"ShuttingDown":       10,
+		"Shutdown":           11,
+		"ReadOnlyLeaderless": 12,
+		"PreReadOnlyReplica": 13,
+		"ReadOnlyReplica":    14,
+		"ResigningLeader":    15,
+	}
+)
+
+func (x Gossip_State) Enum() *Gossip_State {
+	p := new(Gossip_State)
+	*p = x
+	return p
+}
+
+func (x Gossip_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Gossip_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_goeventstore_rpc_v1_node_proto_enumTypes[0].Descriptor()
+}
+
+func (Gossip_State) Type() protoreflect.EnumType {
+	return &file_goeventstore_rpc_v1_node_proto_enumTypes[0]
+}
+
+func (x Gossip_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Gossip_State.Descriptor instead.
+func (Gossip_State) EnumDescriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{1, 0}
+}
+
+// The reply to GetSupportedMethods. The names are in lower case.
+type Features struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Methods       []*Features_Method     `protobuf:"bytes,1,rep,name=methods,proto3" json:"methods,omitempty"`
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Features) Reset() {
+	*x = Features{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Features) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Features) ProtoMessage() {}
+
+func (x *Features) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Features.ProtoReflect.Descriptor instead.
+func (*Features) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Features) GetMethods() []*Features_Method {
+	if x != nil {
+		return x.Methods
+	}
+	return nil
+}
+
+func (x *Features) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+type Gossip struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Members       []*Gossip_Member       `protobuf:"bytes,1,rep,name=members,proto3" json:"members,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gossip) Reset() {
+	*x = Gossip{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gossip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gossip) ProtoMessage() {}
+
+func (x *Gossip) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gossip.ProtoReflect.Descriptor instead.
+func (*Gossip) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Gossip) GetMembers() []*Gossip_Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+type NodeStatsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PeriodMs      uint64                 `protobuf:"varint,4,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeStatsRequest) Reset() {
+	*x = NodeStatsRequest{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeStatsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeStatsRequest) ProtoMessage() {}
+
+func (x *NodeStatsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeStatsRequest.ProtoReflect.Descriptor instead.
+func (*NodeStatsRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NodeStatsRequest) GetPeriodMs() uint64 {
+	if x != nil {
+		return x.PeriodMs
+	}
+	return 0
+}
+
+type NodeStats struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        map[string]string      `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeStats) Reset() {
+	*x = NodeStats{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeStats) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeStats) ProtoMessage() {}
+
+func (x *NodeStats) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeStats.ProtoReflect.Descriptor instead.
+func (*NodeStats) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NodeStats) GetValues() map[string]string {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type Features_Method struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Service       string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	Features      []string               `protobuf:"bytes,3,rep,name=features,proto3" json:"features,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Features_Method) Reset() {
+	*x = Features_Method{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Features_Method) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Features_Method) ProtoMessage() {}
+
+func (x *Features_Method) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Features_Method.ProtoReflect.Descriptor instead.
+func (*Features_Method) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{0, 0}
+}
+
+func (x *Features_Method) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Features_Method) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Features_Method) GetFeatures() []string {
+	if x != nil {
+		return x.Features
+	}
+	return nil
+}
+
+type Gossip_Address struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gossip_Address) Reset() {
+	*x = Gossip_Address{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gossip_Address) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gossip_Address) ProtoMessage() {}
+
+func (x *Gossip_Address) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gossip_Address.ProtoReflect.Descriptor instead.
+func (*Gossip_Address) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{1, 0}
+}
+
+func (x *Gossip_Address) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Gossip_Address) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+type Gossip_Member struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Instance *UUID                  `protobuf:"bytes,1,opt,name=instance,proto3" json:"instance,omitempty"`
+	// In units of 100 ns since 1970.
+	Time          int64           `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
+	State         Gossip_State    `protobuf:"varint,3,opt,name=state,proto3,enum=goeventstore.rpc.v1.Gossip_State" json:"state,omitempty"`
+	Alive         bool            `protobuf:"varint,4,opt,name=alive,proto3" json:"alive,omitempty"`
+	Http          *Gossip_Address `protobuf:"bytes,5,opt,name=http,proto3" json:"http,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gossip_Member) Reset() {
+	*x = Gossip_Member{}
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gossip_Member) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gossip_Member) ProtoMessage() {}
+
+func (x *Gossip_Member) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_node_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gossip_Member.ProtoReflect.Descriptor instead.
+func (*Gossip_Member) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_node_proto_rawDescGZIP(), []int{1, 1}
+}
+
+func (x *Gossip_Member) GetInstance() *UUID {
+	if x != nil {
+		return x.Instance
+	}
+	return nil
+}
+
+func (x *Gossip_Member) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Gossip_Member) GetState() Gossip_State {
+	if x != nil {
+		return x.State
+	}
+	return Gossip_Initializing
+}
+
+func (x *Gossip_Member) GetAlive() bool {
+	if x != nil {
+		return x.Alive
+	}
+	return false
+}
+
+func (x *Gossip_Member) GetHttp() *Gossip_Address {
+	if x != nil {
+		return x.Http
+	}
+	return nil
+}
+
 var File_goeventstore_rpc_v1_node_proto protoreflect.FileDescriptor
 
 const file_goeventstore_rpc_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x1egoeventstore/rpc/v1/node.proto\x12\x13goeventstore.rpc.v1B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
+	"\x1egoeventstore/rpc/v1/node.proto\x12\x13goeventstore.rpc.v1\x1a goeventstore/rpc/v1/common.proto\"\xb8\x01\n" +
+	"\bFeatures\x12>\n" +
+	"\amethods\x18\x01 \x03(\v2$.goeventstore.rpc.v1.Features.MethodR\amethods\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x1aR\n" +
+	"\x06Method\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1a\n" +
+	"\bfeatures\x18\x03 \x03(\tR\bfeatures\"\xef\x04\n" +
+	"\x06Gossip\x12<\n" +
+	"\amembers\x18\x01 \x03(\v2\".goeventstore.rpc.v1.Gossip.MemberR\amembers\x1a1\n" +
+	"\aAddress\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\rR\x04port\x1a\xdb\x01\n" +
+	"\x06Member\x125\n" +
+	"\binstance\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\binstance\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\x127\n" +
+	"\x05state\x18\x03 \x01(\x0e2!.goeventstore.rpc.v1.Gossip.StateR\x05state\x12\x14\n" +
+	"\x05alive\x18\x04 \x01(\bR\x05alive\x127\n" +
+	"\x04http\x18\x05 \x01(\v2#.goeventstore.rpc.v1.Gossip.AddressR\x04http\"\x95\x02\n" +
+	"\x05State\x12\x10\n" +
+	"\fInitializing\x10\x00\x12\x12\n" +
+	"\x0eDiscoverLeader\x10\x01\x12\v\n" +
+	"\aUnknown\x10\x02\x12\x0e\n" +
+	"\n" +
+	"PreReplica\x10\x03\x12\x0e\n" +
+	"\n" +
+	"CatchingUp\x10\x04\x12\t\n" +
+	"\x05Clone\x10\x05\x12\f\n" +
+	"\bFollower\x10\x06\x12\r\n" +
+	"\tPreLeader\x10\a\x12\n" +
+	"\n" +
+	"\x06Leader\x10\b\x12\v\n" +
+	"\aManager\x10\t\x12\x10\n" +
+	"\fShuttingDown\x10\n" +
+	"\x12\f\n" +
+	"\bShutdown\x10\v\x12\x16\n" +
+	"\x12ReadOnlyLeaderless\x10\f\x12\x16\n" +
+	"\x12PreReadOnlyReplica\x10\r\x12\x13\n" +
+	"\x0fReadOnlyReplica\x10\x0e\x12\x13\n" +
+	"\x0fResigningLeader\x10\x0f\"/\n" +
+	"\x10NodeStatsRequest\x12\x1b\n" +
+	"\tperiod_ms\x18\x04 \x01(\x04R\bperiodMs\"\x8a\x01\n" +
+	"\tNodeStats\x12B\n" +
+	"\x06values\x18\x01 \x03(\v2*.goeventstore.rpc.v1.NodeStats.ValuesEntryR\x06values\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
 
-var file_goeventstore_rpc_v1_node_proto_goTypes = []any{}
+var (
+	file_goeventstore_rpc_v1_node_proto_rawDescOnce sync.Once
+	file_goeventstore_rpc_v1_node_proto_rawDescData []byte
+)
+
+func file_goeventstore_rpc_v1_node_proto_rawDescGZIP() []byte {
+	file_goeventstore_rpc_v1_node_proto_rawDescOnce.Do(func() {
+		file_goeventstore_rpc_v1_node_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_node_proto_rawDesc), len(file_goeventstore_rpc_v1_node_proto_rawDesc)))
+	})
+	return file_goeventstore_rpc_v1_node_proto_rawDescData
+}
+
+var file_goeventstore_rpc_v1_node_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_goeventstore_rpc_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_goeventstore_rpc_v1_node_proto_goTypes = []any{
+	(Gossip_State)(0),        // 0: goeventstore.rpc.v1.Gossip.State
+	(*Features)(nil),         // 1: goeventstore.rpc.v1.Features
+	(*Gossip)(nil),           // 2: goeventstore.rpc.v1.Gossip
+	(*NodeStatsRequest)(nil), // 3: goeventstore.rpc.v1.NodeStatsRequest
+	(*NodeStats)(nil),        // 4: goeventstore.rpc.v1.NodeStats
+	(*Features_Method)(nil),  // 5: goeventstore.rpc.v1.Features.Method
+	(*Gossip_Address)(nil),   // 6: goeventstore.rpc.v1.Gossip.Address
+	(*Gossip_Member)(nil),    // 7: goeventstore.rpc.v1.Gossip.Member
+	nil,                      // 8: goeventstore.rpc.v1.NodeStats.ValuesEntry
+	(*UUID)(nil),             // 9: goeventstore.rpc.v1.UUID
+}
 var file_goeventstore_rpc_v1_node_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	5, // 0: goeventstore.rpc.v1.Features.methods:type_name -> goeventstore.rpc.v1.Features.Method
+	7, // 1: goeventstore.rpc.v1.Gossip.members:type_name -> goeventstore.rpc.v1.Gossip.Member
+	8, // 2: goeventstore.rpc.v1.NodeStats.values:type_name -> goeventstore.rpc.v1.NodeStats.ValuesEntry
+	9, // 3: goeventstore.rpc.v1.Gossip.Member.instance:type_name -> goeventstore.rpc.v1.UUID
+	0, // 4: goeventstore.rpc.v1.Gossip.Member.state:type_name -> goeventstore.rpc.v1.Gossip.State
+	6, // 5: goeventstore.rpc.v1.Gossip.Member.http:type_name -> goeventstore.rpc.v1.Gossip.Address
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_goeventstore_rpc_v1_node_proto_init() }
@@ -42,18 +582,21 @@ func file_goeventstore_rpc_v1_node_proto_init() {
 	if File_goeventstore_rpc_v1_node_proto != nil {
 		return
 	}
+	file_goeventstore_rpc_v1_common_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_node_proto_rawDesc), len(file_goeventstore_rpc_v1_node_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   0,
+			NumEnums:      1,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_goeventstore_rpc_v1_node_proto_goTypes,
 		DependencyIndexes: file_goeventstore_rpc_v1_node_proto_depIdxs,
+		EnumInfos:         file_goeventstore_rpc_v1_node_proto_enumTypes,
+		MessageInfos:      file_goeventstore_rpc_v1_node_proto_msgTypes,
 	}.Build()
 	File_goeventstore_rpc_v1_node_proto = out.File
 	file_goeventstore_rpc_v1_node_proto_goTypes = nil

@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
+	sync "sync"
 	unsafe "unsafe"
 )
 
@@ -22,19 +23,1503 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type SeveralRecord_Format int32
+
+const (
+	SeveralRecord_Unspecified SeveralRecord_Format = 0
+	SeveralRecord_Json        SeveralRecord_Format = 1
+	SeveralRecord_Protobuf    SeveralRecord_Format = 2
+	SeveralRecord_Avro        SeveralRecord_Format = 3
+	SeveralRecord_Bytes       SeveralRecord_Format = 4
+)
+
+// Enum value maps for SeveralRecord_Format.
+var (
+	SeveralRecord_Format_name = map[int32]string{
+		0: "Unspecified",
+		1: "Json",
+		2: "Protobuf",
+		3: "Avro",
+		4: "Bytes",
+	}
+	SeveralRecord_Format_value = map[string]int32{
+		"Unspecified": 0,
+		"Json":        1,
+		"Protobuf":    2,
+		"Avro":        3,
+		"Bytes":       4,
+	}
+)
+
+func (x SeveralRecord_Format) Enum() *SeveralRecord_Format {
+	p := new(SeveralRecord_Format)
+	*p = x
+	return p
+}
+
+func (x SeveralRecord_Format) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SeveralRecord_Format) Descriptor() protoreflect.EnumDescriptor {
+	return file_goeventstore_rpc_v1_several_proto_enumTypes[0].Descriptor()
+}
+
+func (SeveralRecord_Format) Type() protoreflect.EnumType {
+	return &file_goeventstore_rpc_v1_several_proto_enumTypes[0]
+}
+
+func (x SeveralRecord_Format) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SeveralRecord_Format.Descriptor instead.
+func (SeveralRecord_Format) EnumDescriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{2, 0}
+}
+
+// A JSON value. It is encoded like google.protobuf.Value.
+type Value struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*Value_Null
+	//	*Value_Number
+	//	*Value_Text
+	//	*Value_Flag
+	//	*Value_Object_
+	//	*Value_List_
+	Kind          isValue_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Value) Reset() {
+	*x = Value{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Value) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Value) ProtoMessage() {}
+
+func (x *Value) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Value.ProtoReflect.Descriptor instead.
+func (*Value) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Value) GetKind() isValue_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *Value) GetNull() int32 {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_Null); ok {
+			return x.Null
+		}
+	}
+	return 0
+}
+
+func (x *Value) GetNumber() float64 {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *Value) GetText() string {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_Text); ok {
+			return x.Text
+		}
+	}
+	return ""
+}
+
+func (x *Value) GetFlag() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_Flag); ok {
+			return x.Flag
+		}
+	}
+	return false
+}
+
+func (x *Value) GetObject() *Value_Object {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_Object_); ok {
+			return x.Object
+		}
+	}
+	return nil
+}
+
+func (x *Value) GetList() *Value_List {
+	if x != nil {
+		if x, ok := x.Kind.(*Value_List_); ok {
+			return x.List
+		}
+	}
+	return nil
+}
+
+type isValue_Kind interface {
+	isValue_Kind()
+}
+
+type Value_Null struct {
+	// It is always 0.
+	Null int32 `protobuf:"varint,1,opt,name=null,proto3,oneof"`
+}
+
+type Value_Number struct {
+	Number float64 `protobuf:"fixed64,2,opt,name=number,proto3,oneof"`
+}
+
+type Value_Text struct {
+	Text string `protobuf:"bytes,3,opt,name=text,proto3,oneof"`
+}
+
+type Value_Flag struct {
+	Flag bool `protobuf:"varint,4,opt,name=flag,proto3,oneof"`
+}
+
+type Value_Object_ struct {
+	Object *Value_Object `protobuf:"bytes,5,opt,name=object,proto3,oneof"`
+}
+
+type Value_List_ struct {
+	List *Value_List `protobuf:"bytes,6,opt,name=list,proto3,oneof"`
+}
+
+func (*Value_Null) isValue_Kind() {}
+
+func (*Value_Number) isValue_Kind() {}
+
+func (*Value_Text) isValue_Kind() {}
+
+func (*Value_Flag) isValue_Kind() {}
+
+func (*Value_Object_) isValue_Kind() {}
+
+func (*Value_List_) isValue_Kind() {}
+
+// An entry of a map. A list of entries is encoded like a map, and keeps its order.
+type Property struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         *Value                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Property) Reset() {
+	*x = Property{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Property) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Property) ProtoMessage() {}
+
+func (x *Property) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Property.ProtoReflect.Descriptor instead.
+func (*Property) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Property) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *Property) GetValue() *Value {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type SeveralRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Without it, the server chooses an id.
+	Id *string `protobuf:"bytes,1,opt,name=id,proto3,oneof" json:"id,omitempty"`
+	// Readers get them as the metadata.
+	Properties []*Property           `protobuf:"bytes,2,rep,name=properties,proto3" json:"properties,omitempty"`
+	Schema     *SeveralRecord_Schema `protobuf:"bytes,3,opt,name=schema,proto3" json:"schema,omitempty"`
+	Data       []byte                `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	// AppendSession ignores it.
+	Stream        string `protobuf:"bytes,5,opt,name=stream,proto3" json:"stream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralRecord) Reset() {
+	*x = SeveralRecord{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralRecord) ProtoMessage() {}
+
+func (x *SeveralRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralRecord.ProtoReflect.Descriptor instead.
+func (*SeveralRecord) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SeveralRecord) GetId() string {
+	if x != nil && x.Id != nil {
+		return *x.Id
+	}
+	return ""
+}
+
+func (x *SeveralRecord) GetProperties() []*Property {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+func (x *SeveralRecord) GetSchema() *SeveralRecord_Schema {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *SeveralRecord) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *SeveralRecord) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+// A stream and the number of its last event. In a check, the number may also be -1 (no stream), -4 (exists),
+// -5 (soft-deleted) or -6 (hard-deleted).
+type StreamState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	State         int64                  `protobuf:"zigzag64,2,opt,name=state,proto3" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamState) Reset() {
+	*x = StreamState{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamState) ProtoMessage() {}
+
+func (x *StreamState) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamState.ProtoReflect.Descriptor instead.
+func (*StreamState) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *StreamState) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *StreamState) GetState() int64 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+// A request of AppendSession.
+type SessionPart struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Stream  string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Records []*SeveralRecord       `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
+	// A number, -1 (no stream), -2 (any, the default) or -4 (exists).
+	Expected      *int64 `protobuf:"zigzag64,3,opt,name=expected,proto3,oneof" json:"expected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionPart) Reset() {
+	*x = SessionPart{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionPart) ProtoMessage() {}
+
+func (x *SessionPart) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionPart.ProtoReflect.Descriptor instead.
+func (*SessionPart) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SessionPart) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *SessionPart) GetRecords() []*SeveralRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *SessionPart) GetExpected() int64 {
+	if x != nil && x.Expected != nil {
+		return *x.Expected
+	}
+	return 0
+}
+
+// The request of AppendRecords.
+type SeveralRequest struct {
+	state         protoimpl.MessageState  `protogen:"open.v1"`
+	Records       []*SeveralRecord        `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	Checks        []*SeveralRequest_Check `protobuf:"bytes,2,rep,name=checks,proto3" json:"checks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralRequest) Reset() {
+	*x = SeveralRequest{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralRequest) ProtoMessage() {}
+
+func (x *SeveralRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralRequest.ProtoReflect.Descriptor instead.
+func (*SeveralRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SeveralRequest) GetRecords() []*SeveralRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *SeveralRequest) GetChecks() []*SeveralRequest_Check {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
+// The reply of both methods.
+type SeveralReply struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Streams []*StreamState         `protobuf:"bytes,1,rep,name=streams,proto3" json:"streams,omitempty"`
+	// Of the last event.
+	Position      int64 `protobuf:"zigzag64,2,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralReply) Reset() {
+	*x = SeveralReply{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralReply) ProtoMessage() {}
+
+func (x *SeveralReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralReply.ProtoReflect.Descriptor instead.
+func (*SeveralReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SeveralReply) GetStreams() []*StreamState {
+	if x != nil {
+		return x.Streams
+	}
+	return nil
+}
+
+func (x *SeveralReply) GetPosition() int64 {
+	if x != nil {
+		return x.Position
+	}
+	return 0
+}
+
+// The first detail of an error.
+type ErrorReason struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErrorReason) Reset() {
+	*x = ErrorReason{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErrorReason) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErrorReason) ProtoMessage() {}
+
+func (x *ErrorReason) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErrorReason.ProtoReflect.Descriptor instead.
+func (*ErrorReason) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ErrorReason) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ErrorReason) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
+// The detail of BAD_REQUEST.
+type InvalidFields struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fields        []*InvalidFields_Field `protobuf:"bytes,1,rep,name=fields,proto3" json:"fields,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InvalidFields) Reset() {
+	*x = InvalidFields{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InvalidFields) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InvalidFields) ProtoMessage() {}
+
+func (x *InvalidFields) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InvalidFields.ProtoReflect.Descriptor instead.
+func (*InvalidFields) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *InvalidFields) GetFields() []*InvalidFields_Field {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+// The detail of ACCESS_DENIED.
+type DeniedOperation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Operation     string                 `protobuf:"bytes,1,opt,name=operation,proto3" json:"operation,omitempty"`
+	Login         *string                `protobuf:"bytes,2,opt,name=login,proto3,oneof" json:"login,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeniedOperation) Reset() {
+	*x = DeniedOperation{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeniedOperation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeniedOperation) ProtoMessage() {}
+
+func (x *DeniedOperation) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeniedOperation.ProtoReflect.Descriptor instead.
+func (*DeniedOperation) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *DeniedOperation) GetOperation() string {
+	if x != nil {
+		return x.Operation
+	}
+	return ""
+}
+
+func (x *DeniedOperation) GetLogin() string {
+	if x != nil && x.Login != nil {
+		return *x.Login
+	}
+	return ""
+}
+
+// The detail of NOT_LEADER_NODE.
+type OtherLeader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Leader        *OtherLeader_Node      `protobuf:"bytes,1,opt,name=leader,proto3" json:"leader,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OtherLeader) Reset() {
+	*x = OtherLeader{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OtherLeader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OtherLeader) ProtoMessage() {}
+
+func (x *OtherLeader) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OtherLeader.ProtoReflect.Descriptor instead.
+func (*OtherLeader) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *OtherLeader) GetLeader() *OtherLeader_Node {
+	if x != nil {
+		return x.Leader
+	}
+	return nil
+}
+
+// The detail of STREAM_REVISION_CONFLICT. Those of STREAM_TOMBSTONED and STREAM_ALREADY_IN_APPEND_SESSION have only the
+// stream.
+type StreamConflict struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Expected      int64                  `protobuf:"zigzag64,2,opt,name=expected,proto3" json:"expected,omitempty"`
+	Actual        int64                  `protobuf:"zigzag64,3,opt,name=actual,proto3" json:"actual,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StreamConflict) Reset() {
+	*x = StreamConflict{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StreamConflict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StreamConflict) ProtoMessage() {}
+
+func (x *StreamConflict) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StreamConflict.ProtoReflect.Descriptor instead.
+func (*StreamConflict) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *StreamConflict) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *StreamConflict) GetExpected() int64 {
+	if x != nil {
+		return x.Expected
+	}
+	return 0
+}
+
+func (x *StreamConflict) GetActual() int64 {
+	if x != nil {
+		return x.Actual
+	}
+	return 0
+}
+
+// The detail of APPEND_CONSISTENCY_VIOLATION.
+type FailedChecks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Checks        []*FailedChecks_Check  `protobuf:"bytes,1,rep,name=checks,proto3" json:"checks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedChecks) Reset() {
+	*x = FailedChecks{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedChecks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedChecks) ProtoMessage() {}
+
+func (x *FailedChecks) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedChecks.ProtoReflect.Descriptor instead.
+func (*FailedChecks) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *FailedChecks) GetChecks() []*FailedChecks_Check {
+	if x != nil {
+		return x.Checks
+	}
+	return nil
+}
+
+// The detail of APPEND_RECORD_SIZE_EXCEEDED.
+type RecordTooLarge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Size          int32                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
+	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordTooLarge) Reset() {
+	*x = RecordTooLarge{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordTooLarge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordTooLarge) ProtoMessage() {}
+
+func (x *RecordTooLarge) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordTooLarge.ProtoReflect.Descriptor instead.
+func (*RecordTooLarge) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *RecordTooLarge) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *RecordTooLarge) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RecordTooLarge) GetSize() int32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *RecordTooLarge) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// The detail of APPEND_TRANSACTION_SIZE_EXCEEDED.
+type SeveralTooLarge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Size          int32                  `protobuf:"varint,1,opt,name=size,proto3" json:"size,omitempty"`
+	Limit         int32                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralTooLarge) Reset() {
+	*x = SeveralTooLarge{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralTooLarge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralTooLarge) ProtoMessage() {}
+
+func (x *SeveralTooLarge) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralTooLarge.ProtoReflect.Descriptor instead.
+func (*SeveralTooLarge) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SeveralTooLarge) GetSize() int32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *SeveralTooLarge) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type Value_Object struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Properties    []*Property            `protobuf:"bytes,1,rep,name=properties,proto3" json:"properties,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Value_Object) Reset() {
+	*x = Value_Object{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Value_Object) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Value_Object) ProtoMessage() {}
+
+func (x *Value_Object) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Value_Object.ProtoReflect.Descriptor instead.
+func (*Value_Object) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{0, 0}
+}
+
+func (x *Value_Object) GetProperties() []*Property {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+type Value_List struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Values        []*Value               `protobuf:"bytes,1,rep,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Value_List) Reset() {
+	*x = Value_List{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Value_List) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Value_List) ProtoMessage() {}
+
+func (x *Value_List) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Value_List.ProtoReflect.Descriptor instead.
+func (*Value_List) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{0, 1}
+}
+
+func (x *Value_List) GetValues() []*Value {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+type SeveralRecord_Schema struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Format SeveralRecord_Format   `protobuf:"varint,1,opt,name=format,proto3,enum=goeventstore.rpc.v1.SeveralRecord_Format" json:"format,omitempty"`
+	// The type of the event.
+	Name          string  `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Id            *string `protobuf:"bytes,3,opt,name=id,proto3,oneof" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralRecord_Schema) Reset() {
+	*x = SeveralRecord_Schema{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralRecord_Schema) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralRecord_Schema) ProtoMessage() {}
+
+func (x *SeveralRecord_Schema) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralRecord_Schema.ProtoReflect.Descriptor instead.
+func (*SeveralRecord_Schema) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *SeveralRecord_Schema) GetFormat() SeveralRecord_Format {
+	if x != nil {
+		return x.Format
+	}
+	return SeveralRecord_Unspecified
+}
+
+func (x *SeveralRecord_Schema) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SeveralRecord_Schema) GetId() string {
+	if x != nil && x.Id != nil {
+		return *x.Id
+	}
+	return ""
+}
+
+type SeveralRequest_Check struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        *StreamState           `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeveralRequest_Check) Reset() {
+	*x = SeveralRequest_Check{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeveralRequest_Check) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeveralRequest_Check) ProtoMessage() {}
+
+func (x *SeveralRequest_Check) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeveralRequest_Check.ProtoReflect.Descriptor instead.
+func (*SeveralRequest_Check) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *SeveralRequest_Check) GetStream() *StreamState {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
+type InvalidFields_Field struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Description   string                 `protobuf:"bytes,2,opt,name=description,proto3" json:"description,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InvalidFields_Field) Reset() {
+	*x = InvalidFields_Field{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InvalidFields_Field) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InvalidFields_Field) ProtoMessage() {}
+
+func (x *InvalidFields_Field) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InvalidFields_Field.ProtoReflect.Descriptor instead.
+func (*InvalidFields_Field) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{8, 0}
+}
+
+func (x *InvalidFields_Field) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *InvalidFields_Field) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+type OtherLeader_Node struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Port          int32                  `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	Instance      string                 `protobuf:"bytes,3,opt,name=instance,proto3" json:"instance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OtherLeader_Node) Reset() {
+	*x = OtherLeader_Node{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OtherLeader_Node) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OtherLeader_Node) ProtoMessage() {}
+
+func (x *OtherLeader_Node) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OtherLeader_Node.ProtoReflect.Descriptor instead.
+func (*OtherLeader_Node) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{10, 0}
+}
+
+func (x *OtherLeader_Node) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *OtherLeader_Node) GetPort() int32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *OtherLeader_Node) GetInstance() string {
+	if x != nil {
+		return x.Instance
+	}
+	return ""
+}
+
+type FailedChecks_Check struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Written streams without a check are counted on after the checks.
+	Index         int32           `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Conflict      *StreamConflict `protobuf:"bytes,2,opt,name=conflict,proto3" json:"conflict,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedChecks_Check) Reset() {
+	*x = FailedChecks_Check{}
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedChecks_Check) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedChecks_Check) ProtoMessage() {}
+
+func (x *FailedChecks_Check) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_several_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedChecks_Check.ProtoReflect.Descriptor instead.
+func (*FailedChecks_Check) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_several_proto_rawDescGZIP(), []int{12, 0}
+}
+
+func (x *FailedChecks_Check) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *FailedChecks_Check) GetConflict() *StreamConflict {
+	if x != nil {
+		return x.Conflict
+	}
+	return nil
+}
+
 var File_goeventstore_rpc_v1_several_proto protoreflect.FileDescriptor
 
 const file_goeventstore_rpc_v1_several_proto_rawDesc = "" +
 	"\n" +
-	"!goeventstore/rpc/v1/several.proto\x12\x13goeventstore.rpc.v1B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
+	"!goeventstore/rpc/v1/several.proto\x12\x13goeventstore.rpc.v1\"\xe4\x02\n" +
+	"\x05Value\x12\x14\n" +
+	"\x04null\x18\x01 \x01(\x05H\x00R\x04null\x12\x18\n" +
+	"\x06number\x18\x02 \x01(\x01H\x00R\x06number\x12\x14\n" +
+	"\x04text\x18\x03 \x01(\tH\x00R\x04text\x12\x14\n" +
+	"\x04flag\x18\x04 \x01(\bH\x00R\x04flag\x12;\n" +
+	"\x06object\x18\x05 \x01(\v2!.goeventstore.rpc.v1.Value.ObjectH\x00R\x06object\x125\n" +
+	"\x04list\x18\x06 \x01(\v2\x1f.goeventstore.rpc.v1.Value.ListH\x00R\x04list\x1aG\n" +
+	"\x06Object\x12=\n" +
+	"\n" +
+	"properties\x18\x01 \x03(\v2\x1d.goeventstore.rpc.v1.PropertyR\n" +
+	"properties\x1a:\n" +
+	"\x04List\x122\n" +
+	"\x06values\x18\x01 \x03(\v2\x1a.goeventstore.rpc.v1.ValueR\x06valuesB\x06\n" +
+	"\x04kind\"N\n" +
+	"\bProperty\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x120\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.ValueR\x05value\"\x9e\x03\n" +
+	"\rSeveralRecord\x12\x13\n" +
+	"\x02id\x18\x01 \x01(\tH\x00R\x02id\x88\x01\x01\x12=\n" +
+	"\n" +
+	"properties\x18\x02 \x03(\v2\x1d.goeventstore.rpc.v1.PropertyR\n" +
+	"properties\x12A\n" +
+	"\x06schema\x18\x03 \x01(\v2).goeventstore.rpc.v1.SeveralRecord.SchemaR\x06schema\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\x12\x16\n" +
+	"\x06stream\x18\x05 \x01(\tR\x06stream\x1a{\n" +
+	"\x06Schema\x12A\n" +
+	"\x06format\x18\x01 \x01(\x0e2).goeventstore.rpc.v1.SeveralRecord.FormatR\x06format\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x13\n" +
+	"\x02id\x18\x03 \x01(\tH\x00R\x02id\x88\x01\x01B\x05\n" +
+	"\x03_id\"F\n" +
+	"\x06Format\x12\x0f\n" +
+	"\vUnspecified\x10\x00\x12\b\n" +
+	"\x04Json\x10\x01\x12\f\n" +
+	"\bProtobuf\x10\x02\x12\b\n" +
+	"\x04Avro\x10\x03\x12\t\n" +
+	"\x05Bytes\x10\x04B\x05\n" +
+	"\x03_id\";\n" +
+	"\vStreamState\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\x12R\x05state\"\x91\x01\n" +
+	"\vSessionPart\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12<\n" +
+	"\arecords\x18\x02 \x03(\v2\".goeventstore.rpc.v1.SeveralRecordR\arecords\x12\x1f\n" +
+	"\bexpected\x18\x03 \x01(\x12H\x00R\bexpected\x88\x01\x01B\v\n" +
+	"\t_expected\"\xd4\x01\n" +
+	"\x0eSeveralRequest\x12<\n" +
+	"\arecords\x18\x01 \x03(\v2\".goeventstore.rpc.v1.SeveralRecordR\arecords\x12A\n" +
+	"\x06checks\x18\x02 \x03(\v2).goeventstore.rpc.v1.SeveralRequest.CheckR\x06checks\x1aA\n" +
+	"\x05Check\x128\n" +
+	"\x06stream\x18\x01 \x01(\v2 .goeventstore.rpc.v1.StreamStateR\x06stream\"f\n" +
+	"\fSeveralReply\x12:\n" +
+	"\astreams\x18\x01 \x03(\v2 .goeventstore.rpc.v1.StreamStateR\astreams\x12\x1a\n" +
+	"\bposition\x18\x02 \x01(\x12R\bposition\"=\n" +
+	"\vErrorReason\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain\"\x90\x01\n" +
+	"\rInvalidFields\x12@\n" +
+	"\x06fields\x18\x01 \x03(\v2(.goeventstore.rpc.v1.InvalidFields.FieldR\x06fields\x1a=\n" +
+	"\x05Field\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription\"T\n" +
+	"\x0fDeniedOperation\x12\x1c\n" +
+	"\toperation\x18\x01 \x01(\tR\toperation\x12\x19\n" +
+	"\x05login\x18\x02 \x01(\tH\x00R\x05login\x88\x01\x01B\b\n" +
+	"\x06_login\"\x98\x01\n" +
+	"\vOtherLeader\x12=\n" +
+	"\x06leader\x18\x01 \x01(\v2%.goeventstore.rpc.v1.OtherLeader.NodeR\x06leader\x1aJ\n" +
+	"\x04Node\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\x05R\x04port\x12\x1a\n" +
+	"\binstance\x18\x03 \x01(\tR\binstance\"\\\n" +
+	"\x0eStreamConflict\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x1a\n" +
+	"\bexpected\x18\x02 \x01(\x12R\bexpected\x12\x16\n" +
+	"\x06actual\x18\x03 \x01(\x12R\x06actual\"\xaf\x01\n" +
+	"\fFailedChecks\x12?\n" +
+	"\x06checks\x18\x01 \x03(\v2'.goeventstore.rpc.v1.FailedChecks.CheckR\x06checks\x1a^\n" +
+	"\x05Check\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x05R\x05index\x12?\n" +
+	"\bconflict\x18\x02 \x01(\v2#.goeventstore.rpc.v1.StreamConflictR\bconflict\"b\n" +
+	"\x0eRecordTooLarge\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\x05R\x04size\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\";\n" +
+	"\x0fSeveralTooLarge\x12\x12\n" +
+	"\x04size\x18\x01 \x01(\x05R\x04size\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x05R\x05limitB7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
 
-var file_goeventstore_rpc_v1_several_proto_goTypes = []any{}
+var (
+	file_goeventstore_rpc_v1_several_proto_rawDescOnce sync.Once
+	file_goeventstore_rpc_v1_several_proto_rawDescData []byte
+)
+
+func file_goeventstore_rpc_v1_several_proto_rawDescGZIP() []byte {
+	file_goeventstore_rpc_v1_several_proto_rawDescOnce.Do(func() {
+		file_goeventstore_rpc_v1_several_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_several_proto_rawDesc), len(file_goeventstore_rpc_v1_several_proto_rawDesc)))
+	})
+	return file_goeventstore_rpc_v1_several_proto_rawDescData
+}
+
+var file_goeventstore_rpc_v1_several_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_goeventstore_rpc_v1_several_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_goeventstore_rpc_v1_several_proto_goTypes = []any{
+	(SeveralRecord_Format)(0),    // 0: goeventstore.rpc.v1.SeveralRecord.Format
+	(*Value)(nil),                // 1: goeventstore.rpc.v1.Value
+	(*Property)(nil),             // 2: goeventstore.rpc.v1.Property
+	(*SeveralRecord)(nil),        // 3: goeventstore.rpc.v1.SeveralRecord
+	(*StreamState)(nil),          // 4: goeventstore.rpc.v1.StreamState
+	(*SessionPart)(nil),          // 5: goeventstore.rpc.v1.SessionPart
+	(*SeveralRequest)(nil),       // 6: goeventstore.rpc.v1.SeveralRequest
+	(*SeveralReply)(nil),         // 7: goeventstore.rpc.v1.SeveralReply
+	(*ErrorReason)(nil),          // 8: goeventstore.rpc.v1.ErrorReason
+	(*InvalidFields)(nil),        // 9: goeventstore.rpc.v1.InvalidFields
+	(*DeniedOperation)(nil),      // 10: goeventstore.rpc.v1.DeniedOperation
+	(*OtherLeader)(nil),          // 11: goeventstore.rpc.v1.OtherLeader
+	(*StreamConflict)(nil),       // 12: goeventstore.rpc.v1.StreamConflict
+	(*FailedChecks)(nil),         // 13: goeventstore.rpc.v1.FailedChecks
+	(*RecordTooLarge)(nil),       // 14: goeventstore.rpc.v1.RecordTooLarge
+	(*SeveralTooLarge)(nil),      // 15: goeventstore.rpc.v1.SeveralTooLarge
+	(*Value_Object)(nil),         // 16: goeventstore.rpc.v1.Value.Object
+	(*Value_List)(nil),           // 17: goeventstore.rpc.v1.Value.List
+	(*SeveralRecord_Schema)(nil), // 18: goeventstore.rpc.v1.SeveralRecord.Schema
+	(*SeveralRequest_Check)(nil), // 19: goeventstore.rpc.v1.SeveralRequest.Check
+	(*InvalidFields_Field)(nil),  // 20: goeventstore.rpc.v1.InvalidFields.Field
+	(*OtherLeader_Node)(nil),     // 21: goeventstore.rpc.v1.OtherLeader.Node
+	(*FailedChecks_Check)(nil),   // 22: goeventstore.rpc.v1.FailedChecks.Check
+}
 var file_goeventstore_rpc_v1_several_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	16, // 0: goeventstore.rpc.v1.Value.object:type_name -> goeventstore.rpc.v1.Value.Object
+	17, // 1: goeventstore.rpc.v1.Value.list:type_name -> goeventstore.rpc.v1.Value.List
+	1,  // 2: goeventstore.rpc.v1.Property.value:type_name -> goeventstore.rpc.v1.Value
+	2,  // 3: goeventstore.rpc.v1.SeveralRecord.properties:type_name -> goeventstore.rpc.v1.Property
+	18, // 4: goeventstore.rpc.v1.SeveralRecord.schema:type_name -> goeventstore.rpc.v1.SeveralRecord.Schema
+	3,  // 5: goeventstore.rpc.v1.SessionPart.records:type_name -> goeventstore.rpc.v1.SeveralRecord
+	3,  // 6: goeventstore.rpc.v1.SeveralRequest.records:type_name -> goeventstore.rpc.v1.SeveralRecord
+	19, // 7: goeventstore.rpc.v1.SeveralRequest.checks:type_name -> goeventstore.rpc.v1.SeveralRequest.Check
+	4,  // 8: goeventstore.rpc.v1.SeveralReply.streams:type_name -> goeventstore.rpc.v1.StreamState
+	20, // 9: goeventstore.rpc.v1.InvalidFields.fields:type_name -> goeventstore.rpc.v1.InvalidFields.Field
+	21, // 10: goeventstore.rpc.v1.OtherLeader.leader:type_name -> goeventstore.rpc.v1.OtherLeader.Node
+	22, // 11: goeventstore.rpc.v1.FailedChecks.checks:type_name -> goeventstore.rpc.v1.FailedChecks.Check
+	2,  // 12: goeventstore.rpc.v1.Value.Object.properties:type_name -> goeventstore.rpc.v1.Property
+	1,  // 13: goeventstore.rpc.v1.Value.List.values:type_name -> goeventstore.rpc.v1.Value
+	0,  // 14: goeventstore.rpc.v1.SeveralRecord.Schema.format:type_name -> goeventstore.rpc.v1.SeveralRecord.Format
+	4,  // 15: goeventstore.rpc.v1.SeveralRequest.Check.stream:type_name -> goeventstore.rpc.v1.StreamState
+	12, // 16: goeventstore.rpc.v1.FailedChecks.Check.conflict:type_name -> goeventstore.rpc.v1.StreamConflict
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_goeventstore_rpc_v1_several_proto_init() }
@@ -42,18 +1527,32 @@ func file_goeventstore_rpc_v1_several_proto_init() {
 	if File_goeventstore_rpc_v1_several_proto != nil {
 		return
 	}
+	file_goeventstore_rpc_v1_several_proto_msgTypes[0].OneofWrappers = []any{
+		(*Value_Null)(nil),
+		(*Value_Number)(nil),
+		(*Value_Text)(nil),
+		(*Value_Flag)(nil),
+		(*Value_Object_)(nil),
+		(*Value_List_)(nil),
+	}
+	file_goeventstore_rpc_v1_several_proto_msgTypes[2].OneofWrappers = []any{}
+	file_goeventstore_rpc_v1_several_proto_msgTypes[4].OneofWrappers = []any{}
+	file_goeventstore_rpc_v1_several_proto_msgTypes[9].OneofWrappers = []any{}
+	file_goeventstore_rpc_v1_several_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_several_proto_rawDesc), len(file_goeventstore_rpc_v1_several_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   0,
+			NumEnums:      1,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_goeventstore_rpc_v1_several_proto_goTypes,
 		DependencyIndexes: file_goeventstore_rpc_v1_several_proto_depIdxs,
+		EnumInfos:         file_goeventstore_rpc_v1_several_proto_enumTypes,
+		MessageInfos:      file_goeventstore_rpc_v1_several_proto_msgTypes,
 	}.Build()
 	File_goeventstore_rpc_v1_several_proto = out.File
 	file_goeventstore_rpc_v1_several_proto_goTypes = nil

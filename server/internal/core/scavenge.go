@@ -52,7 +52,7 @@ func (n *Node) StartScavenge(by *access.User) {
 // startScavenge begins a run. The request gets its reply when the run ends; newer versions reply when it begins. As on
 // a real server, a run that is in progress is reported even to users who may not start one.
 func (w *writer) startScavenge(r *Request) error {
-	atOnce := w.node.Dialect.Generation >= Generation50
+	atOnce := r.atOnce || w.node.Dialect.Generation >= Generation50
 	if w.scavenge != nil {
 		r.Scavenged = scavengeCompleted(pb.ScavengeDatabaseCompleted_InProgress, textScavengeInProgress)
 		if atOnce {

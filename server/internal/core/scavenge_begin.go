@@ -12,11 +12,10 @@ import (
 var errNoScavenge = errors.New("the node cannot scavenge now")
 
 // BeginScavenge asks the writer to begin a scavenge, and waits until it has begun. It returns the id of the run. If
-// another run is in progress, it returns the id of that one and false. It is for versions from 5.0 on, which reply when
-// a run begins.
+// another run is in progress, it returns the id of that one and false.
 func (n *Node) BeginScavenge(by *access.User) (id string, begun bool, err error) {
 	r := n.NewRequest()
-	r.Command, r.User = messages.ScavengeDatabase, by
+	r.Command, r.User, r.atOnce = messages.ScavengeDatabase, by, true
 	known := make(chan *pb.ScavengeDatabaseResponse, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) {
 		reply, _ := c.Scavenged.(*pb.ScavengeDatabaseResponse)

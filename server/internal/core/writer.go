@@ -72,6 +72,8 @@ type Request struct {
 	Hard  bool            // for a delete: it is a hard delete
 	links *LinkBatch      // set by the projections; the fields above are not used then
 	local bool            // a node that does not lead refuses the request and does not forward it
+
+	atOnce bool // for a scavenge: the reply comes when it begins, in every dialect
 	Outcome
 }
 

@@ -1,3 +1,91 @@
 package grpcapi
 
-func (s *Server) nodeMethods() []method { return nil }
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+)
+
+func (s *Server) nodeMethods() []method {
+	return slices.Concat(s.userMethods(), s.operationMethods(), s.projectionMethods(), []method{
+		{service: "event_store.client.gossip.Gossip", name: "Read", serve: unary((*call).gossip)},
+		{service: "event_store.client.monitoring.Monitoring", name: "Stats", serve: (*call).nodeStats},
+		{service: "event_store.client.server_features.ServerFeatures", name: "GetSupportedMethods", serve: unary((*call).supportedMethods)},
+	})
+}
+
+func (c *call) supportedMethods(*rpcpb.Empty) (*rpcpb.Features, error) {
+	reply := &rpcpb.Features{Version: "23.10.6"}
+	if c.kurrent() {
+		reply.Version = "26.1.0"
+	}
+	for i := range c.methods {
+		if m := &c.methods[i]; !m.refuses {
+			reply.Methods = append(reply.Methods, &rpcpb.Features_Method{
+				Name: strings.ToLower(m.name), Service: strings.ToLower(m.service), Features: m.features,
+			})
+		}
+	}
+	return reply, nil
+}
+
+func (c *call) gossip(*rpcpb.Empty) (*rpcpb.Gossip, error) {
+	names := core.Rules{LeaderNames: true} // the states have these names in all dialects
+	reply := new(rpcpb.Gossip)
+	for _, m := range c.Host.Members() {
+		reply.Members = append(reply.Members, &rpcpb.Gossip_Member{
+			Instance: rpc.NewUUID(m.Instance), Time: ticksSince1970(m.Time), Alive: m.Alive,
+			State: rpcpb.Gossip_State(rpcpb.Gossip_State_value[names.StateName(m.State)]),
+			Http:  &rpcpb.Gossip_Address{Host: m.Host, Port: uint32(m.Port)},
+		})
+	}
+	return reply, nil
+}
+
+// ticksSince1970 returns a time in units of 100 ns.
+func ticksSince1970(t time.Time) int64 { return t.Unix()*1e7 + int64(t.Nanosecond()/100) }
+
+// The shortest and the longest time between two replies with statistics, in milliseconds.
+const minStatsPeriod, maxStatsPeriod = 100, 24 * 3600 * 1000
+
+// nodeStats sends the statistics of the node until the call ends.
+func (c *call) nodeStats() error {
+	var request rpcpb.NodeStatsRequest
+	if err := c.receiveOne(&request); err != nil {
+		return err
+	}
+	period := time.Duration(min(max(request.GetPeriodMs(), minStatsPeriod), maxStatsPeriod)) * time.Millisecond
+	due := make(chan struct{}, 1) // so that the timer does not block
+	timer := time.AfterFunc(period, func() { core.Signal(due) })
+	defer timer.Stop()
+	for {
+		if err := c.queue(&rpcpb.NodeStats{Values: c.Host.Statistics()}); err != nil {
+			return err
+		}
+		if err := c.wait(due); err != nil {
+			return err
+		}
+		timer.Reset(period)
+	}
+}
+
+// onlyFor returns the function of a method that needs a right. Without the right, the request is not read.
+func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call) error {
+	return func(c *call) error {
+		if !right(c.user) {
+			return errDenied
+		}
+		return serve(c)
+	}
+}
+
+// anyLogin is the right of everybody who has signed in.
+func anyLogin(u *access.User) bool { return u != nil }
+
+// errOptionsMissing has the code with which a real server fails on such a request.
+var errOptionsMissing = rpc.NewStatus(rpc.Unknown, "The request has no options.")

@@ -48,6 +48,22 @@ type Host interface {
 	Role() (state quorum.State, leader *Address)
 	// ShutDown makes the server refuse requests. The caller sends its reply and then calls rest, which ends the server.
 	ShutDown() (rest func())
+	// InCluster reports whether the server is a node of a cluster.
+	InCluster() bool
+	// Members returns the nodes in the gossip of this node.
+	Members() []Member
+	// SetPriority sets the priority of this node in elections. A single node has none.
+	SetPriority(priority int) error
+	// Statistics returns the statistics of this node by their names.
+	Statistics() map[string]string
+}
+
+// Member is a node as this node knows it.
+type Member struct {
+	Address
+	State quorum.State
+	Alive bool
+	Time  time.Time // of the last news about it
 }
 
 // Address says where clients reach a node.
@@ -148,9 +164,9 @@ func (c *call) serve() (err error) {
 func (c *call) authenticate() (*access.User, error) {
 	login, password, ok := c.request.BasicAuth()
 	switch anonymous := c.Users.Anonymous(); {
-	case anonymous != nil || c.request.Header.Get("Authorization") == "":
+	case anonymous != nil || !ok: // like a real server, it ignores a token
 		return anonymous, nil
-	case !ok || len(login)+len(password) > maxCredentials:
+	case len(login)+len(password) > maxCredentials:
 		return nil, errUnauthenticated
 	}
 	u, err := c.Users.SignIn(dotnet.DecodeUTF8(login), dotnet.DecodeUTF8(password))

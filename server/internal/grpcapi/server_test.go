@@ -16,6 +16,6 @@ func TestCredentialsAreCheckedBeforeTheMethod(t *testing.T) {
 		c := start(t, server.Config{})
 		require.Equal(t, rpc.Unimplemented, c.call("no.Such/Method", nil, &rpcpb.Empty{}).code)
 		require.Equal(t, rpc.Unauthenticated, c.as("admin", "wrong").call("no.Such/Method", nil, &rpcpb.Empty{}).code)
-		require.Equal(t, rpc.Unauthenticated, c.with("Authorization", "Bearer x").call("no.Such/Method", nil, &rpcpb.Empty{}).code)
+		require.Equal(t, rpc.Unimplemented, c.with("Authorization", "Bearer x").call("no.Such/Method", nil, &rpcpb.Empty{}).code)
 	})
 }

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
@@ -14,22 +15,39 @@ type KnownMember struct {
 	quorum.Member
 }
 
-// clusterGossip replies with what this node knows about the members of its cluster. They are sorted by their HTTP
-// addresses, the highest first.
-func (c *call) clusterGossip(known []KnownMember) response {
-	own := c.identity.Advertised().HTTP
-	document := gossipDocument{IP: own.IP, Port: own.Port}
-	discovering := c.since(core.Generation20) && !slices.ContainsFunc(known, func(m KnownMember) bool {
+// Members returns the nodes in the gossip of this node, sorted by their HTTP addresses, the highest first. A single
+// server has itself, like a real one that was configured to gossip.
+func (h *Server) Members() []KnownMember { return h.api.members() }
+
+func (a *api) members() []KnownMember {
+	known := a.host.Members()
+	if known == nil {
+		v := a.node.View()
+		own := quorum.Member{
+			Known: true, Alive: true, Instance: a.identity.Instance, State: a.host.State(), Time: time.Now(), Commit: v.At, Writer: v.End,
+		}
+		own.Epoch.ID = a.identity.epoch
+		return []KnownMember{{a.identity, own}}
+	}
+	discovering := a.since(core.Generation20) && !slices.ContainsFunc(known, func(m KnownMember) bool {
 		return m.State == quorum.PreMaster || m.State == quorum.Master
 	})
 	for i := range known {
-		m := newClusterMember(c.dialect, &known[i])
 		if discovering && known[i].State == quorum.Unknown && known[i].Epoch == quorum.NoEpoch {
-			m.State = discoverLeader
+			known[i].State = discoverLeader
 		}
-		document.Members = append(document.Members, m)
 	}
-	slices.SortFunc(document.Members, func(a, b member) int { return b.order.compare(a.order) })
+	slices.SortFunc(known, func(a, b KnownMember) int { return b.Identity.HTTP.compare(a.Identity.HTTP) })
+	return known
+}
+
+func (c *call) gossip() response {
+	own := c.identity.Advertised().HTTP
+	document := gossipDocument{IP: own.IP, Port: own.Port}
+	known := c.members()
+	for i := range known {
+		document.Members = append(document.Members, newClusterMember(c.dialect, &known[i]))
+	}
 	answer := c.json(http.StatusOK, document, c.gossipHeaders()...)
 	answer.body = c.host.RewriteGossip(answer.body)
 	return answer
@@ -45,7 +63,6 @@ func newClusterMember(d *core.Rules, known *KnownMember) member {
 		identity.TCP, identity.Secure.Port = identity.HTTP, 0
 	}
 	m := newGossipMember(d, &identity, d.StateName(known.State))
-	m.order = identity.HTTP
 	m.InstanceID, m.TimeStamp, m.IsAlive = known.Instance, known.Time.UTC().Format(timeFormat), known.Alive
 	m.LastCommitPosition, m.WriterCheckpoint, m.ChaserCheckpoint = known.Commit, known.Writer, known.Writer
 	m.EpochPosition, m.EpochNumber, m.EpochID = known.Epoch.Position, known.Epoch.Number, known.Epoch.ID

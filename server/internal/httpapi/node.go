@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -9,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -195,8 +195,6 @@ type member struct {
 	NodePriority       int       `json:"nodePriority"`
 	IsReadOnlyReplica  *bool     `json:"isReadOnlyReplica,omitempty"` // in versions that have read-only replicas
 	Version            string    `json:"esVersion,omitempty"`         // from 23.10 on
-
-	order Endpoint // the address to sort members by
 }
 
 // httpPorts has the HTTP addresses in versions whose nodes are masters and slaves.
@@ -211,20 +209,6 @@ type httpPorts struct {
 type httpEndPoint struct {
 	IP   string `json:"httpEndPointIp"`
 	Port int    `json:"httpEndPointPort"`
-}
-
-// gossip replies like a single real server that was configured to gossip. A node of a cluster replies with the members
-// that it knows.
-func (c *call) gossip() response {
-	if members := c.host.Members(); members != nil {
-		return c.clusterGossip(members)
-	}
-	v := c.node.View()
-	m := newGossipMember(c.dialect, &c.identity, c.dialect.StateName(c.host.State()))
-	m.InstanceID, m.TimeStamp, m.IsAlive = c.identity.Instance, time.Now().UTC().Format(timeFormat), true
-	m.LastCommitPosition, m.WriterCheckpoint, m.ChaserCheckpoint, m.EpochID = v.At, v.End, v.End, c.identity.epoch
-	own := c.identity.Advertised().HTTP
-	return c.json(http.StatusOK, gossipDocument{[]member{m}, own.IP, own.Port}, c.gossipHeaders()...)
 }
 
 func (c *call) gossipHeaders() []string {
@@ -263,23 +247,33 @@ func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 const timeFormat = "2006-01-02T15:04:05.9999999Z07:00"
 
 // statistics returns the statistics of a real server that exist here too.
-func (c *call) statistics() map[string]any {
-	v := c.node.View()
+func (a *api) statistics() map[string]any {
+	v := a.node.View()
 	memory := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/sched/goroutines:goroutines"}}
 	metrics.Read(memory)
 	return map[string]any{
 		"proc": map[string]any{
-			"startTime":    c.started.UTC().Format(timeFormat),
+			"startTime":    a.started.UTC().Format(timeFormat),
 			"id":           os.Getpid(),
 			"mem":          memory[0].Value.Uint64(),
 			"threadsCount": memory[1].Value.Uint64(),
-			"tcp":          map[string]any{"connections": len(c.host.Connections())},
+			"tcp":          map[string]any{"connections": len(a.host.Connections())},
 		},
 		"es": map[string]any{
 			"checksum":           v.End,
 			"checksumNonFlushed": v.End,
 		},
 	}
+}
+
+// Statistics returns the statistics of GET /stats?group=false as texts.
+func (h *Server) Statistics() map[string]string {
+	flat, texts := make(map[string]any), make(map[string]string)
+	flatten(flat, "", h.api.statistics())
+	for name, value := range flat {
+		texts[name] = fmt.Sprint(value)
+	}
+	return texts
 }
 
 func (c *call) stats() response {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/projections"
-	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // projectionRoutes returns the routes of projections. A server without projections has none, as a real one.
@@ -110,19 +109,13 @@ type projectionItem struct {
 
 func (c *call) projectionItem(p *projections.State) projectionItem {
 	url := c.url("/projection/" + p.Name) // the names need no escaping
-	status := "Running"
-	if !p.Running {
-		status = "Stopped"
-	}
 	return projectionItem{
-		Version: p.Version, Epoch: -1, EffectiveName: p.Name, Partitions: 1, Status: status, Name: p.Name, Mode: "Continuous",
-		Position: positionText(p.Position), Progress: p.Progress, LastCheckpoint: positionText(p.Checkpoint), Events: p.Events,
+		Version: p.Version, Epoch: -1, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
+		Position: p.Position.String(), Progress: p.Progress, LastCheckpoint: p.Checkpoint.String(), Events: p.Events,
 		StatusURL: url, StateURL: url + "/state", ResultURL: url + "/result", QueryURL: url + "/query%3Fconfig=yes", ResultStreamURL: c.null,
 		EnableURL: url + "/command/enable", DisableURL: url + "/command/disable",
 	}
 }
-
-func positionText(p store.Position) string { return fmt.Sprintf("C:%d/P:%d", p.Commit, p.Prepare) }
 
 func (c *call) listProjections() response { return c.projectionList(c.projector.States()) }
 
@@ -166,14 +159,8 @@ func (c *call) enableProjection(enable bool) response {
 	})(c)
 }
 
-// restartProjections stops the projections that run, and starts them again.
 func (c *call) restartProjections() response {
-	for _, p := range c.projector.States() {
-		if p.Running {
-			c.projector.Switch(p.Name, false)
-			c.projector.Switch(p.Name, true)
-		}
-	}
+	c.projector.Restart()
 	return c.json(http.StatusOK, textRestarting)
 }
 

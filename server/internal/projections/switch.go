@@ -83,6 +83,16 @@ func (p *Projector) Switch(name string, run bool) {
 	core.Signal(p.wake)
 }
 
+// Restart stops the projections that run, and starts them again.
+func (p *Projector) Restart() {
+	for _, s := range p.States() {
+		if s.Running {
+			p.Switch(s.Name, false)
+			p.Switch(s.Name, true)
+		}
+	}
+}
+
 // State is the state of a projection.
 type State struct {
 	Name       string
@@ -92,6 +102,14 @@ type State struct {
 	Position   store.Position // of the last event that it has seen
 	Checkpoint store.Position // where a real server would continue after a restart
 	Progress   float64        // in percent
+}
+
+// Status returns Running as the text that clients get.
+func (s *State) Status() string {
+	if s.Running {
+		return "Running"
+	}
+	return "Stopped"
 }
 
 // States returns the states of all projections, in the order of a real server.

@@ -1,0 +1,72 @@
+package grpcapi
+
+import (
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+)
+
+func (s *Server) operationMethods() []method {
+	of := func(name string, works bool, serve func(*call) error) method {
+		return method{service: "event_store.client.operations.Operations", name: name, serve: onlyFor((*access.User).IsOperator, serve), refuses: !works}
+	}
+	plain := func(do func(*call) error) func(*call) error {
+		return unary(func(c *call, _ *rpcpb.Empty) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, do(c) })
+	}
+	alone := !s.Host.InCluster()
+	return []method{
+		of("StartScavenge", alone, unary((*call).startScavenge)),
+		of("StopScavenge", false, unary((*call).stopScavenge)),
+		of("Shutdown", true, plain(func(c *call) error {
+			c.Host.ShutDown()() // the server closes a moment later, so the reply still leaves
+			return nil
+		})),
+		of("MergeIndexes", true, plain(func(*call) error { return nil })), // the store has no index files to merge
+		of("ResignNode", alone, plain((*call).resign)),
+		of("SetNodePriority", true, unary(func(c *call, m *rpcpb.PriorityRequest) (*rpcpb.Empty, error) {
+			return &rpcpb.Empty{}, c.Host.SetPriority(int(m.GetPriority()))
+		})),
+		of("RestartPersistentSubscriptions", true, plain(func(c *call) error {
+			if err := c.leaderOnly(); err != nil { // only the leader runs groups
+				return err
+			}
+			return c.Groups.Restart()
+		})),
+	}
+}
+
+// startScavenge ignores the options. A scavenge always examines the whole log.
+func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, error) {
+	switch {
+	case m.GetOptions() == nil:
+		return nil, errOptionsMissing
+	case c.Host.InCluster():
+		return nil, rpc.NewStatus(rpc.Unimplemented, "The nodes of an embedded cluster keep their whole log.")
+	}
+	id, begun, err := c.Node.BeginScavenge(c.user)
+	switch {
+	case err != nil:
+		return nil, rpc.NewStatus(rpc.Unavailable, "The scavenge did not begin: "+err.Error())
+	case !begun:
+		return &rpcpb.ScavengeReply{Id: id, Result: rpcpb.ScavengeReply_InProgress}, nil
+	}
+	return &rpcpb.ScavengeReply{Id: id}, nil
+}
+
+func (c *call) stopScavenge(m *rpcpb.NamedRequest) (*rpcpb.ScavengeReply, error) {
+	switch id := m.GetOptions().GetName(); {
+	case m.GetOptions() == nil:
+		return nil, errOptionsMissing
+	case id == "" || id != c.Node.Scavenging():
+		return nil, rpc.NewStatus(rpc.NotFound, "Scavenge id was invalid.", exception, "scavenge-not-found")
+	}
+	return nil, rpc.NewStatus(rpc.Unimplemented, "The embedded server cannot stop a scavenge. Wait for its end.")
+}
+
+// resign does nothing on a single node, which would elect itself again.
+func (c *call) resign() error {
+	if c.Host.InCluster() {
+		return rpc.NewStatus(rpc.Unimplemented, "The leader of an embedded cluster cannot resign. Shut it down to get another leader.")
+	}
+	return nil
+}

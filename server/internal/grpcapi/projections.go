@@ -1,0 +1,122 @@
+package grpcapi
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/projections"
+)
+
+// What the server does not do with projections.
+var (
+	errNoProjections = rpc.NewStatus(rpc.Unimplemented,
+		"This server runs no projections. Start it with Config.Projections or with --projections system.")
+	errNoScripts = rpc.NewStatus(rpc.Unimplemented,
+		"The embedded server has only the system projections. Use a real server for projections in JavaScript.")
+	errFixedProjection = rpc.NewStatus(rpc.Unimplemented,
+		"The embedded server cannot change, reset or delete a system projection. It can disable and enable it.")
+)
+
+func (s *Server) projectionMethods() []method {
+	of := func(name string, right func(*access.User) bool, serve func(*call) error) method {
+		if s.Projections == nil {
+			serve = func(*call) error { return errNoProjections }
+		}
+		return method{service: "event_store.client.projections.Projections", name: name, serve: onlyFor(right, serve), refuses: s.Projections == nil}
+	}
+	unlisted := func(m method) method {
+		m.refuses = true
+		return m
+	}
+	fixed := unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
+		if err := c.checkProjection(m); err != nil {
+			return nil, err
+		}
+		return nil, errFixedProjection
+	})
+	turn := func(on bool) func(*call) error {
+		return unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, c.switchProjection(m, on) })
+	}
+	return []method{
+		unlisted(of("Create", anyLogin, func(*call) error { return errNoScripts })),
+		unlisted(of("Update", anyLogin, fixed)),
+		unlisted(of("Delete", (*access.User).IsOperator, fixed)),
+		unlisted(of("Reset", anyLogin, fixed)),
+		of("Statistics", anyLogin, (*call).projectionStats),
+		of("Disable", anyLogin, turn(false)),
+		of("Enable", anyLogin, turn(true)),
+		of("State", anyLogin, unary((*call).projectionValue)),
+		of("Result", anyLogin, unary((*call).projectionValue)),
+		of("RestartSubsystem", (*access.User).IsOperator, unary(func(*call, *rpcpb.Empty) (*rpcpb.Empty, error) {
+			s.Projections.Restart()
+			return &rpcpb.Empty{}, nil
+		})),
+	}
+}
+
+// findProjection returns a list with the projection that has a name.
+func (c *call) findProjection(name string) ([]projections.State, error) {
+	found := slices.DeleteFunc(c.Projections.States(), func(p projections.State) bool { return p.Name != name })
+	if len(found) > 0 {
+		return found, nil
+	}
+	code := rpc.Unknown
+	if c.kurrent() {
+		code = rpc.NotFound
+	}
+	return nil, rpc.NewStatus(code, fmt.Sprintf("Projection '%s' not found", name))
+}
+
+// checkProjection returns nil if a request names a projection that exists.
+func (c *call) checkProjection(m *rpcpb.NamedRequest) error {
+	if m.GetOptions() == nil {
+		return errOptionsMissing
+	}
+	_, err := c.findProjection(m.GetOptions().GetName())
+	return err
+}
+
+func (c *call) switchProjection(m *rpcpb.NamedRequest, on bool) error {
+	if err := c.checkProjection(m); err != nil {
+		return err
+	}
+	if !c.user.IsAdmin() {
+		return errDenied
+	}
+	c.Projections.Switch(m.GetOptions().GetName(), on)
+	return nil
+}
+
+// projectionValue replies with an empty object, because the results of a system projection are in its streams.
+func (c *call) projectionValue(m *rpcpb.NamedRequest) (*rpcpb.ProjectionValue, error) {
+	empty := &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: &rpcpb.Value_Object{}}}
+	return &rpcpb.ProjectionValue{Value: empty}, c.checkProjection(m)
+}
+
+func (c *call) projectionStats() error {
+	var request rpcpb.ProjectionStatsRequest
+	err := c.receiveOne(&request)
+	if err != nil {
+		return err
+	}
+	var found []projections.State
+	switch which := request.GetOptions().GetWhich().(type) {
+	case nil:
+		err = errOptionsMissing
+	case *rpcpb.ProjectionStatsRequest_Options_Name:
+		found, err = c.findProjection(which.Name)
+	case *rpcpb.ProjectionStatsRequest_Options_All, *rpcpb.ProjectionStatsRequest_Options_Continuous:
+		found = c.Projections.States()
+	}
+	for i := 0; i < len(found) && err == nil; i++ {
+		p := &found[i]
+		err = c.queue(&rpcpb.ProjectionStats{Details: &rpcpb.ProjectionStats_Details{
+			Version: p.Version, Epoch: -1, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
+			Position: p.Position.String(), Progress: float32(p.Progress), Checkpoint: p.Checkpoint.String(), Events: p.Events,
+		}})
+	}
+	return err
+}

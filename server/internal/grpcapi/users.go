@@ -1,0 +1,92 @@
+package grpcapi
+
+import (
+	"fmt"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/users"
+)
+
+func (s *Server) userMethods() []method {
+	type options = rpcpb.UserRequest_Options
+	of := func(name string, serve func(*call) error) method {
+		return method{service: "event_store.client.users.Users", name: name, serve: onlyFor(anyLogin, serve)}
+	}
+	// Package users checks that the caller is an administrator.
+	change := func(name string, do func(*call, *options) users.Result) method {
+		return of(name, unary(func(c *call, m *rpcpb.UserRequest) (*rpcpb.Empty, error) {
+			if m.GetOptions() == nil {
+				return nil, errOptionsMissing
+			}
+			return &rpcpb.Empty{}, userError(m.GetOptions().GetLogin(), do(c, m.GetOptions()))
+		}))
+	}
+	return []method{
+		change("Create", func(c *call, o *options) users.Result {
+			return s.Users.Create(c.user, o.GetLogin(), o.GetFullName(), o.GetPassword(), o.GetGroups())
+		}),
+		change("Update", func(c *call, o *options) users.Result {
+			return s.Users.Update(c.user, o.GetLogin(), o.GetFullName(), o.GetGroups())
+		}),
+		change("Delete", func(c *call, o *options) users.Result { return s.Users.Remove(c.user, o.GetLogin()) }),
+		change("Disable", func(c *call, o *options) users.Result { return s.Users.Disable(c.user, o.GetLogin()) }),
+		change("Enable", func(c *call, o *options) users.Result { return s.Users.Enable(c.user, o.GetLogin()) }),
+		of("Details", (*call).userDetails),
+		of("ChangePassword", unary((*call).changePassword)),
+		change("ResetPassword", func(c *call, o *options) users.Result {
+			return s.Users.ResetPassword(c.user, o.GetLogin(), o.GetPassword())
+		}),
+	}
+}
+
+func (c *call) changePassword(m *rpcpb.PasswordChange) (*rpcpb.Empty, error) {
+	o := m.GetOptions()
+	if o == nil {
+		return nil, errOptionsMissing
+	}
+	return &rpcpb.Empty{}, userError(o.GetLogin(), c.Users.ChangePassword(o.GetLogin(), o.GetCurrent(), o.GetPassword()))
+}
+
+// userDetails sends one user, or all if the request names none.
+func (c *call) userDetails() error {
+	var request rpcpb.UserRequest
+	if err := c.receiveOne(&request); err != nil {
+		return err
+	}
+	login := request.GetOptions().GetLogin()
+	found := make([]users.Details, 1)
+	var result users.Result
+	if login == "" {
+		found, result = c.Users.List()
+	} else {
+		found[0], result = c.Users.Get(login)
+	}
+	err := userError(login, result)
+	for i := 0; i < len(found) && err == nil; i++ {
+		u := &found[i]
+		err = c.queue(&rpcpb.UserReply{User: &rpcpb.UserReply_User{
+			Login: u.Login, FullName: u.FullName, Groups: u.Groups, Disabled: u.Disabled,
+			Updated: &rpcpb.UserReply_Ticks{Ticks: ticksSince1970(u.Updated)},
+		}})
+	}
+	return err
+}
+
+// userError returns the status for a result, nil for a success.
+func userError(login string, result users.Result) error {
+	switch result {
+	case users.Success:
+		return nil
+	case users.Unauthorized:
+		return errDenied
+	case users.NotFound:
+		return rpc.NewStatus(rpc.NotFound, fmt.Sprintf("User '%s' is not found.", login), exception, "user-not-found", "login-name", login)
+	case users.Conflict:
+		return rpc.NewStatus(rpc.AlreadyExists, fmt.Sprintf("User '%s' already exists.", login), exception, "user-conflict", "login-name", login)
+	case users.TryAgain:
+		return rpc.NewStatus(rpc.DeadlineExceeded, fmt.Sprintf("User '%s' was changed by another request. Try again.", login))
+	default:
+		return rpc.NewStatus(rpc.Unknown, fmt.Sprintf("User '%s' could not be read or stored.", login))
+	}
+}
