@@ -52,7 +52,7 @@ func (w *writer) hold(batch []*Request) []*Request {
 	}
 	others := batch[:0]
 	for _, r := range batch {
-		if w.large.streams[w.streamOf(r)] {
+		if w.large.streams[w.streamOf(r)] || r.several.concerns(w.large.streams) {
 			w.large.held = append(w.large.held, r)
 		} else {
 			others = append(others, r)

@@ -145,7 +145,11 @@ func (w *writer) publish(entries int, committed bool) {
 		w.streams = append(w.streams[:0], p.streams...)
 		w.notifyFollowers()
 		for _, request := range p.requests {
-			if !committed && (request.links != nil || request.Answer.Result != messages.Success) {
+			switch {
+			case committed:
+			case request.several != nil: // only versions that confirm nothing uncommitted have such appends
+				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
+			case request.links != nil || request.Answer.Result != messages.Success:
 				request.NotReady = true
 			}
 			w.reply(request)

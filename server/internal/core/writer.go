@@ -73,7 +73,8 @@ type Request struct {
 	links *LinkBatch      // set by the projections; the fields above are not used then
 	local bool            // a node that does not lead refuses the request and does not forward it
 
-	atOnce bool // for a scavenge: the reply comes when it begins, in every dialect
+	several *Several // for an append to several streams, in place of Write
+	atOnce  bool     // for a scavenge: the reply comes when it begins, in every dialect
 	Outcome
 }
 
@@ -277,6 +278,9 @@ func (w *writer) notifyFollowers() {
 func (w *writer) serve(r *Request) error {
 	if r.links != nil {
 		return w.writeLinks(r.links)
+	}
+	if r.several != nil {
+		return w.appendSeveral(r)
 	}
 	switch r.Command {
 	case messages.WriteEvents:

@@ -48,7 +48,7 @@ func (c *call) next() ([]byte, error) {
 		c.in, c.received = nil, nil
 	}
 	size, err := rpc.ReadHead(c.request.Body, &c.head)
-	limit := int64(maxRequest)
+	limit := max(maxRequest, c.method.limit)
 	if c.method.large {
 		limit = maxLargeRequest
 	}

@@ -38,7 +38,9 @@ func (s *Server) projectionMethods() []method {
 		return nil, errFixedProjection
 	})
 	turn := func(on bool) func(*call) error {
-		return unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) { return &rpcpb.Empty{}, c.switchProjection(m, on) })
+		return unary(func(c *call, m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
+			return &rpcpb.Empty{}, c.switchProjection(m, on)
+		})
 	}
 	return []method{
 		unlisted(of("Create", anyLogin, func(*call) error { return errNoScripts })),

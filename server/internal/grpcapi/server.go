@@ -93,6 +93,7 @@ type method struct {
 	refuses       bool     // it only says why it is not supported, and GetSupportedMethods does not list it
 	twoWay        bool     // the client may send for as long as it wants; else its requests must arrive within a minute
 	large         bool     // a request may have maxLargeRequest bytes
+	limit         int64    // the bytes that a request may have, if neither maxRequest nor maxLargeRequest fits
 }
 
 // Limits of calls. Package httpapi has those of connections.

@@ -118,7 +118,7 @@ var table = []row{
 		pkg: "server/internal/grpcapi", imports: []string{
 			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
-			"server/internal/store", "server/internal/dotnet", "server/internal/held",
+			"server/internal/store", "server/internal/dotnet", "server/internal/held", "internal/wire",
 		},
 		tests: []string{".", "subscription", "persistent", "admin"}, // they see the same as a gRPC client
 	},

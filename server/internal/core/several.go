@@ -1,0 +1,182 @@
+package core
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
+)
+
+// Expected versions that only a Part may have.
+const (
+	ExpectSoftDeleted int64 = -5
+	ExpectHardDeleted int64 = -6
+)
+
+// Several is an append to several streams. The writer decides all parts before it stages an event, and stages all
+// events in one batch. A batch is one commit of the store and one entry in the log of a cluster. So all events are
+// stored, or none.
+type Several struct {
+	Parts []Part // one for each stream
+	Order []int  // for each event in the order of the log, the index of its part
+}
+
+// Part is what a Several asks of one stream. A part without events is only a check.
+type Part struct {
+	messages.Append
+
+	// The writer sets these.
+	Failed bool
+	// State is the number of the part's last event after a success. For a part that has failed it is the number of the
+	// stream's last event, ExpectSoftDeleted or ExpectHardDeleted.
+	State int64
+}
+
+// MaxEventSize is the largest EventSize in a Several.
+const MaxEventSize = maxEventSize
+
+// EventSize returns the size of an event as a real server counts it.
+func EventSize(e *messages.NewEvent) int {
+	return len(e.Data) + len(e.Metadata) + 2*dotnet.UTF16Length(e.Type)
+}
+
+// AppendSeveral asks the writer to append to several streams, and waits for the reply. It does not check rights, and a
+// node that does not lead refuses it. The result is WrongExpectedVersion if a part has failed. Events without an id get
+// one. After an error, the writer may still use s.
+func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
+	r := n.NewRequest()
+	r.Command, r.several = messages.WriteEvents, s
+	outcome := make(chan Outcome, 1) // so that the writer does not block
+	n.submitLocal(r, func(c *Outcome) { outcome <- *c })
+	select {
+	case c := <-outcome:
+		return c, nil
+	case <-n.Stop:
+		return Outcome{}, errWriterEnded
+	}
+}
+
+// concerns reports whether s writes or checks one of these streams or their metadata. s may be nil.
+func (s *Several) concerns(streams map[string]bool) bool {
+	return s != nil && slices.ContainsFunc(s.Parts, func(p Part) bool { return streams[strings.TrimPrefix(p.Stream, metaPrefix)] })
+}
+
+// appendSeveral decides an append to several streams and stages its events. If all of its events are in the log
+// already, it succeeds whatever its checks say now. If only some are, it fails.
+func (w *writer) appendSeveral(r *Request) error {
+	parts := r.several.Parts
+	decisions := make([]decision, len(parts))
+	repeated, failed := true, false
+	for i := range parts {
+		p := &parts[i]
+		d, err := w.decidePart(p)
+		if err != nil {
+			return err
+		}
+		decisions[i], p.Failed, p.State = d, d.verdict != appendAll, d.state()
+		failed = failed || p.Failed
+		repeated = repeated && (len(p.Events) == 0 || d.verdict == idempotent || d.verdict == undecided)
+	}
+	switch {
+	case repeated:
+		return w.repeatSeveral(r, decisions)
+	case failed:
+		r.Answer = RefusedWrite(messages.WrongExpectedVersion, -1)
+		return nil
+	}
+	return w.stageSeveral(r, decisions)
+}
+
+// decidePart is decide with the further rules of checks.
+func (w *writer) decidePart(p *Part) (decision, error) {
+	for i := range p.Events {
+		if e := &p.Events[i]; e.ID == (uuid.UUID{}) {
+			e.ID = w.newID()
+		}
+	}
+	expected := p.Expected
+	if expected == ExpectSoftDeleted || expected == ExpectHardDeleted {
+		expected = ExpectAny
+	}
+	d, err := w.decide(p.Stream, expected, p.Events)
+	onlyCheck, gone := len(p.Events) == 0, d.verdict == streamDeleted
+	switch {
+	case onlyCheck && p.Expected == ExpectHardDeleted && gone,
+		onlyCheck && p.Expected == ExpectNoStream && (gone || d.info.softDeleted):
+		d.verdict = appendAll
+	case p.Expected == ExpectHardDeleted && !gone,
+		p.Expected == ExpectSoftDeleted && d.verdict == appendAll && !d.info.softDeleted:
+		d.verdict = wrongVersion
+	}
+	return d, err
+}
+
+// state returns the state of the stream as a failed part reports it.
+func (d *decision) state() int64 {
+	switch {
+	case d.verdict != streamDeleted:
+		return d.info.Last
+	case d.info.Deleted:
+		return ExpectHardDeleted
+	}
+	return ExpectSoftDeleted
+}
+
+// repeatSeveral replies to an append whose events are all in the log.
+func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
+	position := int64(-1)
+	for i := range decisions {
+		p, d := &r.several.Parts[i], &decisions[i]
+		if p.Failed = false; len(p.Events) == 0 {
+			continue
+		}
+		if d.verdict == undecided {
+			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
+			return nil
+		}
+		a, err := w.repeatedWrite(p.Stream, d)
+		if err != nil {
+			return err
+		}
+		p.State, position = a.Last, max(position, a.Commit)
+	}
+	r.Answer = completed(-1, -1, position)
+	return nil
+}
+
+// stageSeveral stages all events, and then new metadata for the streams that they undelete.
+func (w *writer) stageSeveral(r *Request, decisions []decision) (err error) {
+	parts := r.several.Parts
+	var undeletions []undeletion
+	for i := range parts {
+		if len(parts[i].Events) == 0 {
+			continue
+		}
+		u, err := w.undeletionFor(parts[i].Stream, &decisions[i])
+		if err != nil {
+			return err
+		}
+		if u.stream != "" && !slices.Contains(undeletions, u) { // a stream and its metastream have the same one
+			undeletions = append(undeletions, u)
+		}
+	}
+	var position int64
+	for _, i := range r.several.Order {
+		p := &parts[i]
+		next := p.State - decisions[i].info.Last
+		p.State++
+		if position, err = w.stage(p.Stream, p.State, &p.Events[next], w.batchTime); err != nil {
+			return err
+		}
+	}
+	for _, u := range undeletions {
+		if err := w.undelete(u, w.batchTime); err != nil {
+			return err
+		}
+	}
+	r.Answer = completed(-1, -1, position)
+	return nil
+}

@@ -1,0 +1,195 @@
+package grpcapi
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+// Errors of appends to several streams have a reason as their first detail, and most have a second one.
+
+// The domains of reasons.
+const serverDomain, streamsDomain = "server", "streams"
+
+// streamsErrors is the package of the details in streamsDomain.
+const streamsErrors = "kurrentdb.protocol.v2.streams.errors."
+
+// The names of the requests in messages.
+const nameSessionPart, nameRecords = "AppendRequest", "AppendRecordsRequest"
+
+var (
+	errEmptySession = reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_SESSION_NO_REQUESTS",
+		"Append session started, but no append requests were sent before ending the session.")
+	errSeveralTimeout = reasoned(rpc.DeadlineExceeded, serverDomain, "OPERATION_TIMEOUT",
+		"The append was not confirmed. Either all of its records are stored or none. Repeat it with the same ids.")
+)
+
+// reasoned returns a status with a reason.
+func reasoned(code rpc.Code, domain, reason, message string) *rpc.Status {
+	return detailed(rpc.NewStatus(code, message), "google.rpc.ErrorInfo", &rpcpb.ErrorReason{Reason: reason, Domain: domain})
+}
+
+// detailed adds a detail to a status. name is that of its type on a real server.
+func detailed(s *rpc.Status, name string, detail proto.Message) *rpc.Status {
+	encoded, _ := proto.Marshal(detail) // it fails only for a text that is not UTF-8
+	s.Details = append(s.Details, &rpcpb.Status_Detail{TypeUrl: "type.googleapis.com/" + name, Value: encoded})
+	return s
+}
+
+// shortened cuts a text of the client for an error. Clients drop a status of more than 8 KiB.
+func shortened(text string) string {
+	const limit = 512
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit], "") + "..."
+}
+
+// severalNotLeader returns the error of a node that does not lead. leader is nil if it knows none.
+func severalNotLeader(leader *Address) error {
+	if leader == nil {
+		return reasoned(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "The server knows no leader. Try again later.")
+	}
+	s := reasoned(rpc.FailedPrecondition, serverDomain, "NOT_LEADER_NODE",
+		"The server is not the leader node and cannot handle the request. Please retry your request against the leader node directly at "+
+			net.JoinHostPort(leader.Host, strconv.Itoa(leader.Port)))
+	node := &rpcpb.OtherLeader_Node{Host: leader.Host, Port: int32(leader.Port), Instance: leader.Instance.String()}
+	return detailed(s, "kurrent.rpc.NotLeaderNodeErrorDetails", &rpcpb.OtherLeader{Leader: node})
+}
+
+func severalNotStored(why string) error {
+	return reasoned(rpc.Internal, serverDomain, "SERVER_MALFUNCTION", why)
+}
+
+func severalDenied(u *access.User, verb, stream string) error {
+	detail := &rpcpb.DeniedOperation{Operation: "streams:" + verb + ":" + shortened(stream)}
+	if u != nil {
+		detail.Login = proto.String(shortened(u.Login))
+	}
+	s := reasoned(rpc.PermissionDenied, serverDomain, "ACCESS_DENIED", "Access denied. Insufficient permissions to perform "+detail.GetOperation())
+	return detailed(s, "kurrent.rpc.AccessDeniedErrorDetails", detail)
+}
+
+// invalidFields has what is wrong with a request.
+type invalidFields []*rpcpb.InvalidFields_Field
+
+func (f *invalidFields) addIf(wrong bool, name, description string) {
+	if wrong {
+		*f = append(*f, &rpcpb.InvalidFields_Field{Name: name, Description: description})
+	}
+}
+
+func (f *invalidFields) checkStream(name, stream string) {
+	f.addIf(strings.TrimSpace(stream) == "", name, "Stream must not be empty.")
+	f.addIf(stream == store.MetastreamPrefix, name, "Stream must not be '$$'.")
+}
+
+// status returns the error for a request with at least one invalid field.
+func (f *invalidFields) status(request string) error {
+	var descriptions []string
+	for _, field := range *f {
+		descriptions = append(descriptions, field.GetDescription())
+	}
+	text := " " + descriptions[0]
+	if len(descriptions) > 1 {
+		text = "\n -- " + strings.Join(descriptions, "\n -- ") + "\n"
+	}
+	s := reasoned(rpc.InvalidArgument, serverDomain, "BAD_REQUEST", "The '"+request+"' is invalid:"+text)
+	return detailed(s, "google.rpc.BadRequest", &rpcpb.InvalidFields{Fields: *f})
+}
+
+// invalidField returns the error for a request with one invalid field.
+func invalidField(request, name, description string) error {
+	return (&invalidFields{{Name: name, Description: description}}).status(request)
+}
+
+func alreadyInSession(stream string) error {
+	stream = shortened(stream)
+	s := reasoned(rpc.Aborted, streamsDomain, "STREAM_ALREADY_IN_APPEND_SESSION", "Stream '"+stream+"' already has a different group of messages "+
+		"in this session. Appends for the same stream must currently be grouped together and not interleaved with appends for other streams.")
+	return detailed(s, streamsErrors+"StreamAlreadyInAppendSessionErrorDetails", &rpcpb.StreamConflict{Stream: stream})
+}
+
+func recordTooLarge(stream, id string, size int) error {
+	s := reasoned(rpc.InvalidArgument, streamsDomain, "APPEND_RECORD_SIZE_EXCEEDED",
+		fmt.Sprintf("The size of record %s (%d bytes) exceeds the maximum allowed size of %d bytes.", id, size, core.MaxEventSize))
+	detail := &rpcpb.RecordTooLarge{Stream: shortened(stream), Id: id, Size: int32(size), Limit: core.MaxEventSize}
+	return detailed(s, streamsErrors+"AppendRecordSizeExceededErrorDetails", detail)
+}
+
+func severalTooLarge(what string, size, limit int) error {
+	s := reasoned(rpc.Aborted, streamsDomain, "APPEND_TRANSACTION_SIZE_EXCEEDED", fmt.Sprintf("The append has more than %d %s. Split it.", limit, what))
+	return detailed(s, streamsErrors+"AppendTransactionSizeExceededErrorDetails", &rpcpb.SeveralTooLarge{Size: int32(size), Limit: int32(limit)})
+}
+
+// sessionConflict returns the error of AppendSession. It names the first deleted stream, or else the first that has failed.
+func sessionConflict(parts []core.Part) error {
+	if i := slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed && p.State < core.ExpectNoStream }); i >= 0 {
+		stream := shortened(parts[i].Stream)
+		s := reasoned(rpc.FailedPrecondition, streamsDomain, "STREAM_TOMBSTONED",
+			"Stream '"+stream+"' has been tombstoned. It has been permanently removed from the system and cannot be restored.")
+		return detailed(s, streamsErrors+"StreamTombstonedErrorDetails", &rpcpb.StreamConflict{Stream: stream})
+	}
+	c := conflictOf(&parts[slices.IndexFunc(parts, func(p core.Part) bool { return p.Failed })])
+	s := reasoned(rpc.FailedPrecondition, streamsDomain, "STREAM_REVISION_CONFLICT", fmt.Sprintf(
+		"Append failed due to a revision conflict on stream '%s'. Expected revision: %d. Actual revision: %d.", c.GetStream(), c.GetExpected(), c.GetActual()))
+	return detailed(s, streamsErrors+"StreamRevisionConflictErrorDetails", c)
+}
+
+func conflictOf(p *core.Part) *rpcpb.StreamConflict {
+	return &rpcpb.StreamConflict{Stream: shortened(p.Stream), Expected: p.Expected, Actual: p.State}
+}
+
+// maxChecksText ends the list of failed checks, so that the status stays below 8 KiB.
+const maxChecksText = 1500
+
+// failedChecks returns the error of AppendRecords.
+func failedChecks(parts []core.Part) error {
+	text := []byte("Append failed due to consistency violations.\n")
+	detail := new(rpcpb.FailedChecks)
+	for i := 0; i < len(parts) && len(text) < maxChecksText; i++ {
+		if p := &parts[i]; p.Failed {
+			c := conflictOf(p)
+			detail.Checks = append(detail.Checks, &rpcpb.FailedChecks_Check{Index: int32(i), Conflict: c})
+			text = fmt.Appendf(text, "\n - Stream '%s'%s.", c.GetStream(), describeConflict(p.Expected, p.State))
+		}
+	}
+	s := reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_CONSISTENCY_VIOLATION", string(text))
+	return detailed(s, streamsErrors+"AppendConsistencyViolationErrorDetails", detail)
+}
+
+// describeConflict returns the words of a real server for a failed check.
+func describeConflict(expected, actual int64) string {
+	state := fmt.Sprintf(" is at revision %d", actual)
+	switch actual {
+	case core.ExpectNoStream:
+		state = " does not exist"
+	case core.ExpectSoftDeleted:
+		state = " is deleted"
+	case core.ExpectHardDeleted:
+		state = " is tombstoned"
+	}
+	switch {
+	case expected >= 0:
+		return fmt.Sprintf("%s, expected revision %d", state, expected)
+	case expected == core.ExpectSoftDeleted:
+		return state + ", explicitly expected deleted"
+	case expected == core.ExpectHardDeleted && actual == core.ExpectNoStream:
+		return state + ", explicitly expected tombstoned"
+	case expected == core.ExpectNoStream && actual >= 0:
+		return fmt.Sprintf(" already exists at revision %d", actual)
+	case expected != core.ExpectHardDeleted && actual < 0:
+		return state
+	}
+	return fmt.Sprintf(": expected state %d, actual state %d", expected, actual)
+}

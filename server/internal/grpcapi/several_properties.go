@@ -1,0 +1,191 @@
+package grpcapi
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
+)
+
+// Limits of the properties of a record.
+const (
+	maxPropertyBytes = 1 << 20 // as JSON
+	maxPropertyDepth = 64
+)
+
+// The properties that the server adds.
+const (
+	schemaID     = "$schema.id"
+	schemaName   = "$schema.name"
+	schemaFormat = "$schema.format"
+)
+
+// propertyWriter turns the encoded properties of a record into the JSON that readers get as its metadata. It sets
+// spaces as a real server does: { "a": [ 1, 2 ], "b": { } }.
+type propertyWriter struct {
+	json  []byte
+	depth int
+}
+
+// record writes the properties of a record. Those of the server replace properties with the same keys.
+func (w *propertyWriter) record(r *severalRecord) error {
+	own := [][2]string{{schemaName, r.schema.GetName()}, {schemaFormat, r.schema.GetFormat().String()}}
+	if r.schema.GetFormat() != rpcpb.SeveralRecord_Json {
+		own[0], own[1] = own[1], own[0]
+	}
+	if id := r.schema.GetId(); id != "" {
+		own = append([][2]string{{schemaID, id}}, own...)
+	}
+	w.json = append(w.json, '{')
+	index := -1
+	err := eachField(r.encoded, 2, func(b []byte) error {
+		index++
+		key, value, err := decodeProperty(b)
+		switch {
+		case err != nil:
+			return err
+		case strings.TrimSpace(key) == "":
+			return invalidField(nameSessionPart, fmt.Sprintf("Properties[%d].Key", index), "Property keys must not be empty.")
+		case key == schemaName, key == schemaFormat, key == schemaID && r.schema.GetId() != "":
+			return nil
+		}
+		return cmp.Or(w.key(key), w.value(value))
+	})
+	for _, p := range own {
+		err = cmp.Or(err, w.key(p[0]), w.text(p[1]))
+	}
+	w.json = append(w.json, " }"...)
+	return err
+}
+
+func decodeProperty(b []byte) (key string, value []byte, err error) {
+	f := wire.Fields{Rest: b}
+	for f.Next() {
+		switch f.Key {
+		case 1<<3 | wire.Text:
+			key = textField(&f)
+		case 2<<3 | wire.Text:
+			value = f.Bytes
+		}
+	}
+	return key, value, undecodable(f.Err)
+}
+
+// value writes an encoded rpcpb.Value.
+func (w *propertyWriter) value(b []byte) error {
+	kind, field, err := valueKind(b)
+	if err = cmp.Or(err, w.checkSize(0)); err != nil {
+		return err
+	}
+	content, _ := protowire.ConsumeBytes(field) // valueKind has checked the field
+	switch kind {
+	case 1:
+		w.json = append(w.json, "null"...)
+	case 2:
+		bits, _ := protowire.ConsumeFixed64(field)
+		number, err := json.Marshal(math.Float64frombits(bits))
+		if err != nil {
+			return invalidProperty("A property is infinite or not a number, which JSON cannot express.")
+		}
+		w.json = append(w.json, number...)
+	case 3:
+		return w.text(string(content))
+	case 4:
+		flag, _ := protowire.ConsumeVarint(field)
+		w.json = strconv.AppendBool(w.json, flag != 0)
+	case 5:
+		return w.container('{', '}', content, func(b []byte) error {
+			key, value, err := decodeProperty(b)
+			return cmp.Or(err, w.key(key), w.value(value))
+		})
+	case 6:
+		return w.container('[', ']', content, func(b []byte) error {
+			w.separate()
+			return w.value(b)
+		})
+	default:
+		return invalidProperty("A property has no value.")
+	}
+	return nil
+}
+
+// valueTypes has the wire type of each field of an rpcpb.Value.
+var valueTypes = [...]protowire.Type{1: wire.Varint, 2: protowire.Fixed64Type, 3: wire.Text, 4: wire.Varint, 5: wire.Text, 6: wire.Text}
+
+// valueKind returns the number of the field that an encoded rpcpb.Value has, or 0, and the bytes after its key.
+func valueKind(b []byte) (kind protowire.Number, field []byte, err error) {
+	for len(b) > 0 {
+		number, typ, n := protowire.ConsumeField(b)
+		if n < 0 {
+			return 0, nil, undecodable(protowire.ParseError(n))
+		}
+		if int(number) < len(valueTypes) && valueTypes[number] == typ {
+			_, _, key := protowire.ConsumeTag(b)
+			kind, field = number, b[key:n]
+		}
+		b = b[n:]
+	}
+	return kind, field, nil
+}
+
+// container writes an object or a list.
+func (w *propertyWriter) container(open, end byte, b []byte, element func([]byte) error) error {
+	if w.depth == maxPropertyDepth {
+		return invalidProperty(fmt.Sprintf("A property has more than %d levels.", maxPropertyDepth))
+	}
+	w.depth++
+	w.json = append(w.json, open)
+	err := eachField(b, 1, element)
+	w.json = append(w.json, ' ', end)
+	w.depth--
+	return err
+}
+
+// separate writes what precedes an element.
+func (w *propertyWriter) separate() {
+	if last := w.json[len(w.json)-1]; last != '{' && last != '[' {
+		w.json = append(w.json, ',')
+	}
+	w.json = append(w.json, ' ')
+}
+
+func (w *propertyWriter) key(key string) error {
+	w.separate()
+	err := w.text(key)
+	w.json = append(w.json, ": "...)
+	return err
+}
+
+var angleBrackets = strings.NewReplacer("<", `\u003c`, ">", `\u003e`)
+
+func (w *propertyWriter) text(s string) error {
+	if err := w.checkSize(len(s)); err != nil {
+		return err
+	}
+	if !utf8.ValidString(s) {
+		return undecodable(errNotUTF8)
+	}
+	w.json = append(w.json, angleBrackets.Replace(string(dotnet.AppendQuoted(nil, s)))...)
+	return nil
+}
+
+// checkSize returns an error if the JSON has no room for so many more bytes.
+func (w *propertyWriter) checkSize(more int) error {
+	if len(w.json)+more > maxPropertyBytes {
+		return invalidProperty(fmt.Sprintf("The properties of a record have more than %d bytes as JSON. Move large values into its data.", maxPropertyBytes))
+	}
+	return nil
+}
+
+func invalidProperty(description string) error {
+	return invalidField(nameSessionPart, "Properties", description)
+}
