@@ -72,16 +72,8 @@ func decodeUUID(b []byte) (id uuid.UUID, err error) {
 		switch f.Key {
 		case 1<<3 | wire.Text:
 			var high, low uint64
-			h := wire.Fields{Rest: f.Bytes}
-			for h.Next() {
-				switch h.Key {
-				case 1<<3 | wire.Varint:
-					high = h.Number
-				case 2<<3 | wire.Varint:
-					low = h.Number
-				}
-			}
-			id, f.Err = fromHalves(high, low), h.Err
+			high, low, f.Err = decodePair(f.Bytes)
+			id = fromHalves(high, low)
 		case 2<<3 | wire.Text:
 			id = parseText(f.Bytes)
 		}

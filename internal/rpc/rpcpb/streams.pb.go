@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
+	sync "sync"
 	unsafe "unsafe"
 )
 
@@ -22,19 +23,2400 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// The request of Read, for reads and for subscriptions.
+type ReadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *ReadRequest_Options   `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest) Reset() {
+	*x = ReadRequest{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest) ProtoMessage() {}
+
+func (x *ReadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
+func (*ReadRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ReadRequest) GetOptions() *ReadRequest_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type ReadReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Content:
+	//
+	//	*ReadReply_Event
+	//	*ReadReply_Confirmation_
+	//	*ReadReply_Checkpoint_
+	//	*ReadReply_NotFound
+	//	*ReadReply_FirstNumber
+	//	*ReadReply_LastNumber
+	//	*ReadReply_CaughtUp_
+	Content       isReadReply_Content `protobuf_oneof:"content"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadReply) Reset() {
+	*x = ReadReply{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadReply) ProtoMessage() {}
+
+func (x *ReadReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadReply.ProtoReflect.Descriptor instead.
+func (*ReadReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ReadReply) GetContent() isReadReply_Content {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *ReadReply) GetEvent() *Event {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_Event); ok {
+			return x.Event
+		}
+	}
+	return nil
+}
+
+func (x *ReadReply) GetConfirmation() *ReadReply_Confirmation {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_Confirmation_); ok {
+			return x.Confirmation
+		}
+	}
+	return nil
+}
+
+func (x *ReadReply) GetCheckpoint() *ReadReply_Checkpoint {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_Checkpoint_); ok {
+			return x.Checkpoint
+		}
+	}
+	return nil
+}
+
+func (x *ReadReply) GetNotFound() *NamedStream {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_NotFound); ok {
+			return x.NotFound
+		}
+	}
+	return nil
+}
+
+func (x *ReadReply) GetFirstNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_FirstNumber); ok {
+			return x.FirstNumber
+		}
+	}
+	return 0
+}
+
+func (x *ReadReply) GetLastNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_LastNumber); ok {
+			return x.LastNumber
+		}
+	}
+	return 0
+}
+
+func (x *ReadReply) GetCaughtUp() *ReadReply_CaughtUp {
+	if x != nil {
+		if x, ok := x.Content.(*ReadReply_CaughtUp_); ok {
+			return x.CaughtUp
+		}
+	}
+	return nil
+}
+
+type isReadReply_Content interface {
+	isReadReply_Content()
+}
+
+type ReadReply_Event struct {
+	Event *Event `protobuf:"bytes,1,opt,name=event,proto3,oneof"`
+}
+
+type ReadReply_Confirmation_ struct {
+	Confirmation *ReadReply_Confirmation `protobuf:"bytes,2,opt,name=confirmation,proto3,oneof"`
+}
+
+type ReadReply_Checkpoint_ struct {
+	Checkpoint *ReadReply_Checkpoint `protobuf:"bytes,3,opt,name=checkpoint,proto3,oneof"`
+}
+
+type ReadReply_NotFound struct {
+	NotFound *NamedStream `protobuf:"bytes,4,opt,name=not_found,json=notFound,proto3,oneof"`
+}
+
+type ReadReply_FirstNumber struct {
+	FirstNumber uint64 `protobuf:"varint,5,opt,name=first_number,json=firstNumber,proto3,oneof"`
+}
+
+type ReadReply_LastNumber struct {
+	LastNumber uint64 `protobuf:"varint,6,opt,name=last_number,json=lastNumber,proto3,oneof"`
+}
+
+type ReadReply_CaughtUp_ struct {
+	CaughtUp *ReadReply_CaughtUp `protobuf:"bytes,8,opt,name=caught_up,json=caughtUp,proto3,oneof"`
+}
+
+func (*ReadReply_Event) isReadReply_Content() {}
+
+func (*ReadReply_Confirmation_) isReadReply_Content() {}
+
+func (*ReadReply_Checkpoint_) isReadReply_Content() {}
+
+func (*ReadReply_NotFound) isReadReply_Content() {}
+
+func (*ReadReply_FirstNumber) isReadReply_Content() {}
+
+func (*ReadReply_LastNumber) isReadReply_Content() {}
+
+func (*ReadReply_CaughtUp_) isReadReply_Content() {}
+
+// A stream that a read has not found. It is also the detail StreamDeleted of a BatchReply.
+type NamedStream struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        *StreamName            `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NamedStream) Reset() {
+	*x = NamedStream{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NamedStream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NamedStream) ProtoMessage() {}
+
+func (x *NamedStream) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NamedStream.ProtoReflect.Descriptor instead.
+func (*NamedStream) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NamedStream) GetStream() *StreamName {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
+// The stream of an append or a delete, and its expected version.
+type WriteOptions struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Stream *StreamName            `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Types that are valid to be assigned to Expected:
+	//
+	//	*WriteOptions_Number
+	//	*WriteOptions_NoStream
+	//	*WriteOptions_Any
+	//	*WriteOptions_Exists
+	Expected isWriteOptions_Expected `protobuf_oneof:"expected"`
+	// Only BatchAppend has it.
+	//
+	// Types that are valid to be assigned to Limit:
+	//
+	//	*WriteOptions_Deadline
+	//	*WriteOptions_Timeout
+	Limit         isWriteOptions_Limit `protobuf_oneof:"limit"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteOptions) Reset() {
+	*x = WriteOptions{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteOptions) ProtoMessage() {}
+
+func (x *WriteOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteOptions.ProtoReflect.Descriptor instead.
+func (*WriteOptions) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *WriteOptions) GetStream() *StreamName {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetExpected() isWriteOptions_Expected {
+	if x != nil {
+		return x.Expected
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteOptions_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *WriteOptions) GetNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteOptions_NoStream); ok {
+			return x.NoStream
+		}
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetAny() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteOptions_Any); ok {
+			return x.Any
+		}
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetExists() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteOptions_Exists); ok {
+			return x.Exists
+		}
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetLimit() isWriteOptions_Limit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetDeadline() *Time {
+	if x != nil {
+		if x, ok := x.Limit.(*WriteOptions_Deadline); ok {
+			return x.Deadline
+		}
+	}
+	return nil
+}
+
+func (x *WriteOptions) GetTimeout() *Time {
+	if x != nil {
+		if x, ok := x.Limit.(*WriteOptions_Timeout); ok {
+			return x.Timeout
+		}
+	}
+	return nil
+}
+
+type isWriteOptions_Expected interface {
+	isWriteOptions_Expected()
+}
+
+type WriteOptions_Number struct {
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3,oneof"`
+}
+
+type WriteOptions_NoStream struct {
+	NoStream *Empty `protobuf:"bytes,3,opt,name=no_stream,json=noStream,proto3,oneof"`
+}
+
+type WriteOptions_Any struct {
+	Any *Empty `protobuf:"bytes,4,opt,name=any,proto3,oneof"`
+}
+
+type WriteOptions_Exists struct {
+	Exists *Empty `protobuf:"bytes,5,opt,name=exists,proto3,oneof"`
+}
+
+func (*WriteOptions_Number) isWriteOptions_Expected() {}
+
+func (*WriteOptions_NoStream) isWriteOptions_Expected() {}
+
+func (*WriteOptions_Any) isWriteOptions_Expected() {}
+
+func (*WriteOptions_Exists) isWriteOptions_Expected() {}
+
+type isWriteOptions_Limit interface {
+	isWriteOptions_Limit()
+}
+
+type WriteOptions_Deadline struct {
+	Deadline *Time `protobuf:"bytes,6,opt,name=deadline,proto3,oneof"`
+}
+
+type WriteOptions_Timeout struct {
+	Timeout *Time `protobuf:"bytes,7,opt,name=timeout,proto3,oneof"`
+}
+
+func (*WriteOptions_Deadline) isWriteOptions_Limit() {}
+
+func (*WriteOptions_Timeout) isWriteOptions_Limit() {}
+
+type ProposedEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    *UUID                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// It must have the keys type and content-type.
+	System        map[string]string `protobuf:"bytes,2,rep,name=system,proto3" json:"system,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Metadata      []byte            `protobuf:"bytes,3,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	Data          []byte            `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProposedEvent) Reset() {
+	*x = ProposedEvent{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProposedEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProposedEvent) ProtoMessage() {}
+
+func (x *ProposedEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProposedEvent.ProtoReflect.Descriptor instead.
+func (*ProposedEvent) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ProposedEvent) GetId() *UUID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *ProposedEvent) GetSystem() map[string]string {
+	if x != nil {
+		return x.System
+	}
+	return nil
+}
+
+func (x *ProposedEvent) GetMetadata() []byte {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+func (x *ProposedEvent) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+// A request of Append: first the options, and then each event. Delete and Tombstone have only the options.
+type WriteRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Content:
+	//
+	//	*WriteRequest_Options
+	//	*WriteRequest_Event
+	Content       isWriteRequest_Content `protobuf_oneof:"content"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteRequest) Reset() {
+	*x = WriteRequest{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteRequest) ProtoMessage() {}
+
+func (x *WriteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
+func (*WriteRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *WriteRequest) GetContent() isWriteRequest_Content {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *WriteRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		if x, ok := x.Content.(*WriteRequest_Options); ok {
+			return x.Options
+		}
+	}
+	return nil
+}
+
+func (x *WriteRequest) GetEvent() *ProposedEvent {
+	if x != nil {
+		if x, ok := x.Content.(*WriteRequest_Event); ok {
+			return x.Event
+		}
+	}
+	return nil
+}
+
+type isWriteRequest_Content interface {
+	isWriteRequest_Content()
+}
+
+type WriteRequest_Options struct {
+	Options *WriteOptions `protobuf:"bytes,1,opt,name=options,proto3,oneof"`
+}
+
+type WriteRequest_Event struct {
+	Event *ProposedEvent `protobuf:"bytes,2,opt,name=event,proto3,oneof"`
+}
+
+func (*WriteRequest_Options) isWriteRequest_Content() {}
+
+func (*WriteRequest_Event) isWriteRequest_Content() {}
+
+// The result of a successful append.
+type Written struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Last:
+	//
+	//	*Written_Number
+	//	*Written_NoStream
+	Last isWritten_Last `protobuf_oneof:"last"`
+	// Types that are valid to be assigned to Place:
+	//
+	//	*Written_Position
+	//	*Written_NoPosition
+	Place         isWritten_Place `protobuf_oneof:"place"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Written) Reset() {
+	*x = Written{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Written) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Written) ProtoMessage() {}
+
+func (x *Written) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Written.ProtoReflect.Descriptor instead.
+func (*Written) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Written) GetLast() isWritten_Last {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *Written) GetNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Last.(*Written_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *Written) GetNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Last.(*Written_NoStream); ok {
+			return x.NoStream
+		}
+	}
+	return nil
+}
+
+func (x *Written) GetPlace() isWritten_Place {
+	if x != nil {
+		return x.Place
+	}
+	return nil
+}
+
+func (x *Written) GetPosition() *Position {
+	if x != nil {
+		if x, ok := x.Place.(*Written_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
+func (x *Written) GetNoPosition() *Empty {
+	if x != nil {
+		if x, ok := x.Place.(*Written_NoPosition); ok {
+			return x.NoPosition
+		}
+	}
+	return nil
+}
+
+type isWritten_Last interface {
+	isWritten_Last()
+}
+
+type Written_Number struct {
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3,oneof"`
+}
+
+type Written_NoStream struct {
+	NoStream *Empty `protobuf:"bytes,2,opt,name=no_stream,json=noStream,proto3,oneof"`
+}
+
+func (*Written_Number) isWritten_Last() {}
+
+func (*Written_NoStream) isWritten_Last() {}
+
+type isWritten_Place interface {
+	isWritten_Place()
+}
+
+type Written_Position struct {
+	Position *Position `protobuf:"bytes,3,opt,name=position,proto3,oneof"`
+}
+
+type Written_NoPosition struct {
+	NoPosition *Empty `protobuf:"bytes,4,opt,name=no_position,json=noPosition,proto3,oneof"`
+}
+
+func (*Written_Position) isWritten_Place() {}
+
+func (*Written_NoPosition) isWritten_Place() {}
+
+// The reply of Append.
+type WriteReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Result:
+	//
+	//	*WriteReply_Written
+	//	*WriteReply_Conflict_
+	Result        isWriteReply_Result `protobuf_oneof:"result"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteReply) Reset() {
+	*x = WriteReply{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteReply) ProtoMessage() {}
+
+func (x *WriteReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteReply.ProtoReflect.Descriptor instead.
+func (*WriteReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *WriteReply) GetResult() isWriteReply_Result {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *WriteReply) GetWritten() *Written {
+	if x != nil {
+		if x, ok := x.Result.(*WriteReply_Written); ok {
+			return x.Written
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply) GetConflict() *WriteReply_Conflict {
+	if x != nil {
+		if x, ok := x.Result.(*WriteReply_Conflict_); ok {
+			return x.Conflict
+		}
+	}
+	return nil
+}
+
+type isWriteReply_Result interface {
+	isWriteReply_Result()
+}
+
+type WriteReply_Written struct {
+	Written *Written `protobuf:"bytes,1,opt,name=written,proto3,oneof"`
+}
+
+type WriteReply_Conflict_ struct {
+	Conflict *WriteReply_Conflict `protobuf:"bytes,2,opt,name=conflict,proto3,oneof"`
+}
+
+func (*WriteReply_Written) isWriteReply_Result() {}
+
+func (*WriteReply_Conflict_) isWriteReply_Result() {}
+
+// The reply of Delete and Tombstone.
+type DeletionReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeletionReply) Reset() {
+	*x = DeletionReply{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeletionReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeletionReply) ProtoMessage() {}
+
+func (x *DeletionReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeletionReply.ProtoReflect.Descriptor instead.
+func (*DeletionReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DeletionReply) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// A request of BatchAppend. It has an append or a part of one. The first part has the options.
+type BatchRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            *UUID                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Options       *WriteOptions          `protobuf:"bytes,2,opt,name=options,proto3" json:"options,omitempty"`
+	Events        []*ProposedEvent       `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	Final         bool                   `protobuf:"varint,4,opt,name=final,proto3" json:"final,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchRequest) Reset() {
+	*x = BatchRequest{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchRequest) ProtoMessage() {}
+
+func (x *BatchRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchRequest.ProtoReflect.Descriptor instead.
+func (*BatchRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *BatchRequest) GetId() *UUID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *BatchRequest) GetOptions() *WriteOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+func (x *BatchRequest) GetEvents() []*ProposedEvent {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+func (x *BatchRequest) GetFinal() bool {
+	if x != nil {
+		return x.Final
+	}
+	return false
+}
+
+type BatchReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    *UUID                  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Types that are valid to be assigned to Result:
+	//
+	//	*BatchReply_Error
+	//	*BatchReply_Written
+	Result        isBatchReply_Result `protobuf_oneof:"result"`
+	Stream        *StreamName         `protobuf:"bytes,4,opt,name=stream,proto3" json:"stream,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchReply) Reset() {
+	*x = BatchReply{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchReply) ProtoMessage() {}
+
+func (x *BatchReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchReply.ProtoReflect.Descriptor instead.
+func (*BatchReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *BatchReply) GetId() *UUID {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *BatchReply) GetResult() isBatchReply_Result {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+func (x *BatchReply) GetError() *Status {
+	if x != nil {
+		if x, ok := x.Result.(*BatchReply_Error); ok {
+			return x.Error
+		}
+	}
+	return nil
+}
+
+func (x *BatchReply) GetWritten() *Written {
+	if x != nil {
+		if x, ok := x.Result.(*BatchReply_Written); ok {
+			return x.Written
+		}
+	}
+	return nil
+}
+
+func (x *BatchReply) GetStream() *StreamName {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
+type isBatchReply_Result interface {
+	isBatchReply_Result()
+}
+
+type BatchReply_Error struct {
+	Error *Status `protobuf:"bytes,2,opt,name=error,proto3,oneof"`
+}
+
+type BatchReply_Written struct {
+	Written *Written `protobuf:"bytes,3,opt,name=written,proto3,oneof"`
+}
+
+func (*BatchReply_Error) isBatchReply_Result() {}
+
+func (*BatchReply_Written) isBatchReply_Result() {}
+
+type ReadRequest_Stream struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  *StreamName            `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Types that are valid to be assigned to From:
+	//
+	//	*ReadRequest_Stream_Number
+	//	*ReadRequest_Stream_Start
+	//	*ReadRequest_Stream_End
+	From          isReadRequest_Stream_From `protobuf_oneof:"from"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest_Stream) Reset() {
+	*x = ReadRequest_Stream{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest_Stream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest_Stream) ProtoMessage() {}
+
+func (x *ReadRequest_Stream) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest_Stream.ProtoReflect.Descriptor instead.
+func (*ReadRequest_Stream) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{0, 0}
+}
+
+func (x *ReadRequest_Stream) GetName() *StreamName {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *ReadRequest_Stream) GetFrom() isReadRequest_Stream_From {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ReadRequest_Stream) GetNumber() uint64 {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_Stream_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *ReadRequest_Stream) GetStart() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_Stream_Start); ok {
+			return x.Start
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Stream) GetEnd() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_Stream_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+type isReadRequest_Stream_From interface {
+	isReadRequest_Stream_From()
+}
+
+type ReadRequest_Stream_Number struct {
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3,oneof"`
+}
+
+type ReadRequest_Stream_Start struct {
+	Start *Empty `protobuf:"bytes,3,opt,name=start,proto3,oneof"`
+}
+
+type ReadRequest_Stream_End struct {
+	End *Empty `protobuf:"bytes,4,opt,name=end,proto3,oneof"`
+}
+
+func (*ReadRequest_Stream_Number) isReadRequest_Stream_From() {}
+
+func (*ReadRequest_Stream_Start) isReadRequest_Stream_From() {}
+
+func (*ReadRequest_Stream_End) isReadRequest_Stream_From() {}
+
+type ReadRequest_All struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to From:
+	//
+	//	*ReadRequest_All_Position
+	//	*ReadRequest_All_Start
+	//	*ReadRequest_All_End
+	From          isReadRequest_All_From `protobuf_oneof:"from"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest_All) Reset() {
+	*x = ReadRequest_All{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest_All) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest_All) ProtoMessage() {}
+
+func (x *ReadRequest_All) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest_All.ProtoReflect.Descriptor instead.
+func (*ReadRequest_All) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{0, 1}
+}
+
+func (x *ReadRequest_All) GetFrom() isReadRequest_All_From {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ReadRequest_All) GetPosition() *Position {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_All_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_All) GetStart() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_All_Start); ok {
+			return x.Start
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_All) GetEnd() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*ReadRequest_All_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+type isReadRequest_All_From interface {
+	isReadRequest_All_From()
+}
+
+type ReadRequest_All_Position struct {
+	Position *Position `protobuf:"bytes,1,opt,name=position,proto3,oneof"`
+}
+
+type ReadRequest_All_Start struct {
+	Start *Empty `protobuf:"bytes,2,opt,name=start,proto3,oneof"`
+}
+
+type ReadRequest_All_End struct {
+	End *Empty `protobuf:"bytes,3,opt,name=end,proto3,oneof"`
+}
+
+func (*ReadRequest_All_Position) isReadRequest_All_From() {}
+
+func (*ReadRequest_All_Start) isReadRequest_All_From() {}
+
+func (*ReadRequest_All_End) isReadRequest_All_From() {}
+
+type ReadRequest_Control struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// From 1 on, a read of a stream reports the numbers of its first and last events.
+	Compatibility uint32 `protobuf:"varint,1,opt,name=compatibility,proto3" json:"compatibility,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest_Control) Reset() {
+	*x = ReadRequest_Control{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest_Control) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest_Control) ProtoMessage() {}
+
+func (x *ReadRequest_Control) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest_Control.ProtoReflect.Descriptor instead.
+func (*ReadRequest_Control) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{0, 2}
+}
+
+func (x *ReadRequest_Control) GetCompatibility() uint32 {
+	if x != nil {
+		return x.Compatibility
+	}
+	return 0
+}
+
+type ReadRequest_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*ReadRequest_Options_Stream
+	//	*ReadRequest_Options_All
+	Source       isReadRequest_Options_Source `protobuf_oneof:"source"`
+	Backward     bool                         `protobuf:"varint,3,opt,name=backward,proto3" json:"backward,omitempty"`
+	ResolveLinks bool                         `protobuf:"varint,4,opt,name=resolve_links,json=resolveLinks,proto3" json:"resolve_links,omitempty"`
+	// Types that are valid to be assigned to Extent:
+	//
+	//	*ReadRequest_Options_Count
+	//	*ReadRequest_Options_Subscribe
+	Extent isReadRequest_Options_Extent `protobuf_oneof:"extent"`
+	// Types that are valid to be assigned to Selection:
+	//
+	//	*ReadRequest_Options_Filter
+	//	*ReadRequest_Options_NoFilter
+	Selection     isReadRequest_Options_Selection `protobuf_oneof:"selection"`
+	Ids           *UUIDForm                       `protobuf:"bytes,9,opt,name=ids,proto3" json:"ids,omitempty"`
+	Control       *ReadRequest_Control            `protobuf:"bytes,10,opt,name=control,proto3" json:"control,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadRequest_Options) Reset() {
+	*x = ReadRequest_Options{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadRequest_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadRequest_Options) ProtoMessage() {}
+
+func (x *ReadRequest_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadRequest_Options.ProtoReflect.Descriptor instead.
+func (*ReadRequest_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{0, 3}
+}
+
+func (x *ReadRequest_Options) GetSource() isReadRequest_Options_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetStream() *ReadRequest_Stream {
+	if x != nil {
+		if x, ok := x.Source.(*ReadRequest_Options_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetAll() *ReadRequest_All {
+	if x != nil {
+		if x, ok := x.Source.(*ReadRequest_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetBackward() bool {
+	if x != nil {
+		return x.Backward
+	}
+	return false
+}
+
+func (x *ReadRequest_Options) GetResolveLinks() bool {
+	if x != nil {
+		return x.ResolveLinks
+	}
+	return false
+}
+
+func (x *ReadRequest_Options) GetExtent() isReadRequest_Options_Extent {
+	if x != nil {
+		return x.Extent
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetCount() uint64 {
+	if x != nil {
+		if x, ok := x.Extent.(*ReadRequest_Options_Count); ok {
+			return x.Count
+		}
+	}
+	return 0
+}
+
+func (x *ReadRequest_Options) GetSubscribe() *Empty {
+	if x != nil {
+		if x, ok := x.Extent.(*ReadRequest_Options_Subscribe); ok {
+			return x.Subscribe
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetSelection() isReadRequest_Options_Selection {
+	if x != nil {
+		return x.Selection
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetFilter() *Filter {
+	if x != nil {
+		if x, ok := x.Selection.(*ReadRequest_Options_Filter); ok {
+			return x.Filter
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetNoFilter() *Empty {
+	if x != nil {
+		if x, ok := x.Selection.(*ReadRequest_Options_NoFilter); ok {
+			return x.NoFilter
+		}
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetIds() *UUIDForm {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *ReadRequest_Options) GetControl() *ReadRequest_Control {
+	if x != nil {
+		return x.Control
+	}
+	return nil
+}
+
+type isReadRequest_Options_Source interface {
+	isReadRequest_Options_Source()
+}
+
+type ReadRequest_Options_Stream struct {
+	Stream *ReadRequest_Stream `protobuf:"bytes,1,opt,name=stream,proto3,oneof"`
+}
+
+type ReadRequest_Options_All struct {
+	All *ReadRequest_All `protobuf:"bytes,2,opt,name=all,proto3,oneof"`
+}
+
+func (*ReadRequest_Options_Stream) isReadRequest_Options_Source() {}
+
+func (*ReadRequest_Options_All) isReadRequest_Options_Source() {}
+
+type isReadRequest_Options_Extent interface {
+	isReadRequest_Options_Extent()
+}
+
+type ReadRequest_Options_Count struct {
+	Count uint64 `protobuf:"varint,5,opt,name=count,proto3,oneof"`
+}
+
+type ReadRequest_Options_Subscribe struct {
+	Subscribe *Empty `protobuf:"bytes,6,opt,name=subscribe,proto3,oneof"`
+}
+
+func (*ReadRequest_Options_Count) isReadRequest_Options_Extent() {}
+
+func (*ReadRequest_Options_Subscribe) isReadRequest_Options_Extent() {}
+
+type isReadRequest_Options_Selection interface {
+	isReadRequest_Options_Selection()
+}
+
+type ReadRequest_Options_Filter struct {
+	Filter *Filter `protobuf:"bytes,7,opt,name=filter,proto3,oneof"`
+}
+
+type ReadRequest_Options_NoFilter struct {
+	NoFilter *Empty `protobuf:"bytes,8,opt,name=no_filter,json=noFilter,proto3,oneof"`
+}
+
+func (*ReadRequest_Options_Filter) isReadRequest_Options_Selection() {}
+
+func (*ReadRequest_Options_NoFilter) isReadRequest_Options_Selection() {}
+
+type ReadReply_Confirmation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadReply_Confirmation) Reset() {
+	*x = ReadReply_Confirmation{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadReply_Confirmation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadReply_Confirmation) ProtoMessage() {}
+
+func (x *ReadReply_Confirmation) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadReply_Confirmation.ProtoReflect.Descriptor instead.
+func (*ReadReply_Confirmation) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{1, 0}
+}
+
+func (x *ReadReply_Confirmation) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type ReadReply_Checkpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Commit        uint64                 `protobuf:"varint,1,opt,name=commit,proto3" json:"commit,omitempty"`
+	Prepare       uint64                 `protobuf:"varint,2,opt,name=prepare,proto3" json:"prepare,omitempty"`
+	Time          *Time                  `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadReply_Checkpoint) Reset() {
+	*x = ReadReply_Checkpoint{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadReply_Checkpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadReply_Checkpoint) ProtoMessage() {}
+
+func (x *ReadReply_Checkpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadReply_Checkpoint.ProtoReflect.Descriptor instead.
+func (*ReadReply_Checkpoint) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{1, 1}
+}
+
+func (x *ReadReply_Checkpoint) GetCommit() uint64 {
+	if x != nil {
+		return x.Commit
+	}
+	return 0
+}
+
+func (x *ReadReply_Checkpoint) GetPrepare() uint64 {
+	if x != nil {
+		return x.Prepare
+	}
+	return 0
+}
+
+func (x *ReadReply_Checkpoint) GetTime() *Time {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+// Servers before 24.10.5 send it without fields.
+type ReadReply_CaughtUp struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          *Time                  `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	Number        *int64                 `protobuf:"varint,2,opt,name=number,proto3,oneof" json:"number,omitempty"`
+	Position      *Position              `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadReply_CaughtUp) Reset() {
+	*x = ReadReply_CaughtUp{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadReply_CaughtUp) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadReply_CaughtUp) ProtoMessage() {}
+
+func (x *ReadReply_CaughtUp) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadReply_CaughtUp.ProtoReflect.Descriptor instead.
+func (*ReadReply_CaughtUp) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{1, 2}
+}
+
+func (x *ReadReply_CaughtUp) GetTime() *Time {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ReadReply_CaughtUp) GetNumber() int64 {
+	if x != nil && x.Number != nil {
+		return *x.Number
+	}
+	return 0
+}
+
+func (x *ReadReply_CaughtUp) GetPosition() *Position {
+	if x != nil {
+		return x.Position
+	}
+	return nil
+}
+
+// Clients of 20.6.0 read the fields whose names begin with old.
+type WriteReply_Conflict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to OldCurrent:
+	//
+	//	*WriteReply_Conflict_OldCurrentNumber
+	//	*WriteReply_Conflict_OldCurrentNoStream
+	OldCurrent isWriteReply_Conflict_OldCurrent `protobuf_oneof:"old_current"`
+	// Types that are valid to be assigned to OldExpected:
+	//
+	//	*WriteReply_Conflict_OldExpectedNumber
+	//	*WriteReply_Conflict_OldExpectedAny
+	//	*WriteReply_Conflict_OldExpectedExists
+	OldExpected isWriteReply_Conflict_OldExpected `protobuf_oneof:"old_expected"`
+	// Types that are valid to be assigned to Current:
+	//
+	//	*WriteReply_Conflict_CurrentNumber
+	//	*WriteReply_Conflict_CurrentNoStream
+	Current isWriteReply_Conflict_Current `protobuf_oneof:"current"`
+	// Types that are valid to be assigned to Expected:
+	//
+	//	*WriteReply_Conflict_ExpectedNumber
+	//	*WriteReply_Conflict_ExpectedAny
+	//	*WriteReply_Conflict_ExpectedExists
+	//	*WriteReply_Conflict_ExpectedNoStream
+	Expected      isWriteReply_Conflict_Expected `protobuf_oneof:"expected"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WriteReply_Conflict) Reset() {
+	*x = WriteReply_Conflict{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WriteReply_Conflict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WriteReply_Conflict) ProtoMessage() {}
+
+func (x *WriteReply_Conflict) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WriteReply_Conflict.ProtoReflect.Descriptor instead.
+func (*WriteReply_Conflict) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{7, 0}
+}
+
+func (x *WriteReply_Conflict) GetOldCurrent() isWriteReply_Conflict_OldCurrent {
+	if x != nil {
+		return x.OldCurrent
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetOldCurrentNumber() uint64 {
+	if x != nil {
+		if x, ok := x.OldCurrent.(*WriteReply_Conflict_OldCurrentNumber); ok {
+			return x.OldCurrentNumber
+		}
+	}
+	return 0
+}
+
+func (x *WriteReply_Conflict) GetOldCurrentNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.OldCurrent.(*WriteReply_Conflict_OldCurrentNoStream); ok {
+			return x.OldCurrentNoStream
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetOldExpected() isWriteReply_Conflict_OldExpected {
+	if x != nil {
+		return x.OldExpected
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetOldExpectedNumber() uint64 {
+	if x != nil {
+		if x, ok := x.OldExpected.(*WriteReply_Conflict_OldExpectedNumber); ok {
+			return x.OldExpectedNumber
+		}
+	}
+	return 0
+}
+
+func (x *WriteReply_Conflict) GetOldExpectedAny() *Empty {
+	if x != nil {
+		if x, ok := x.OldExpected.(*WriteReply_Conflict_OldExpectedAny); ok {
+			return x.OldExpectedAny
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetOldExpectedExists() *Empty {
+	if x != nil {
+		if x, ok := x.OldExpected.(*WriteReply_Conflict_OldExpectedExists); ok {
+			return x.OldExpectedExists
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetCurrent() isWriteReply_Conflict_Current {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetCurrentNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Current.(*WriteReply_Conflict_CurrentNumber); ok {
+			return x.CurrentNumber
+		}
+	}
+	return 0
+}
+
+func (x *WriteReply_Conflict) GetCurrentNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Current.(*WriteReply_Conflict_CurrentNoStream); ok {
+			return x.CurrentNoStream
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetExpected() isWriteReply_Conflict_Expected {
+	if x != nil {
+		return x.Expected
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetExpectedNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteReply_Conflict_ExpectedNumber); ok {
+			return x.ExpectedNumber
+		}
+	}
+	return 0
+}
+
+func (x *WriteReply_Conflict) GetExpectedAny() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteReply_Conflict_ExpectedAny); ok {
+			return x.ExpectedAny
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetExpectedExists() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteReply_Conflict_ExpectedExists); ok {
+			return x.ExpectedExists
+		}
+	}
+	return nil
+}
+
+func (x *WriteReply_Conflict) GetExpectedNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*WriteReply_Conflict_ExpectedNoStream); ok {
+			return x.ExpectedNoStream
+		}
+	}
+	return nil
+}
+
+type isWriteReply_Conflict_OldCurrent interface {
+	isWriteReply_Conflict_OldCurrent()
+}
+
+type WriteReply_Conflict_OldCurrentNumber struct {
+	OldCurrentNumber uint64 `protobuf:"varint,1,opt,name=old_current_number,json=oldCurrentNumber,proto3,oneof"`
+}
+
+type WriteReply_Conflict_OldCurrentNoStream struct {
+	OldCurrentNoStream *Empty `protobuf:"bytes,2,opt,name=old_current_no_stream,json=oldCurrentNoStream,proto3,oneof"`
+}
+
+func (*WriteReply_Conflict_OldCurrentNumber) isWriteReply_Conflict_OldCurrent() {}
+
+func (*WriteReply_Conflict_OldCurrentNoStream) isWriteReply_Conflict_OldCurrent() {}
+
+type isWriteReply_Conflict_OldExpected interface {
+	isWriteReply_Conflict_OldExpected()
+}
+
+type WriteReply_Conflict_OldExpectedNumber struct {
+	OldExpectedNumber uint64 `protobuf:"varint,3,opt,name=old_expected_number,json=oldExpectedNumber,proto3,oneof"`
+}
+
+type WriteReply_Conflict_OldExpectedAny struct {
+	OldExpectedAny *Empty `protobuf:"bytes,4,opt,name=old_expected_any,json=oldExpectedAny,proto3,oneof"`
+}
+
+type WriteReply_Conflict_OldExpectedExists struct {
+	OldExpectedExists *Empty `protobuf:"bytes,5,opt,name=old_expected_exists,json=oldExpectedExists,proto3,oneof"`
+}
+
+func (*WriteReply_Conflict_OldExpectedNumber) isWriteReply_Conflict_OldExpected() {}
+
+func (*WriteReply_Conflict_OldExpectedAny) isWriteReply_Conflict_OldExpected() {}
+
+func (*WriteReply_Conflict_OldExpectedExists) isWriteReply_Conflict_OldExpected() {}
+
+type isWriteReply_Conflict_Current interface {
+	isWriteReply_Conflict_Current()
+}
+
+type WriteReply_Conflict_CurrentNumber struct {
+	CurrentNumber uint64 `protobuf:"varint,6,opt,name=current_number,json=currentNumber,proto3,oneof"`
+}
+
+type WriteReply_Conflict_CurrentNoStream struct {
+	CurrentNoStream *Empty `protobuf:"bytes,7,opt,name=current_no_stream,json=currentNoStream,proto3,oneof"`
+}
+
+func (*WriteReply_Conflict_CurrentNumber) isWriteReply_Conflict_Current() {}
+
+func (*WriteReply_Conflict_CurrentNoStream) isWriteReply_Conflict_Current() {}
+
+type isWriteReply_Conflict_Expected interface {
+	isWriteReply_Conflict_Expected()
+}
+
+type WriteReply_Conflict_ExpectedNumber struct {
+	ExpectedNumber uint64 `protobuf:"varint,8,opt,name=expected_number,json=expectedNumber,proto3,oneof"`
+}
+
+type WriteReply_Conflict_ExpectedAny struct {
+	ExpectedAny *Empty `protobuf:"bytes,9,opt,name=expected_any,json=expectedAny,proto3,oneof"`
+}
+
+type WriteReply_Conflict_ExpectedExists struct {
+	ExpectedExists *Empty `protobuf:"bytes,10,opt,name=expected_exists,json=expectedExists,proto3,oneof"`
+}
+
+type WriteReply_Conflict_ExpectedNoStream struct {
+	ExpectedNoStream *Empty `protobuf:"bytes,11,opt,name=expected_no_stream,json=expectedNoStream,proto3,oneof"`
+}
+
+func (*WriteReply_Conflict_ExpectedNumber) isWriteReply_Conflict_Expected() {}
+
+func (*WriteReply_Conflict_ExpectedAny) isWriteReply_Conflict_Expected() {}
+
+func (*WriteReply_Conflict_ExpectedExists) isWriteReply_Conflict_Expected() {}
+
+func (*WriteReply_Conflict_ExpectedNoStream) isWriteReply_Conflict_Expected() {}
+
+// The detail WrongExpectedVersion.
+type BatchReply_Conflict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Current:
+	//
+	//	*BatchReply_Conflict_CurrentNumber
+	//	*BatchReply_Conflict_CurrentNoStream
+	Current isBatchReply_Conflict_Current `protobuf_oneof:"current"`
+	// Types that are valid to be assigned to Expected:
+	//
+	//	*BatchReply_Conflict_ExpectedNumber
+	//	*BatchReply_Conflict_ExpectedAny
+	//	*BatchReply_Conflict_ExpectedExists
+	//	*BatchReply_Conflict_ExpectedNoStream
+	Expected      isBatchReply_Conflict_Expected `protobuf_oneof:"expected"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchReply_Conflict) Reset() {
+	*x = BatchReply_Conflict{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchReply_Conflict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchReply_Conflict) ProtoMessage() {}
+
+func (x *BatchReply_Conflict) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchReply_Conflict.ProtoReflect.Descriptor instead.
+func (*BatchReply_Conflict) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 0}
+}
+
+func (x *BatchReply_Conflict) GetCurrent() isBatchReply_Conflict_Current {
+	if x != nil {
+		return x.Current
+	}
+	return nil
+}
+
+func (x *BatchReply_Conflict) GetCurrentNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Current.(*BatchReply_Conflict_CurrentNumber); ok {
+			return x.CurrentNumber
+		}
+	}
+	return 0
+}
+
+func (x *BatchReply_Conflict) GetCurrentNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Current.(*BatchReply_Conflict_CurrentNoStream); ok {
+			return x.CurrentNoStream
+		}
+	}
+	return nil
+}
+
+func (x *BatchReply_Conflict) GetExpected() isBatchReply_Conflict_Expected {
+	if x != nil {
+		return x.Expected
+	}
+	return nil
+}
+
+func (x *BatchReply_Conflict) GetExpectedNumber() uint64 {
+	if x != nil {
+		if x, ok := x.Expected.(*BatchReply_Conflict_ExpectedNumber); ok {
+			return x.ExpectedNumber
+		}
+	}
+	return 0
+}
+
+func (x *BatchReply_Conflict) GetExpectedAny() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*BatchReply_Conflict_ExpectedAny); ok {
+			return x.ExpectedAny
+		}
+	}
+	return nil
+}
+
+func (x *BatchReply_Conflict) GetExpectedExists() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*BatchReply_Conflict_ExpectedExists); ok {
+			return x.ExpectedExists
+		}
+	}
+	return nil
+}
+
+func (x *BatchReply_Conflict) GetExpectedNoStream() *Empty {
+	if x != nil {
+		if x, ok := x.Expected.(*BatchReply_Conflict_ExpectedNoStream); ok {
+			return x.ExpectedNoStream
+		}
+	}
+	return nil
+}
+
+type isBatchReply_Conflict_Current interface {
+	isBatchReply_Conflict_Current()
+}
+
+type BatchReply_Conflict_CurrentNumber struct {
+	CurrentNumber uint64 `protobuf:"varint,1,opt,name=current_number,json=currentNumber,proto3,oneof"`
+}
+
+type BatchReply_Conflict_CurrentNoStream struct {
+	CurrentNoStream *Empty `protobuf:"bytes,2,opt,name=current_no_stream,json=currentNoStream,proto3,oneof"`
+}
+
+func (*BatchReply_Conflict_CurrentNumber) isBatchReply_Conflict_Current() {}
+
+func (*BatchReply_Conflict_CurrentNoStream) isBatchReply_Conflict_Current() {}
+
+type isBatchReply_Conflict_Expected interface {
+	isBatchReply_Conflict_Expected()
+}
+
+type BatchReply_Conflict_ExpectedNumber struct {
+	ExpectedNumber uint64 `protobuf:"varint,3,opt,name=expected_number,json=expectedNumber,proto3,oneof"`
+}
+
+type BatchReply_Conflict_ExpectedAny struct {
+	ExpectedAny *Empty `protobuf:"bytes,4,opt,name=expected_any,json=expectedAny,proto3,oneof"`
+}
+
+type BatchReply_Conflict_ExpectedExists struct {
+	ExpectedExists *Empty `protobuf:"bytes,5,opt,name=expected_exists,json=expectedExists,proto3,oneof"`
+}
+
+type BatchReply_Conflict_ExpectedNoStream struct {
+	ExpectedNoStream *Empty `protobuf:"bytes,6,opt,name=expected_no_stream,json=expectedNoStream,proto3,oneof"`
+}
+
+func (*BatchReply_Conflict_ExpectedNumber) isBatchReply_Conflict_Expected() {}
+
+func (*BatchReply_Conflict_ExpectedAny) isBatchReply_Conflict_Expected() {}
+
+func (*BatchReply_Conflict_ExpectedExists) isBatchReply_Conflict_Expected() {}
+
+func (*BatchReply_Conflict_ExpectedNoStream) isBatchReply_Conflict_Expected() {}
+
+// The detail MaximumAppendSizeExceeded.
+type BatchReply_TooLarge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limit         uint32                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchReply_TooLarge) Reset() {
+	*x = BatchReply_TooLarge{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchReply_TooLarge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchReply_TooLarge) ProtoMessage() {}
+
+func (x *BatchReply_TooLarge) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchReply_TooLarge.ProtoReflect.Descriptor instead.
+func (*BatchReply_TooLarge) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 1}
+}
+
+func (x *BatchReply_TooLarge) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// The detail BadRequest.
+type BatchReply_BadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Message       string                 `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchReply_BadRequest) Reset() {
+	*x = BatchReply_BadRequest{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchReply_BadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchReply_BadRequest) ProtoMessage() {}
+
+func (x *BatchReply_BadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchReply_BadRequest.ProtoReflect.Descriptor instead.
+func (*BatchReply_BadRequest) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 2}
+}
+
+func (x *BatchReply_BadRequest) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 var File_goeventstore_rpc_v1_streams_proto protoreflect.FileDescriptor
 
 const file_goeventstore_rpc_v1_streams_proto_rawDesc = "" +
 	"\n" +
-	"!goeventstore/rpc/v1/streams.proto\x12\x13goeventstore.rpc.v1B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
+	"!goeventstore/rpc/v1/streams.proto\x12\x13goeventstore.rpc.v1\x1a goeventstore/rpc/v1/common.proto\"\x9f\b\n" +
+	"\vReadRequest\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2(.goeventstore.rpc.v1.ReadRequest.OptionsR\aoptions\x1a\xc3\x01\n" +
+	"\x06Stream\x123\n" +
+	"\x04name\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\x04name\x12\x18\n" +
+	"\x06number\x18\x02 \x01(\x04H\x00R\x06number\x122\n" +
+	"\x05start\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x05start\x12.\n" +
+	"\x03end\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03endB\x06\n" +
+	"\x04from\x1a\xae\x01\n" +
+	"\x03All\x12;\n" +
+	"\bposition\x18\x01 \x01(\v2\x1d.goeventstore.rpc.v1.PositionH\x00R\bposition\x122\n" +
+	"\x05start\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x05start\x12.\n" +
+	"\x03end\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03endB\x06\n" +
+	"\x04from\x1a/\n" +
+	"\aControl\x12$\n" +
+	"\rcompatibility\x18\x01 \x01(\rR\rcompatibility\x1a\xa3\x04\n" +
+	"\aOptions\x12A\n" +
+	"\x06stream\x18\x01 \x01(\v2'.goeventstore.rpc.v1.ReadRequest.StreamH\x00R\x06stream\x128\n" +
+	"\x03all\x18\x02 \x01(\v2$.goeventstore.rpc.v1.ReadRequest.AllH\x00R\x03all\x12\x1a\n" +
+	"\bbackward\x18\x03 \x01(\bR\bbackward\x12#\n" +
+	"\rresolve_links\x18\x04 \x01(\bR\fresolveLinks\x12\x16\n" +
+	"\x05count\x18\x05 \x01(\x04H\x01R\x05count\x12:\n" +
+	"\tsubscribe\x18\x06 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\tsubscribe\x125\n" +
+	"\x06filter\x18\a \x01(\v2\x1b.goeventstore.rpc.v1.FilterH\x02R\x06filter\x129\n" +
+	"\tno_filter\x18\b \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x02R\bnoFilter\x12/\n" +
+	"\x03ids\x18\t \x01(\v2\x1d.goeventstore.rpc.v1.UUIDFormR\x03ids\x12B\n" +
+	"\acontrol\x18\n" +
+	" \x01(\v2(.goeventstore.rpc.v1.ReadRequest.ControlR\acontrolB\b\n" +
+	"\x06sourceB\b\n" +
+	"\x06extentB\v\n" +
+	"\tselection\"\xe9\x05\n" +
+	"\tReadReply\x122\n" +
+	"\x05event\x18\x01 \x01(\v2\x1a.goeventstore.rpc.v1.EventH\x00R\x05event\x12Q\n" +
+	"\fconfirmation\x18\x02 \x01(\v2+.goeventstore.rpc.v1.ReadReply.ConfirmationH\x00R\fconfirmation\x12K\n" +
+	"\n" +
+	"checkpoint\x18\x03 \x01(\v2).goeventstore.rpc.v1.ReadReply.CheckpointH\x00R\n" +
+	"checkpoint\x12?\n" +
+	"\tnot_found\x18\x04 \x01(\v2 .goeventstore.rpc.v1.NamedStreamH\x00R\bnotFound\x12#\n" +
+	"\ffirst_number\x18\x05 \x01(\x04H\x00R\vfirstNumber\x12!\n" +
+	"\vlast_number\x18\x06 \x01(\x04H\x00R\n" +
+	"lastNumber\x12F\n" +
+	"\tcaught_up\x18\b \x01(\v2'.goeventstore.rpc.v1.ReadReply.CaughtUpH\x00R\bcaughtUp\x1a\x1e\n" +
+	"\fConfirmation\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x1am\n" +
+	"\n" +
+	"Checkpoint\x12\x16\n" +
+	"\x06commit\x18\x01 \x01(\x04R\x06commit\x12\x18\n" +
+	"\aprepare\x18\x02 \x01(\x04R\aprepare\x12-\n" +
+	"\x04time\x18\x03 \x01(\v2\x19.goeventstore.rpc.v1.TimeR\x04time\x1a\x9c\x01\n" +
+	"\bCaughtUp\x12-\n" +
+	"\x04time\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.TimeR\x04time\x12\x1b\n" +
+	"\x06number\x18\x02 \x01(\x03H\x00R\x06number\x88\x01\x01\x129\n" +
+	"\bposition\x18\x03 \x01(\v2\x1d.goeventstore.rpc.v1.PositionR\bpositionB\t\n" +
+	"\a_numberB\t\n" +
+	"\acontent\"F\n" +
+	"\vNamedStream\x127\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\x06stream\"\x87\x03\n" +
+	"\fWriteOptions\x127\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\x06stream\x12\x18\n" +
+	"\x06number\x18\x02 \x01(\x04H\x00R\x06number\x129\n" +
+	"\tno_stream\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\bnoStream\x12.\n" +
+	"\x03any\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03any\x124\n" +
+	"\x06exists\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x06exists\x127\n" +
+	"\bdeadline\x18\x06 \x01(\v2\x19.goeventstore.rpc.v1.TimeH\x01R\bdeadline\x125\n" +
+	"\atimeout\x18\a \x01(\v2\x19.goeventstore.rpc.v1.TimeH\x01R\atimeoutB\n" +
+	"\n" +
+	"\bexpectedB\a\n" +
+	"\x05limit\"\xed\x01\n" +
+	"\rProposedEvent\x12)\n" +
+	"\x02id\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\x02id\x12F\n" +
+	"\x06system\x18\x02 \x03(\v2..goeventstore.rpc.v1.ProposedEvent.SystemEntryR\x06system\x12\x1a\n" +
+	"\bmetadata\x18\x03 \x01(\fR\bmetadata\x12\x12\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\x1a9\n" +
+	"\vSystemEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x94\x01\n" +
+	"\fWriteRequest\x12=\n" +
+	"\aoptions\x18\x01 \x01(\v2!.goeventstore.rpc.v1.WriteOptionsH\x00R\aoptions\x12:\n" +
+	"\x05event\x18\x02 \x01(\v2\".goeventstore.rpc.v1.ProposedEventH\x00R\x05eventB\t\n" +
+	"\acontent\"\xeb\x01\n" +
+	"\aWritten\x12\x18\n" +
+	"\x06number\x18\x01 \x01(\x04H\x00R\x06number\x129\n" +
+	"\tno_stream\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\bnoStream\x12;\n" +
+	"\bposition\x18\x03 \x01(\v2\x1d.goeventstore.rpc.v1.PositionH\x01R\bposition\x12=\n" +
+	"\vno_position\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\n" +
+	"noPositionB\x06\n" +
+	"\x04lastB\a\n" +
+	"\x05place\"\x96\a\n" +
+	"\n" +
+	"WriteReply\x128\n" +
+	"\awritten\x18\x01 \x01(\v2\x1c.goeventstore.rpc.v1.WrittenH\x00R\awritten\x12F\n" +
+	"\bconflict\x18\x02 \x01(\v2(.goeventstore.rpc.v1.WriteReply.ConflictH\x00R\bconflict\x1a\xfb\x05\n" +
+	"\bConflict\x12.\n" +
+	"\x12old_current_number\x18\x01 \x01(\x04H\x00R\x10oldCurrentNumber\x12O\n" +
+	"\x15old_current_no_stream\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x12oldCurrentNoStream\x120\n" +
+	"\x13old_expected_number\x18\x03 \x01(\x04H\x01R\x11oldExpectedNumber\x12F\n" +
+	"\x10old_expected_any\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\x0eoldExpectedAny\x12L\n" +
+	"\x13old_expected_exists\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\x11oldExpectedExists\x12'\n" +
+	"\x0ecurrent_number\x18\x06 \x01(\x04H\x02R\rcurrentNumber\x12H\n" +
+	"\x11current_no_stream\x18\a \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x02R\x0fcurrentNoStream\x12)\n" +
+	"\x0fexpected_number\x18\b \x01(\x04H\x03R\x0eexpectedNumber\x12?\n" +
+	"\fexpected_any\x18\t \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x03R\vexpectedAny\x12E\n" +
+	"\x0fexpected_exists\x18\n" +
+	" \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x03R\x0eexpectedExists\x12J\n" +
+	"\x12expected_no_stream\x18\v \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x03R\x10expectedNoStreamB\r\n" +
+	"\vold_currentB\x0e\n" +
+	"\fold_expectedB\t\n" +
+	"\acurrentB\n" +
+	"\n" +
+	"\bexpectedB\b\n" +
+	"\x06result\"J\n" +
+	"\rDeletionReply\x129\n" +
+	"\bposition\x18\x01 \x01(\v2\x1d.goeventstore.rpc.v1.PositionR\bposition\"\xc8\x01\n" +
+	"\fBatchRequest\x12)\n" +
+	"\x02id\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\x02id\x12;\n" +
+	"\aoptions\x18\x02 \x01(\v2!.goeventstore.rpc.v1.WriteOptionsR\aoptions\x12:\n" +
+	"\x06events\x18\x03 \x03(\v2\".goeventstore.rpc.v1.ProposedEventR\x06events\x12\x14\n" +
+	"\x05final\x18\x04 \x01(\bR\x05final\"\xc9\x05\n" +
+	"\n" +
+	"BatchReply\x12)\n" +
+	"\x02id\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\x02id\x123\n" +
+	"\x05error\x18\x02 \x01(\v2\x1b.goeventstore.rpc.v1.StatusH\x00R\x05error\x128\n" +
+	"\awritten\x18\x03 \x01(\v2\x1c.goeventstore.rpc.v1.WrittenH\x00R\awritten\x127\n" +
+	"\x06stream\x18\x04 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\x06stream\x1a\x93\x03\n" +
+	"\bConflict\x12'\n" +
+	"\x0ecurrent_number\x18\x01 \x01(\x04H\x00R\rcurrentNumber\x12H\n" +
+	"\x11current_no_stream\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x0fcurrentNoStream\x12)\n" +
+	"\x0fexpected_number\x18\x03 \x01(\x04H\x01R\x0eexpectedNumber\x12?\n" +
+	"\fexpected_any\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\vexpectedAny\x12E\n" +
+	"\x0fexpected_exists\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\x0eexpectedExists\x12J\n" +
+	"\x12expected_no_stream\x18\x06 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\x10expectedNoStreamB\t\n" +
+	"\acurrentB\n" +
+	"\n" +
+	"\bexpected\x1a \n" +
+	"\bTooLarge\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x1a&\n" +
+	"\n" +
+	"BadRequest\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessageB\b\n" +
+	"\x06resultB7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
 
-var file_goeventstore_rpc_v1_streams_proto_goTypes = []any{}
+var (
+	file_goeventstore_rpc_v1_streams_proto_rawDescOnce sync.Once
+	file_goeventstore_rpc_v1_streams_proto_rawDescData []byte
+)
+
+func file_goeventstore_rpc_v1_streams_proto_rawDescGZIP() []byte {
+	file_goeventstore_rpc_v1_streams_proto_rawDescOnce.Do(func() {
+		file_goeventstore_rpc_v1_streams_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_streams_proto_rawDesc), len(file_goeventstore_rpc_v1_streams_proto_rawDesc)))
+	})
+	return file_goeventstore_rpc_v1_streams_proto_rawDescData
+}
+
+var file_goeventstore_rpc_v1_streams_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_goeventstore_rpc_v1_streams_proto_goTypes = []any{
+	(*ReadRequest)(nil),            // 0: goeventstore.rpc.v1.ReadRequest
+	(*ReadReply)(nil),              // 1: goeventstore.rpc.v1.ReadReply
+	(*NamedStream)(nil),            // 2: goeventstore.rpc.v1.NamedStream
+	(*WriteOptions)(nil),           // 3: goeventstore.rpc.v1.WriteOptions
+	(*ProposedEvent)(nil),          // 4: goeventstore.rpc.v1.ProposedEvent
+	(*WriteRequest)(nil),           // 5: goeventstore.rpc.v1.WriteRequest
+	(*Written)(nil),                // 6: goeventstore.rpc.v1.Written
+	(*WriteReply)(nil),             // 7: goeventstore.rpc.v1.WriteReply
+	(*DeletionReply)(nil),          // 8: goeventstore.rpc.v1.DeletionReply
+	(*BatchRequest)(nil),           // 9: goeventstore.rpc.v1.BatchRequest
+	(*BatchReply)(nil),             // 10: goeventstore.rpc.v1.BatchReply
+	(*ReadRequest_Stream)(nil),     // 11: goeventstore.rpc.v1.ReadRequest.Stream
+	(*ReadRequest_All)(nil),        // 12: goeventstore.rpc.v1.ReadRequest.All
+	(*ReadRequest_Control)(nil),    // 13: goeventstore.rpc.v1.ReadRequest.Control
+	(*ReadRequest_Options)(nil),    // 14: goeventstore.rpc.v1.ReadRequest.Options
+	(*ReadReply_Confirmation)(nil), // 15: goeventstore.rpc.v1.ReadReply.Confirmation
+	(*ReadReply_Checkpoint)(nil),   // 16: goeventstore.rpc.v1.ReadReply.Checkpoint
+	(*ReadReply_CaughtUp)(nil),     // 17: goeventstore.rpc.v1.ReadReply.CaughtUp
+	nil,                            // 18: goeventstore.rpc.v1.ProposedEvent.SystemEntry
+	(*WriteReply_Conflict)(nil),    // 19: goeventstore.rpc.v1.WriteReply.Conflict
+	(*BatchReply_Conflict)(nil),    // 20: goeventstore.rpc.v1.BatchReply.Conflict
+	(*BatchReply_TooLarge)(nil),    // 21: goeventstore.rpc.v1.BatchReply.TooLarge
+	(*BatchReply_BadRequest)(nil),  // 22: goeventstore.rpc.v1.BatchReply.BadRequest
+	(*Event)(nil),                  // 23: goeventstore.rpc.v1.Event
+	(*StreamName)(nil),             // 24: goeventstore.rpc.v1.StreamName
+	(*Empty)(nil),                  // 25: goeventstore.rpc.v1.Empty
+	(*Time)(nil),                   // 26: goeventstore.rpc.v1.Time
+	(*UUID)(nil),                   // 27: goeventstore.rpc.v1.UUID
+	(*Position)(nil),               // 28: goeventstore.rpc.v1.Position
+	(*Status)(nil),                 // 29: goeventstore.rpc.v1.Status
+	(*Filter)(nil),                 // 30: goeventstore.rpc.v1.Filter
+	(*UUIDForm)(nil),               // 31: goeventstore.rpc.v1.UUIDForm
+}
 var file_goeventstore_rpc_v1_streams_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	14, // 0: goeventstore.rpc.v1.ReadRequest.options:type_name -> goeventstore.rpc.v1.ReadRequest.Options
+	23, // 1: goeventstore.rpc.v1.ReadReply.event:type_name -> goeventstore.rpc.v1.Event
+	15, // 2: goeventstore.rpc.v1.ReadReply.confirmation:type_name -> goeventstore.rpc.v1.ReadReply.Confirmation
+	16, // 3: goeventstore.rpc.v1.ReadReply.checkpoint:type_name -> goeventstore.rpc.v1.ReadReply.Checkpoint
+	2,  // 4: goeventstore.rpc.v1.ReadReply.not_found:type_name -> goeventstore.rpc.v1.NamedStream
+	17, // 5: goeventstore.rpc.v1.ReadReply.caught_up:type_name -> goeventstore.rpc.v1.ReadReply.CaughtUp
+	24, // 6: goeventstore.rpc.v1.NamedStream.stream:type_name -> goeventstore.rpc.v1.StreamName
+	24, // 7: goeventstore.rpc.v1.WriteOptions.stream:type_name -> goeventstore.rpc.v1.StreamName
+	25, // 8: goeventstore.rpc.v1.WriteOptions.no_stream:type_name -> goeventstore.rpc.v1.Empty
+	25, // 9: goeventstore.rpc.v1.WriteOptions.any:type_name -> goeventstore.rpc.v1.Empty
+	25, // 10: goeventstore.rpc.v1.WriteOptions.exists:type_name -> goeventstore.rpc.v1.Empty
+	26, // 11: goeventstore.rpc.v1.WriteOptions.deadline:type_name -> goeventstore.rpc.v1.Time
+	26, // 12: goeventstore.rpc.v1.WriteOptions.timeout:type_name -> goeventstore.rpc.v1.Time
+	27, // 13: goeventstore.rpc.v1.ProposedEvent.id:type_name -> goeventstore.rpc.v1.UUID
+	18, // 14: goeventstore.rpc.v1.ProposedEvent.system:type_name -> goeventstore.rpc.v1.ProposedEvent.SystemEntry
+	3,  // 15: goeventstore.rpc.v1.WriteRequest.options:type_name -> goeventstore.rpc.v1.WriteOptions
+	4,  // 16: goeventstore.rpc.v1.WriteRequest.event:type_name -> goeventstore.rpc.v1.ProposedEvent
+	25, // 17: goeventstore.rpc.v1.Written.no_stream:type_name -> goeventstore.rpc.v1.Empty
+	28, // 18: goeventstore.rpc.v1.Written.position:type_name -> goeventstore.rpc.v1.Position
+	25, // 19: goeventstore.rpc.v1.Written.no_position:type_name -> goeventstore.rpc.v1.Empty
+	6,  // 20: goeventstore.rpc.v1.WriteReply.written:type_name -> goeventstore.rpc.v1.Written
+	19, // 21: goeventstore.rpc.v1.WriteReply.conflict:type_name -> goeventstore.rpc.v1.WriteReply.Conflict
+	28, // 22: goeventstore.rpc.v1.DeletionReply.position:type_name -> goeventstore.rpc.v1.Position
+	27, // 23: goeventstore.rpc.v1.BatchRequest.id:type_name -> goeventstore.rpc.v1.UUID
+	3,  // 24: goeventstore.rpc.v1.BatchRequest.options:type_name -> goeventstore.rpc.v1.WriteOptions
+	4,  // 25: goeventstore.rpc.v1.BatchRequest.events:type_name -> goeventstore.rpc.v1.ProposedEvent
+	27, // 26: goeventstore.rpc.v1.BatchReply.id:type_name -> goeventstore.rpc.v1.UUID
+	29, // 27: goeventstore.rpc.v1.BatchReply.error:type_name -> goeventstore.rpc.v1.Status
+	6,  // 28: goeventstore.rpc.v1.BatchReply.written:type_name -> goeventstore.rpc.v1.Written
+	24, // 29: goeventstore.rpc.v1.BatchReply.stream:type_name -> goeventstore.rpc.v1.StreamName
+	24, // 30: goeventstore.rpc.v1.ReadRequest.Stream.name:type_name -> goeventstore.rpc.v1.StreamName
+	25, // 31: goeventstore.rpc.v1.ReadRequest.Stream.start:type_name -> goeventstore.rpc.v1.Empty
+	25, // 32: goeventstore.rpc.v1.ReadRequest.Stream.end:type_name -> goeventstore.rpc.v1.Empty
+	28, // 33: goeventstore.rpc.v1.ReadRequest.All.position:type_name -> goeventstore.rpc.v1.Position
+	25, // 34: goeventstore.rpc.v1.ReadRequest.All.start:type_name -> goeventstore.rpc.v1.Empty
+	25, // 35: goeventstore.rpc.v1.ReadRequest.All.end:type_name -> goeventstore.rpc.v1.Empty
+	11, // 36: goeventstore.rpc.v1.ReadRequest.Options.stream:type_name -> goeventstore.rpc.v1.ReadRequest.Stream
+	12, // 37: goeventstore.rpc.v1.ReadRequest.Options.all:type_name -> goeventstore.rpc.v1.ReadRequest.All
+	25, // 38: goeventstore.rpc.v1.ReadRequest.Options.subscribe:type_name -> goeventstore.rpc.v1.Empty
+	30, // 39: goeventstore.rpc.v1.ReadRequest.Options.filter:type_name -> goeventstore.rpc.v1.Filter
+	25, // 40: goeventstore.rpc.v1.ReadRequest.Options.no_filter:type_name -> goeventstore.rpc.v1.Empty
+	31, // 41: goeventstore.rpc.v1.ReadRequest.Options.ids:type_name -> goeventstore.rpc.v1.UUIDForm
+	13, // 42: goeventstore.rpc.v1.ReadRequest.Options.control:type_name -> goeventstore.rpc.v1.ReadRequest.Control
+	26, // 43: goeventstore.rpc.v1.ReadReply.Checkpoint.time:type_name -> goeventstore.rpc.v1.Time
+	26, // 44: goeventstore.rpc.v1.ReadReply.CaughtUp.time:type_name -> goeventstore.rpc.v1.Time
+	28, // 45: goeventstore.rpc.v1.ReadReply.CaughtUp.position:type_name -> goeventstore.rpc.v1.Position
+	25, // 46: goeventstore.rpc.v1.WriteReply.Conflict.old_current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	25, // 47: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_any:type_name -> goeventstore.rpc.v1.Empty
+	25, // 48: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	25, // 49: goeventstore.rpc.v1.WriteReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	25, // 50: goeventstore.rpc.v1.WriteReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
+	25, // 51: goeventstore.rpc.v1.WriteReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	25, // 52: goeventstore.rpc.v1.WriteReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	25, // 53: goeventstore.rpc.v1.BatchReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	25, // 54: goeventstore.rpc.v1.BatchReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
+	25, // 55: goeventstore.rpc.v1.BatchReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	25, // 56: goeventstore.rpc.v1.BatchReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	57, // [57:57] is the sub-list for method output_type
+	57, // [57:57] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_goeventstore_rpc_v1_streams_proto_init() }
@@ -42,18 +2424,95 @@ func file_goeventstore_rpc_v1_streams_proto_init() {
 	if File_goeventstore_rpc_v1_streams_proto != nil {
 		return
 	}
+	file_goeventstore_rpc_v1_common_proto_init()
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[1].OneofWrappers = []any{
+		(*ReadReply_Event)(nil),
+		(*ReadReply_Confirmation_)(nil),
+		(*ReadReply_Checkpoint_)(nil),
+		(*ReadReply_NotFound)(nil),
+		(*ReadReply_FirstNumber)(nil),
+		(*ReadReply_LastNumber)(nil),
+		(*ReadReply_CaughtUp_)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[3].OneofWrappers = []any{
+		(*WriteOptions_Number)(nil),
+		(*WriteOptions_NoStream)(nil),
+		(*WriteOptions_Any)(nil),
+		(*WriteOptions_Exists)(nil),
+		(*WriteOptions_Deadline)(nil),
+		(*WriteOptions_Timeout)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[5].OneofWrappers = []any{
+		(*WriteRequest_Options)(nil),
+		(*WriteRequest_Event)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[6].OneofWrappers = []any{
+		(*Written_Number)(nil),
+		(*Written_NoStream)(nil),
+		(*Written_Position)(nil),
+		(*Written_NoPosition)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[7].OneofWrappers = []any{
+		(*WriteReply_Written)(nil),
+		(*WriteReply_Conflict_)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[10].OneofWrappers = []any{
+		(*BatchReply_Error)(nil),
+		(*BatchReply_Written)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[11].OneofWrappers = []any{
+		(*ReadRequest_Stream_Number)(nil),
+		(*ReadRequest_Stream_Start)(nil),
+		(*ReadRequest_Stream_End)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[12].OneofWrappers = []any{
+		(*ReadRequest_All_Position)(nil),
+		(*ReadRequest_All_Start)(nil),
+		(*ReadRequest_All_End)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[14].OneofWrappers = []any{
+		(*ReadRequest_Options_Stream)(nil),
+		(*ReadRequest_Options_All)(nil),
+		(*ReadRequest_Options_Count)(nil),
+		(*ReadRequest_Options_Subscribe)(nil),
+		(*ReadRequest_Options_Filter)(nil),
+		(*ReadRequest_Options_NoFilter)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[17].OneofWrappers = []any{}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[19].OneofWrappers = []any{
+		(*WriteReply_Conflict_OldCurrentNumber)(nil),
+		(*WriteReply_Conflict_OldCurrentNoStream)(nil),
+		(*WriteReply_Conflict_OldExpectedNumber)(nil),
+		(*WriteReply_Conflict_OldExpectedAny)(nil),
+		(*WriteReply_Conflict_OldExpectedExists)(nil),
+		(*WriteReply_Conflict_CurrentNumber)(nil),
+		(*WriteReply_Conflict_CurrentNoStream)(nil),
+		(*WriteReply_Conflict_ExpectedNumber)(nil),
+		(*WriteReply_Conflict_ExpectedAny)(nil),
+		(*WriteReply_Conflict_ExpectedExists)(nil),
+		(*WriteReply_Conflict_ExpectedNoStream)(nil),
+	}
+	file_goeventstore_rpc_v1_streams_proto_msgTypes[20].OneofWrappers = []any{
+		(*BatchReply_Conflict_CurrentNumber)(nil),
+		(*BatchReply_Conflict_CurrentNoStream)(nil),
+		(*BatchReply_Conflict_ExpectedNumber)(nil),
+		(*BatchReply_Conflict_ExpectedAny)(nil),
+		(*BatchReply_Conflict_ExpectedExists)(nil),
+		(*BatchReply_Conflict_ExpectedNoStream)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_streams_proto_rawDesc), len(file_goeventstore_rpc_v1_streams_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   0,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_goeventstore_rpc_v1_streams_proto_goTypes,
 		DependencyIndexes: file_goeventstore_rpc_v1_streams_proto_depIdxs,
+		MessageInfos:      file_goeventstore_rpc_v1_streams_proto_msgTypes,
 	}.Build()
 	File_goeventstore_rpc_v1_streams_proto = out.File
 	file_goeventstore_rpc_v1_streams_proto_goTypes = nil

@@ -17,7 +17,7 @@ func (w *writer) delete(r *Request) error {
 	if err != nil {
 		return err
 	}
-	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.node.Dialect.Generation >= Generation2110 {
+	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
 		d.verdict = wrongVersion
 	}
 	switch d.verdict {

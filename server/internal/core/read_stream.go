@@ -140,6 +140,7 @@ type pageReader struct {
 	Reader
 	b            []byte                                                // the encoded events are appended to it, unless take is set
 	take         func(r *store.Record, event, link []byte) (more bool) // gets the events instead, and may keep them
+	lent         bool                                                  // take does not keep them
 	resolveLinks bool
 	last         int64 // the number of the event that was added last, -1 before
 	full         bool  // the page is larger than a frame, and ends with that event even if the client wanted more
@@ -251,7 +252,7 @@ func (e *pageReader) read(m *messages.StreamRead, info *StreamInfo, first, last 
 	}
 	last = min(last, info.Last)
 	from := e.Store
-	if e.take == nil { // with take, the records are kept
+	if e.take == nil || e.lent {
 		from = e.LendingStore()
 	}
 	if m.Backward {

@@ -32,7 +32,7 @@ func (r *Reader) mayRead(stream string) bool { return r.access.Allowed(r.user, s
 
 // mayFollow reports whether the user may read the target of a link. From 20.6 on, the right to read the link is enough.
 func (r *Reader) mayFollow(out *Resolved) bool {
-	return out.Target == "" || r.dialect.Generation >= Generation20 || r.mayRead(out.Target)
+	return out.Target == "" || r.dialect.shared().Generation >= Generation20 || r.mayRead(out.Target)
 }
 
 // Reasons why a read is refused.

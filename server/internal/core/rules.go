@@ -16,6 +16,23 @@ type Rules struct {
 	Kurrent bool
 
 	Generation Generation
+
+	origin *Rules // the rules from which forGRPC has made these, else nil
+}
+
+// forGRPC returns the rules for requests over gRPC. They are at least those of 23.10.
+func (d *Rules) forGRPC() *Rules {
+	rules := *d
+	rules.Generation, rules.origin = max(d.Generation, Generation2310), d
+	return &rules
+}
+
+// shared returns the rules for what must be the same for all protocols: rights and stored formats.
+func (d *Rules) shared() *Rules {
+	if d.origin != nil {
+		return d.origin
+	}
+	return d
 }
 
 // Generation is a range of versions, such as 20.6 to 20.10.
@@ -59,7 +76,7 @@ func (d *Rules) StateName(s quorum.State) string {
 
 // SoftDeleteNumber returns the value of $tb in the metadata of a soft-deleted stream.
 func (d *Rules) SoftDeleteNumber() int64 {
-	if d.Numbers32 || d.Generation <= Generation394 {
+	if d.Numbers32 || d.shared().Generation <= Generation394 {
 		return messages.DeletedNumber32
 	}
 	return messages.DeletedNumber
@@ -85,7 +102,7 @@ func (d *Rules) AdaptWriteAnswer(a *messages.AppendCompleted) {
 
 // JSON makes r read JSON as this version does, and returns it.
 func (d *Rules) JSON(r *dotnet.JSONReader) *dotnet.JSONReader {
-	r.Core = d.Generation >= Generation20
+	r.Core = d.shared().Generation >= Generation20
 	return r
 }
 

@@ -72,7 +72,7 @@ func (w *writer) commitTransaction(r *Request) error {
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent, undecided: // a real server commits in two steps, and has finished the first commit when it decides the second
-		r.Answer, err = w.repeatedWrite(t.stream, &d)
+		r.Answer, err = w.repeatedWrite(w.rules(r), t.stream, &d)
 		return err
 	default:
 		return w.appendTransaction(r, t, &d, records)

@@ -239,7 +239,7 @@ func (w *writer) carryOut(r *Request, d *decision) (err error) {
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent:
-		r.Answer, err = w.repeatedWrite(r.Write.Stream, d)
+		r.Answer, err = w.repeatedWrite(w.rules(r), r.Write.Stream, d)
 	case undecided:
 		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 	default:
@@ -277,9 +277,9 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 
 // repeatedWrite returns the reply to an idempotent write. Older versions do not say where the events are. Newer ones
 // give the position at which the last one was written, unless it is hidden. In a transaction that is before the commit.
-func (w *writer) repeatedWrite(stream string, d *decision) (messages.AppendCompleted, error) {
+func (w *writer) repeatedWrite(rules *Rules, stream string, d *decision) (messages.AppendCompleted, error) {
 	position := int64(-1)
-	if w.node.Dialect.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
+	if rules.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
 		return completed(d.first, d.last, position), nil
 	}
 	oldest, err := w.staged().oldestReadable(&d.info)

@@ -70,6 +70,7 @@ type Request struct {
 	Write messages.Append // deletes and transactions use the stream and the expected version
 	Body  []byte          // the memory that Write refers to
 	Hard  bool            // for a delete: it is a hard delete
+	GRPC  bool            // it came over gRPC
 	links *LinkBatch      // set by the projections; the fields above are not used then
 	local bool            // a node that does not lead refuses the request and does not forward it
 	Outcome
@@ -290,6 +291,14 @@ func (w *writer) serve(r *Request) error {
 	default:
 		return w.startScavenge(r)
 	}
+}
+
+// rules returns the rules for a request.
+func (w *writer) rules(r *Request) *Rules {
+	if r.GRPC {
+		return w.node.grpcRules
+	}
+	return w.node.Dialect
 }
 
 // staged returns a view that includes what is staged.

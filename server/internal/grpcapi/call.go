@@ -29,6 +29,7 @@ type call struct {
 	method  *method
 	user    *access.User // nil for an anonymous user
 
+	body      io.Reader // that of the request; a method with many requests puts a buffer before it
 	head      [rpc.HeadSize]byte
 	in        []byte         // the last request
 	received  *held.Transfer // counts in if it is large
@@ -43,11 +44,8 @@ type call struct {
 
 // next returns the next request, and io.EOF after the last one. The bytes stay valid until the next call.
 func (c *call) next() ([]byte, error) {
-	c.received.End()
-	if c.received != nil {
-		c.in, c.received = nil, nil
-	}
-	size, err := rpc.ReadHead(c.request.Body, &c.head)
+	c.forget()
+	size, err := rpc.ReadHead(c.body, &c.head)
 	limit := int64(maxRequest)
 	if c.method.large {
 		limit = maxLargeRequest
@@ -69,7 +67,7 @@ func (c *call) next() ([]byte, error) {
 	}
 	c.in = slices.Grow(c.in[:0], int(size))[:size]
 	for block := range slices.Chunk(c.in, held.Block) {
-		if _, err := io.ReadFull(c.request.Body, block); err != nil {
+		if _, err := io.ReadFull(c.body, block); err != nil {
 			return nil, readFailure(err)
 		}
 		if c.received != nil {
@@ -80,6 +78,13 @@ func (c *call) next() ([]byte, error) {
 		c.received.Received()
 	}
 	return c.in, nil
+}
+
+// forget frees the last request if it is large.
+func (c *call) forget() {
+	if c.received.End(); c.received != nil {
+		c.in, c.received = nil, nil
+	}
 }
 
 // past is a deadline that has passed.

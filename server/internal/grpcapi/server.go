@@ -111,7 +111,7 @@ func (s *Server) kurrent() bool { return s.Node.Dialect.Kurrent }
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := withTimeout(r.Context(), r.Header.Get("Grpc-Timeout"))
 	defer cancel()
-	c := &call{Server: s, ctx: ctx, request: r, w: w, control: http.NewResponseController(w)}
+	c := &call{Server: s, ctx: ctx, request: r, body: r.Body, w: w, control: http.NewResponseController(w)}
 	w.Header().Set("Content-Type", rpc.ContentType)
 	defer s.calls.Add(-1)
 	if s.calls.Add(1) > maxCalls {

@@ -116,7 +116,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/grpcapi", imports: []string{
-			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
+			"messages", "messages/pb", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
 			"server/internal/store", "server/internal/dotnet", "server/internal/held",
 		},

@@ -1,0 +1,192 @@
+package grpcapi
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
+	"github.com/goeventstore/eventstore/server/internal/held"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
+)
+
+// Limits of an append.
+const (
+	maxDraftData   = 1 << 20  // the data of its events, as in 23.10; 26.1 has only the next limit
+	maxDraftSize   = 64 << 20 // see draft.size
+	draftEventSize = 128      // about the memory of an event without its type, data and metadata
+	maxDraftStream = 32 << 10 // the name of its stream
+)
+
+// draft is an append or a delete, from its first request to its outcome.
+type draft struct {
+	request  *core.Request // nil once the writer has it, or after discard
+	stream   string
+	expect   rpc.Expectation
+	expected int64 // as the writer takes it
+
+	data     int // the size of the data of its events
+	size     int // about the memory that it needs
+	transfer *held.Transfer
+	counted  int // the size of transfer
+
+	outcome core.Outcome
+}
+
+// begin checks the options and the right of the user.
+func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right access.Right) *rpc.Status {
+	if len(o.Stream) > maxDraftStream {
+		return invalidRequest("The stream name has %d bytes. The limit is %d.", len(o.Stream), maxDraftStream)
+	}
+	d.stream, d.expect, d.size = dotnet.DecodeUTF8(names.String(o.Stream)), o.Expect, len(o.Stream)
+	switch o.Expect {
+	case rpc.ExpectNumber:
+		d.expected = o.Number // the largest number is -1, and stands for no stream
+	case rpc.ExpectNoStream:
+		d.expected = core.ExpectNoStream
+	case rpc.ExpectAny:
+		d.expected = core.ExpectAny
+	case rpc.ExpectExists:
+		d.expected = core.ExpectStreamExists
+	default:
+		return rpc.NewStatus(rpc.InvalidArgument, "The request has no expected version.")
+	}
+	switch {
+	case d.stream == "":
+		return errNoStreamName
+	case o.Number < core.ExpectNoStream:
+		return invalidRequest("The expected version %d is too large.", uint64(o.Number))
+	case !c.Node.Access.Allowed(c.user, d.stream, right):
+		return errDenied
+	case !core.ValidWrite(&messages.Append{Stream: d.stream}):
+		return invalidRequest("The stream name %q is not allowed.", d.stream)
+	}
+	r := c.Node.NewRequest()
+	r.Command, r.GRPC, r.Write.Stream, r.Write.Expected = messages.WriteEvents, true, d.stream, d.expected
+	d.request = r
+	return nil
+}
+
+// add checks an event and copies it.
+func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
+	size := len(e.Data) + len(e.Metadata)
+	d.data += len(e.Data)
+	d.size += size + len(e.Type) + draftEventSize
+	switch {
+	case !e.HasType:
+		return errNoEventType
+	case !e.HasContentType:
+		return errNoContentType
+	case d.data > maxDraftData && !c.kurrent():
+		return errDraftData
+	case d.size > maxDraftSize:
+		return errDraftSize
+	case d.size > held.Block:
+		if status := d.count(c); status != nil {
+			return status
+		}
+	}
+	r := d.request
+	events := append(r.Write.Events, e.NewEvent) //nolint:gocritic // it is assigned in the next line
+	r.Write.Events = events
+	added := events[len(events)-1:]
+	if !core.ValidEvents(added) {
+		return invalidRequest("Event %d of the append is not valid. It needs an id and a type, and must be smaller than 16 MiB.", len(events))
+	}
+	if size > cap(r.Body)-len(r.Body) { // all events move, so that the old memory is freed
+		r.Body, added = slices.Grow(r.Body, size)[:0], events
+	}
+	for i := range added {
+		e := &added[i]
+		e.Data, e.Metadata = d.keep(e.Data), d.keep(e.Metadata)
+	}
+	return nil
+}
+
+// keep returns a copy of b in the body of the request.
+func (d *draft) keep(b []byte) []byte {
+	r := d.request
+	r.Body = append(r.Body, b...)
+	return r.Body[len(r.Body)-len(b):]
+}
+
+// count makes the draft count in c.Memory, and waits for room there. If its client is idle while others need the memory,
+// the call ends.
+func (d *draft) count(c *call) *rpc.Status {
+	if d.transfer != nil {
+		if d.transfer.Advance(); d.size <= d.counted {
+			return nil
+		}
+	}
+	d.counted = max(d.size+d.size/4, held.Block)
+	larger, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(d.counted), func() {
+		_, _ = c.control.SetReadDeadline(past), c.control.SetWriteDeadline(past) // the call may wait for either
+	})
+	d.transfer.End()
+	if d.transfer = larger; !ok {
+		return errNoMemory
+	}
+	return nil
+}
+
+// discard frees a draft that the writer has not got.
+func (d *draft) discard(c *call) {
+	if d.request != nil {
+		c.Node.Release(d.request)
+		d.request = nil
+		d.transfer.End()
+	}
+}
+
+// submit passes the draft to the writer. The requester has to call answered.
+func (d *draft) submit(c *call, requester core.Requester) {
+	if d.transfer != nil {
+		d.transfer.Received()
+	}
+	r := d.request
+	d.request, r.Requester = nil, requester
+	c.Node.Submit(r)
+}
+
+// answered takes the outcome. The writer calls it.
+func (d *draft) answered(outcome *core.Outcome) {
+	d.outcome = *outcome
+	d.transfer.End()
+}
+
+// written returns the result of a successful append.
+func (d *draft) written() rpc.Written {
+	a := &d.outcome.Answer
+	return rpc.Written{Last: a.Last, Commit: a.Commit, Prepare: a.Prepare}
+}
+
+// takesWrites returns nil if this node takes the writes of a call. A follower forwards them, unless the client requires
+// the leader.
+func (c *call) takesWrites(requiresLeader bool) error {
+	if state, _ := c.Host.Role(); requiresLeader || state == quorum.ReadOnlyReplica {
+		return c.leaderOnly()
+	}
+	return nil
+}
+
+// Refusals of an append.
+var (
+	errNoEventType   = missingProperty("type")
+	errNoContentType = missingProperty("content-type")
+	errDraftData     = draftTooLarge(maxDraftData)
+	errDraftSize     = draftTooLarge(maxDraftSize)
+)
+
+func missingProperty(name string) *rpc.Status {
+	return rpc.NewStatus(rpc.InvalidArgument, "Required Metadata Property '"+name+"' is missing",
+		exception, "missing-required-metadata-property", "required-metadata-properties", "type,content-type")
+}
+
+func draftTooLarge(limit int) *rpc.Status {
+	return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("Maximum Append Size of %d Exceeded.", limit),
+		exception, "maximum-append-size-exceeded", "maximum-append-size", strconv.Itoa(limit))
+}

@@ -1,0 +1,131 @@
+package grpcapi
+
+import (
+	"cmp"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+// endOfAll stands for the end of the log in a request.
+var endOfAll = store.Position{Commit: -1, Prepare: -1}
+
+// readAll reads the log. A filtered read goes on until it has enough events or the log ends.
+func (r *reading) readAll() error {
+	filter, _, err := readFilter(r.options.GetFilter())
+	if err != nil {
+		return err
+	}
+	left := r.options.GetCount()
+	if left == 0 {
+		return rpc.NewStatus(rpc.InvalidArgument, "The count of a read must be at least 1.")
+	}
+	cursor, found, err := r.firstOfAll()
+	if !found {
+		return err
+	}
+	if r.options.GetBackward() {
+		cursor = cursor.Next()
+	}
+	visit := func(e *store.Record) bool {
+		if filter.Picks(e) {
+			if !r.take(e) {
+				return false
+			}
+			left--
+		}
+		return left > 0
+	}
+	for {
+		if err := r.walkLog(&cursor, visit); err != nil || left == 0 || !r.stopped {
+			return err
+		}
+		if err := r.nextStep(nil); err != nil {
+			return err
+		}
+	}
+}
+
+// startPosition returns the position in the request.
+func (r *reading) startPosition() store.Position {
+	all := r.options.GetAll()
+	if all.GetEnd() != nil {
+		return endOfAll
+	}
+	return store.Position{Commit: int64(all.GetPosition().GetCommit()), Prepare: int64(all.GetPosition().GetPrepare())}
+}
+
+// firstOfAll checks the position in the request, and returns that of the first event that a read from there has.
+func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
+	from := r.startPosition()
+	if from.Commit < from.Prepare {
+		return at, false, invalidRequest("The position %v is not valid: its commit position is before its prepare position.", from)
+	}
+	at, found, page := r.reader.FirstOfAll(from, r.options.GetBackward())
+	switch page.Result {
+	case messages.ReadAllSuccess:
+		return at, found, nil
+	case messages.ReadAllAccessDenied:
+		return at, false, errDenied
+	default:
+		return at, false, rpc.NewStatus(rpc.Unknown, "Unexpected ReadAllResult: Error >> "+page.Error)
+	}
+}
+
+// walkLog makes a step in the log. It calls visit for the events from the cursor on, or for those before it if the read
+// goes backward. It moves the cursor past each event for which visit returns true.
+func (r *reading) walkLog(cursor *store.Position, visit func(*store.Record) bool) error {
+	log, backward := r.reader.LendingStore(), r.options.GetBackward()
+	walk := log.Log
+	if backward {
+		walk = log.LogBackward
+	}
+	records := 0
+	err := walk(*cursor, r.reader.At, func(e *store.Record) bool {
+		if e.Kind == store.Event && !visit(e) {
+			return false
+		}
+		if *cursor = e.Position(); !backward {
+			*cursor = cursor.Next()
+		}
+		records++
+		r.stopped = records == maxStep
+		return !r.stopped
+	})
+	return cmp.Or(err, r.failed)
+}
+
+// readFilter returns the filter of a read and the size of its window. The filter is nil if m is nil.
+func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error) {
+	if window = uint64(m.GetMax()); m.GetDefaultWindow() != nil {
+		window = realPage
+	}
+	switch {
+	case m == nil:
+		return nil, 0, nil
+	case m.GetSubject() == nil:
+		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter is neither for streams nor for event types.")
+	case window == 0:
+		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter needs a window of at least 1 event.")
+	}
+	expression, subject := m.GetStreams(), pb.Filter_StreamId
+	if expression == nil {
+		expression, subject = m.GetTypes(), pb.Filter_EventType
+	}
+	kind, texts := pb.Filter_Prefix, expression.GetPrefixes()
+	if expression.GetRegexp() != "" {
+		kind, texts = pb.Filter_Regex, []string{expression.GetRegexp()}
+	}
+	if len(texts) == 0 {
+		return new(core.Filter), window, nil // it picks no event
+	}
+	filter, ok := core.NewFilter(&pb.Filter{Context: &subject, Type: &kind, Data: texts})
+	if !ok {
+		return nil, 0, invalidRequest("The regular expression %q of the filter is too long, or not valid in the syntax of Go.", texts[0])
+	}
+	return filter, window, nil
+}
