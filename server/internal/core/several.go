@@ -137,7 +137,7 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			return nil
 		}
-		a, err := w.repeatedWrite(p.Stream, d)
+		a, err := w.repeatedWrite(w.node.Dialect, p.Stream, d)
 		if err != nil {
 			return err
 		}
