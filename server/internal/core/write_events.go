@@ -65,7 +65,7 @@ func (d *Rules) ValidEvents(events []messages.NewEvent) bool {
 // fits reports whether an event is small enough. From 20.6 to 23.10 a real server compares only the data with
 // maxEventSize. Its writer then fails on a record above maxRecordSize, which is refused here.
 func (d *Rules) fits(e *messages.NewEvent) bool {
-	size := len(e.Data) + len(e.Metadata) + 2*dotnet.UTF16Length(e.Type)
+	size := EventSize(e)
 	if d.Generation >= Generation20 && d.Generation <= Generation2310 {
 		return len(e.Data) <= maxEventSize && size <= maxRecordSize
 	}
@@ -239,7 +239,7 @@ func (w *writer) carryOut(r *Request, d *decision) (err error) {
 	case wrongVersion:
 		r.Answer = RefusedWrite(messages.WrongExpectedVersion, d.info.Last)
 	case idempotent:
-		r.Answer, err = w.repeatedWrite(r.Write.Stream, d)
+		r.Answer, err = w.repeatedWrite(w.rules(r), r.Write.Stream, d)
 	case undecided:
 		r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 	default:
@@ -277,9 +277,9 @@ func (w *writer) appendEvents(r *Request, d *decision) error {
 
 // repeatedWrite returns the reply to an idempotent write. Older versions do not say where the events are. Newer ones
 // give the position at which the last one was written, unless it is hidden. In a transaction that is before the commit.
-func (w *writer) repeatedWrite(stream string, d *decision) (messages.AppendCompleted, error) {
+func (w *writer) repeatedWrite(rules *Rules, stream string, d *decision) (messages.AppendCompleted, error) {
 	position := int64(-1)
-	if w.node.Dialect.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
+	if rules.Generation < Generation20 || d.info.softDeleted || d.last < d.info.Min {
 		return completed(d.first, d.last, position), nil
 	}
 	oldest, err := w.staged().oldestReadable(&d.info)

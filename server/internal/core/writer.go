@@ -70,8 +70,12 @@ type Request struct {
 	Write messages.Append // deletes and transactions use the stream and the expected version
 	Body  []byte          // the memory that Write refers to
 	Hard  bool            // for a delete: it is a hard delete
+	GRPC  bool            // it came over gRPC
 	links *LinkBatch      // set by the projections; the fields above are not used then
 	local bool            // a node that does not lead refuses the request and does not forward it
+
+	several *Several // for an append to several streams, in place of Write
+	atOnce  bool     // for a scavenge: the reply comes when it begins, in every dialect
 	Outcome
 }
 
@@ -276,6 +280,9 @@ func (w *writer) serve(r *Request) error {
 	if r.links != nil {
 		return w.writeLinks(r.links)
 	}
+	if r.several != nil {
+		return w.appendSeveral(r)
+	}
 	switch r.Command {
 	case messages.WriteEvents:
 		return w.append(r)
@@ -290,6 +297,14 @@ func (w *writer) serve(r *Request) error {
 	default:
 		return w.startScavenge(r)
 	}
+}
+
+// rules returns the rules for a request.
+func (w *writer) rules(r *Request) *Rules {
+	if r.GRPC {
+		return w.node.grpcRules
+	}
+	return w.node.Dialect
 }
 
 // staged returns a view that includes what is staged.
