@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
+	sync "sync"
 	unsafe "unsafe"
 )
 
@@ -22,19 +23,2545 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type GroupSettings_Strategy int32
+
+const (
+	GroupSettings_DispatchToSingle GroupSettings_Strategy = 0
+	GroupSettings_RoundRobin       GroupSettings_Strategy = 1
+	GroupSettings_Pinned           GroupSettings_Strategy = 2
+)
+
+// Enum value maps for GroupSettings_Strategy.
+var (
+	GroupSettings_Strategy_name = map[int32]string{
+		0: "DispatchToSingle",
+		1: "RoundRobin",
+		2: "Pinned",
+	}
+	GroupSettings_Strategy_value = map[string]int32{
+		"DispatchToSingle": 0,
+		"RoundRobin":       1,
+		"Pinned":           2,
+	}
+)
+
+func (x GroupSettings_Strategy) Enum() *GroupSettings_Strategy {
+	p := new(GroupSettings_Strategy)
+	*p = x
+	return p
+}
+
+func (x GroupSettings_Strategy) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (GroupSettings_Strategy) Descriptor() protoreflect.EnumDescriptor {
+	return file_goeventstore_rpc_v1_groups_proto_enumTypes[0].Descriptor()
+}
+
+func (GroupSettings_Strategy) Type() protoreflect.EnumType {
+	return &file_goeventstore_rpc_v1_groups_proto_enumTypes[0]
+}
+
+func (x GroupSettings_Strategy) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use GroupSettings_Strategy.Descriptor instead.
+func (GroupSettings_Strategy) EnumDescriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{1, 0}
+}
+
+type GroupRead_Nack_Action int32
+
+const (
+	GroupRead_Nack_Unknown GroupRead_Nack_Action = 0
+	GroupRead_Nack_Park    GroupRead_Nack_Action = 1
+	GroupRead_Nack_Retry   GroupRead_Nack_Action = 2
+	GroupRead_Nack_Skip    GroupRead_Nack_Action = 3
+	GroupRead_Nack_Stop    GroupRead_Nack_Action = 4
+)
+
+// Enum value maps for GroupRead_Nack_Action.
+var (
+	GroupRead_Nack_Action_name = map[int32]string{
+		0: "Unknown",
+		1: "Park",
+		2: "Retry",
+		3: "Skip",
+		4: "Stop",
+	}
+	GroupRead_Nack_Action_value = map[string]int32{
+		"Unknown": 0,
+		"Park":    1,
+		"Retry":   2,
+		"Skip":    3,
+		"Stop":    4,
+	}
+)
+
+func (x GroupRead_Nack_Action) Enum() *GroupRead_Nack_Action {
+	p := new(GroupRead_Nack_Action)
+	*p = x
+	return p
+}
+
+func (x GroupRead_Nack_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (GroupRead_Nack_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_goeventstore_rpc_v1_groups_proto_enumTypes[1].Descriptor()
+}
+
+func (GroupRead_Nack_Action) Type() protoreflect.EnumType {
+	return &file_goeventstore_rpc_v1_groups_proto_enumTypes[1]
+}
+
+func (x GroupRead_Nack_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use GroupRead_Nack_Action.Descriptor instead.
+func (GroupRead_Nack_Action) EnumDescriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{3, 2, 0}
+}
+
+// The request of Create and Update. Their reply is Empty.
+type GroupChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *GroupChange_Options   `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupChange) Reset() {
+	*x = GroupChange{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupChange) ProtoMessage() {}
+
+func (x *GroupChange) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupChange.ProtoReflect.Descriptor instead.
+func (*GroupChange) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GroupChange) GetOptions() *GroupChange_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type GroupSettings struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	ResolveLinks bool                   `protobuf:"varint,1,opt,name=resolve_links,json=resolveLinks,proto3" json:"resolve_links,omitempty"`
+	// The first event, if the request has no source.
+	OldNumber     uint64                 `protobuf:"varint,2,opt,name=old_number,json=oldNumber,proto3" json:"old_number,omitempty"`
+	Statistics    bool                   `protobuf:"varint,3,opt,name=statistics,proto3" json:"statistics,omitempty"`
+	MaxRetries    int32                  `protobuf:"varint,5,opt,name=max_retries,json=maxRetries,proto3" json:"max_retries,omitempty"`
+	CheckpointMin int32                  `protobuf:"varint,7,opt,name=checkpoint_min,json=checkpointMin,proto3" json:"checkpoint_min,omitempty"`
+	CheckpointMax int32                  `protobuf:"varint,8,opt,name=checkpoint_max,json=checkpointMax,proto3" json:"checkpoint_max,omitempty"`
+	MaxConsumers  int32                  `protobuf:"varint,9,opt,name=max_consumers,json=maxConsumers,proto3" json:"max_consumers,omitempty"`
+	LiveBuffer    int32                  `protobuf:"varint,10,opt,name=live_buffer,json=liveBuffer,proto3" json:"live_buffer,omitempty"`
+	ReadBatch     int32                  `protobuf:"varint,11,opt,name=read_batch,json=readBatch,proto3" json:"read_batch,omitempty"`
+	Buffer        int32                  `protobuf:"varint,12,opt,name=buffer,proto3" json:"buffer,omitempty"`
+	Strategy      GroupSettings_Strategy `protobuf:"varint,13,opt,name=strategy,proto3,enum=goeventstore.rpc.v1.GroupSettings_Strategy" json:"strategy,omitempty"`
+	// A tick is 100 ns.
+	//
+	// Types that are valid to be assigned to Timeout:
+	//
+	//	*GroupSettings_TimeoutTicks
+	//	*GroupSettings_TimeoutMs
+	Timeout isGroupSettings_Timeout `protobuf_oneof:"timeout"`
+	// Types that are valid to be assigned to CheckpointAfter:
+	//
+	//	*GroupSettings_CheckpointAfterTicks
+	//	*GroupSettings_CheckpointAfterMs
+	CheckpointAfter isGroupSettings_CheckpointAfter `protobuf_oneof:"checkpoint_after"`
+	// It takes the place of strategy. Update ignores it.
+	StrategyName  string `protobuf:"bytes,16,opt,name=strategy_name,json=strategyName,proto3" json:"strategy_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupSettings) Reset() {
+	*x = GroupSettings{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupSettings) ProtoMessage() {}
+
+func (x *GroupSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupSettings.ProtoReflect.Descriptor instead.
+func (*GroupSettings) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *GroupSettings) GetResolveLinks() bool {
+	if x != nil {
+		return x.ResolveLinks
+	}
+	return false
+}
+
+func (x *GroupSettings) GetOldNumber() uint64 {
+	if x != nil {
+		return x.OldNumber
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetStatistics() bool {
+	if x != nil {
+		return x.Statistics
+	}
+	return false
+}
+
+func (x *GroupSettings) GetMaxRetries() int32 {
+	if x != nil {
+		return x.MaxRetries
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetCheckpointMin() int32 {
+	if x != nil {
+		return x.CheckpointMin
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetCheckpointMax() int32 {
+	if x != nil {
+		return x.CheckpointMax
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetMaxConsumers() int32 {
+	if x != nil {
+		return x.MaxConsumers
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetLiveBuffer() int32 {
+	if x != nil {
+		return x.LiveBuffer
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetReadBatch() int32 {
+	if x != nil {
+		return x.ReadBatch
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetBuffer() int32 {
+	if x != nil {
+		return x.Buffer
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetStrategy() GroupSettings_Strategy {
+	if x != nil {
+		return x.Strategy
+	}
+	return GroupSettings_DispatchToSingle
+}
+
+func (x *GroupSettings) GetTimeout() isGroupSettings_Timeout {
+	if x != nil {
+		return x.Timeout
+	}
+	return nil
+}
+
+func (x *GroupSettings) GetTimeoutTicks() int64 {
+	if x != nil {
+		if x, ok := x.Timeout.(*GroupSettings_TimeoutTicks); ok {
+			return x.TimeoutTicks
+		}
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetTimeoutMs() int32 {
+	if x != nil {
+		if x, ok := x.Timeout.(*GroupSettings_TimeoutMs); ok {
+			return x.TimeoutMs
+		}
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetCheckpointAfter() isGroupSettings_CheckpointAfter {
+	if x != nil {
+		return x.CheckpointAfter
+	}
+	return nil
+}
+
+func (x *GroupSettings) GetCheckpointAfterTicks() int64 {
+	if x != nil {
+		if x, ok := x.CheckpointAfter.(*GroupSettings_CheckpointAfterTicks); ok {
+			return x.CheckpointAfterTicks
+		}
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetCheckpointAfterMs() int32 {
+	if x != nil {
+		if x, ok := x.CheckpointAfter.(*GroupSettings_CheckpointAfterMs); ok {
+			return x.CheckpointAfterMs
+		}
+	}
+	return 0
+}
+
+func (x *GroupSettings) GetStrategyName() string {
+	if x != nil {
+		return x.StrategyName
+	}
+	return ""
+}
+
+type isGroupSettings_Timeout interface {
+	isGroupSettings_Timeout()
+}
+
+type GroupSettings_TimeoutTicks struct {
+	TimeoutTicks int64 `protobuf:"varint,4,opt,name=timeout_ticks,json=timeoutTicks,proto3,oneof"`
+}
+
+type GroupSettings_TimeoutMs struct {
+	TimeoutMs int32 `protobuf:"varint,14,opt,name=timeout_ms,json=timeoutMs,proto3,oneof"`
+}
+
+func (*GroupSettings_TimeoutTicks) isGroupSettings_Timeout() {}
+
+func (*GroupSettings_TimeoutMs) isGroupSettings_Timeout() {}
+
+type isGroupSettings_CheckpointAfter interface {
+	isGroupSettings_CheckpointAfter()
+}
+
+type GroupSettings_CheckpointAfterTicks struct {
+	CheckpointAfterTicks int64 `protobuf:"varint,6,opt,name=checkpoint_after_ticks,json=checkpointAfterTicks,proto3,oneof"`
+}
+
+type GroupSettings_CheckpointAfterMs struct {
+	CheckpointAfterMs int32 `protobuf:"varint,15,opt,name=checkpoint_after_ms,json=checkpointAfterMs,proto3,oneof"`
+}
+
+func (*GroupSettings_CheckpointAfterTicks) isGroupSettings_CheckpointAfter() {}
+
+func (*GroupSettings_CheckpointAfterMs) isGroupSettings_CheckpointAfter() {}
+
+// The request of Delete. Its reply is Empty.
+type GroupDelete struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *GroupDelete_Options   `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupDelete) Reset() {
+	*x = GroupDelete{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupDelete) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupDelete) ProtoMessage() {}
+
+func (x *GroupDelete) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupDelete.ProtoReflect.Descriptor instead.
+func (*GroupDelete) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GroupDelete) GetOptions() *GroupDelete_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// A request of Read. The first one has the options.
+type GroupRead struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Content:
+	//
+	//	*GroupRead_Options_
+	//	*GroupRead_Ack_
+	//	*GroupRead_Nack_
+	Content       isGroupRead_Content `protobuf_oneof:"content"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupRead) Reset() {
+	*x = GroupRead{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupRead) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupRead) ProtoMessage() {}
+
+func (x *GroupRead) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupRead.ProtoReflect.Descriptor instead.
+func (*GroupRead) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *GroupRead) GetContent() isGroupRead_Content {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *GroupRead) GetOptions() *GroupRead_Options {
+	if x != nil {
+		if x, ok := x.Content.(*GroupRead_Options_); ok {
+			return x.Options
+		}
+	}
+	return nil
+}
+
+func (x *GroupRead) GetAck() *GroupRead_Ack {
+	if x != nil {
+		if x, ok := x.Content.(*GroupRead_Ack_); ok {
+			return x.Ack
+		}
+	}
+	return nil
+}
+
+func (x *GroupRead) GetNack() *GroupRead_Nack {
+	if x != nil {
+		if x, ok := x.Content.(*GroupRead_Nack_); ok {
+			return x.Nack
+		}
+	}
+	return nil
+}
+
+type isGroupRead_Content interface {
+	isGroupRead_Content()
+}
+
+type GroupRead_Options_ struct {
+	Options *GroupRead_Options `protobuf:"bytes,1,opt,name=options,proto3,oneof"`
+}
+
+type GroupRead_Ack_ struct {
+	Ack *GroupRead_Ack `protobuf:"bytes,2,opt,name=ack,proto3,oneof"`
+}
+
+type GroupRead_Nack_ struct {
+	Nack *GroupRead_Nack `protobuf:"bytes,3,opt,name=nack,proto3,oneof"`
+}
+
+func (*GroupRead_Options_) isGroupRead_Content() {}
+
+func (*GroupRead_Ack_) isGroupRead_Content() {}
+
+func (*GroupRead_Nack_) isGroupRead_Content() {}
+
+type GroupReadReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Content:
+	//
+	//	*GroupReadReply_Event
+	//	*GroupReadReply_Confirmation_
+	Content       isGroupReadReply_Content `protobuf_oneof:"content"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupReadReply) Reset() {
+	*x = GroupReadReply{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupReadReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupReadReply) ProtoMessage() {}
+
+func (x *GroupReadReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupReadReply.ProtoReflect.Descriptor instead.
+func (*GroupReadReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GroupReadReply) GetContent() isGroupReadReply_Content {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *GroupReadReply) GetEvent() *Event {
+	if x != nil {
+		if x, ok := x.Content.(*GroupReadReply_Event); ok {
+			return x.Event
+		}
+	}
+	return nil
+}
+
+func (x *GroupReadReply) GetConfirmation() *GroupReadReply_Confirmation {
+	if x != nil {
+		if x, ok := x.Content.(*GroupReadReply_Confirmation_); ok {
+			return x.Confirmation
+		}
+	}
+	return nil
+}
+
+type isGroupReadReply_Content interface {
+	isGroupReadReply_Content()
+}
+
+type GroupReadReply_Event struct {
+	Event *Event `protobuf:"bytes,1,opt,name=event,proto3,oneof"`
+}
+
+type GroupReadReply_Confirmation_ struct {
+	Confirmation *GroupReadReply_Confirmation `protobuf:"bytes,2,opt,name=confirmation,proto3,oneof"`
+}
+
+func (*GroupReadReply_Event) isGroupReadReply_Content() {}
+
+func (*GroupReadReply_Confirmation_) isGroupReadReply_Content() {}
+
+// The request of ReplayParked. Its reply is Empty.
+type GroupReplay struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *GroupReplay_Options   `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupReplay) Reset() {
+	*x = GroupReplay{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupReplay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupReplay) ProtoMessage() {}
+
+func (x *GroupReplay) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupReplay.ProtoReflect.Descriptor instead.
+func (*GroupReplay) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *GroupReplay) GetOptions() *GroupReplay_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+// A stream or $all, and for GetInfo one of its groups.
+type GroupName struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*GroupName_Stream
+	//	*GroupName_All
+	Source        isGroupName_Source `protobuf_oneof:"source"`
+	Group         string             `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupName) Reset() {
+	*x = GroupName{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupName) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupName) ProtoMessage() {}
+
+func (x *GroupName) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupName.ProtoReflect.Descriptor instead.
+func (*GroupName) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *GroupName) GetSource() isGroupName_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *GroupName) GetStream() *StreamName {
+	if x != nil {
+		if x, ok := x.Source.(*GroupName_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *GroupName) GetAll() *Empty {
+	if x != nil {
+		if x, ok := x.Source.(*GroupName_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *GroupName) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+type isGroupName_Source interface {
+	isGroupName_Source()
+}
+
+type GroupName_Stream struct {
+	Stream *StreamName `protobuf:"bytes,1,opt,name=stream,proto3,oneof"`
+}
+
+type GroupName_All struct {
+	All *Empty `protobuf:"bytes,2,opt,name=all,proto3,oneof"`
+}
+
+func (*GroupName_Stream) isGroupName_Source() {}
+
+func (*GroupName_All) isGroupName_Source() {}
+
+type GroupGetInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *GroupName             `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupGetInfo) Reset() {
+	*x = GroupGetInfo{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupGetInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupGetInfo) ProtoMessage() {}
+
+func (x *GroupGetInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupGetInfo.ProtoReflect.Descriptor instead.
+func (*GroupGetInfo) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *GroupGetInfo) GetOptions() *GroupName {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type GroupGetInfoReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Info          *GroupInfo             `protobuf:"bytes,1,opt,name=info,proto3" json:"info,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupGetInfoReply) Reset() {
+	*x = GroupGetInfoReply{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupGetInfoReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupGetInfoReply) ProtoMessage() {}
+
+func (x *GroupGetInfoReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupGetInfoReply.ProtoReflect.Descriptor instead.
+func (*GroupGetInfoReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *GroupGetInfoReply) GetInfo() *GroupInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
+}
+
+type GroupList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Options       *GroupList_Options     `protobuf:"bytes,1,opt,name=options,proto3" json:"options,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupList) Reset() {
+	*x = GroupList{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupList) ProtoMessage() {}
+
+func (x *GroupList) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupList.ProtoReflect.Descriptor instead.
+func (*GroupList) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *GroupList) GetOptions() *GroupList_Options {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
+type GroupListReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []*GroupInfo           `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupListReply) Reset() {
+	*x = GroupListReply{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupListReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupListReply) ProtoMessage() {}
+
+func (x *GroupListReply) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupListReply.ProtoReflect.Descriptor instead.
+func (*GroupListReply) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *GroupListReply) GetGroups() []*GroupInfo {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+type GroupInfo struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Stream    string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Group     string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Status    string                 `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
+	Consumers []*GroupInfo_Consumer  `protobuf:"bytes,4,rep,name=consumers,proto3" json:"consumers,omitempty"`
+	PerSecond int32                  `protobuf:"varint,5,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
+	Total     int64                  `protobuf:"varint,6,opt,name=total,proto3" json:"total,omitempty"`
+	SinceLast int64                  `protobuf:"varint,7,opt,name=since_last,json=sinceLast,proto3" json:"since_last,omitempty"`
+	// These two and start_from are event numbers, or positions such as C:100/P:100.
+	Checkpoint        string `protobuf:"bytes,8,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
+	LastKnown         string `protobuf:"bytes,9,opt,name=last_known,json=lastKnown,proto3" json:"last_known,omitempty"`
+	ResolveLinks      bool   `protobuf:"varint,10,opt,name=resolve_links,json=resolveLinks,proto3" json:"resolve_links,omitempty"`
+	StartFrom         string `protobuf:"bytes,11,opt,name=start_from,json=startFrom,proto3" json:"start_from,omitempty"`
+	TimeoutMs         int32  `protobuf:"varint,12,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	Statistics        bool   `protobuf:"varint,13,opt,name=statistics,proto3" json:"statistics,omitempty"`
+	MaxRetries        int32  `protobuf:"varint,14,opt,name=max_retries,json=maxRetries,proto3" json:"max_retries,omitempty"`
+	LiveBuffer        int32  `protobuf:"varint,15,opt,name=live_buffer,json=liveBuffer,proto3" json:"live_buffer,omitempty"`
+	Buffer            int32  `protobuf:"varint,16,opt,name=buffer,proto3" json:"buffer,omitempty"`
+	ReadBatch         int32  `protobuf:"varint,17,opt,name=read_batch,json=readBatch,proto3" json:"read_batch,omitempty"`
+	CheckpointAfterMs int32  `protobuf:"varint,18,opt,name=checkpoint_after_ms,json=checkpointAfterMs,proto3" json:"checkpoint_after_ms,omitempty"`
+	CheckpointMin     int32  `protobuf:"varint,19,opt,name=checkpoint_min,json=checkpointMin,proto3" json:"checkpoint_min,omitempty"`
+	CheckpointMax     int32  `protobuf:"varint,20,opt,name=checkpoint_max,json=checkpointMax,proto3" json:"checkpoint_max,omitempty"`
+	Buffered          int32  `protobuf:"varint,21,opt,name=buffered,proto3" json:"buffered,omitempty"`
+	BufferedLive      int64  `protobuf:"varint,22,opt,name=buffered_live,json=bufferedLive,proto3" json:"buffered_live,omitempty"`
+	Retrying          int32  `protobuf:"varint,23,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// The slots of consumers that are in use.
+	InFlight      int32  `protobuf:"varint,24,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
+	Outstanding   int32  `protobuf:"varint,25,opt,name=outstanding,proto3" json:"outstanding,omitempty"`
+	Strategy      string `protobuf:"bytes,26,opt,name=strategy,proto3" json:"strategy,omitempty"`
+	MaxConsumers  int32  `protobuf:"varint,27,opt,name=max_consumers,json=maxConsumers,proto3" json:"max_consumers,omitempty"`
+	Parked        int64  `protobuf:"varint,28,opt,name=parked,proto3" json:"parked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupInfo) Reset() {
+	*x = GroupInfo{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupInfo) ProtoMessage() {}
+
+func (x *GroupInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupInfo.ProtoReflect.Descriptor instead.
+func (*GroupInfo) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *GroupInfo) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetStatus() string {
+	if x != nil {
+		return x.Status
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetConsumers() []*GroupInfo_Consumer {
+	if x != nil {
+		return x.Consumers
+	}
+	return nil
+}
+
+func (x *GroupInfo) GetPerSecond() int32 {
+	if x != nil {
+		return x.PerSecond
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetTotal() int64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetSinceLast() int64 {
+	if x != nil {
+		return x.SinceLast
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetCheckpoint() string {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetLastKnown() string {
+	if x != nil {
+		return x.LastKnown
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetResolveLinks() bool {
+	if x != nil {
+		return x.ResolveLinks
+	}
+	return false
+}
+
+func (x *GroupInfo) GetStartFrom() string {
+	if x != nil {
+		return x.StartFrom
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetTimeoutMs() int32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetStatistics() bool {
+	if x != nil {
+		return x.Statistics
+	}
+	return false
+}
+
+func (x *GroupInfo) GetMaxRetries() int32 {
+	if x != nil {
+		return x.MaxRetries
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetLiveBuffer() int32 {
+	if x != nil {
+		return x.LiveBuffer
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetBuffer() int32 {
+	if x != nil {
+		return x.Buffer
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetReadBatch() int32 {
+	if x != nil {
+		return x.ReadBatch
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetCheckpointAfterMs() int32 {
+	if x != nil {
+		return x.CheckpointAfterMs
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetCheckpointMin() int32 {
+	if x != nil {
+		return x.CheckpointMin
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetCheckpointMax() int32 {
+	if x != nil {
+		return x.CheckpointMax
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetBuffered() int32 {
+	if x != nil {
+		return x.Buffered
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetBufferedLive() int64 {
+	if x != nil {
+		return x.BufferedLive
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetRetrying() int32 {
+	if x != nil {
+		return x.Retrying
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetInFlight() int32 {
+	if x != nil {
+		return x.InFlight
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetOutstanding() int32 {
+	if x != nil {
+		return x.Outstanding
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetStrategy() string {
+	if x != nil {
+		return x.Strategy
+	}
+	return ""
+}
+
+func (x *GroupInfo) GetMaxConsumers() int32 {
+	if x != nil {
+		return x.MaxConsumers
+	}
+	return 0
+}
+
+func (x *GroupInfo) GetParked() int64 {
+	if x != nil {
+		return x.Parked
+	}
+	return 0
+}
+
+type GroupChange_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Clients of 2020 send it in place of a source.
+	OldStream *StreamName    `protobuf:"bytes,1,opt,name=old_stream,json=oldStream,proto3" json:"old_stream,omitempty"`
+	Group     string         `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Settings  *GroupSettings `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*GroupChange_Options_Stream
+	//	*GroupChange_Options_All
+	Source        isGroupChange_Options_Source `protobuf_oneof:"source"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupChange_Options) Reset() {
+	*x = GroupChange_Options{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupChange_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupChange_Options) ProtoMessage() {}
+
+func (x *GroupChange_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupChange_Options.ProtoReflect.Descriptor instead.
+func (*GroupChange_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{0, 0}
+}
+
+func (x *GroupChange_Options) GetOldStream() *StreamName {
+	if x != nil {
+		return x.OldStream
+	}
+	return nil
+}
+
+func (x *GroupChange_Options) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupChange_Options) GetSettings() *GroupSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *GroupChange_Options) GetSource() isGroupChange_Options_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *GroupChange_Options) GetStream() *GroupChange_OnStream {
+	if x != nil {
+		if x, ok := x.Source.(*GroupChange_Options_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_Options) GetAll() *GroupChange_OnAll {
+	if x != nil {
+		if x, ok := x.Source.(*GroupChange_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+type isGroupChange_Options_Source interface {
+	isGroupChange_Options_Source()
+}
+
+type GroupChange_Options_Stream struct {
+	Stream *GroupChange_OnStream `protobuf:"bytes,4,opt,name=stream,proto3,oneof"`
+}
+
+type GroupChange_Options_All struct {
+	All *GroupChange_OnAll `protobuf:"bytes,5,opt,name=all,proto3,oneof"`
+}
+
+func (*GroupChange_Options_Stream) isGroupChange_Options_Source() {}
+
+func (*GroupChange_Options_All) isGroupChange_Options_Source() {}
+
+type GroupChange_OnStream struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Stream *StreamName            `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	// Types that are valid to be assigned to From:
+	//
+	//	*GroupChange_OnStream_Number
+	//	*GroupChange_OnStream_Start
+	//	*GroupChange_OnStream_End
+	From          isGroupChange_OnStream_From `protobuf_oneof:"from"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupChange_OnStream) Reset() {
+	*x = GroupChange_OnStream{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupChange_OnStream) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupChange_OnStream) ProtoMessage() {}
+
+func (x *GroupChange_OnStream) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupChange_OnStream.ProtoReflect.Descriptor instead.
+func (*GroupChange_OnStream) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{0, 1}
+}
+
+func (x *GroupChange_OnStream) GetStream() *StreamName {
+	if x != nil {
+		return x.Stream
+	}
+	return nil
+}
+
+func (x *GroupChange_OnStream) GetFrom() isGroupChange_OnStream_From {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *GroupChange_OnStream) GetNumber() uint64 {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnStream_Number); ok {
+			return x.Number
+		}
+	}
+	return 0
+}
+
+func (x *GroupChange_OnStream) GetStart() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnStream_Start); ok {
+			return x.Start
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_OnStream) GetEnd() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnStream_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+type isGroupChange_OnStream_From interface {
+	isGroupChange_OnStream_From()
+}
+
+type GroupChange_OnStream_Number struct {
+	Number uint64 `protobuf:"varint,2,opt,name=number,proto3,oneof"`
+}
+
+type GroupChange_OnStream_Start struct {
+	Start *Empty `protobuf:"bytes,3,opt,name=start,proto3,oneof"`
+}
+
+type GroupChange_OnStream_End struct {
+	End *Empty `protobuf:"bytes,4,opt,name=end,proto3,oneof"`
+}
+
+func (*GroupChange_OnStream_Number) isGroupChange_OnStream_From() {}
+
+func (*GroupChange_OnStream_Start) isGroupChange_OnStream_From() {}
+
+func (*GroupChange_OnStream_End) isGroupChange_OnStream_From() {}
+
+type GroupChange_OnAll struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to From:
+	//
+	//	*GroupChange_OnAll_Position
+	//	*GroupChange_OnAll_Start
+	//	*GroupChange_OnAll_End
+	From isGroupChange_OnAll_From `protobuf_oneof:"from"`
+	// Update ignores it.
+	//
+	// Types that are valid to be assigned to Selection:
+	//
+	//	*GroupChange_OnAll_Filter
+	//	*GroupChange_OnAll_NoFilter
+	Selection     isGroupChange_OnAll_Selection `protobuf_oneof:"selection"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupChange_OnAll) Reset() {
+	*x = GroupChange_OnAll{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupChange_OnAll) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupChange_OnAll) ProtoMessage() {}
+
+func (x *GroupChange_OnAll) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupChange_OnAll.ProtoReflect.Descriptor instead.
+func (*GroupChange_OnAll) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{0, 2}
+}
+
+func (x *GroupChange_OnAll) GetFrom() isGroupChange_OnAll_From {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetPosition() *Position {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnAll_Position); ok {
+			return x.Position
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetStart() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnAll_Start); ok {
+			return x.Start
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetEnd() *Empty {
+	if x != nil {
+		if x, ok := x.From.(*GroupChange_OnAll_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetSelection() isGroupChange_OnAll_Selection {
+	if x != nil {
+		return x.Selection
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetFilter() *Filter {
+	if x != nil {
+		if x, ok := x.Selection.(*GroupChange_OnAll_Filter); ok {
+			return x.Filter
+		}
+	}
+	return nil
+}
+
+func (x *GroupChange_OnAll) GetNoFilter() *Empty {
+	if x != nil {
+		if x, ok := x.Selection.(*GroupChange_OnAll_NoFilter); ok {
+			return x.NoFilter
+		}
+	}
+	return nil
+}
+
+type isGroupChange_OnAll_From interface {
+	isGroupChange_OnAll_From()
+}
+
+type GroupChange_OnAll_Position struct {
+	Position *Position `protobuf:"bytes,1,opt,name=position,proto3,oneof"`
+}
+
+type GroupChange_OnAll_Start struct {
+	Start *Empty `protobuf:"bytes,2,opt,name=start,proto3,oneof"`
+}
+
+type GroupChange_OnAll_End struct {
+	End *Empty `protobuf:"bytes,3,opt,name=end,proto3,oneof"`
+}
+
+func (*GroupChange_OnAll_Position) isGroupChange_OnAll_From() {}
+
+func (*GroupChange_OnAll_Start) isGroupChange_OnAll_From() {}
+
+func (*GroupChange_OnAll_End) isGroupChange_OnAll_From() {}
+
+type isGroupChange_OnAll_Selection interface {
+	isGroupChange_OnAll_Selection()
+}
+
+type GroupChange_OnAll_Filter struct {
+	Filter *Filter `protobuf:"bytes,4,opt,name=filter,proto3,oneof"`
+}
+
+type GroupChange_OnAll_NoFilter struct {
+	NoFilter *Empty `protobuf:"bytes,5,opt,name=no_filter,json=noFilter,proto3,oneof"`
+}
+
+func (*GroupChange_OnAll_Filter) isGroupChange_OnAll_Selection() {}
+
+func (*GroupChange_OnAll_NoFilter) isGroupChange_OnAll_Selection() {}
+
+type GroupDelete_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*GroupDelete_Options_Stream
+	//	*GroupDelete_Options_All
+	Source        isGroupDelete_Options_Source `protobuf_oneof:"source"`
+	Group         string                       `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupDelete_Options) Reset() {
+	*x = GroupDelete_Options{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupDelete_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupDelete_Options) ProtoMessage() {}
+
+func (x *GroupDelete_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupDelete_Options.ProtoReflect.Descriptor instead.
+func (*GroupDelete_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{2, 0}
+}
+
+func (x *GroupDelete_Options) GetSource() isGroupDelete_Options_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *GroupDelete_Options) GetStream() *StreamName {
+	if x != nil {
+		if x, ok := x.Source.(*GroupDelete_Options_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *GroupDelete_Options) GetAll() *Empty {
+	if x != nil {
+		if x, ok := x.Source.(*GroupDelete_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *GroupDelete_Options) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+type isGroupDelete_Options_Source interface {
+	isGroupDelete_Options_Source()
+}
+
+type GroupDelete_Options_Stream struct {
+	Stream *StreamName `protobuf:"bytes,1,opt,name=stream,proto3,oneof"`
+}
+
+type GroupDelete_Options_All struct {
+	All *Empty `protobuf:"bytes,3,opt,name=all,proto3,oneof"`
+}
+
+func (*GroupDelete_Options_Stream) isGroupDelete_Options_Source() {}
+
+func (*GroupDelete_Options_All) isGroupDelete_Options_Source() {}
+
+type GroupRead_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*GroupRead_Options_Stream
+	//	*GroupRead_Options_All
+	Source        isGroupRead_Options_Source `protobuf_oneof:"source"`
+	Group         string                     `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Window        int32                      `protobuf:"varint,3,opt,name=window,proto3" json:"window,omitempty"`
+	Ids           *UUIDForm                  `protobuf:"bytes,4,opt,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupRead_Options) Reset() {
+	*x = GroupRead_Options{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupRead_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupRead_Options) ProtoMessage() {}
+
+func (x *GroupRead_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupRead_Options.ProtoReflect.Descriptor instead.
+func (*GroupRead_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{3, 0}
+}
+
+func (x *GroupRead_Options) GetSource() isGroupRead_Options_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *GroupRead_Options) GetStream() *StreamName {
+	if x != nil {
+		if x, ok := x.Source.(*GroupRead_Options_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *GroupRead_Options) GetAll() *Empty {
+	if x != nil {
+		if x, ok := x.Source.(*GroupRead_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *GroupRead_Options) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupRead_Options) GetWindow() int32 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *GroupRead_Options) GetIds() *UUIDForm {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type isGroupRead_Options_Source interface {
+	isGroupRead_Options_Source()
+}
+
+type GroupRead_Options_Stream struct {
+	Stream *StreamName `protobuf:"bytes,1,opt,name=stream,proto3,oneof"`
+}
+
+type GroupRead_Options_All struct {
+	All *Empty `protobuf:"bytes,5,opt,name=all,proto3,oneof"`
+}
+
+func (*GroupRead_Options_Stream) isGroupRead_Options_Source() {}
+
+func (*GroupRead_Options_All) isGroupRead_Options_Source() {}
+
+type GroupRead_Ack struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []*UUID                `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupRead_Ack) Reset() {
+	*x = GroupRead_Ack{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupRead_Ack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupRead_Ack) ProtoMessage() {}
+
+func (x *GroupRead_Ack) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupRead_Ack.ProtoReflect.Descriptor instead.
+func (*GroupRead_Ack) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{3, 1}
+}
+
+func (x *GroupRead_Ack) GetIds() []*UUID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+type GroupRead_Nack struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []*UUID                `protobuf:"bytes,2,rep,name=ids,proto3" json:"ids,omitempty"`
+	Action        GroupRead_Nack_Action  `protobuf:"varint,3,opt,name=action,proto3,enum=goeventstore.rpc.v1.GroupRead_Nack_Action" json:"action,omitempty"`
+	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupRead_Nack) Reset() {
+	*x = GroupRead_Nack{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupRead_Nack) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupRead_Nack) ProtoMessage() {}
+
+func (x *GroupRead_Nack) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupRead_Nack.ProtoReflect.Descriptor instead.
+func (*GroupRead_Nack) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{3, 2}
+}
+
+func (x *GroupRead_Nack) GetIds() []*UUID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *GroupRead_Nack) GetAction() GroupRead_Nack_Action {
+	if x != nil {
+		return x.Action
+	}
+	return GroupRead_Nack_Unknown
+}
+
+func (x *GroupRead_Nack) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+type GroupReadReply_Confirmation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupReadReply_Confirmation) Reset() {
+	*x = GroupReadReply_Confirmation{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupReadReply_Confirmation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupReadReply_Confirmation) ProtoMessage() {}
+
+func (x *GroupReadReply_Confirmation) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupReadReply_Confirmation.ProtoReflect.Descriptor instead.
+func (*GroupReadReply_Confirmation) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{4, 0}
+}
+
+func (x *GroupReadReply_Confirmation) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type GroupReplay_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// Types that are valid to be assigned to Source:
+	//
+	//	*GroupReplay_Options_Stream
+	//	*GroupReplay_Options_All
+	Source isGroupReplay_Options_Source `protobuf_oneof:"source"`
+	// Types that are valid to be assigned to Limit:
+	//
+	//	*GroupReplay_Options_StopAt
+	//	*GroupReplay_Options_NoLimit
+	Limit         isGroupReplay_Options_Limit `protobuf_oneof:"limit"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupReplay_Options) Reset() {
+	*x = GroupReplay_Options{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupReplay_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupReplay_Options) ProtoMessage() {}
+
+func (x *GroupReplay_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupReplay_Options.ProtoReflect.Descriptor instead.
+func (*GroupReplay_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{5, 0}
+}
+
+func (x *GroupReplay_Options) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *GroupReplay_Options) GetSource() isGroupReplay_Options_Source {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *GroupReplay_Options) GetStream() *StreamName {
+	if x != nil {
+		if x, ok := x.Source.(*GroupReplay_Options_Stream); ok {
+			return x.Stream
+		}
+	}
+	return nil
+}
+
+func (x *GroupReplay_Options) GetAll() *Empty {
+	if x != nil {
+		if x, ok := x.Source.(*GroupReplay_Options_All); ok {
+			return x.All
+		}
+	}
+	return nil
+}
+
+func (x *GroupReplay_Options) GetLimit() isGroupReplay_Options_Limit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+func (x *GroupReplay_Options) GetStopAt() int64 {
+	if x != nil {
+		if x, ok := x.Limit.(*GroupReplay_Options_StopAt); ok {
+			return x.StopAt
+		}
+	}
+	return 0
+}
+
+func (x *GroupReplay_Options) GetNoLimit() *Empty {
+	if x != nil {
+		if x, ok := x.Limit.(*GroupReplay_Options_NoLimit); ok {
+			return x.NoLimit
+		}
+	}
+	return nil
+}
+
+type isGroupReplay_Options_Source interface {
+	isGroupReplay_Options_Source()
+}
+
+type GroupReplay_Options_Stream struct {
+	Stream *StreamName `protobuf:"bytes,2,opt,name=stream,proto3,oneof"`
+}
+
+type GroupReplay_Options_All struct {
+	All *Empty `protobuf:"bytes,3,opt,name=all,proto3,oneof"`
+}
+
+func (*GroupReplay_Options_Stream) isGroupReplay_Options_Source() {}
+
+func (*GroupReplay_Options_All) isGroupReplay_Options_Source() {}
+
+type isGroupReplay_Options_Limit interface {
+	isGroupReplay_Options_Limit()
+}
+
+type GroupReplay_Options_StopAt struct {
+	StopAt int64 `protobuf:"varint,4,opt,name=stop_at,json=stopAt,proto3,oneof"`
+}
+
+type GroupReplay_Options_NoLimit struct {
+	NoLimit *Empty `protobuf:"bytes,5,opt,name=no_limit,json=noLimit,proto3,oneof"`
+}
+
+func (*GroupReplay_Options_StopAt) isGroupReplay_Options_Limit() {}
+
+func (*GroupReplay_Options_NoLimit) isGroupReplay_Options_Limit() {}
+
+type GroupList_Options struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Which:
+	//
+	//	*GroupList_Options_Every
+	//	*GroupList_Options_Of
+	Which         isGroupList_Options_Which `protobuf_oneof:"which"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupList_Options) Reset() {
+	*x = GroupList_Options{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupList_Options) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupList_Options) ProtoMessage() {}
+
+func (x *GroupList_Options) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupList_Options.ProtoReflect.Descriptor instead.
+func (*GroupList_Options) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{9, 0}
+}
+
+func (x *GroupList_Options) GetWhich() isGroupList_Options_Which {
+	if x != nil {
+		return x.Which
+	}
+	return nil
+}
+
+func (x *GroupList_Options) GetEvery() *Empty {
+	if x != nil {
+		if x, ok := x.Which.(*GroupList_Options_Every); ok {
+			return x.Every
+		}
+	}
+	return nil
+}
+
+func (x *GroupList_Options) GetOf() *GroupName {
+	if x != nil {
+		if x, ok := x.Which.(*GroupList_Options_Of); ok {
+			return x.Of
+		}
+	}
+	return nil
+}
+
+type isGroupList_Options_Which interface {
+	isGroupList_Options_Which()
+}
+
+type GroupList_Options_Every struct {
+	Every *Empty `protobuf:"bytes,1,opt,name=every,proto3,oneof"`
+}
+
+type GroupList_Options_Of struct {
+	Of *GroupName `protobuf:"bytes,2,opt,name=of,proto3,oneof"`
+}
+
+func (*GroupList_Options_Every) isGroupList_Options_Which() {}
+
+func (*GroupList_Options_Of) isGroupList_Options_Which() {}
+
+type GroupInfo_Consumer struct {
+	state         protoimpl.MessageState   `protogen:"open.v1"`
+	From          string                   `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	User          string                   `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	PerSecond     int32                    `protobuf:"varint,3,opt,name=per_second,json=perSecond,proto3" json:"per_second,omitempty"`
+	Total         int64                    `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	SinceLast     int64                    `protobuf:"varint,5,opt,name=since_last,json=sinceLast,proto3" json:"since_last,omitempty"`
+	Measured      []*GroupInfo_Measurement `protobuf:"bytes,6,rep,name=measured,proto3" json:"measured,omitempty"`
+	Free          int32                    `protobuf:"varint,7,opt,name=free,proto3" json:"free,omitempty"`
+	InFlight      int32                    `protobuf:"varint,8,opt,name=in_flight,json=inFlight,proto3" json:"in_flight,omitempty"`
+	Name          string                   `protobuf:"bytes,9,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupInfo_Consumer) Reset() {
+	*x = GroupInfo_Consumer{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupInfo_Consumer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupInfo_Consumer) ProtoMessage() {}
+
+func (x *GroupInfo_Consumer) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupInfo_Consumer.ProtoReflect.Descriptor instead.
+func (*GroupInfo_Consumer) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{11, 0}
+}
+
+func (x *GroupInfo_Consumer) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *GroupInfo_Consumer) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *GroupInfo_Consumer) GetPerSecond() int32 {
+	if x != nil {
+		return x.PerSecond
+	}
+	return 0
+}
+
+func (x *GroupInfo_Consumer) GetTotal() int64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *GroupInfo_Consumer) GetSinceLast() int64 {
+	if x != nil {
+		return x.SinceLast
+	}
+	return 0
+}
+
+func (x *GroupInfo_Consumer) GetMeasured() []*GroupInfo_Measurement {
+	if x != nil {
+		return x.Measured
+	}
+	return nil
+}
+
+func (x *GroupInfo_Consumer) GetFree() int32 {
+	if x != nil {
+		return x.Free
+	}
+	return 0
+}
+
+func (x *GroupInfo_Consumer) GetInFlight() int32 {
+	if x != nil {
+		return x.InFlight
+	}
+	return 0
+}
+
+func (x *GroupInfo_Consumer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type GroupInfo_Measurement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         int64                  `protobuf:"varint,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupInfo_Measurement) Reset() {
+	*x = GroupInfo_Measurement{}
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupInfo_Measurement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupInfo_Measurement) ProtoMessage() {}
+
+func (x *GroupInfo_Measurement) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_groups_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupInfo_Measurement.ProtoReflect.Descriptor instead.
+func (*GroupInfo_Measurement) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_groups_proto_rawDescGZIP(), []int{11, 1}
+}
+
+func (x *GroupInfo_Measurement) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *GroupInfo_Measurement) GetValue() int64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
 var File_goeventstore_rpc_v1_groups_proto protoreflect.FileDescriptor
 
 const file_goeventstore_rpc_v1_groups_proto_rawDesc = "" +
 	"\n" +
-	" goeventstore/rpc/v1/groups.proto\x12\x13goeventstore.rpc.v1B7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
+	" goeventstore/rpc/v1/groups.proto\x12\x13goeventstore.rpc.v1\x1a goeventstore/rpc/v1/common.proto\"\xfc\x06\n" +
+	"\vGroupChange\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2(.goeventstore.rpc.v1.GroupChange.OptionsR\aoptions\x1a\xaa\x02\n" +
+	"\aOptions\x12>\n" +
+	"\n" +
+	"old_stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\toldStream\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12>\n" +
+	"\bsettings\x18\x03 \x01(\v2\".goeventstore.rpc.v1.GroupSettingsR\bsettings\x12C\n" +
+	"\x06stream\x18\x04 \x01(\v2).goeventstore.rpc.v1.GroupChange.OnStreamH\x00R\x06stream\x12:\n" +
+	"\x03all\x18\x05 \x01(\v2&.goeventstore.rpc.v1.GroupChange.OnAllH\x00R\x03allB\b\n" +
+	"\x06source\x1a\xc9\x01\n" +
+	"\bOnStream\x127\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameR\x06stream\x12\x18\n" +
+	"\x06number\x18\x02 \x01(\x04H\x00R\x06number\x122\n" +
+	"\x05start\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x05start\x12.\n" +
+	"\x03end\x18\x04 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03endB\x06\n" +
+	"\x04from\x1a\xaf\x02\n" +
+	"\x05OnAll\x12;\n" +
+	"\bposition\x18\x01 \x01(\v2\x1d.goeventstore.rpc.v1.PositionH\x00R\bposition\x122\n" +
+	"\x05start\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x05start\x12.\n" +
+	"\x03end\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03end\x125\n" +
+	"\x06filter\x18\x04 \x01(\v2\x1b.goeventstore.rpc.v1.FilterH\x01R\x06filter\x129\n" +
+	"\tno_filter\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\bnoFilterB\x06\n" +
+	"\x04fromB\v\n" +
+	"\tselection\"\xdc\x05\n" +
+	"\rGroupSettings\x12#\n" +
+	"\rresolve_links\x18\x01 \x01(\bR\fresolveLinks\x12\x1d\n" +
+	"\n" +
+	"old_number\x18\x02 \x01(\x04R\toldNumber\x12\x1e\n" +
+	"\n" +
+	"statistics\x18\x03 \x01(\bR\n" +
+	"statistics\x12\x1f\n" +
+	"\vmax_retries\x18\x05 \x01(\x05R\n" +
+	"maxRetries\x12%\n" +
+	"\x0echeckpoint_min\x18\a \x01(\x05R\rcheckpointMin\x12%\n" +
+	"\x0echeckpoint_max\x18\b \x01(\x05R\rcheckpointMax\x12#\n" +
+	"\rmax_consumers\x18\t \x01(\x05R\fmaxConsumers\x12\x1f\n" +
+	"\vlive_buffer\x18\n" +
+	" \x01(\x05R\n" +
+	"liveBuffer\x12\x1d\n" +
+	"\n" +
+	"read_batch\x18\v \x01(\x05R\treadBatch\x12\x16\n" +
+	"\x06buffer\x18\f \x01(\x05R\x06buffer\x12G\n" +
+	"\bstrategy\x18\r \x01(\x0e2+.goeventstore.rpc.v1.GroupSettings.StrategyR\bstrategy\x12%\n" +
+	"\rtimeout_ticks\x18\x04 \x01(\x03H\x00R\ftimeoutTicks\x12\x1f\n" +
+	"\n" +
+	"timeout_ms\x18\x0e \x01(\x05H\x00R\ttimeoutMs\x126\n" +
+	"\x16checkpoint_after_ticks\x18\x06 \x01(\x03H\x01R\x14checkpointAfterTicks\x120\n" +
+	"\x13checkpoint_after_ms\x18\x0f \x01(\x05H\x01R\x11checkpointAfterMs\x12#\n" +
+	"\rstrategy_name\x18\x10 \x01(\tR\fstrategyName\"<\n" +
+	"\bStrategy\x12\x14\n" +
+	"\x10DispatchToSingle\x10\x00\x12\x0e\n" +
+	"\n" +
+	"RoundRobin\x10\x01\x12\n" +
+	"\n" +
+	"\x06Pinned\x10\x02B\t\n" +
+	"\atimeoutB\x12\n" +
+	"\x10checkpoint_after\"\xe8\x01\n" +
+	"\vGroupDelete\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2(.goeventstore.rpc.v1.GroupDelete.OptionsR\aoptions\x1a\x94\x01\n" +
+	"\aOptions\x129\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameH\x00R\x06stream\x12.\n" +
+	"\x03all\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03all\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05groupB\b\n" +
+	"\x06source\"\xb3\x05\n" +
+	"\tGroupRead\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2&.goeventstore.rpc.v1.GroupRead.OptionsH\x00R\aoptions\x126\n" +
+	"\x03ack\x18\x02 \x01(\v2\".goeventstore.rpc.v1.GroupRead.AckH\x00R\x03ack\x129\n" +
+	"\x04nack\x18\x03 \x01(\v2#.goeventstore.rpc.v1.GroupRead.NackH\x00R\x04nack\x1a\xdd\x01\n" +
+	"\aOptions\x129\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameH\x00R\x06stream\x12.\n" +
+	"\x03all\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03all\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
+	"\x06window\x18\x03 \x01(\x05R\x06window\x12/\n" +
+	"\x03ids\x18\x04 \x01(\v2\x1d.goeventstore.rpc.v1.UUIDFormR\x03idsB\b\n" +
+	"\x06source\x1a2\n" +
+	"\x03Ack\x12+\n" +
+	"\x03ids\x18\x02 \x03(\v2\x19.goeventstore.rpc.v1.UUIDR\x03ids\x1a\xcf\x01\n" +
+	"\x04Nack\x12+\n" +
+	"\x03ids\x18\x02 \x03(\v2\x19.goeventstore.rpc.v1.UUIDR\x03ids\x12B\n" +
+	"\x06action\x18\x03 \x01(\x0e2*.goeventstore.rpc.v1.GroupRead.Nack.ActionR\x06action\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\">\n" +
+	"\x06Action\x12\v\n" +
+	"\aUnknown\x10\x00\x12\b\n" +
+	"\x04Park\x10\x01\x12\t\n" +
+	"\x05Retry\x10\x02\x12\b\n" +
+	"\x04Skip\x10\x03\x12\b\n" +
+	"\x04Stop\x10\x04B\t\n" +
+	"\acontent\"\xc7\x01\n" +
+	"\x0eGroupReadReply\x122\n" +
+	"\x05event\x18\x01 \x01(\v2\x1a.goeventstore.rpc.v1.EventH\x00R\x05event\x12V\n" +
+	"\fconfirmation\x18\x02 \x01(\v20.goeventstore.rpc.v1.GroupReadReply.ConfirmationH\x00R\fconfirmation\x1a\x1e\n" +
+	"\fConfirmation\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02idB\t\n" +
+	"\acontent\"\xc5\x02\n" +
+	"\vGroupReplay\x12B\n" +
+	"\aoptions\x18\x01 \x01(\v2(.goeventstore.rpc.v1.GroupReplay.OptionsR\aoptions\x1a\xf1\x01\n" +
+	"\aOptions\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x129\n" +
+	"\x06stream\x18\x02 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameH\x00R\x06stream\x12.\n" +
+	"\x03all\x18\x03 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03all\x12\x19\n" +
+	"\astop_at\x18\x04 \x01(\x03H\x01R\x06stopAt\x127\n" +
+	"\bno_limit\x18\x05 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x01R\anoLimitB\b\n" +
+	"\x06sourceB\a\n" +
+	"\x05limit\"\x96\x01\n" +
+	"\tGroupName\x129\n" +
+	"\x06stream\x18\x01 \x01(\v2\x1f.goeventstore.rpc.v1.StreamNameH\x00R\x06stream\x12.\n" +
+	"\x03all\x18\x02 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x03all\x12\x14\n" +
+	"\x05group\x18\x03 \x01(\tR\x05groupB\b\n" +
+	"\x06source\"H\n" +
+	"\fGroupGetInfo\x128\n" +
+	"\aoptions\x18\x01 \x01(\v2\x1e.goeventstore.rpc.v1.GroupNameR\aoptions\"G\n" +
+	"\x11GroupGetInfoReply\x122\n" +
+	"\x04info\x18\x01 \x01(\v2\x1e.goeventstore.rpc.v1.GroupInfoR\x04info\"\xc7\x01\n" +
+	"\tGroupList\x12@\n" +
+	"\aoptions\x18\x01 \x01(\v2&.goeventstore.rpc.v1.GroupList.OptionsR\aoptions\x1ax\n" +
+	"\aOptions\x122\n" +
+	"\x05every\x18\x01 \x01(\v2\x1a.goeventstore.rpc.v1.EmptyH\x00R\x05every\x120\n" +
+	"\x02of\x18\x02 \x01(\v2\x1e.goeventstore.rpc.v1.GroupNameH\x00R\x02ofB\a\n" +
+	"\x05which\"H\n" +
+	"\x0eGroupListReply\x126\n" +
+	"\x06groups\x18\x01 \x03(\v2\x1e.goeventstore.rpc.v1.GroupInfoR\x06groups\"\xe7\t\n" +
+	"\tGroupInfo\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x16\n" +
+	"\x06status\x18\x03 \x01(\tR\x06status\x12E\n" +
+	"\tconsumers\x18\x04 \x03(\v2'.goeventstore.rpc.v1.GroupInfo.ConsumerR\tconsumers\x12\x1d\n" +
+	"\n" +
+	"per_second\x18\x05 \x01(\x05R\tperSecond\x12\x14\n" +
+	"\x05total\x18\x06 \x01(\x03R\x05total\x12\x1d\n" +
+	"\n" +
+	"since_last\x18\a \x01(\x03R\tsinceLast\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\b \x01(\tR\n" +
+	"checkpoint\x12\x1d\n" +
+	"\n" +
+	"last_known\x18\t \x01(\tR\tlastKnown\x12#\n" +
+	"\rresolve_links\x18\n" +
+	" \x01(\bR\fresolveLinks\x12\x1d\n" +
+	"\n" +
+	"start_from\x18\v \x01(\tR\tstartFrom\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\f \x01(\x05R\ttimeoutMs\x12\x1e\n" +
+	"\n" +
+	"statistics\x18\r \x01(\bR\n" +
+	"statistics\x12\x1f\n" +
+	"\vmax_retries\x18\x0e \x01(\x05R\n" +
+	"maxRetries\x12\x1f\n" +
+	"\vlive_buffer\x18\x0f \x01(\x05R\n" +
+	"liveBuffer\x12\x16\n" +
+	"\x06buffer\x18\x10 \x01(\x05R\x06buffer\x12\x1d\n" +
+	"\n" +
+	"read_batch\x18\x11 \x01(\x05R\treadBatch\x12.\n" +
+	"\x13checkpoint_after_ms\x18\x12 \x01(\x05R\x11checkpointAfterMs\x12%\n" +
+	"\x0echeckpoint_min\x18\x13 \x01(\x05R\rcheckpointMin\x12%\n" +
+	"\x0echeckpoint_max\x18\x14 \x01(\x05R\rcheckpointMax\x12\x1a\n" +
+	"\bbuffered\x18\x15 \x01(\x05R\bbuffered\x12#\n" +
+	"\rbuffered_live\x18\x16 \x01(\x03R\fbufferedLive\x12\x1a\n" +
+	"\bretrying\x18\x17 \x01(\x05R\bretrying\x12\x1b\n" +
+	"\tin_flight\x18\x18 \x01(\x05R\binFlight\x12 \n" +
+	"\voutstanding\x18\x19 \x01(\x05R\voutstanding\x12\x1a\n" +
+	"\bstrategy\x18\x1a \x01(\tR\bstrategy\x12#\n" +
+	"\rmax_consumers\x18\x1b \x01(\x05R\fmaxConsumers\x12\x16\n" +
+	"\x06parked\x18\x1c \x01(\x03R\x06parked\x1a\x93\x02\n" +
+	"\bConsumer\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1d\n" +
+	"\n" +
+	"per_second\x18\x03 \x01(\x05R\tperSecond\x12\x14\n" +
+	"\x05total\x18\x04 \x01(\x03R\x05total\x12\x1d\n" +
+	"\n" +
+	"since_last\x18\x05 \x01(\x03R\tsinceLast\x12F\n" +
+	"\bmeasured\x18\x06 \x03(\v2*.goeventstore.rpc.v1.GroupInfo.MeasurementR\bmeasured\x12\x12\n" +
+	"\x04free\x18\a \x01(\x05R\x04free\x12\x1b\n" +
+	"\tin_flight\x18\b \x01(\x05R\binFlight\x12\x12\n" +
+	"\x04name\x18\t \x01(\tR\x04name\x1a5\n" +
+	"\vMeasurement\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05valueB7Z5github.com/goeventstore/eventstore/internal/rpc/rpcpbb\x06proto3"
 
-var file_goeventstore_rpc_v1_groups_proto_goTypes = []any{}
+var (
+	file_goeventstore_rpc_v1_groups_proto_rawDescOnce sync.Once
+	file_goeventstore_rpc_v1_groups_proto_rawDescData []byte
+)
+
+func file_goeventstore_rpc_v1_groups_proto_rawDescGZIP() []byte {
+	file_goeventstore_rpc_v1_groups_proto_rawDescOnce.Do(func() {
+		file_goeventstore_rpc_v1_groups_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_groups_proto_rawDesc), len(file_goeventstore_rpc_v1_groups_proto_rawDesc)))
+	})
+	return file_goeventstore_rpc_v1_groups_proto_rawDescData
+}
+
+var file_goeventstore_rpc_v1_groups_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_goeventstore_rpc_v1_groups_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_goeventstore_rpc_v1_groups_proto_goTypes = []any{
+	(GroupSettings_Strategy)(0),         // 0: goeventstore.rpc.v1.GroupSettings.Strategy
+	(GroupRead_Nack_Action)(0),          // 1: goeventstore.rpc.v1.GroupRead.Nack.Action
+	(*GroupChange)(nil),                 // 2: goeventstore.rpc.v1.GroupChange
+	(*GroupSettings)(nil),               // 3: goeventstore.rpc.v1.GroupSettings
+	(*GroupDelete)(nil),                 // 4: goeventstore.rpc.v1.GroupDelete
+	(*GroupRead)(nil),                   // 5: goeventstore.rpc.v1.GroupRead
+	(*GroupReadReply)(nil),              // 6: goeventstore.rpc.v1.GroupReadReply
+	(*GroupReplay)(nil),                 // 7: goeventstore.rpc.v1.GroupReplay
+	(*GroupName)(nil),                   // 8: goeventstore.rpc.v1.GroupName
+	(*GroupGetInfo)(nil),                // 9: goeventstore.rpc.v1.GroupGetInfo
+	(*GroupGetInfoReply)(nil),           // 10: goeventstore.rpc.v1.GroupGetInfoReply
+	(*GroupList)(nil),                   // 11: goeventstore.rpc.v1.GroupList
+	(*GroupListReply)(nil),              // 12: goeventstore.rpc.v1.GroupListReply
+	(*GroupInfo)(nil),                   // 13: goeventstore.rpc.v1.GroupInfo
+	(*GroupChange_Options)(nil),         // 14: goeventstore.rpc.v1.GroupChange.Options
+	(*GroupChange_OnStream)(nil),        // 15: goeventstore.rpc.v1.GroupChange.OnStream
+	(*GroupChange_OnAll)(nil),           // 16: goeventstore.rpc.v1.GroupChange.OnAll
+	(*GroupDelete_Options)(nil),         // 17: goeventstore.rpc.v1.GroupDelete.Options
+	(*GroupRead_Options)(nil),           // 18: goeventstore.rpc.v1.GroupRead.Options
+	(*GroupRead_Ack)(nil),               // 19: goeventstore.rpc.v1.GroupRead.Ack
+	(*GroupRead_Nack)(nil),              // 20: goeventstore.rpc.v1.GroupRead.Nack
+	(*GroupReadReply_Confirmation)(nil), // 21: goeventstore.rpc.v1.GroupReadReply.Confirmation
+	(*GroupReplay_Options)(nil),         // 22: goeventstore.rpc.v1.GroupReplay.Options
+	(*GroupList_Options)(nil),           // 23: goeventstore.rpc.v1.GroupList.Options
+	(*GroupInfo_Consumer)(nil),          // 24: goeventstore.rpc.v1.GroupInfo.Consumer
+	(*GroupInfo_Measurement)(nil),       // 25: goeventstore.rpc.v1.GroupInfo.Measurement
+	(*Event)(nil),                       // 26: goeventstore.rpc.v1.Event
+	(*StreamName)(nil),                  // 27: goeventstore.rpc.v1.StreamName
+	(*Empty)(nil),                       // 28: goeventstore.rpc.v1.Empty
+	(*Position)(nil),                    // 29: goeventstore.rpc.v1.Position
+	(*Filter)(nil),                      // 30: goeventstore.rpc.v1.Filter
+	(*UUIDForm)(nil),                    // 31: goeventstore.rpc.v1.UUIDForm
+	(*UUID)(nil),                        // 32: goeventstore.rpc.v1.UUID
+}
 var file_goeventstore_rpc_v1_groups_proto_depIdxs = []int32{
-	0, // [0:0] is the sub-list for method output_type
-	0, // [0:0] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	14, // 0: goeventstore.rpc.v1.GroupChange.options:type_name -> goeventstore.rpc.v1.GroupChange.Options
+	0,  // 1: goeventstore.rpc.v1.GroupSettings.strategy:type_name -> goeventstore.rpc.v1.GroupSettings.Strategy
+	17, // 2: goeventstore.rpc.v1.GroupDelete.options:type_name -> goeventstore.rpc.v1.GroupDelete.Options
+	18, // 3: goeventstore.rpc.v1.GroupRead.options:type_name -> goeventstore.rpc.v1.GroupRead.Options
+	19, // 4: goeventstore.rpc.v1.GroupRead.ack:type_name -> goeventstore.rpc.v1.GroupRead.Ack
+	20, // 5: goeventstore.rpc.v1.GroupRead.nack:type_name -> goeventstore.rpc.v1.GroupRead.Nack
+	26, // 6: goeventstore.rpc.v1.GroupReadReply.event:type_name -> goeventstore.rpc.v1.Event
+	21, // 7: goeventstore.rpc.v1.GroupReadReply.confirmation:type_name -> goeventstore.rpc.v1.GroupReadReply.Confirmation
+	22, // 8: goeventstore.rpc.v1.GroupReplay.options:type_name -> goeventstore.rpc.v1.GroupReplay.Options
+	27, // 9: goeventstore.rpc.v1.GroupName.stream:type_name -> goeventstore.rpc.v1.StreamName
+	28, // 10: goeventstore.rpc.v1.GroupName.all:type_name -> goeventstore.rpc.v1.Empty
+	8,  // 11: goeventstore.rpc.v1.GroupGetInfo.options:type_name -> goeventstore.rpc.v1.GroupName
+	13, // 12: goeventstore.rpc.v1.GroupGetInfoReply.info:type_name -> goeventstore.rpc.v1.GroupInfo
+	23, // 13: goeventstore.rpc.v1.GroupList.options:type_name -> goeventstore.rpc.v1.GroupList.Options
+	13, // 14: goeventstore.rpc.v1.GroupListReply.groups:type_name -> goeventstore.rpc.v1.GroupInfo
+	24, // 15: goeventstore.rpc.v1.GroupInfo.consumers:type_name -> goeventstore.rpc.v1.GroupInfo.Consumer
+	27, // 16: goeventstore.rpc.v1.GroupChange.Options.old_stream:type_name -> goeventstore.rpc.v1.StreamName
+	3,  // 17: goeventstore.rpc.v1.GroupChange.Options.settings:type_name -> goeventstore.rpc.v1.GroupSettings
+	15, // 18: goeventstore.rpc.v1.GroupChange.Options.stream:type_name -> goeventstore.rpc.v1.GroupChange.OnStream
+	16, // 19: goeventstore.rpc.v1.GroupChange.Options.all:type_name -> goeventstore.rpc.v1.GroupChange.OnAll
+	27, // 20: goeventstore.rpc.v1.GroupChange.OnStream.stream:type_name -> goeventstore.rpc.v1.StreamName
+	28, // 21: goeventstore.rpc.v1.GroupChange.OnStream.start:type_name -> goeventstore.rpc.v1.Empty
+	28, // 22: goeventstore.rpc.v1.GroupChange.OnStream.end:type_name -> goeventstore.rpc.v1.Empty
+	29, // 23: goeventstore.rpc.v1.GroupChange.OnAll.position:type_name -> goeventstore.rpc.v1.Position
+	28, // 24: goeventstore.rpc.v1.GroupChange.OnAll.start:type_name -> goeventstore.rpc.v1.Empty
+	28, // 25: goeventstore.rpc.v1.GroupChange.OnAll.end:type_name -> goeventstore.rpc.v1.Empty
+	30, // 26: goeventstore.rpc.v1.GroupChange.OnAll.filter:type_name -> goeventstore.rpc.v1.Filter
+	28, // 27: goeventstore.rpc.v1.GroupChange.OnAll.no_filter:type_name -> goeventstore.rpc.v1.Empty
+	27, // 28: goeventstore.rpc.v1.GroupDelete.Options.stream:type_name -> goeventstore.rpc.v1.StreamName
+	28, // 29: goeventstore.rpc.v1.GroupDelete.Options.all:type_name -> goeventstore.rpc.v1.Empty
+	27, // 30: goeventstore.rpc.v1.GroupRead.Options.stream:type_name -> goeventstore.rpc.v1.StreamName
+	28, // 31: goeventstore.rpc.v1.GroupRead.Options.all:type_name -> goeventstore.rpc.v1.Empty
+	31, // 32: goeventstore.rpc.v1.GroupRead.Options.ids:type_name -> goeventstore.rpc.v1.UUIDForm
+	32, // 33: goeventstore.rpc.v1.GroupRead.Ack.ids:type_name -> goeventstore.rpc.v1.UUID
+	32, // 34: goeventstore.rpc.v1.GroupRead.Nack.ids:type_name -> goeventstore.rpc.v1.UUID
+	1,  // 35: goeventstore.rpc.v1.GroupRead.Nack.action:type_name -> goeventstore.rpc.v1.GroupRead.Nack.Action
+	27, // 36: goeventstore.rpc.v1.GroupReplay.Options.stream:type_name -> goeventstore.rpc.v1.StreamName
+	28, // 37: goeventstore.rpc.v1.GroupReplay.Options.all:type_name -> goeventstore.rpc.v1.Empty
+	28, // 38: goeventstore.rpc.v1.GroupReplay.Options.no_limit:type_name -> goeventstore.rpc.v1.Empty
+	28, // 39: goeventstore.rpc.v1.GroupList.Options.every:type_name -> goeventstore.rpc.v1.Empty
+	8,  // 40: goeventstore.rpc.v1.GroupList.Options.of:type_name -> goeventstore.rpc.v1.GroupName
+	25, // 41: goeventstore.rpc.v1.GroupInfo.Consumer.measured:type_name -> goeventstore.rpc.v1.GroupInfo.Measurement
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_goeventstore_rpc_v1_groups_proto_init() }
@@ -42,18 +2569,74 @@ func file_goeventstore_rpc_v1_groups_proto_init() {
 	if File_goeventstore_rpc_v1_groups_proto != nil {
 		return
 	}
+	file_goeventstore_rpc_v1_common_proto_init()
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[1].OneofWrappers = []any{
+		(*GroupSettings_TimeoutTicks)(nil),
+		(*GroupSettings_TimeoutMs)(nil),
+		(*GroupSettings_CheckpointAfterTicks)(nil),
+		(*GroupSettings_CheckpointAfterMs)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[3].OneofWrappers = []any{
+		(*GroupRead_Options_)(nil),
+		(*GroupRead_Ack_)(nil),
+		(*GroupRead_Nack_)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[4].OneofWrappers = []any{
+		(*GroupReadReply_Event)(nil),
+		(*GroupReadReply_Confirmation_)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[6].OneofWrappers = []any{
+		(*GroupName_Stream)(nil),
+		(*GroupName_All)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[12].OneofWrappers = []any{
+		(*GroupChange_Options_Stream)(nil),
+		(*GroupChange_Options_All)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[13].OneofWrappers = []any{
+		(*GroupChange_OnStream_Number)(nil),
+		(*GroupChange_OnStream_Start)(nil),
+		(*GroupChange_OnStream_End)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[14].OneofWrappers = []any{
+		(*GroupChange_OnAll_Position)(nil),
+		(*GroupChange_OnAll_Start)(nil),
+		(*GroupChange_OnAll_End)(nil),
+		(*GroupChange_OnAll_Filter)(nil),
+		(*GroupChange_OnAll_NoFilter)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[15].OneofWrappers = []any{
+		(*GroupDelete_Options_Stream)(nil),
+		(*GroupDelete_Options_All)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[16].OneofWrappers = []any{
+		(*GroupRead_Options_Stream)(nil),
+		(*GroupRead_Options_All)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[20].OneofWrappers = []any{
+		(*GroupReplay_Options_Stream)(nil),
+		(*GroupReplay_Options_All)(nil),
+		(*GroupReplay_Options_StopAt)(nil),
+		(*GroupReplay_Options_NoLimit)(nil),
+	}
+	file_goeventstore_rpc_v1_groups_proto_msgTypes[21].OneofWrappers = []any{
+		(*GroupList_Options_Every)(nil),
+		(*GroupList_Options_Of)(nil),
+	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_groups_proto_rawDesc), len(file_goeventstore_rpc_v1_groups_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   0,
+			NumEnums:      2,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_goeventstore_rpc_v1_groups_proto_goTypes,
 		DependencyIndexes: file_goeventstore_rpc_v1_groups_proto_depIdxs,
+		EnumInfos:         file_goeventstore_rpc_v1_groups_proto_enumTypes,
+		MessageInfos:      file_goeventstore_rpc_v1_groups_proto_msgTypes,
 	}.Build()
 	File_goeventstore_rpc_v1_groups_proto = out.File
 	file_goeventstore_rpc_v1_groups_proto_goTypes = nil

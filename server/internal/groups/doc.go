@@ -35,4 +35,6 @@
 //
 // The checkpoint is one less than the lowest number that is not finished, or the highest number that was sent. Replayed
 // messages do not count for it.
+//
+// A group on $all has the same states and messages. log.go says how it numbers the events of the log.
 package groups

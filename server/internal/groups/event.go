@@ -12,12 +12,18 @@ import (
 type Event struct {
 	Record   *store.Record // the original event, which acks name; it may be a link
 	Target   *store.Record // the target of the link, nil if there is none
+	Place    *Place        // nil unless a group on $all has read it from the log
 	Followed bool          // Record is a link, and was resolved
 	Replayed bool          // it comes from the parked stream
 }
 
-// Number returns the number of the event in the stream that it was read from.
-func (e *Event) Number() int64 { return e.Record.Number }
+// Number returns the number of the event in the stream that it was read from, or the number of its Place.
+func (e *Event) Number() int64 {
+	if e.Place != nil {
+		return e.Place.Number
+	}
+	return e.Record.Number
+}
 
 // Subject returns the target of a link, or the event itself.
 func (e *Event) Subject() *store.Record {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // ID is the correlation id of a consumer.
@@ -18,7 +20,8 @@ type Outputs interface {
 	// Park writes a message to the parked stream. Group.Parked has to be called with the result.
 	Park(m *Message)
 	// Checkpoint writes a checkpoint. Group.CheckpointWritten has to be called at the end. There is one at a time.
-	Checkpoint(number int64)
+	// A group on $all stores the position, and any other group the number.
+	Checkpoint(number int64, at store.Position)
 	// Replayed hides the parked messages before a number, because they were replayed.
 	Replayed(before int64)
 }
@@ -35,6 +38,8 @@ type Consumer struct {
 	ID       ID
 	User     string // "" for an anonymous user
 	From     string // its address
+	Name     string // the name that a gRPC client has given its connection
+	GRPC     bool   // the newest Rules apply to its messages in each dialect
 	Window   int    // how many messages it may have at once
 	Receiver Receiver
 
@@ -81,6 +86,17 @@ type Rules struct {
 	ReplaysLast bool
 }
 
+// newestRules are the rules of the versions that have groups on $all.
+var newestRules = Rules{FreeSlots: true, ZeroTimeout: true, KeepCounts: true, ReplaysLast: true}
+
+// rulesFor returns the rules for the messages of a consumer, which may be nil.
+func (g *Group) rulesFor(c *Consumer) Rules {
+	if c != nil && c.GRPC {
+		return newestRules
+	}
+	return g.Rules
+}
+
 // Group is the state machine of a group. Its methods are the inputs. They must not be called at the same time.
 type Group struct {
 	Rules Rules // set before the group is used
@@ -89,6 +105,8 @@ type Group struct {
 	out      Outputs
 	now      func() time.Time
 	strategy strategy
+	log      *logState // nil unless the group is on $all
+	closed   bool
 
 	consumers []*Consumer // in the order in which they connected
 	free      int         // free slots of all consumers
@@ -276,13 +294,14 @@ func (g *Group) remove(gone []*Consumer, unsubscribed bool) {
 		return cmp.Or(cmp.Compare(a.Number(), b.Number()), cmp.Compare(b2i(a.Replayed), b2i(b.Replayed)), a.sent.Compare(b.sent))
 	})
 	for _, m := range lost {
+		rules := g.rulesFor(m.consumer)
 		m.consumer.slotsInUse--
 		m.consumer = nil
 		if m.parking {
 			continue
 		}
 		switch {
-		case !g.Rules.KeepCounts:
+		case !rules.KeepCounts:
 			g.retry(m, 1) // version 4.1 forgets the number of retries
 		case unsubscribed:
 			g.retry(m, m.Retries+1) // even if it was the last one
@@ -306,7 +325,7 @@ func (g *Group) Close() {
 		c.Receiver.Drop()
 	}
 	g.consumers, g.free = nil, 0
-	g.reading, g.replaying, g.live = false, false, true
+	g.reading, g.replaying, g.live, g.closed = false, false, true, true
 }
 
 // Unfinished returns the replayed messages that are not finished. They are not in the parked stream any more, so a
@@ -374,7 +393,7 @@ func (g *Group) finish(m *Message, of ID) {
 
 // releaseTo frees the slot of a message if it belongs to this consumer, or if the rules allow it for any consumer.
 func (g *Group) releaseTo(m *Message, of ID) {
-	if m.consumer != nil && (m.consumer.ID == of || g.Rules.FreeSlots) {
+	if m.consumer != nil && (m.consumer.ID == of || g.rulesFor(m.consumer).FreeSlots) {
 		g.release(m)
 	}
 }
@@ -459,7 +478,7 @@ func (g *Group) push() {
 }
 
 func (g *Group) send(it *item) outcome {
-	if g.free <= 0 || g.table.size >= maxInFlight {
+	if g.free <= 0 || g.table.size >= MaxInFlight {
 		return noRoom
 	}
 	c := g.strategy.choose(&it.Event)
@@ -482,7 +501,7 @@ func (g *Group) start(it *item, c *Consumer) *Message {
 	}
 	m.Retries, m.consumer = it.retries, c
 	timeout := milliseconds(g.settings.MessageTimeout)
-	if timeout == 0 && g.Rules.ZeroTimeout {
+	if timeout == 0 && g.rulesFor(c).ZeroTimeout {
 		timeout = 1 // the shortest time
 	}
 	g.table.add(m, timeout, g.now())
@@ -497,7 +516,7 @@ func (g *Group) start(it *item, c *Consumer) *Message {
 // more than bytes together, but at least one if any is waiting.
 func (g *Group) Take(n, bytes int) (taken []Taken) {
 	take := func(it *item) outcome {
-		if len(taken) == n || g.table.size >= maxInFlight {
+		if len(taken) == n || g.table.size >= MaxInFlight {
 			return noRoom
 		}
 		if bytes -= it.size(); bytes < 0 && len(taken) > 0 {
@@ -552,8 +571,8 @@ func (g *Group) Resume(events []Event) {
 
 // checkpointIfDue writes a checkpoint if it is due.
 func (g *Group) checkpointIfDue(tick bool) {
-	number := g.finishedUpTo()
-	if number == -1 || g.writing {
+	number, at := g.finishedUpTo()
+	if number == -1 || g.writing || g.closed {
 		return
 	}
 	s, now := &g.settings, g.now()
@@ -566,11 +585,18 @@ func (g *Group) checkpointIfDue(tick bool) {
 		return
 	}
 	g.checkpointAt, g.checkpoint, g.writing = now, number, true
-	g.out.Checkpoint(number)
+	if g.log != nil {
+		g.log.checkpoint = at
+	}
+	g.out.Checkpoint(number, at)
 }
 
-// finishedUpTo returns the highest number up to which all messages are finished, -1 if there is none.
-func (g *Group) finishedUpTo() int64 {
+// finishedUpTo returns the highest number up to which all messages are finished, -1 if there is none. Only a group on
+// $all knows its position.
+func (g *Group) finishedUpTo() (int64, store.Position) {
+	if g.log != nil {
+		return g.finishedInLog()
+	}
 	lowest := int64(math.MaxInt64)
 	found := false
 	see := func(number int64) { lowest, found = min(lowest, number), true }
@@ -581,9 +607,9 @@ func (g *Group) finishedUpTo() int64 {
 		see(g.buffer.at(0).Number())
 	}
 	if !found {
-		return g.lastSent
+		return g.lastSent, NoPosition
 	}
-	return lowest - 1
+	return lowest - 1, NoPosition
 }
 
 // CheckpointWritten says that the last checkpoint was written or has failed.

@@ -94,7 +94,7 @@ func (w *world) Park(m *Message) {
 	w.parking = append(w.parking, m)
 }
 
-func (w *world) Checkpoint(number int64) {
+func (w *world) Checkpoint(number int64, _ store.Position) {
 	w.checkpoint, w.writing = number, true
 	w.checkpoints = append(w.checkpoints, number)
 }

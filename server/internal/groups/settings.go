@@ -2,6 +2,7 @@ package groups
 
 import (
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -24,6 +25,20 @@ type Settings struct {
 	CheckpointMax   int32  `json:"maxCheckPointCount,omitempty"`
 	MaxConsumers    int32  `json:"maxSubscriberCount,omitempty"` // 0 for any number
 	Strategy        string `json:"namedConsumerStrategy,omitempty"`
+
+	Log  *LogSettings `json:"log,omitempty"` // nil unless the group is on $all
+	GRPC bool         `json:"-"`             // they come from a gRPC call, so each dialect checks them as the newest one does
+}
+
+// StartText returns the event number or the position at which the group begins.
+func (s *Settings) StartText() string {
+	switch {
+	case s.Log == nil:
+		return strconv.FormatInt(s.StartFrom, 10)
+	case s.Log.FromEnd:
+		return NoPosition.String()
+	}
+	return s.Log.Start.String()
 }
 
 // The names of the strategies.
@@ -52,7 +67,7 @@ func (s *Settings) Check() string {
 // Limits for the memory of a group. Larger settings are accepted, but do not raise them.
 const (
 	maxBuffer    = 100_000 // events in the buffer, and as many live ones beside it
-	maxInFlight  = 100_000 // outstanding messages
+	MaxInFlight  = 100_000 // outstanding messages
 	maxConsumers = 1000
 	maxReplayed  = 10_000 // retrying messages before a replay waits
 )

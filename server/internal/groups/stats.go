@@ -2,8 +2,11 @@ package groups
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // Stats are the statistics of a group.
@@ -20,11 +23,15 @@ type Stats struct {
 	Retrying   int
 	InFlight   int // outstanding messages
 	Consumers  []ConsumerStats
+
+	// Checkpoint and LastKnown as texts, "" if there is none. A group on $all has positions here, and -1 above.
+	CheckpointText, LastKnownText string
 }
 
 // ConsumerStats are the statistics of a consumer.
 type ConsumerStats struct {
 	From, User       string // User is "" for an anonymous user
+	Name             string
 	PerSecond        int
 	Total, SinceLast int64
 	Free, InFlight   int
@@ -52,17 +59,43 @@ func (g *Group) Stats() Stats {
 		Checkpoint: g.checkpoint, LastKnown: g.lastKnown, Buffered: g.buffer.len(), Aside: g.aside.n,
 		Retrying: g.retrying.len(), InFlight: g.table.size,
 	}
+	s.CheckpointText, s.LastKnownText = numberText(s.Checkpoint), numberText(s.LastKnown)
+	if g.log != nil {
+		s.Checkpoint, s.CheckpointText, s.LastKnownText = -1, positionText(g.log.checkpoint), positionText(g.log.lastKnown)
+	}
 	s.PerSecond = perSecond(s.SinceLast)
 	g.lastStats, g.lastTotal = now, g.total
 	for _, c := range g.consumers {
 		since := c.total - c.lastTotal
 		c.lastTotal = c.total
 		s.Consumers = append(s.Consumers, ConsumerStats{
-			From: c.From, User: c.User, PerSecond: perSecond(since), Total: c.total, SinceLast: since,
+			From: c.From, User: c.User, Name: c.Name, PerSecond: perSecond(since), Total: c.total, SinceLast: since,
 			Free: c.free(), InFlight: c.slotsInUse, Measured: c.latencies.measurements(),
 		})
 	}
 	return s
+}
+
+// SlotsInUse returns how many messages the consumers have.
+func (s *Stats) SlotsInUse() (n int) {
+	for i := range s.Consumers {
+		n += s.Consumers[i].InFlight
+	}
+	return n
+}
+
+func numberText(number int64) string {
+	if number < 0 {
+		return ""
+	}
+	return strconv.FormatInt(number, 10)
+}
+
+func positionText(p store.Position) string {
+	if p == NoPosition {
+		return ""
+	}
+	return p.String()
 }
 
 func (g *Group) status() string {

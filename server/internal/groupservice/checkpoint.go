@@ -6,13 +6,14 @@ import (
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // typeGroupCheckpoint is the type of the events with checkpoints.
 const typeGroupCheckpoint = "SubscriptionCheckpoint"
 
-// lastCheckpoint returns the checkpoint of a group, nil if it has none.
-func (s *Service) lastCheckpoint(g *group) (*int64, error) {
+// lastCheckpoint returns the data of the checkpoint of a group, nil if it has none.
+func (s *Service) lastCheckpoint(g *group) ([]byte, error) {
 	if s.deleting[g.key] > 0 {
 		return nil, nil
 	}
@@ -20,7 +21,7 @@ func (s *Service) lastCheckpoint(g *group) (*int64, error) {
 	if err != nil || event == nil || event.Type != typeGroupCheckpoint {
 		return nil, err
 	}
-	return parseCheckpoint(core.EventData(event.Encoded)), nil
+	return core.EventData(event.Encoded), nil
 }
 
 // parseCheckpoint reads a number, or a text with a number, which versions from 21.10 on write. It returns nil for an
@@ -34,9 +35,11 @@ func parseCheckpoint(data []byte) *int64 {
 }
 
 // Checkpoint implements groups.Outputs.
-func (g *group) Checkpoint(number int64) {
+func (g *group) Checkpoint(number int64, at store.Position) {
 	data := strconv.AppendInt(nil, number, 10)
-	if g.service.node.Dialect.Generation >= core.Generation2110 {
+	if g.Settings().Log != nil {
+		data = strconv.AppendQuote(nil, at.String())
+	} else if g.service.node.Dialect.Generation >= core.Generation2110 {
 		data = strconv.AppendQuote(nil, string(data))
 	}
 	e := core.JSONEvent(typeGroupCheckpoint, data)

@@ -1,14 +1,11 @@
 package groupservice
 
 import (
-	"encoding/json"
-	"strconv"
-	"time"
+	"cmp"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -57,19 +54,10 @@ const (
 	textNotKept      = "The groups could not be stored: "
 )
 
-// The stream that stores the groups, and what is in it.
-const (
-	groupsStream   = "$persistentSubscriptionConfig"
-	groupsMetadata = `{"$maxCount":2}`
-	typeGroups     = "PersistentConfig1"
-	typeGroups2310 = "$PersistentConfig" // from 23.10 on
-	groupsVersion  = "2"
-)
-
 func noSuchGroup(name string) string { return "Group '" + name + "' does not exist." }
 
-// mayManage reports whether a user may create, update, delete and replay groups.
-func (s *Service) mayManage(u *access.User) bool {
+// MayManage reports whether a user may create, update, delete and replay groups.
+func (s *Service) MayManage(u *access.User) bool {
 	if s.node.Dialect.Generation >= core.Generation50 {
 		return u.IsOperator()
 	}
@@ -84,9 +72,12 @@ func (s *Service) deny(done Done, text string) {
 	done(AccessDenied, text)
 }
 
-// checkStream returns the text that refuses a stream which cannot have groups, "" for the others.
-func (s *Service) checkStream(stream string) string {
+// checkStream returns the text that refuses a stream which cannot have groups, "" for the others. onLog says that
+// the request may mean a group on $all, which only those of gRPC can.
+func (s *Service) checkStream(stream string, onLog bool) string {
 	switch {
+	case onLog:
+		return ""
 	case stream == access.AllStreams && s.node.Dialect.Generation >= core.Generation2310:
 		return textOnlyGRPC
 	case stream == "" || stream == access.AllStreams:
@@ -100,11 +91,17 @@ func (s *Service) checkStream(stream string) string {
 // groups are not checked so strictly. To a read batch that is not smaller than the buffer, 20.10 never replies; here it
 // is refused.
 func (s *Service) checkSettings(settings *groups.Settings) string {
-	switch g := s.node.Dialect.Generation; {
+	g := s.node.Dialect.Generation
+	if settings.GRPC {
+		g = core.Generation2310
+	}
+	switch {
 	case g >= core.Generation2110 && settings.StartFrom < -1:
 		return textBadStart
 	case g >= core.Generation20 && settings.ReadBatch >= settings.Buffer:
 		return textBadBatch
+	case settings.Log != nil:
+		return cmp.Or(s.checkLogSettings(settings), settings.Check())
 	default:
 		return settings.Check()
 	}
@@ -112,18 +109,18 @@ func (s *Service) checkSettings(settings *groups.Settings) string {
 
 // Create creates a group.
 func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
-	if !s.mayManage(u) {
+	if !s.MayManage(u) {
 		s.deny(done, textCreateDenied)
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	badStream := s.checkStream(settings.Stream)
+	badStream := s.checkStream(settings.Stream, settings.Log != nil)
 	switch wrong := s.checkSettings(settings); {
-	case s.byKey[Key(settings.Stream, settings.Group)] != nil:
-		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
 	case badStream != "":
 		done(Failed, badStream)
+	case s.byKey[Key(settings.Stream, settings.Group)] != nil:
+		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
 	case !groups.KnownStrategy(settings.Strategy):
 		done(Failed, "Consumer strategy "+settings.Strategy+" does not exist.")
 	case wrong != "":
@@ -135,20 +132,21 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	}
 }
 
-// Update replaces a group by one with other settings. It continues from the last checkpoint.
+// Update replaces a group by one with other settings. It continues from the last checkpoint. A group on $all
+// keeps its filter.
 func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
-	if !s.mayManage(u) {
+	if !s.MayManage(u) {
 		s.deny(done, textUpdateDenied)
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.find(settings.Stream, settings.Group)
-	badStream := s.checkStream(settings.Stream)
+	badStream := s.checkStream(settings.Stream, settings.Log != nil)
 	switch wrong := s.checkSettings(settings); {
 	case badStream != "" && s.node.Dialect.Generation >= core.Generation2110:
 		done(Failed, badStream)
-	case g == nil:
+	case g == nil, badStream != "":
 		done(DoesNotExist, noSuchGroup(settings.Group))
 	case !groups.KnownStrategy(settings.Strategy):
 		done(Failed, "Consumer strategy "+settings.Strategy+" does not exist.")
@@ -161,6 +159,14 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 
 // replace creates a group in the place of old, which may be nil.
 func (s *Service) replace(u *access.User, old *group, settings *groups.Settings, done Done) {
+	if l := settings.Log; l != nil {
+		if l.FromEnd { // the position is stored, so that a restart before the first checkpoint loses no event
+			l.Start = store.Position{Commit: s.node.View().At + 1}
+		}
+		if old != nil {
+			l.Filter = old.Settings().Log.Filter
+		}
+	}
 	var unfinished []groups.Event
 	if old != nil {
 		unfinished = old.Unfinished()
@@ -172,24 +178,34 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 		return
 	}
 	g.Resume(unfinished)
-	s.readForGroup(g)
-	s.storeConfig(u, done)
+	s.storeConfig(u, settings.Log != nil, done)
+	s.readForGroup(g) // it may write a checkpoint, which must not be stored without its group
 }
 
-// Delete deletes a group, its checkpoint and its parked messages.
+// Delete deletes a group on a stream, its checkpoint and its parked messages.
 func (s *Service) Delete(u *access.User, stream, name string, done Done) {
-	if !s.mayManage(u) {
+	s.delete(u, stream, name, false, done)
+}
+
+// DeleteOnLog is Delete for a group on $all.
+func (s *Service) DeleteOnLog(u *access.User, name string, done Done) {
+	s.delete(u, access.AllStreams, name, true, done)
+}
+
+func (s *Service) delete(u *access.User, stream, name string, onLog bool, done Done) {
+	if !s.MayManage(u) {
 		s.deny(done, textCreateDenied)
 		return
 	}
-	if bad := s.checkStream(stream); bad != "" && s.node.Dialect.Generation >= core.Generation2110 {
+	bad := s.checkStream(stream, onLog)
+	if bad != "" && s.node.Dialect.Generation >= core.Generation2110 {
 		done(Failed, bad)
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.find(stream, name)
-	if g == nil {
+	if g == nil || bad != "" {
 		done(DoesNotExist, noSuchGroup(name))
 		return
 	}
@@ -203,91 +219,5 @@ func (s *Service) Delete(u *access.User, stream, name string, done Done) {
 		})
 	})
 	s.node.DeleteAsync(g.parked, core.ExpectAny, func(*messages.AppendCompleted) {})
-	s.storeConfig(u, done)
-}
-
-// storedConfig is the data of the event with all groups.
-type storedConfig struct {
-	Version   string            `json:"version"`
-	Updated   string            `json:"updated"`
-	UpdatedBy string            `json:"updatedBy,omitempty"`
-	Entries   []groups.Settings `json:"entries"`
-}
-
-// storeConfig writes the event with all groups.
-func (s *Service) storeConfig(u *access.User, done Done) {
-	kept := storedConfig{Version: groupsVersion, Updated: jsonTime(s.node.Now()), Entries: []groups.Settings{}}
-	if u != nil {
-		kept.UpdatedBy = u.Login
-	}
-	for _, g := range s.entries {
-		entry := *g.Settings()
-		if s.node.Dialect.Generation >= core.Generation2110 {
-			entry.StartPosition, entry.StartFrom = strconv.FormatInt(entry.StartFrom, 10), 0
-		}
-		kept.Entries = append(kept.Entries, entry)
-	}
-	eventType := typeGroups
-	if s.node.Dialect.Generation >= core.Generation2310 {
-		eventType = typeGroups2310
-	}
-	bounded := s.node.Dialect.Generation > core.Generation394 // older versions keep all of these events
-	if bounded && !s.configStored && !s.exists(groupsStream) {
-		metadata := core.JSONEvent(core.TypeMetadata, []byte(groupsMetadata))
-		s.node.WriteAsync(store.MetastreamPrefix+groupsStream, core.ExpectAny, metadata, func(*messages.AppendCompleted) {})
-	}
-	s.configStored = true
-	s.node.WriteAsync(groupsStream, core.ExpectAny, core.JSONEvent(eventType, dotnet.EncodeIndented(&kept)), func(a *messages.AppendCompleted) {
-		if a.Result != messages.Success {
-			done(Failed, textNotKept+a.Message)
-			return
-		}
-		done(Success, "")
-	})
-}
-
-// exists reports whether a stream has events.
-func (s *Service) exists(stream string) bool {
-	info, err := s.node.View().Info(stream)
-	return s.succeeded(err) && info.Exists()
-}
-
-// jsonTime formats a time like a real server.
-func jsonTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.9999999+00:00") }
-
-// Load creates the groups that are stored in the log. Nobody may use the service yet.
-func (s *Service) Load() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, event, err := s.node.View().Event(groupsStream, -1)
-	if err != nil || event == nil {
-		return err
-	}
-	s.configStored = true
-	var kept storedConfig
-	if err := json.Unmarshal(core.EventData(event.Encoded), &kept); err != nil {
-		return err
-	}
-	for i := range kept.Entries {
-		settings := &kept.Entries[i]
-		if from, err := strconv.ParseInt(settings.StartPosition, 10, 64); err == nil {
-			settings.StartFrom = from
-		}
-		settings.StartPosition = ""
-		if settings.Strategy == "" { // written by an older version
-			settings.Strategy = groups.DispatchToSingle
-			if settings.RoundRobin {
-				settings.Strategy = groups.RoundRobin
-			}
-		}
-		if !groups.KnownStrategy(settings.Strategy) || settings.Check() != "" || s.byKey[Key(settings.Stream, settings.Group)] != nil {
-			continue
-		}
-		g, err := s.add(settings)
-		if err != nil {
-			return err
-		}
-		s.readForGroup(g)
-	}
-	return nil
+	s.storeConfig(u, onLog, done)
 }

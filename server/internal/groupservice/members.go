@@ -38,7 +38,7 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	g, others := s.find(stream, name), s.bySession[m.Session]
 	id := messages.ID(m.ID)
 	switch {
-	case g == nil:
+	case g == nil, g.Settings().Log != nil && !m.GRPC:
 		return NoGroup, nil
 	case g.Full(), others != nil && others.Len() >= maxConsumers:
 		return GroupFull, nil
@@ -71,6 +71,15 @@ func (s *Service) Unsubscribe(id messages.ID) {
 		m.group.Unsubscribe(&m.Consumer)
 		s.readForGroup(m.group)
 	}
+}
+
+// UnsubscribeLater removes a consumer soon. A Receiver may call it.
+func (m *Member) UnsubscribeLater() {
+	g := m.group
+	g.service.runLater(func() {
+		g.Unsubscribe(&m.Consumer)
+		g.service.readForGroup(g)
+	})
 }
 
 // DisconnectSession removes the consumers of a session that has ended.

@@ -33,7 +33,7 @@ func (g *group) Park(m *groups.Message) {
 	} else {
 		e.Data = []byte(strconv.FormatInt(subject.Number, 10) + "@" + subject.Stream)
 	}
-	e.Metadata = dotnet.EncodeIndented(&parkedMessage{Added: jsonTime(s.node.Now()), Reason: m.Reason(), Number: m.Number()})
+	e.Metadata = dotnet.EncodeIndented(&parkedMessage{Added: jsonTime(s.node.Now()), Reason: m.Reason(), Number: m.Record.Number})
 	s.node.WriteAsync(g.parked, core.ExpectAny, e, func(a *messages.AppendCompleted) {
 		written := a.Result == messages.Success
 		s.runLater(func() {
@@ -52,7 +52,7 @@ func (g *group) Replayed(before int64) {
 // Replay sends the parked messages of a group again: those before the number stopAt in the parked stream, or all if
 // stopAt is negative.
 func (s *Service) Replay(u *access.User, stream, name string, stopAt int64) (Result, string) {
-	if !s.mayManage(u) {
+	if !s.MayManage(u) {
 		return AccessDenied, textReplayDenied
 	}
 	s.mu.Lock()

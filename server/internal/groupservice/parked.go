@@ -1,8 +1,15 @@
 package groupservice
 
+// The names of the streams of a group have its key between these.
+const (
+	streamPrefix     = "$persistentsubscription-"
+	parkedSuffix     = "-parked"
+	checkpointSuffix = "-checkpoint"
+)
+
 // ParkedStream returns the name of the stream with the parked messages of a group.
 func ParkedStream(stream, name string) string {
-	return "$persistentsubscription-" + Key(stream, name) + "-parked"
+	return streamPrefix + Key(stream, name) + parkedSuffix
 }
 
 // ParkedCount returns how many messages of a group are parked.

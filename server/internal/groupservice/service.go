@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -24,8 +25,9 @@ import (
 // One lock guards all groups. It is held while a group decides and while pages are read, but never while somebody waits
 // for a client or for the writer. The goroutine of Run passes on what the writer has committed, and the time.
 type Service struct {
-	node  *core.Node
-	count atomic.Int64 // the number of groups; without any, most calls return at once
+	node    *core.Node
+	count   atomic.Int64 // the number of groups; without any, most calls return at once
+	running atomic.Bool  // between Load and EndAll
 
 	// wake tells the goroutine of Run that there is something new. Senders do not block, and nobody closes it.
 	wake chan struct{}
@@ -38,7 +40,7 @@ type Service struct {
 	bySession    map[any]*list.List // of *Member
 	entries      []*group           // in the order of the stored configuration
 	deleting     map[string]int     // deletes of checkpoints, by group, that are not committed yet
-	configStored bool               // the event with the groups was written, or will be
+	configStored map[string]bool    // by stream: an event with groups was written, or will be
 	unfinished   []*group           // groups with more pages to read
 }
 
@@ -50,11 +52,11 @@ type news struct {
 	done    []func() // functions to call with the lock of the service
 }
 
-// topic is a stream with groups.
+// topic is a stream with groups, or $all.
 type topic struct {
 	stream string
 	groups []*group
-	next   int64 // the number of the next event for the groups, noNext after a tombstone
+	next   int64 // the number of the next event for the groups, noNext after a tombstone and for $all
 	marked bool  // it is in news.written; the lock of news guards it
 }
 
@@ -64,7 +66,9 @@ type group struct {
 	service            *Service
 	topic              *topic
 	key                string
-	parked, checkpoint string // the names of its streams
+	parked, checkpoint string                   // the names of its streams
+	picks              func(*store.Record) bool // the filter of a group on $all
+	queued             bool                     // it waits for its turn to read more pages
 }
 
 // noNext is the next event of a deleted stream.
@@ -84,7 +88,7 @@ func New(n *core.Node) *Service {
 		news:  news{watched: make(map[string]*topic)},
 		byKey: make(map[string]*group), topics: make(map[string]*topic),
 		byID: make(map[messages.ID][]*Member), bySession: make(map[any]*list.List),
-		deleting: make(map[string]int),
+		deleting: make(map[string]int), configStored: make(map[string]bool),
 	}
 	return s
 }
@@ -123,11 +127,17 @@ func (s *Service) Committed(streams []string) {
 	}
 	s.news.mu.Lock()
 	some := false
-	for _, stream := range streams {
+	mark := func(stream string) {
 		if t := s.news.watched[stream]; t != nil && !t.marked {
 			t.marked, some = true, true
 			s.news.written = append(s.news.written, t)
 		}
+	}
+	for _, stream := range streams {
+		mark(stream)
+	}
+	if len(streams) > 0 {
+		mark(access.AllStreams)
 	}
 	s.news.mu.Unlock()
 	if some {
@@ -155,18 +165,37 @@ func (s *Service) deliverNews() {
 	s.news.mu.Unlock()
 
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	for _, do := range done {
 		do()
 	}
 	v := s.node.View()
 	for _, t := range written {
 		s.deliverNewEvents(t, v)
+		if t.stream == access.AllStreams {
+			for _, g := range t.groups {
+				g.Grown()
+				s.readLater(g)
+			}
+		}
 	}
 	hungry := s.unfinished
 	s.unfinished = nil
-	for _, g := range hungry {
+	s.mu.Unlock()
+
+	for _, g := range hungry { // clients get the lock between two groups
+		s.mu.Lock()
+		g.queued = false
 		s.readForGroup(g)
+		s.mu.Unlock()
+	}
+}
+
+// readLater lets the goroutine of Run read the pages that a group wants.
+func (s *Service) readLater(g *group) {
+	if _, wants := g.Wants(); wants && !g.queued {
+		g.queued = true
+		s.unfinished = append(s.unfinished, g)
+		core.Signal(s.wake)
 	}
 }
 
@@ -175,7 +204,9 @@ func (s *Service) tick() {
 	defer s.mu.Unlock()
 	for _, g := range s.entries {
 		g.Tick()
-		s.readForGroup(g)
+		if !g.queued {
+			s.readForGroup(g)
+		}
 	}
 }
 
@@ -214,6 +245,12 @@ func (s *Service) readForGroup(g *group) {
 			return
 		}
 		v := s.node.View()
+		if g.Settings().Log != nil && !r.Parked {
+			if !s.succeeded(g.readLogPage(v, r.Count)) {
+				return
+			}
+			continue
+		}
 		// The group gets all new events before the page is read, so that it can tell which events of the page it has
 		// already.
 		s.deliverNewEvents(g.topic, v)
@@ -231,8 +268,7 @@ func (s *Service) readForGroup(g *group) {
 			g.Page(events, next, end)
 		}
 	}
-	s.unfinished = append(s.unfinished, g)
-	core.Signal(s.wake)
+	s.readLater(g)
 }
 
 // succeeded logs an error of the store, and returns true if there is none.
@@ -270,6 +306,10 @@ func eventOf(v core.View, r *store.Record, follow bool) groups.Event {
 	return e
 }
 
+// Running reports whether the service has loaded the stored groups, and not ended them. A node is the leader a moment
+// before it has loaded them.
+func (s *Service) Running() bool { return s.running.Load() }
+
 // Count returns the number of groups.
 func (s *Service) Count() int { return int(s.count.Load()) }
 
@@ -291,7 +331,14 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 	key := Key(settings.Stream, settings.Group)
 	g := &group{
 		service: s, key: key,
-		parked: ParkedStream(settings.Stream, settings.Group), checkpoint: "$persistentsubscription-" + key + "-checkpoint",
+		parked: ParkedStream(settings.Stream, settings.Group), checkpoint: streamPrefix + key + checkpointSuffix,
+	}
+	checkpoint, err := s.lastCheckpoint(g)
+	if err == nil && settings.Log != nil {
+		g.picks, err = CompileFilter(settings.Log.Filter)
+	}
+	if err != nil {
+		return nil, err
 	}
 	t := s.topics[settings.Stream]
 	if t == nil {
@@ -304,19 +351,19 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 			s.unwatchStream(t)
 			return nil, err
 		}
-		if !head.Tombstoned {
+		if !head.Tombstoned && settings.Log == nil {
 			t.next = head.Last + 1
 		}
 	} else {
 		s.deliverNewEvents(t, s.node.View())
 	}
-	checkpoint, err := s.lastCheckpoint(g)
-	if err != nil {
-		return nil, err
-	}
 	g.topic = t
-	g.Group = groups.New(*settings, checkpoint, g, time.Now)
-	g.Rules = s.node.Dialect.GroupRules()
+	if settings.Log != nil {
+		g.Group = groups.NewOnLog(*settings, parseLogCheckpoint(checkpoint), g, time.Now)
+	} else {
+		g.Group = groups.New(*settings, parseCheckpoint(checkpoint), g, time.Now)
+		g.Rules = s.node.Dialect.GroupRules()
+	}
 	t.groups = append(t.groups, g)
 	s.byKey[key] = g
 	s.entries = append(s.entries, g)
@@ -354,12 +401,13 @@ func (s *Service) unwatchStream(t *topic) {
 	s.news.mu.Unlock()
 }
 
-// Take returns messages of a group to a caller that is not a consumer, and false if there is no such group.
+// Take returns messages of a group to a caller that is not a consumer, and false if there is no such group on a
+// stream.
 func (s *Service) Take(stream, name string, n, bytes int) (taken []groups.Taken, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.find(stream, name)
-	if g == nil {
+	if g == nil || g.Settings().Log != nil {
 		return nil, false
 	}
 	return g.Take(n, bytes), true
@@ -418,6 +466,7 @@ func (s *Service) AllStats(stream string) []groups.Stats {
 func (s *Service) EndAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.running.Store(false)
 	for _, g := range slices.Clone(s.entries) {
 		s.remove(g)
 	}

@@ -1,3 +1,243 @@
 package grpcapi
 
-func (s *Server) groupMethods() []method { return nil }
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/dotnet"
+	"github.com/goeventstore/eventstore/server/internal/groups"
+	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+func (s *Server) groupMethods() []method {
+	methods := []method{
+		{name: "Create", serve: unary((*call).createGroup)},
+		{name: "Update", serve: unary((*call).updateGroup)},
+		{name: "Delete", serve: unary((*call).deleteGroup)},
+		{name: "Read", serve: (*call).consumeGroup, twoWay: true},
+		{name: "GetInfo", serve: unary((*call).groupInfo)},
+		{name: "ReplayParked", serve: unary((*call).replayParked)},
+		{name: "List", serve: unary((*call).listGroups)},
+		{name: "RestartSubsystem", serve: unary((*call).restartGroupService)},
+	}
+	for i := range methods {
+		methods[i].service = "event_store.client.persistent_subscriptions.PersistentSubscriptions"
+		methods[i].features = []string{"stream", "all"}
+	}
+	return methods
+}
+
+// groupName names a group.
+type groupName struct{ stream, group string }
+
+// groupOptions is a request about a group.
+type groupOptions interface {
+	GetStream() *rpcpb.StreamName
+	GetAll() *rpcpb.Empty
+	GetGroup() string
+}
+
+// groupNameOf returns the group that a request names.
+func groupNameOf(m groupOptions) (groupName, error) {
+	switch {
+	case m.GetAll() != nil:
+		return groupName{access.AllStreams, m.GetGroup()}, nil
+	case m.GetStream() == nil:
+		return groupName{}, badGroupRequest("The request names neither a stream nor $all.")
+	}
+	return groupName{dotnet.DecodeUTF8(string(m.GetStream().GetName())), m.GetGroup()}, nil
+}
+
+// badGroupRequest returns the status for a request for which a real server says "Exception was thrown by handler."
+func badGroupRequest(text string) error { return rpc.NewStatus(rpc.Unknown, text) }
+
+// status returns an error about the group. The two verbs of format stand for the group and its stream.
+func (n groupName) status(code rpc.Code, kind, format string) *rpc.Status {
+	s := rpc.NewStatus(code, fmt.Sprintf(format, n.group, n.stream), exception, kind, "stream-name", n.stream)
+	if n.group != "" {
+		s.Trailers = append(s.Trailers, "group-name", n.group)
+	}
+	return s
+}
+
+// failure returns the error for a result of the group service, nil for a success.
+func (n groupName) failure(result groupservice.Result, reason string) error {
+	switch result {
+	case groupservice.Success:
+		return nil
+	case groupservice.AccessDenied:
+		return errDenied
+	case groupservice.AlreadyExists:
+		return n.status(rpc.AlreadyExists, "persistent-subscription-exists", "Subscription group %s on stream %s exists.")
+	case groupservice.DoesNotExist:
+		return n.status(rpc.NotFound, "persistent-subscription-does-not-exist", "Subscription group %s on stream %s does not exist.")
+	default:
+		s := n.status(rpc.Internal, "persistent-subscription-failed", "Subscription group %s on stream %s failed: ")
+		s.Message += "'" + reason + "'"
+		s.Trailers = append(s.Trailers, "reason", reason)
+		return s
+	}
+}
+
+// mayManageGroups returns an error unless the user may change groups, and this node runs them.
+func (c *call) mayManageGroups() error {
+	if !c.Groups.MayManage(c.user) {
+		return errDenied
+	}
+	return c.runsGroups()
+}
+
+// runsGroups returns an error unless this node is the leader and has loaded the groups.
+func (c *call) runsGroups() error {
+	err := c.leaderOnly()
+	if err == nil && !c.Groups.Running() {
+		return errNotReady
+	}
+	return err
+}
+
+// changeGroup calls change and waits for its result.
+func (c *call) changeGroup(n groupName, change func(groupservice.Done)) (*rpcpb.Empty, error) {
+	known := make(chan error, 1) // so that the writer does not block
+	change(func(result groupservice.Result, reason string) { known <- n.failure(result, reason) })
+	select {
+	case err := <-known:
+		return &rpcpb.Empty{}, err
+	case <-c.Node.WriterEnded():
+		return nil, errShuttingDown
+	case <-c.ctx.Done():
+		return nil, c.ctx.Err()
+	}
+}
+
+func (c *call) createGroup(m *rpcpb.GroupChange) (*rpcpb.Empty, error) {
+	if err := c.mayManageGroups(); err != nil {
+		return nil, err
+	}
+	s, err := groupSettingsOf(m.GetOptions())
+	if err != nil {
+		return nil, err
+	}
+	s.Strategy = cmp.Or(m.GetOptions().GetSettings().GetStrategyName(), s.Strategy)
+	if filter := m.GetOptions().GetAll().GetFilter(); filter != nil {
+		if s.Log.Filter, err = groupFilterOf(filter); err != nil {
+			return nil, err
+		}
+	}
+	return c.changeGroup(groupName{s.Stream, s.Group}, func(done groupservice.Done) { c.Groups.Create(c.user, s, done) })
+}
+
+func (c *call) updateGroup(m *rpcpb.GroupChange) (*rpcpb.Empty, error) {
+	if err := c.mayManageGroups(); err != nil {
+		return nil, err
+	}
+	s, err := groupSettingsOf(m.GetOptions())
+	if err != nil {
+		return nil, err
+	}
+	return c.changeGroup(groupName{s.Stream, s.Group}, func(done groupservice.Done) { c.Groups.Update(c.user, s, done) })
+}
+
+func (c *call) deleteGroup(m *rpcpb.GroupDelete) (*rpcpb.Empty, error) {
+	n, err := groupNameOf(m.GetOptions())
+	if err = cmp.Or(c.mayManageGroups(), err); err != nil {
+		return nil, err
+	}
+	return c.changeGroup(n, func(done groupservice.Done) {
+		if n.stream == access.AllStreams {
+			c.Groups.DeleteOnLog(c.user, n.group, done)
+		} else {
+			c.Groups.Delete(c.user, n.stream, n.group, done)
+		}
+	})
+}
+
+func (c *call) replayParked(m *rpcpb.GroupReplay) (*rpcpb.Empty, error) {
+	o := m.GetOptions()
+	n, err := groupNameOf(o)
+	stopAt := o.GetStopAt()
+	switch err = cmp.Or(c.mayManageGroups(), err); {
+	case err != nil:
+		return nil, err
+	case o.GetLimit() == nil:
+		return nil, badGroupRequest("The request has neither stop_at nor no_limit.")
+	case stopAt < 0:
+		return nil, n.failure(groupservice.Failed, "Cannot stop replaying parked message at a negative version.")
+	case o.GetNoLimit() != nil:
+		stopAt = -1
+	}
+	return &rpcpb.Empty{}, n.failure(c.Groups.Replay(c.user, n.stream, n.group, stopAt))
+}
+
+func (c *call) restartGroupService(*rpcpb.Empty) (*rpcpb.Empty, error) {
+	if !c.user.IsOperator() {
+		return nil, errDenied
+	}
+	return &rpcpb.Empty{}, c.Groups.Restart()
+}
+
+var errNoGroupStart = rpc.NewStatus(rpc.InvalidArgument, "The request does not say where the group begins.")
+
+// groupSettingsOf returns the settings that Create and Update have in common.
+func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
+	m := o.GetSettings()
+	if m == nil {
+		return nil, badGroupRequest("The request has no settings.")
+	}
+	s := &groups.Settings{
+		GRPC: true, Group: o.GetGroup(), ResolveLinks: m.GetResolveLinks(), Statistics: m.GetStatistics(),
+		MessageTimeout: cmp.Or(m.GetTimeoutMs(), ticksToMilliseconds(m.GetTimeoutTicks())), MaxRetries: m.GetMaxRetries(),
+		LiveBuffer: m.GetLiveBuffer(), Buffer: m.GetBuffer(), ReadBatch: m.GetReadBatch(),
+		CheckpointAfter: cmp.Or(m.GetCheckpointAfterMs(), ticksToMilliseconds(m.GetCheckpointAfterTicks())),
+		CheckpointMin:   m.GetCheckpointMin(), CheckpointMax: m.GetCheckpointMax(),
+		MaxConsumers: m.GetMaxConsumers(), Strategy: m.GetStrategy().String(),
+	}
+	if all := o.GetAll(); all != nil {
+		if all.GetFrom() == nil {
+			return nil, errNoGroupStart
+		}
+		start := store.Position{Commit: int64(all.GetPosition().GetCommit()), Prepare: int64(all.GetPosition().GetPrepare())}
+		s.Stream, s.Log = access.AllStreams, &groups.LogSettings{Start: start}
+		if all.GetEnd() != nil || start == groups.NoPosition {
+			s.Log = &groups.LogSettings{FromEnd: true}
+		}
+		return s, nil
+	}
+	name, from := o.GetOldStream(), m.GetOldNumber()
+	if on := o.GetStream(); on != nil {
+		if on.GetFrom() == nil {
+			return nil, errNoGroupStart
+		}
+		if name, from = on.GetStream(), on.GetNumber(); on.GetEnd() != nil {
+			from = math.MaxUint64
+		}
+	}
+	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
+	if s.Stream == access.AllStreams {
+		return nil, badGroupRequest("$all is not a stream. Use the client's method for groups on $all.")
+	}
+	return s, nil
+}
+
+// ticksToMilliseconds converts units of 100 ns. A time that does not fit becomes the nearest one that does.
+func ticksToMilliseconds(ticks int64) int32 {
+	return int32(min(max(ticks/10_000, math.MinInt32), math.MaxInt32))
+}
+
+// groupFilterOf returns the filter of a group. As on a real server, its window has no effect.
+func groupFilterOf(m *rpcpb.Filter) (*groups.Filter, error) {
+	e := cmp.Or(m.GetStreams(), m.GetTypes())
+	if e == nil {
+		return nil, rpc.NewStatus(rpc.InvalidArgument, "The filter selects neither by stream nor by event type.")
+	}
+	f := &groups.Filter{ByType: m.GetTypes() != nil, Regexp: e.GetRegexp(), Prefixes: e.GetPrefixes()}
+	if _, err := groupservice.CompileFilter(f); err != nil {
+		return nil, badGroupRequest("The group was not created: " + err.Error() + ".")
+	}
+	return f, nil
+}

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strconv"
 
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
@@ -47,8 +46,8 @@ func (s *groupSettings) toSettings(stream, group string) *groups.Settings {
 
 func (c *call) fromSettings(s *groups.Settings) groupSettings {
 	var position any
-	if c.since(core.Generation2110) {
-		position = strconv.FormatInt(s.StartFrom, 10)
+	if c.since(core.Generation2110) || s.Log != nil {
+		position = s.StartText()
 	}
 	return groupSettings{
 		ResolveLinks: s.ResolveLinks, StartFrom: s.StartFrom, StartPosition: position, MessageTimeout: s.MessageTimeout, ExtraStatistics: s.Statistics,

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/http"
 	"slices"
-	"strconv"
 
 	"github.com/google/uuid"
 
@@ -194,7 +193,7 @@ func (c *call) listGroups() response {
 }
 
 // groupPositions has the last checkpoint of a group, and the last event that it knows. From 21.6 on they are texts too,
-// which are null for "none", and the number is then 0.
+// which are null for "none", and the number is then 0. A group on $all has positions as its texts in each dialect.
 type groupPositions struct {
 	LastProcessed     int64 `json:"lastProcessedEventNumber"`
 	LastProcessedText any   `json:"lastCheckpointedEventPosition,omitempty"`
@@ -204,14 +203,14 @@ type groupPositions struct {
 
 func (c *call) groupPositions(g *groups.Stats) groupPositions {
 	p := groupPositions{g.Checkpoint, c.null, g.LastKnown, c.null}
-	if !c.since(core.Generation2110) {
+	if !c.since(core.Generation2110) && g.Settings.Log == nil {
 		return p
 	}
-	if p.LastProcessed = max(g.Checkpoint, 0); g.Checkpoint >= 0 {
-		p.LastProcessedText = strconv.FormatInt(g.Checkpoint, 10)
+	if p.LastProcessed = max(g.Checkpoint, 0); g.CheckpointText != "" {
+		p.LastProcessedText = g.CheckpointText
 	}
-	if p.LastKnown = max(g.LastKnown, 0); g.LastKnown >= 0 {
-		p.LastKnownText = strconv.FormatInt(g.LastKnown, 10)
+	if p.LastKnown = max(g.LastKnown, 0); g.LastKnownText != "" {
+		p.LastKnownText = g.LastKnownText
 	}
 	return p
 }
@@ -221,11 +220,7 @@ func (c *call) totalInFlight(g *groups.Stats) int {
 	if !c.since(core.Generation20) {
 		return g.InFlight
 	}
-	n := 0
-	for i := range g.Consumers {
-		n += g.Consumers[i].InFlight
-	}
-	return n
+	return g.SlotsInUse()
 }
 
 // anonymousName is the user name of a consumer without credentials.
@@ -253,7 +248,7 @@ func (c *call) groupInfo() response {
 	if c.since(core.Generation20) {
 		outstanding = g.InFlight
 	}
-	if c.since(core.Generation2110) {
+	if c.since(core.Generation2110) || g.Settings.Log != nil {
 		parked = c.groups.ParkedCount(c.params[0], c.params[1])
 	}
 	return c.json(http.StatusOK, struct {

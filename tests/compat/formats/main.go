@@ -7,6 +7,7 @@
 //	scavenged  the log of a server after a scavenge
 //	killed     the log of a server whose process was killed while it wrote
 //	unfinished the same, in the middle of a large append
+//	all        the log of a server with groups on $all, their checkpoints and a parked message
 //
 // tests/external/sqlformats does the same for listener/sqlstore. A cluster has its logs in memory only.
 //
@@ -62,6 +63,7 @@ var writers = map[string]func(ctx context.Context, folder string, all []samples.
 	"scavenged":  writeScavenged,
 	"killed":     writeKilled,
 	"unfinished": writeUnfinished,
+	"all":        writeGroupsOnAll,
 }
 
 // writeSamples writes the samples with these names, or all.

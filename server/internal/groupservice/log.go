@@ -1,0 +1,95 @@
+package groupservice
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/groups"
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+// Limits of groups on $all.
+const (
+	maxFilter = 8 << 10 // bytes of all prefixes, with one more for each
+	// A page ends after so many records or bytes, even if the filter has picked none.
+	maxPageRecords = 128
+	maxPageBytes   = 256 << 10
+)
+
+// CompileFilter returns a function that reports whether a filter picks an event. f may be nil.
+func CompileFilter(f *groups.Filter) (picks func(*store.Record) bool, err error) {
+	if f == nil {
+		return func(*store.Record) bool { return true }, nil
+	}
+	m := &pb.Filter{Context: pb.Filter_StreamId.Enum(), Type: pb.Filter_Prefix.Enum(), Data: f.Prefixes}
+	if f.ByType {
+		m.Context = pb.Filter_EventType.Enum()
+	}
+	switch size := len(strings.Join(f.Prefixes, ",")); {
+	case size >= maxFilter:
+		return nil, fmt.Errorf("the prefixes of the filter have %d bytes; use fewer than %d", size, maxFilter)
+	case f.Regexp != "":
+		m.Type, m.Data = pb.Filter_Regex.Enum(), []string{f.Regexp}
+	case len(f.Prefixes) == 0:
+		return func(*store.Record) bool { return false }, nil
+	}
+	filter, ok := core.NewFilter(m)
+	if !ok {
+		return nil, fmt.Errorf("the filter needs a regular expression of at most 4 KiB in the syntax of Go, and has %.200q", f.Regexp)
+	}
+	return filter.Picks, nil
+}
+
+// writtenByLogGroup reports whether a stream has the checkpoints or the parked messages of a group on $all. These groups
+// neither deliver nor count its events. Otherwise each checkpoint could cause the next one.
+func writtenByLogGroup(stream string) bool {
+	return strings.HasPrefix(stream, streamPrefix+access.AllStreams+"::") &&
+		(strings.HasSuffix(stream, checkpointSuffix) || strings.HasSuffix(stream, parkedSuffix))
+}
+
+// readLogPage passes a page of the log with up to count picked events to a group on $all.
+func (g *group) readLogPage(v core.View, count int) error {
+	next, end := g.LogFrom(), true
+	records, bytes := 0, 0
+	err := v.Store.Log(next, v.At, func(r *store.Record) bool {
+		if end = count > 0 && records < maxPageRecords && bytes < maxPageBytes; !end {
+			return false
+		}
+		next, records, bytes = r.Position().Next(), records+1, bytes+len(r.Encoded)
+		if r.Kind == store.Event && !writtenByLogGroup(r.Stream) {
+			picked := g.picks(r)
+			g.Examined(eventOf(v, r, picked && g.Settings().ResolveLinks), picked)
+			if picked {
+				count--
+			}
+		}
+		return true
+	})
+	g.EndLogPage(next, end && err == nil)
+	return err
+}
+
+// checkLogSettings returns the text that refuses the settings of a group on $all, "" if they are valid.
+func (s *Service) checkLogSettings(settings *groups.Settings) string {
+	switch start := settings.Log.Start; {
+	case settings.ReadBatch < 0:
+		return "The read batch size must not be negative."
+	case start.Commit < 0 || start.Commit > max(s.node.View().At, 0):
+		return "Invalid Start From position: commit position must be less than or equal to the last commit position in the transaction file."
+	case start.Prepare < 0 || start.Prepare > start.Commit:
+		return "Invalid Start From position: prepare position must be less than or equal to the commit position."
+	}
+	return ""
+}
+
+// parseLogCheckpoint reads a position, which is stored as a JSON text. It returns groups.NoPosition for an invalid one.
+func parseLogCheckpoint(data []byte) store.Position {
+	var p store.Position
+	if _, err := fmt.Sscanf(string(data), `"C:%d/P:%d"`, &p.Commit, &p.Prepare); err != nil || p.Prepare < 0 || p.Prepare > p.Commit {
+		return groups.NoPosition
+	}
+	return p
+}

@@ -1,0 +1,210 @@
+package grpcapi
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"sync"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/groups"
+	"github.com/goeventstore/eventstore/server/internal/groupservice"
+)
+
+// Limits of a consumer.
+const (
+	// maxUnread is how many more messages than its window may wait for a consumer. More than the window wait only if
+	// messages time out, or the client acks them without reading them.
+	maxUnread = 1000
+	// Longer texts are cut.
+	maxNackReason   = 8 << 10
+	maxConsumerName = 256
+)
+
+var errSlowConsumer = rpc.NewStatus(rpc.ResourceExhausted, "The consumer does not read its messages. Connect again.")
+
+// groupConsumer is a call of Read. The group puts its messages into waiting, and the goroutine of the call sends them.
+// They share their memory with the group.
+type groupConsumer struct {
+	groupservice.Member
+	name groupName
+	wake chan struct{} // has a signal after each change of the fields below; senders do not block, and nobody closes it
+
+	mu      sync.Mutex
+	waiting []groups.Taken
+	ended   error // the status of the call, which follows the messages that wait
+}
+
+// consumeGroup serves Read.
+func (c *call) consumeGroup() error {
+	var first rpcpb.GroupRead
+	if err := c.receive(&first); errors.Is(err, io.EOF) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	consumer, err := c.joinGroup(first.GetOptions())
+	if err != nil {
+		return err
+	}
+	defer c.Groups.Unsubscribe(messages.ID(consumer.ID))
+	key := groupservice.Key(consumer.name.stream, consumer.name.group)
+	confirmation := &rpcpb.GroupReadReply_Confirmation_{Confirmation: &rpcpb.GroupReadReply_Confirmation{Id: key}}
+	if err := c.queue(&rpcpb.GroupReadReply{Content: confirmation}); err != nil {
+		return err
+	}
+	c.receiveBeside(func() error {
+		// A client that only closes its sending side still gets messages.
+		if err := c.receiveAcks([]byte(key), messages.ID(consumer.ID)); !errors.Is(err, io.EOF) {
+			consumer.end(err)
+		}
+		return nil
+	})
+	return consumer.send(&eventWriter{call: c, textIDs: first.GetOptions().GetIds().GetText() != nil})
+}
+
+// joinGroup connects a new consumer to the group that a request names.
+func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
+	n, err := groupNameOf(o)
+	known := c.user != nil || c.Node.Dialect.Generation < core.Generation20
+	switch {
+	case err != nil:
+		return nil, err
+	case !known || !c.Node.Access.Allowed(c.user, n.stream, access.Read):
+		return nil, errDenied
+	case o.GetIds() == nil:
+		return nil, badGroupRequest("The request has no uuid_option.")
+	case o.GetWindow() < 0:
+		return nil, badGroupRequest("The buffer size must not be negative.")
+	}
+	if err := c.runsGroups(); err != nil {
+		return nil, err
+	}
+	consumer := &groupConsumer{name: n, wake: make(chan struct{}, 1)}
+	consumer.Member = groupservice.Member{Session: consumer, Consumer: groups.Consumer{
+		ID: groups.ID(uuid.New()), Name: cutText(c.request.Header.Get("Connection-Name"), maxConsumerName), GRPC: true,
+		Window: int(o.GetWindow()), Receiver: consumer,
+	}}
+	if c.user != nil {
+		consumer.User = c.user.Login
+	}
+	result, err := c.Groups.Connect(n.stream, n.group, &consumer.Member, func(string, bool) error { return nil })
+	switch result {
+	case groupservice.NoGroup:
+		return nil, n.failure(groupservice.DoesNotExist, "")
+	case groupservice.GroupFull:
+		return nil, n.status(rpc.FailedPrecondition, "maximum-subscribers-reached", "Maximum subscriptions reached for subscription group %s on stream %s.")
+	default:
+		return consumer, err
+	}
+}
+
+// cutText returns valid UTF-8 of at most limit bytes.
+func cutText(text string, limit int) string {
+	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
+}
+
+// receiveAcks passes acks and nacks to the group until a request cannot be read. It ignores other requests, and a nack
+// with an action that does not exist.
+func (c *call) receiveAcks(key []byte, of messages.ID) error {
+	parse := func(all []*rpcpb.UUID) []uuid.UUID {
+		ids := make([]uuid.UUID, len(all))
+		for i, id := range all {
+			ids[i] = rpc.ParseUUID(id)
+		}
+		return ids
+	}
+	for {
+		var m rpcpb.GroupRead
+		if err := c.receive(&m); err != nil {
+			return err
+		}
+		nack := m.GetNack()
+		switch action := groups.Action(nack.GetAction()); {
+		case m.GetAck() != nil:
+			c.Groups.Ack(key, of, parse(m.GetAck().GetIds()))
+		case nack != nil && action >= groups.Unknown && action <= groups.Stop:
+			c.Groups.Nak(key, of, parse(nack.GetIds()), action, cutText(nack.GetReason(), maxNackReason))
+		}
+	}
+}
+
+// Deliver implements groups.Receiver.
+func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
+	consumer.mu.Lock()
+	defer consumer.mu.Unlock()
+	switch {
+	case consumer.ended != nil: // the group retries the message when the consumer has left
+	case len(consumer.waiting)-maxUnread >= min(consumer.Window, groups.MaxInFlight):
+		consumer.waiting, consumer.ended = nil, errSlowConsumer
+		consumer.UnsubscribeLater() // the goroutine of the call cannot do it, because it waits for the client
+	default:
+		consumer.waiting = append(consumer.waiting, groups.Taken{Event: *e, Retries: retries})
+	}
+	core.Signal(consumer.wake)
+}
+
+// Drop implements groups.Receiver.
+func (consumer *groupConsumer) Drop() {
+	consumer.Dropped()
+	consumer.end(consumer.name.status(rpc.Canceled, "persistent-subscription-dropped", "Subscription group %s on stream %s was dropped."))
+}
+
+// end sets the status of the call, unless it has one.
+func (consumer *groupConsumer) end(err error) {
+	consumer.mu.Lock()
+	defer consumer.mu.Unlock()
+	if consumer.ended == nil {
+		consumer.ended = err
+	}
+	core.Signal(consumer.wake)
+}
+
+// send sends messages until the call has to end.
+func (consumer *groupConsumer) send(w *eventWriter) error {
+	for {
+		consumer.mu.Lock()
+		taken, ended := consumer.waiting, consumer.ended
+		consumer.waiting = nil
+		consumer.mu.Unlock()
+		for i := range taken {
+			if err := sendGroupMessage(w, &taken[i]); err != nil {
+				return err
+			}
+			taken[i] = groups.Taken{}
+		}
+		if ended != nil {
+			return ended
+		}
+		if err := w.call.wait(consumer.wake); err != nil {
+			return err
+		}
+	}
+}
+
+// sendGroupMessage adds a message to the replies. As on a real server, the target of a link has the position of the link.
+func sendGroupMessage(w *eventWriter, m *groups.Taken) error {
+	at := m.Record.Position()
+	e := core.Resolved{TargetAt: at}
+	event, link := m.Resolved()
+	if event != nil {
+		e.Event = event.Encoded
+	}
+	if link != nil {
+		e.Link = link.Encoded
+	}
+	for {
+		if added, err := w.add(&e, at, int32(m.Retries)); added || err != nil {
+			return err
+		}
+		if err := w.call.flush(); err != nil {
+			return err
+		}
+	}
+}
