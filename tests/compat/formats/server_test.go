@@ -88,6 +88,21 @@ func TestTheLogWithAnUnfinishedAppend(t *testing.T) {
 	})
 }
 
+func TestTheLogWithGroupsOnAll(t *testing.T) {
+	samples.Each(t, root, "all", func(t *testing.T, folder string, _ []samples.Checkpoint) {
+		openTwice(t, folder, func(t *testing.T, r *running) {
+			for group, want := range map[string][2]string{"finished": {"orders-1", "noted"}, "late": {"orders-2", "placed"}} {
+				got, err := r.consumeAll(t.Context(), group, 1)
+				require.NoError(t, err)
+				require.Contains(t, string(got[0]), want[0], group)
+				require.Contains(t, string(got[0]), want[1], group)
+			}
+		}, func(t *testing.T, r *running) {
+			requireLast(t, r, "orders-1", 1, "noted")
+		})
+	})
+}
+
 // openTwice opens a copy of a log, compares it with the texts beside it and goes on with it, closes it, and opens it
 // again.
 func openTwice(t *testing.T, folder string, first, second func(t *testing.T, r *running)) {
