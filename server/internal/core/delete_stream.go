@@ -17,7 +17,7 @@ func (w *writer) delete(r *Request) error {
 	if err != nil {
 		return err
 	}
-	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.node.Dialect.Generation >= Generation2110 {
+	if neverWritten := d.info.Last < 0 && d.info.head.Meta < 0; neverWritten && !r.Hard && w.rules(r).Generation >= Generation2110 {
 		d.verdict = wrongVersion
 	}
 	switch d.verdict {
@@ -82,7 +82,7 @@ func (w *writer) undelete(u undeletion, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	data, ok := withTruncateBefore(old.Data, u.from)
+	data, ok := w.node.Dialect.withTruncateBefore(old.Data, u.from)
 	if !ok {
 		return nil
 	}
