@@ -90,7 +90,7 @@ func TestIdleGroupsOnAllWriteNothing(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			e, err := g.tcp.LastEvent(t.Context(), "$persistentsubscription-$all::h-checkpoint")
 			require.NoError(t, err)
-			return int64(e.Event.Number)
+			return e.Event.Number
 		}
 		before := checkpoints()
 		require.Equal(t, before, checkpoints())

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/persistent"
@@ -99,7 +100,7 @@ func (g *groupTest) get(path string) string {
 	transport := &http.Transport{DialContext: g.network.Dial, DisableKeepAlives: true}
 	reply, err := transport.RoundTrip(r)
 	require.NoError(g.t, err)
-	defer reply.Body.Close()
+	defer func() { _ = reply.Body.Close() }()
 	body, err := io.ReadAll(reply.Body)
 	require.NoError(g.t, err)
 	return string(body)
@@ -166,7 +167,7 @@ func TestTCPAndGRPCConsumersShareAGroup(t *testing.T) {
 		first := g.join(groupOnS, 5)
 		second, err := persistent.Join(t.Context(), g.tcp, persistent.Config{Stream: "s", Group: "g"})
 		require.NoError(t, err)
-		defer second.Close()
+		defer func() { _ = second.Close() }()
 
 		g.add("s", 3, 1)
 		first.ack(first.gets("0@s", "2@s")...)
@@ -197,6 +198,25 @@ func TestAStalledConsumerLeavesItsGroup(t *testing.T) {
 		require.Empty(t, g.info(groupOnS).GetConsumers())
 		g.join(groupOnS, 1).gets("0@s")
 		stalled.endsWith(rpc.ResourceExhausted, "")
+	})
+}
+
+func TestAnOrdinaryUserSeesAndConsumesGroupsOnStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupTest(t, server.Config{})
+		g.ok(g.change("Create", groupFromS, ""))
+		g.ok(g.change("Create", `all{start{}}`, ""))
+		a, err := admin.New(g.url, eventstore.WithDialer(g.network.Dial), eventstore.WithCredentials("admin", "changeit"))
+		require.NoError(t, err)
+		require.NoError(t, a.CreateUser(t.Context(), admin.NewUser{Login: "ann", FullName: "Ann", Password: "ann"}))
+
+		ann := &groupTest{client: g.as("ann", "ann")}
+		ann.join(groupOnS, 1)
+		require.Equal(t, "ann", ann.info(groupOnS).GetConsumers()[0].GetUser())
+		ann.openRead(groupOnAll, 1).endsWith(rpc.PermissionDenied, "access-denied")
+		for _, method := range []string{"Create", "Update", "Delete", "ReplayParked", "RestartSubsystem"} {
+			require.Equal(t, rpc.PermissionDenied, ann.call(groupService+method, nil, &rpcpb.Empty{}).code, method)
+		}
 	})
 }
 
