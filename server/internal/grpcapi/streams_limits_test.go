@@ -1,0 +1,107 @@
+package grpcapi_test
+
+import (
+	"encoding/binary"
+	"net/http"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// stranger returns a client without a login on a connection of its own. It takes 16 KiB of a call that it does not read.
+func (c streamsClient) stranger() streamsClient {
+	other := connect(c.t, c.network, c.url).as("", "")
+	other.transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 16 << 10, StrictMaxConcurrentRequests: true}
+	return streamsClient{other}
+}
+
+func TestLargeMessagesAreRefusedByTheirHeads(t *testing.T) {
+	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
+		const small, large = 256<<10 + 1, 17 << 20
+		for method, size := range map[string]uint32{"Read": small, "Delete": small, "Tombstone": small, "Append": large, "BatchAppend": large} {
+			o := c.stranger().open(streamsService + method)
+			_, err := o.body.Write(binary.BigEndian.AppendUint32([]byte{0}, size))
+			require.NoError(t, err)
+			require.False(t, o.receive(nil))
+			require.Equal(t, rpc.ResourceExhausted, o.status().code, method)
+		}
+	})
+}
+
+func TestAConnectionCarriesAHundredCalls(t *testing.T) {
+	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
+		stranger := c.stranger()
+		var last *readCall
+		for range 100 {
+			last = stranger.read(`stream{name{name:"a"} end{}} subscribe{}`).expect("confirmation")
+		}
+		waiting := stranger.open("no.Such/Method")
+		synctest.Wait()
+		select {
+		case <-waiting.begun:
+			require.Fail(t, "the call has not waited")
+		default:
+		}
+		c.fill("a", 1)
+		last.end()
+		require.False(t, waiting.receive(nil))
+	})
+}
+
+func heapInUse() int64 {
+	synctest.Wait()
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+func TestReadersThatDoNotReadHoldLittleMemory(t *testing.T) {
+	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
+		events := func() { c.write("a", proposed(100, "t", strings.Repeat("x", 10<<10))) }
+		events()
+		before, stranger := heapInUse(), c.stranger()
+		const each = 10
+		var slow *readCall
+		for range each {
+			stranger.read(`stream{name{name:"a"} start{}} count:100`)
+			slow = stranger.read(`stream{name{name:"a"} start{}} subscribe{}`)
+		}
+		require.Less(t, heapInUse()-before, int64(2*each*512<<10), "each has 1 MB to read")
+
+		stranger.fill("a", 1)
+		stranger.read(`stream{name{name:"a"} number:100} count:1`).expect("100@a")
+		slow.expect("confirmation" + numbered("a", 0, 100) + "caught_up")
+		require.NoError(t, c.server.Close())
+	})
+}
+
+func TestBatchStopsTakingAppendsWhoseRepliesAreNotRead(t *testing.T) {
+	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
+		const appends = 300
+		request, err := rpc.AppendMessage(nil, c.part(uuid.New(), strings.Repeat("a", 10<<10), "any{}", true, nil))
+		require.NoError(t, err)
+		o := c.stranger().open(streamsService + "BatchAppend")
+		var sent atomic.Int64
+		go func() {
+			for range appends {
+				if _, err := o.body.Write(request); err == nil {
+					sent.Add(1)
+				}
+			}
+		}()
+		synctest.Wait()
+		require.Less(t, sent.Load(), int64(appends/2))
+		for range appends {
+			require.True(t, strings.HasSuffix(nextBatchReply(o), "a AccessDenied"))
+		}
+	})
+}
