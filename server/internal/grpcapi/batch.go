@@ -221,6 +221,8 @@ func (b *batch) receivePart(m *rpc.BatchRequest) error {
 	case w != nil:
 	case m.HasOptions:
 		w, status = b.beginWrite(m)
+	case m.ID == uuid.UUID{}:
+		return errBatchID
 	default:
 		return nil // it is a further part of an append that was refused
 	}
@@ -277,7 +279,7 @@ func (b *batch) beginWrite(m *rpc.BatchRequest) (*batchWrite, *rpc.Status) {
 	switch {
 	case status != nil:
 	case w.id == nil || m.ID == uuid.UUID{}:
-		status = invalidRequest("The request has no valid correlation id.")
+		status = errBatchID
 	case w.timeout <= 0:
 		status = errBatchTimeout
 	}

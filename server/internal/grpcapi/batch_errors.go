@@ -12,6 +12,7 @@ import (
 // Refusals that only an append of a batch can get.
 var (
 	errBatchTimeout    = rpc.NewStatus(rpc.DeadlineExceeded, "Timeout")
+	errBatchID         = invalidRequest("The request has no valid correlation id.")
 	errBatchUnfinished = invalidRequest("The requests ended before the final part of the append.")
 )
 

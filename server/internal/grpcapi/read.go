@@ -90,6 +90,8 @@ func checkRead(o *rpcpb.ReadRequest_Options) error {
 		return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("The combination of (%s, %s, %s, %s) is invalid.",
 			name(true, stream, "Stream", "All"), name(o.GetExtent() != nil, subscribe, "Subscription", "Count"),
 			name(true, o.GetBackward(), "Backwards", "Forwards"), name(o.GetSelection() != nil, filtered, "Filter", "NoFilter")))
+	case o.GetIds() == nil:
+		return rpc.NewStatus(rpc.InvalidArgument, "The request does not say in which form it wants ids.")
 	case o.GetStream().GetFrom() == nil && o.GetAll().GetFrom() == nil:
 		return invalidRequest("The request does not say where to begin.")
 	}
@@ -169,7 +171,6 @@ func (r *reading) readStream() error {
 			return r.refusePage(&page)
 		}
 		if numbers && !found && !m.Backward && page.Next != m.From {
-			found = true
 			if err := r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_FirstNumber{FirstNumber: uint64(page.Next)}}); err != nil {
 				return err
 			}

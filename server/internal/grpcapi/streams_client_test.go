@@ -102,7 +102,7 @@ type readCall struct {
 
 func (c streamsClient) read(format string, args ...any) *readCall {
 	c.t.Helper()
-	text := fmt.Sprintf(format, args...) + " control{compatibility:1}"
+	text := fmt.Sprintf(format, args...) + " ids{halves{}} control{compatibility:1}"
 	if !strings.Contains(text, "filter{") {
 		text += " no_filter{}"
 	}
