@@ -14,10 +14,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-func marshal(t testing.TB, m proto.Message) []byte {
-	t.Helper()
+func marshal(tb testing.TB, m proto.Message) []byte {
+	tb.Helper()
 	b, err := proto.Marshal(m)
-	require.NoError(t, err)
+	require.NoError(tb, err)
 	return b
 }
 

@@ -28,6 +28,7 @@ func BenchmarkStreams(b *testing.B) {
 	defer transport.CloseIdleConnections()
 	replies := bufio.NewReaderSize(nil, 64<<10)
 	call := func(b *testing.B, method string, requests []byte, want int) {
+		b.Helper()
 		r, err := http.NewRequestWithContext(b.Context(), http.MethodPost, s.HTTPURL()+"/"+streamsService+method, bytes.NewReader(requests))
 		require.NoError(b, err)
 		r.Header.Set("Content-Type", rpc.ContentType)
@@ -54,6 +55,7 @@ func BenchmarkStreams(b *testing.B) {
 	id := [16]byte{8: 1}
 	var count uint64
 	appendAll := func(b *testing.B, n int) {
+		b.Helper()
 		b.StopTimer()
 		var requests []byte
 		for range n {

@@ -1,7 +1,9 @@
 package grpcapi_test
 
 import (
+	"context"
 	"encoding/binary"
+	"net"
 	"net/http"
 	"runtime"
 	"strings"
@@ -19,7 +21,7 @@ import (
 // stranger returns a client without a login on a connection of its own. It takes 16 KiB of a call that it does not read.
 func (c streamsClient) stranger() streamsClient {
 	other := connect(c.t, c.network, c.url).as("", "")
-	other.transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 16 << 10, StrictMaxConcurrentRequests: true}
+	other.transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 16 << 10}
 	return streamsClient{other}
 }
 
@@ -39,20 +41,15 @@ func TestLargeMessagesAreRefusedByTheirHeads(t *testing.T) {
 func TestAConnectionCarriesAHundredCalls(t *testing.T) {
 	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
 		stranger := c.stranger()
-		var last *readCall
-		for range 100 {
-			last = stranger.read(`stream{name{name:"a"} end{}} subscribe{}`).expect("confirmation")
+		var connections atomic.Int64
+		stranger.transport.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			connections.Add(1)
+			return c.network.Dial(ctx, network, address)
 		}
-		waiting := stranger.open("no.Such/Method")
-		synctest.Wait()
-		select {
-		case <-waiting.begun:
-			require.Fail(t, "the call has not waited")
-		default:
+		for calls := range 101 {
+			stranger.read(`stream{name{name:"a"} end{}} subscribe{}`).expect("confirmation")
+			require.EqualValues(t, 1+calls/100, connections.Load())
 		}
-		c.fill("a", 1)
-		last.end()
-		require.False(t, waiting.receive(nil))
 	})
 }
 

@@ -64,7 +64,8 @@ func TestTCPAndGRPCSeeTheSameStreamsAndPositions(t *testing.T) {
 func TestGRPCHasTheRulesOf2310AndTheFormatsOfTheDialect(t *testing.T) {
 	withStreams(t, server.Config{Dialect: server.Dialect394()}, func(t *testing.T, c streamsClient) {
 		events := proposed(2, "t", "{}")
-		require.Equal(t, c.write("a", events), c.write("a", events), "a repeated append has its position")
+		position := c.write("a", events)
+		require.Equal(t, position, c.write("a", events), "a repeated append has its position")
 		require.Equal(t, "wrong-expected-version", c.remove("Delete", "missing").trailers.Get("Exception"))
 		c.write("links", proposed(1, "$>", "no link"))
 		c.read(`stream{name{name:"links"} start{}} count:1 resolve_links:true`).expect("0@links")

@@ -62,7 +62,7 @@ func TestSubscriptionsGetEachEventOnceWhileOthersWrite(t *testing.T) {
 		c.fill("a", 1)
 		for _, s := range subscriptions {
 			s.expect("confirmation")
-			for _, want := range strings.Fields(numbered("a", 0, large+3)) {
+			for want := range strings.FieldsSeq(numbered("a", 0, large+3)) {
 				got := s.next()
 				if got == "caught_up" {
 					got = s.next()
