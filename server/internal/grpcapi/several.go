@@ -1,6 +1,7 @@
 package grpcapi
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -47,8 +48,8 @@ type several struct {
 	written []int          // the parts with events, in the order of their first ones
 
 	size, names int
-	counted     int              // how much the transfers count
-	transfers   []*held.Transfer // they count the records in call.Memory
+	counted     int              // how much counts in call.Memory
+	transfers   []*held.Transfer // they count it
 }
 
 // severalMethod returns the function of a method. read collects the append, and conflict describes failed parts.
@@ -135,6 +136,7 @@ func (s *several) addSessionPart(b []byte) error {
 		if err != nil {
 			return undecodable(err)
 		}
+		r.data = bytes.Clone(r.data) // the next request overwrites this one
 		return s.addRecord(len(s.Parts)-1, &r)
 	})
 }
@@ -148,6 +150,7 @@ func (s *several) readRecords() error {
 	if err != nil {
 		return err
 	}
+	s.counted = len(b) // the events refer to the request, which the call counts
 	if err := eachField(b, 2, s.addCheck); err != nil {
 		return err
 	}
@@ -241,7 +244,6 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	if err := s.count(p.Stream, len(e.Type)+len(e.Data)+len(e.Metadata)); err != nil {
 		return err
 	}
-	e.Data = append([]byte(nil), e.Data...) // the next request of a session overwrites this one
 	p.Events, s.Order = append(p.Events, e), append(s.Order, part)
 	return nil
 }
@@ -257,7 +259,7 @@ func (s *several) count(stream string, size int) error {
 	case s.size > maxSeveralBytes:
 		return severalTooLarge("bytes", s.size, maxSeveralBytes)
 	case missing > held.Block:
-		missing = max(missing, s.counted/2) // so that there are few transfers
+		missing = max(missing, min(s.counted/2, 1<<20)) // so that there are few transfers
 		t, ok := c.Memory.BeginWithin(c.ctx.Done(), int64(missing), func() { _ = c.control.SetReadDeadline(past) })
 		if !ok {
 			return errNoMemory
