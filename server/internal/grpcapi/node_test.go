@@ -94,7 +94,7 @@ func (c *client) sameGossip() (states []string, priorities []int) {
 	require.NoError(c.t, err)
 	response, err := c.transport.RoundTrip(request)
 	require.NoError(c.t, err)
-	defer response.Body.Close()
+	defer func() { _ = response.Body.Close() }()
 	var document struct {
 		Members []struct {
 			InstanceID       string

@@ -68,7 +68,7 @@ func (c *client) dialTCP(url string) *eventstore.Client {
 func (c *client) storedTypes(stream string) (types []string) {
 	c.t.Helper()
 	tcp := c.dialTCP(c.server.AdminURL())
-	defer tcp.Close()
+	defer func() { _ = tcp.Close() }()
 	for e, err := range tcp.ReadStream(c.t.Context(), stream, eventstore.Start) {
 		require.NoError(c.t, err)
 		types = append(types, e.Event.Type)
@@ -80,7 +80,7 @@ func (c *client) storedTypes(stream string) (types []string) {
 func (c *client) storedPlaces(url string) (places []string) {
 	c.t.Helper()
 	tcp := c.dialTCP(url)
-	defer tcp.Close()
+	defer func() { _ = tcp.Close() }()
 	for e, err := range tcp.ReadAll(c.t.Context(), eventstore.Start) {
 		require.NoError(c.t, err)
 		if e.Event.Type == "t" {
@@ -138,7 +138,7 @@ func TestASessionKeepsTheDataOfEachRequest(t *testing.T) {
 		}
 		c.expect(rpc.OK, appendSession, nil, parts...)
 		tcp := c.dialTCP(c.server.AdminURL())
-		defer tcp.Close()
+		defer func() { _ = tcp.Close() }()
 		for stream, size := range sizes {
 			e, err := tcp.LastEvent(t.Context(), stream)
 			require.NoError(t, err)
@@ -153,7 +153,7 @@ func TestAStreamAndItsMetadataAreUndeletedTogether(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})
 		c.expect(rpc.OK, appendRecords, nil, recordsFor("a"))
 		tcp := c.dialTCP(c.server.AdminURL())
-		defer tcp.Close()
+		defer func() { _ = tcp.Close() }()
 		_, err := tcp.Delete(t.Context(), "a", eventstore.Any)
 		require.NoError(t, err)
 		m := withCheck(recordsFor("a", "$$a", "a"), "a", -5)
