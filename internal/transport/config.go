@@ -28,6 +28,9 @@ type Config struct {
 	User, Password string                                                       // optional: requests are anonymous without
 	Supply         func(ctx context.Context) (user, password string, err error) // optional: replaces User and Password
 
+	GRPC  bool                                      // the nodes speak gRPC, and their addresses are those for HTTP
+	Token func(ctx context.Context) (string, error) // optional, for gRPC: returns the token for calls without credentials
+
 	// Translate returns where to dial an address that a node advertises. It is optional.
 	Translate func(advertised string) (addr string, err error)
 
