@@ -59,6 +59,16 @@
 //	client := s.Client(t)
 //	s.Kill(s.Leader()) // the client connects to the next leader
 //
+// # Official clients
+//
+// Server.GRPCURL and ClusterServer.GRPCURL return a connection string for the official clients, which use gRPC. These
+// send no login without TLS, so use the option TLS or NoAuth:
+//
+//	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
+//	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
+//
+// All faults work but those of Server.Intercept. See docs/official-clients.md.
+//
 // # Virtual time
 //
 // With the option InMemory, everything also works in a bubble of testing/synctest. Hours of heartbeats and timeouts

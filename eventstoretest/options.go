@@ -22,6 +22,7 @@ type config struct {
 	now         func() time.Time // nil: the default of server
 	newID       func() uuid.UUID // nil: the default of server
 	projections bool             // also if server.Projections is false
+	noAuth      bool             // also if server.NoAuth is false
 	embedded    bool
 	useTLS      bool
 }

@@ -12,28 +12,35 @@ import (
 	"github.com/goeventstore/eventstore/internal/secure"
 )
 
-// proxy accepts connections of clients, and forwards their frames to connections to the server. One goroutine accepts
-// connections, and each connection has one that waits for its two pumps.
+// proxy accepts connections of clients, and forwards their frames to connections to the server. One goroutine for each
+// port accepts connections, and each connection has one that waits for its two pumps.
 type proxy struct {
-	network  Network
-	server   upstream
-	addr     string
-	identity *identity // nil: clients connect without TLS
-	trace    trace
+	network Network
+	trace   trace
 
-	start   func(net.Listener) // starts a goroutine that accepts connections
-	stop    context.CancelFunc // ends dials and the waits of accept
-	running sync.WaitGroup     // the goroutines of accept and of links
+	start   func(*port, net.Listener) // starts a goroutine that accepts connections
+	stop    context.CancelFunc        // ends dials and the waits of accept
+	running sync.WaitGroup            // the goroutines of accept and of links
 
 	paused       atomic.Pointer[chan struct{}] // closed by resume; nil while the proxy is not paused
 	rate         atomic.Int64                  // bytes per second for each direction of a connection; 0: no limit
 	interceptors atomic.Pointer[[]*interceptor]
 
-	mu       sync.Mutex   // guards the fields below, and changes of interceptors
-	listener net.Listener // nil while connections are refused
+	mu       sync.Mutex // guards the fields below, and changes of interceptors
+	ports    []*port
+	refusing bool
 	links    map[*link]struct{}
 	count    int // connections since the start
 	closed   bool
+}
+
+// port is an address of the proxy, and the port of the server that it leads to.
+type port struct {
+	server   upstream
+	identity *identity    // nil: the proxy does not decrypt
+	raw      bool         // the proxy forwards bytes without looking for frames
+	addr     string       // set by open
+	listener net.Listener // nil while connections are refused; proxy.mu guards it
 }
 
 type interceptor struct {
@@ -41,47 +48,72 @@ type interceptor struct {
 	removed atomic.Bool
 }
 
-func startProxy(n Network, server upstream, identity *identity) (*proxy, error) {
-	p := &proxy{network: n, server: server, identity: identity, addr: "127.0.0.1:0", links: make(map[*link]struct{})}
+func newProxy(n Network) *proxy {
+	p := &proxy{network: n, links: make(map[*link]struct{})}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
-	p.start = func(l net.Listener) { p.running.Go(func() { p.accept(ctx, l) }) }
+	p.start = func(at *port, l net.Listener) { p.running.Go(func() { p.accept(ctx, at, l) }) }
 	p.trace.start = time.Now()
 	p.interceptors.Store(new([]*interceptor))
-	if err := p.listen(); err != nil {
-		stop()
-		return nil, err
-	}
-	p.addr = p.listener.Addr().String()
-	return p, nil
+	return p
 }
 
-// listen listens at the address of the proxy, unless the proxy is listening.
-func (p *proxy) listen() error {
+// open adds a port with a free address.
+func (p *proxy) open(at *port) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.listener != nil || p.closed {
-		return nil
-	}
-	l, err := p.network.Listen("tcp", p.addr)
+	l, err := p.network.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	if p.identity != nil {
-		l = secure.Listen(l, p.identity.config)
+	at.addr = l.Addr().String()
+	p.ports = append(p.ports, at)
+	if p.refusing || p.closed {
+		return l.Close()
 	}
-	p.listener = l
-	p.start(l)
+	p.use(at, l)
+	return nil
+}
+
+// use accepts the connections of a listener. The caller has the lock.
+func (p *proxy) use(at *port, l net.Listener) {
+	if at.identity != nil {
+		l = secure.Listen(l, at.identity.config)
+	}
+	at.listener = l
+	p.start(at, l)
+}
+
+// listen listens again at each address where the proxy is not listening.
+func (p *proxy) listen() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refusing = false
+	for _, at := range p.ports {
+		if at.listener != nil || p.closed {
+			continue
+		}
+		l, err := p.network.Listen("tcp", at.addr)
+		if err != nil {
+			return err
+		}
+		p.use(at, l)
+	}
 	return nil
 }
 
 // refuse stops listening.
 func (p *proxy) refuse() {
+	var listeners []net.Listener
 	p.mu.Lock()
-	l := p.listener
-	p.listener = nil
+	p.refusing = true
+	for _, at := range p.ports {
+		if at.listener != nil {
+			listeners, at.listener = append(listeners, at.listener), nil
+		}
+	}
 	p.mu.Unlock()
-	if l != nil {
+	for _, l := range listeners {
 		_ = l.Close()
 	}
 }
@@ -97,12 +129,12 @@ func (p *proxy) close() {
 	p.running.Wait()
 }
 
-func (p *proxy) accept(ctx context.Context, listener net.Listener) {
+func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 	const pause = 5 * time.Millisecond
 	for {
 		client, err := listener.Accept()
 		if err == nil {
-			p.serve(ctx, client)
+			p.serve(ctx, at, client)
 			continue
 		}
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
@@ -120,8 +152,8 @@ func (p *proxy) accept(ctx context.Context, listener net.Listener) {
 }
 
 // serve connects to the server and starts a link.
-func (p *proxy) serve(ctx context.Context, client net.Conn) {
-	l := &link{proxy: p, client: client, severed: make(chan struct{})}
+func (p *proxy) serve(ctx context.Context, at *port, client net.Conn) {
+	l := &link{proxy: p, raw: at.raw, client: client, severed: make(chan struct{})}
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
@@ -135,7 +167,7 @@ func (p *proxy) serve(ctx context.Context, client net.Conn) {
 	p.trace.note(l.number, "accepted")
 	p.running.Go(func() {
 		defer p.removeLink(l)
-		server, err := p.server.dial(ctx, p.network)
+		server, err := at.server.dial(ctx, p.network)
 		if err != nil {
 			p.trace.note(l.number, "connect to the server: "+err.Error())
 			l.sever()
@@ -201,6 +233,7 @@ func (p *proxy) intercept(decide func(*Frame) Fault) (remove func()) {
 type link struct {
 	proxy   *proxy
 	number  int
+	raw     bool // see port
 	client  net.Conn
 	severed chan struct{} // closed when no more frames are forwarded, by sever or by a pump for a fault
 

@@ -127,6 +127,9 @@ func (p *pump) run() {
 
 // forwardFrames returns false if the rest of the stream must be read and discarded.
 func (p *pump) forwardFrames() bool {
+	if p.link.raw {
+		return p.handleEnd(p.forwardBytes())
+	}
 	for {
 		f, err := p.reader.Next()
 		if err != nil {

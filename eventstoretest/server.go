@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/url"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -34,6 +35,8 @@ type Server struct {
 	identity *identity // nil: clients connect to the proxy without TLS
 	http     string
 	proxy    *proxy
+	tcp      *port
+	grpc     func() (string, error) // opens the port for gRPC at its first call, and returns the target
 }
 
 // Run starts the embedded server and a proxy in front of it. If the environment variable GOEVENTSTORE_TEST_TCP has
@@ -65,16 +68,16 @@ func Run(tb testing.TB, opts ...Option) *Server {
 	if err != nil {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
-	s.proxy, err = startProxy(cfg.network, to, s.identity)
-	if err != nil {
-		tb.Fatalf("eventstoretest: start the proxy: %v", err)
-	}
+	s.proxy, s.tcp, s.grpc = newProxy(cfg.network), &port{server: to, identity: s.identity}, sync.OnceValues(s.openGRPC)
 	tb.Cleanup(func() {
 		s.proxy.close()
 		if tb.Failed() {
 			tb.Log(s.proxy.trace.String())
 		}
 	})
+	if err := s.proxy.open(s.tcp); err != nil {
+		tb.Fatalf("eventstoretest: start the proxy: %v", err)
+	}
 	return s
 }
 
@@ -88,6 +91,7 @@ func (cfg *config) configureServer() {
 		cfg.server.NewID = cfg.newID
 	}
 	cfg.server.Projections = cfg.server.Projections || cfg.projections
+	cfg.server.NoAuth = cfg.server.NoAuth || cfg.noAuth
 }
 
 // startEmbedded starts the embedded server. It returns how the proxy connects to it: without TLS if the dialect has a
@@ -165,7 +169,7 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 // URL returns the target for clients. It leads through the proxy, and has the credentials of the administrator, or
 // those in GOEVENTSTORE_TEST_TCP.
 func (s *Server) URL() string {
-	return s.target(s.direct.User, s.proxy.addr).String()
+	return s.target(s.direct.User, s.tcp.addr).String()
 }
 
 // DirectURL returns the target of the server without the proxy, with the same credentials as URL. Use it for a client
@@ -241,6 +245,8 @@ func (s *Server) Embedded() bool { return s.embedded }
 // direction wait until f returns. f may block, but not longer than the test lasts. It may call the methods of the
 // server, and remove functions, also itself. After remove has returned, f is not called again, but a call that has
 // begun can still be running.
+//
+// f does not see the connections to GRPCURL.
 func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) { return s.proxy.intercept(f) }
 
 // Cut resets every connection at once. Data that was not received yet is lost. New connections are accepted as

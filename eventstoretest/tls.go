@@ -35,7 +35,7 @@ func TLS() Option { return option(func(c *config) { c.useTLS = true }) }
 type identity struct {
 	config *tls.Config
 	trust  *tls.Config // for clients of the server
-	ca     string      // the file with the certificate
+	ca     string      // the file with the certificate of the authority
 }
 
 // upstream says how the proxy connects to the server.
@@ -67,36 +67,49 @@ func (cfg *config) useIdentity(id *identity) {
 	}
 }
 
-// newIdentity makes a self-signed certificate. It is valid at the time of the bubble in which the test runs.
+// newIdentity makes a certificate, and an authority that signs it. Both are valid at the time of the bubble in which the
+// test runs. One certificate cannot be both, because the official clients for Node and Rust refuse that.
 func newIdentity(tb testing.TB) (*identity, error) {
 	tb.Helper()
+	authority, err := newCertificate(&x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "eventstoretest authority"},
+		KeyUsage: x509.KeyUsageCertSign, IsCA: true,
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	own, err := newCertificate(&x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}, authority)
+	if err != nil {
+		return nil, err
+	}
+	ca := filepath.Join(tb.TempDir(), "ca.pem")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw}), 0o600); err != nil {
+		return nil, err
+	}
+	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
+	trust.RootCAs.AddCert(authority.Leaf)
+	return &identity{config: &tls.Config{Certificates: []tls.Certificate{*own}}, trust: trust, ca: ca}, nil
+}
+
+// newCertificate makes a certificate with a new key. Without a signer, it signs itself.
+func newCertificate(template *x509.Certificate, signer *tls.Certificate) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create a key: %w", err)
 	}
 	now := time.Now()
-	certificate := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "eventstoretest"},
-		NotBefore: now.Add(-time.Hour), NotAfter: now.AddDate(100, 0, 0),
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-		IsCA: true, BasicConstraintsValid: true,
+	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-time.Hour), now.AddDate(100, 0, 0), true
+	if signer == nil {
+		signer = &tls.Certificate{Leaf: template, PrivateKey: key}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, certificate, certificate, key.Public(), key)
+	der, err := x509.CreateCertificate(rand.Reader, template, signer.Leaf, key.Public(), signer.PrivateKey)
 	if err != nil {
 		return nil, fmt.Errorf("create a certificate: %w", err)
 	}
-	ca := filepath.Join(tb.TempDir(), "ca.pem")
-	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600); err != nil {
-		return nil, err
-	}
-	parsed, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, err
-	}
-	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
-	trust.RootCAs.AddCert(parsed)
-	return &identity{
-		config: &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}, trust: trust, ca: ca,
-	}, nil
+	leaf, err := x509.ParseCertificate(der)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
 }

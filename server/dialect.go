@@ -84,7 +84,8 @@ func Dialect2310() Dialect {
 	return d
 }
 
-// Dialect261 is the behaviour of KurrentDB 26.1. A real one has TCP only with a licensed plugin, of which there are no
+// Dialect261 is the behaviour of KurrentDB 26.1. Its gRPC side was compared with recordings of a real server, and is the
+// only one with appends to several streams. A real server has TCP only with a licensed plugin, of which there are no
 // recordings. So this dialect follows Dialect2310 over TCP.
 func Dialect261() Dialect {
 	d := Dialect2310()

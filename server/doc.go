@@ -17,6 +17,11 @@
 // with recordings of real servers over TCP. Those two follow the published code. The projections are those of 4.1 in
 // all dialects.
 //
+// The HTTP port also serves gRPC, so the official clients of all languages can connect. They see the same streams,
+// groups and positions as TCP clients. Over gRPC the dialect 26.1 behaves like KurrentDB 26.1, and all others like
+// EventStoreDB 23.10. Official clients send no login without TLS, so set Config.TLS or Config.NoAuth for them. See
+// docs/official-clients.md.
+//
 // StartCluster starts a cluster of servers in one process, with elections, gossip and forwarded writes. Its nodes can
 // be killed, paused and separated from each other.
 //

@@ -14,8 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Each new server has the same passwords, and without TLS the network can read any password. A server in one of these
-// states therefore accepts only connections from the same machine, unless --insecure is set.
+// Each new server has the same passwords, and without TLS the network can read any password. With --no-auth no password
+// is needed. A server in one of these states therefore accepts only connections from the same machine, unless
+// --insecure is set.
 
 // listener is an address that the server listens on.
 type listener struct {
@@ -42,7 +43,9 @@ func (s *serve) checkAddress(l listener) error {
 		return fmt.Errorf("the port of %q must be a number from 0 to 65535, got %q", l.addr, port)
 	}
 	var risks []string
-	if s.DB == "" {
+	if s.NoAuth {
+		risks = append(risks, "no rights (--no-auth)")
+	} else if s.DB == "" {
 		risks = append(risks, "the default passwords")
 	}
 	if !l.tls {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"syscall"
 
 	"github.com/goeventstore/eventstore/server"
@@ -15,7 +16,7 @@ import (
 // serve is the command serve.
 type serve struct {
 	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for clients (default: ${default}). Port 0 is any free port."`
-	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP (default: ${default})."`
+	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
 	Secure      string `placeholder:"ADDR" help:"Address for clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
 	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. Gossip has it."`
 	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
@@ -26,7 +27,8 @@ type serve struct {
 	Projections string `enum:"none,system" default:"none" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc- (default: ${default})."`
 	AtomPub     bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
 	Log         string `enum:"text,json,off" default:"text" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
-	Insecure    bool   `help:"Allow connections from other machines without TLS and with the default passwords, and dialects with TLS without a certificate."`
+	NoAuth      bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
+	Insecure    bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
 
 	dialect server.Dialect
 }
@@ -34,7 +36,9 @@ type serve struct {
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
 	return "The server prints its addresses when it is ready. Its users are admin and ops, both with the password " +
-		"changeit. Connect to it with the target tcp://admin:changeit@127.0.0.1:1113."
+		"changeit. Connect to it with the target tcp://admin:changeit@127.0.0.1:1113.\n\n" +
+		"Official clients connect with kurrentdb://127.0.0.1:2113?tls=false. They send no login without TLS, so set " +
+		"--no-auth for them, or give the server a certificate."
 }
 
 // maxNodes is how many nodes a cluster may have.
@@ -79,7 +83,7 @@ func (s *serve) Validate() (err error) {
 func (s *serve) Run(ctx context.Context, std streams) error {
 	cfg := server.Config{
 		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
-		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, Logger: logger(s.Log, std.err, slog.LevelInfo),
+		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
 	}
 	if s.TLSCert != "" {
 		pair, err := tls.LoadX509KeyPair(s.TLSCert, s.TLSKey)
@@ -98,6 +102,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
+	s.logAccess(ctx, cfg.Logger, urls)
 	for _, url := range urls {
 		if url != "" && err == nil {
 			_, err = fmt.Fprintln(std.out, url)
@@ -110,6 +115,27 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		}
 	}
 	return errors.Join(err, srv.Close())
+}
+
+// logAccess logs the target for official clients, and a warning if rights are off. The target has no password.
+func (s *serve) logAccess(ctx context.Context, log *slog.Logger, urls []string) {
+	if log == nil {
+		return
+	}
+	var hosts []string
+	for _, url := range urls {
+		if scheme, host, _ := strings.Cut(url, "://"); scheme == "http" || scheme == "https" {
+			hosts = append(hosts, host)
+		}
+	}
+	query := "tls=false"
+	if s.TLSCert != "" {
+		query = "tls=true"
+	}
+	log.LogAttrs(ctx, slog.LevelInfo, "official clients can connect", slog.String("target", "kurrentdb://"+strings.Join(hosts, ",")+"?"+query))
+	if s.NoAuth {
+		log.LogAttrs(ctx, slog.LevelWarn, "rights are switched off by --no-auth: each client can read, change and delete everything")
+	}
 }
 
 // running is a server or a cluster that was started.

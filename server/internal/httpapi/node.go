@@ -162,14 +162,19 @@ func (c *call) newerInfo(state string) response {
 	}
 	type authentication struct {
 		Type       string `json:"type"`
-		Properties *int   `json:"properties"` // always null
+		Properties []int  `json:"properties"` // null, or empty in KurrentDB
+	}
+	database, how := "", authentication{Type: "internal"}
+	if c.dialect.Kurrent {
+		database, how.Properties = c.dialect.Version(), []int{}
 	}
 	return c.json(http.StatusOK, struct {
+		Database       string         `json:"dbVersion,omitempty"`
 		Version        string         `json:"esVersion"`
 		State          string         `json:"state"`
 		Features       features       `json:"features"`
 		Authentication authentication `json:"authentication"`
-	}{c.dialect.Version(), state, features{c.identity.projectionsSystem, true, c.atomPub}, authentication{Type: "internal"}})
+	}{database, c.dialect.Version(), state, features{c.identity.projectionsSystem, true, c.atomPub}, how})
 }
 
 // member is an entry of the gossip document.
@@ -207,8 +212,10 @@ type httpPorts struct {
 
 // httpEndPoint has the HTTP address in versions whose nodes are leaders and followers.
 type httpEndPoint struct {
-	IP   string `json:"httpEndPointIp"`
-	Port int    `json:"httpEndPointPort"`
+	InternalIP   string `json:"internalHttpEndPointIp,omitempty"` // in KurrentDB
+	InternalPort int    `json:"internalHttpEndPointPort,omitempty"`
+	IP           string `json:"httpEndPointIp"`
+	Port         int    `json:"httpEndPointPort"`
 }
 
 func (c *call) gossipHeaders() []string {
@@ -233,7 +240,10 @@ func newGossipMember(d *core.Rules, identity *Identity, state string) member {
 		InternalSecureTCPPort: n.Secure.Port, ExternalSecureTCPPort: n.Secure.Port,
 	}
 	if d.LeaderNames {
-		m.httpEndPoint, m.IsReadOnlyReplica = &httpEndPoint{n.HTTP.IP, n.HTTP.Port}, new(bool)
+		m.httpEndPoint, m.IsReadOnlyReplica = &httpEndPoint{IP: n.HTTP.IP, Port: n.HTTP.Port}, new(bool)
+		if d.Kurrent {
+			m.InternalIP, m.InternalPort = n.HTTP.IP, n.HTTP.Port
+		}
 	} else {
 		m.httpPorts = &httpPorts{n.HTTP.IP, n.HTTP.Port, n.HTTP.IP, n.HTTP.Port}
 	}

@@ -28,7 +28,8 @@ type waitingWrite struct {
 // submitWrite submits a request that writes to the log.
 func (c *session) submitWrite(r *core.Request, size int, u *access.User) error {
 	inTransaction := r.Command == messages.TransactionWrite || r.Command == messages.TransactionCommit
-	if c.server.dialect.Generation < core.Generation20 || u.IsAdmin() && !inTransaction {
+	noRights := c.server.users.Anonymous() != nil // a real server then looks nothing up
+	if c.server.dialect.Generation < core.Generation20 || noRights || u.IsAdmin() && !inTransaction {
 		return c.submit(r, size)
 	}
 	r.Requester, r.Size = c, size
