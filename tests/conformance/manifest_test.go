@@ -397,8 +397,8 @@ func (r *recording) expect(columns []string) error {
 func (m *manifest) complete(dir string) error {
 	var files []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && path != dir && d.Name() == newerName {
-			return fs.SkipDir // it has a manifest of its own
+		if err == nil && d.IsDir() && path != dir && (d.Name() == newerName || d.Name() == "grpc") {
+			return fs.SkipDir // the first has a manifest of its own, and tests/official reads the second
 		}
 		if err != nil || d.IsDir() || slices.Contains([]string{manifestName, readmeName, listName, "go.mod"}, d.Name()) {
 			return err
