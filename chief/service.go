@@ -35,6 +35,12 @@ type Config struct {
 	// MaxWaiting is how many commands of one entity may wait for an earlier one in this process. Further ones fail at once
 	// with RESOURCE_EXHAUSTED. Default: 1000.
 	MaxWaiting int
+	// MaxWaitingBytes is how many bytes the commands of all entities may have together, from their arrival until their
+	// reply. Further ones fail at once with RESOURCE_EXHAUSTED. Default: 32 MiB.
+	MaxWaitingBytes int
+	// MaxStateBytes is how many bytes a state may have, together with its event and their metadata. A command that leads to
+	// more fails with RESOURCE_EXHAUSTED. Default: 3 MiB.
+	MaxStateBytes int
 	// KeyWindow is for how many events an entity remembers the idempotency key of a command, see IdempotencyKeyHeader. Each
 	// event needs about 10 bytes for each key that is remembered. Choose more for an entity that gets hundreds of commands
 	// while a client waits before it repeats one. Default: 100.
