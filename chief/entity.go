@@ -33,6 +33,10 @@ func (s *Service) stream(id string) string { return s.cfg.Service + "-" + id }
 
 // load reads the last event of an entity.
 func (s *Service) load(ctx context.Context, id string) (entity, error) {
+	if err := s.memory.reads.enter(ctx); err != nil {
+		return entity{}, err
+	}
+	defer s.memory.reads.leave()
 	// A follower can miss the last events.
 	page, err := s.client.ReadPage(ctx, s.stream(id), eventstore.End, 1, eventstore.Backward(), eventstore.RawLinks(), eventstore.RequireLeader(true))
 	e := entity{last: page.Last}
@@ -52,6 +56,10 @@ func (s *Service) load(ctx context.Context, id string) (entity, error) {
 
 // readRevision reads the event with one revision of an entity.
 func (s *Service) readRevision(ctx context.Context, id string, revision uint32) (eventstore.ResolvedEvent, error) {
+	if err := s.memory.reads.enter(ctx); err != nil {
+		return eventstore.ResolvedEvent{}, err
+	}
+	defer s.memory.reads.leave()
 	return s.client.ReadEvent(ctx, s.stream(id), eventstore.At(int64(revision)-1), eventstore.RawLinks(), eventstore.RequireLeader(true))
 }
 

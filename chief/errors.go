@@ -3,10 +3,14 @@ package chief
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 )
@@ -21,11 +25,28 @@ const (
 
 // failure returns an error of the service with an ErrorInfo.
 func failure(code codes.Code, reason, text string) error {
-	s, err := status.New(code, text).WithDetails(&errdetails.ErrorInfo{Domain: ErrorDomain, Reason: reason})
+	s, err := status.New(code, strings.ToValidUTF8(text, "\uFFFD")).WithDetails(&errdetails.ErrorInfo{Domain: ErrorDomain, Reason: reason})
 	if err != nil { // only for codes.OK
 		return status.Error(code, text)
 	}
 	return s.Err()
+}
+
+// withStatusTrailer makes a method send each error also as an encoded google.rpc.Status, as Chief of State does. gRPC does
+// that only for errors with details, and some clients read nothing else. The trailer has the error that the interceptors
+// return, because clients compare it with the code of the reply.
+func withStatusTrailer(method grpc.MethodDesc) grpc.MethodDesc {
+	handle := method.Handler
+	method.Handler = func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+		out, err := handle(server, ctx, decode, intercept)
+		if failed, ok := status.FromError(err); err != nil && ok && len(failed.Proto().GetDetails()) == 0 {
+			if encoded, err := proto.Marshal(failed.Proto()); err == nil {
+				_ = grpc.SetTrailer(ctx, metadata.Pairs("grpc-status-details-bin", string(encoded))) // fails if the client has gone
+			}
+		}
+		return out, err
+	}
+	return method
 }
 
 // statusError returns the error that the client gets. It keeps the status of the writer.

@@ -46,7 +46,7 @@ func TestHeaders(t *testing.T) {
 		return &cospb.Header{Key: key, Value: &cospb.Header_StringValue{StringValue: value}}
 	}
 	want := &cospb.MetaData{Headers: []*cospb.Header{
-		text("x-trace", "1"), text("x-trace", "2"),
+		text("X-Trace", "1"), text("X-Trace", "2"),
 		{Key: "x-key-bin", Value: &cospb.Header_BytesValue{BytesValue: []byte("\x00\xff")}},
 		text("x-empty", ""),
 	}}

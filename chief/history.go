@@ -1,6 +1,7 @@
 package chief
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,13 +19,8 @@ import (
 // History returns the revisions of an entity, oldest first. It begins at the revision from, or at the first one that is not
 // deleted. It has no elements if there are none.
 func (s *Service) History(ctx context.Context, id string, from uint32) iter.Seq2[*chiefpb.Revision, error] {
-	return s.history(ctx, id, from)
-}
-
-func (s *Service) history(ctx context.Context, id string, from uint32, opts ...eventstore.ReadOption) iter.Seq2[*chiefpb.Revision, error] {
-	opts = append(opts, eventstore.RawLinks(), eventstore.RequireLeader(true))
 	return func(yield func(*chiefpb.Revision, error) bool) {
-		for stored, err := range s.client.ReadStream(ctx, s.stream(id), eventstore.At(max(int64(from)-1, 0)), opts...) {
+		for stored, err := range s.client.ReadStream(ctx, s.stream(id), eventstore.At(max(int64(from)-1, 0)), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
 			if errors.Is(err, eventstore.ErrStreamNotFound) {
 				return
 			}
@@ -67,15 +63,18 @@ func (s *Service) At(ctx context.Context, id string, revision uint32) (*chiefpb.
 // AtTime returns the last revision whose date is not after t. Its errors are those of At. The dates come from the clocks of
 // the processes that stored the events. It reads few events, also from a long history.
 func (s *Service) AtTime(ctx context.Context, id string, t time.Time) (*chiefpb.Revision, error) {
-	var found *chiefpb.Revision
-	for first, err := range s.history(ctx, id, 0, eventstore.Limit(1)) {
-		if err != nil {
-			return nil, err
-		}
-		found = first
+	first, err := s.listRevisions(ctx, &chiefpb.ListRevisionsRequest{EntityId: id, Limit: 1})
+	if err != nil {
+		return nil, err
 	}
-	if found == nil || found.GetMeta().GetRevisionDate().AsTime().After(t) {
+	if len(first.GetRevisions()) == 0 || first.GetRevisions()[0].GetMeta().GetRevisionDate().AsTime().After(t) {
 		return nil, fmt.Errorf("%w: %q has no revision of %v or earlier", eventstore.ErrEventNotFound, id, t)
+	}
+	found := first.GetRevisions()[0]
+	held := claim{budget: &s.memory.states} // for the revision that it keeps during further reads
+	defer held.release()
+	if err := held.add(proto.Size(found)); err != nil {
+		return nil, err
 	}
 	last, err := s.load(ctx, id)
 	if err != nil {
@@ -92,6 +91,10 @@ func (s *Service) AtTime(ctx context.Context, id string, t time.Time) (*chiefpb.
 			end = middle
 		default:
 			found = r
+			held.release()
+			if err := held.add(proto.Size(found)); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return found, nil
@@ -114,25 +117,55 @@ func (s *Service) getRevision(ctx context.Context, r *chiefpb.GetRevisionRequest
 	return &chiefpb.GetRevisionResponse{Revision: found}, err
 }
 
-// largestList is when a list of revisions ends. Most clients accept responses of at most 4 MiB.
-const largestList = 3 << 20
+const (
+	// largestList is when a list of revisions ends. Most clients accept responses of at most 4 MiB.
+	largestList = 3 << 20
+	// longestPage is how many events a list reads at a time. Each of them can have the largest state.
+	longestPage = 8
+)
 
 func (s *Service) listRevisions(ctx context.Context, r *chiefpb.ListRevisionsRequest) (*chiefpb.ListRevisionsResponse, error) {
-	limit := int(min(r.GetLimit(), 1000))
-	if limit == 0 {
-		limit = 100
+	if err := s.memory.lists.enter(ctx); err != nil {
+		return nil, err
 	}
+	defer s.memory.lists.leave()
+	limit := int(cmp.Or(min(r.GetLimit(), 1000), 100))
 	response, size := new(chiefpb.ListRevisionsResponse), 0
-	for revision, err := range s.history(ctx, r.GetEntityId(), r.GetFromRevision(), eventstore.Limit(int64(limit)+1)) {
+	for from, count := eventstore.At(max(int64(r.GetFromRevision())-1, 0)), 1; ; {
+		page, err := s.client.ReadPage(ctx, s.stream(r.GetEntityId()), from, count, eventstore.RawLinks(), eventstore.RequireLeader(true))
+		if errors.Is(err, eventstore.ErrStreamNotFound) {
+			return response, nil
+		}
 		if err != nil {
 			return nil, err
 		}
-		size += proto.Size(revision)
-		if n := len(response.GetRevisions()); n == limit || n > 0 && size > largestList {
-			response.NextRevision = revision.GetMeta().GetRevisionNumber()
-			break
+		for _, stored := range page.Events {
+			var e entity
+			if err := e.decode(r.GetEntityId(), stored.Original()); err != nil {
+				return nil, err
+			}
+			bytes := proto.Size(e.revision())
+			if size += bytes; size > largestList && len(response.GetRevisions()) > 0 {
+				response.NextRevision = e.meta.GetRevisionNumber()
+				return response, nil
+			}
+			response.Revisions = append(response.Revisions, e.revision())
+			if len(response.GetRevisions()) == limit || size > largestList {
+				if stored.Original().Number < page.Last {
+					response.NextRevision = e.meta.GetRevisionNumber() + 1
+				}
+				return response, nil
+			}
+			count = min((largestList-size)/bytes+1, longestPage)
 		}
-		response.Revisions = append(response.Revisions, revision)
+		if page.End {
+			return response, nil
+		}
+		if order, _ := page.Next.Compare(from); order <= 0 {
+			return nil, fmt.Errorf("%w: the page of %q at %v does not lead to a later one", eventstore.ErrProtocol, page.Stream, from)
+		}
+		if from = page.Next; len(page.Events) == 0 { // the events were deleted
+			count = longestPage
+		}
 	}
-	return response, nil
 }

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
@@ -49,6 +49,17 @@ func (s *Service) HTTPHandler() http.Handler {
 		} else {
 			err = refuse(http.StatusNotFound, codes.Unimplemented, "the path must be /v1/commands/{entityId}/process or /v1/entities/{entityId}/state")
 		}
+		held := claim{budget: &s.memory.states}
+		defer held.release()
+		if err == nil {
+			// The events of a command are stored, so its client must get the reply.
+			if full := held.add(proto.Size(out)); r.Method != http.MethodPost {
+				err = full
+			}
+		}
+		if held.bytes > smallBytes {
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime))) // not every server supports it
+		}
 		var body []byte
 		if err == nil {
 			body, err = json.Marshal(struct {
@@ -64,8 +75,12 @@ func (s *Service) HTTPHandler() http.Handler {
 	})
 }
 
+// replyTime is how long a client has at least to take a large reply. Meanwhile the state counts for the limit of all states.
+const replyTime = 30 * time.Second
+
 // result is a response of ProcessCommand or GetState.
 type result interface {
+	proto.Message
 	GetState() *anypb.Any
 	GetMeta() *chiefpb.MetaData
 }
@@ -90,7 +105,7 @@ func (s *Service) processHTTP(w http.ResponseWriter, r *http.Request, id string)
 	if r.Method != http.MethodPost {
 		return nil, refuse(http.StatusMethodNotAllowed, codes.Unimplemented, "the method must be POST, got %s", r.Method)
 	}
-	headers, err := s.headersOf(r)
+	headers, err := headersOf(r)
 	if err != nil {
 		return nil, err
 	}
@@ -103,20 +118,17 @@ func (s *Service) processHTTP(w http.ResponseWriter, r *http.Request, id string)
 }
 
 // headersOf returns the headers in the form that they have in a gRPC request.
-func (s *Service) headersOf(r *http.Request) (metadata.MD, error) {
+func headersOf(r *http.Request) (metadata.MD, error) {
 	headers := make(metadata.MD, len(r.Header))
 	for name, values := range r.Header {
 		name = strings.ToLower(name)
 		for _, value := range values {
-			if strings.HasSuffix(name, "-bin") {
+			if isBinary(name) {
 				decoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "="))
 				if err != nil {
 					return nil, status.Errorf(codes.InvalidArgument, "the header %s must have base64 text: %v", name, err)
 				}
 				value = string(decoded)
-			} else if slices.Contains(s.cfg.PropagatedHeaders, name) && strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c > '~' }) {
-				// gRPC would fail to send it to the write handler.
-				return nil, status.Errorf(codes.InvalidArgument, "the header %s must have printable ASCII characters only", name)
 			}
 			headers[name] = append(headers[name], value)
 		}
@@ -135,7 +147,14 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 	}
 	connection := http.NewResponseController(w)
 	_ = connection.SetReadDeadline(time.Now().Add(s.cfg.Timeout)) // not every server supports it
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, largestBody))
+	source := &countedBody{Reader: http.MaxBytesReader(w, r.Body, largestBody), claim: claim{budget: &s.memory.commands}}
+	defer source.release()
+	body, err := io.ReadAll(source)
+	if source.refusal != nil {
+		source.release()
+		_, _ = io.Copy(io.Discard, source.Reader) // or the server would close the connection, and the client could miss the reply
+		return nil, source.refusal
+	}
 	if err == nil {
 		_ = connection.SetReadDeadline(time.Time{}) // or the request would end then
 	}
@@ -149,12 +168,27 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 		Command jsonAny `json:"command"`
 	}
 	if err == nil {
-		err = json.Unmarshal(body, &in)
+		err = json.Unmarshal(asUTF8(body), &in)
 	}
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, `the body must be JSON like {"command": "CgFh"}, with the base64 text of an encoded google.protobuf.Any: %v`, err)
 	}
 	return in.Command.Any, nil
+}
+
+// countedBody counts the bytes of a body as they arrive, so that a client that sends nothing holds up no others.
+type countedBody struct {
+	io.Reader
+	claim
+	refusal error
+}
+
+func (b *countedBody) Read(p []byte) (int, error) {
+	n, err := b.Reader.Read(p)
+	if n > 0 {
+		b.refusal = b.add(n)
+	}
+	return n, cmp.Or(b.refusal, err)
 }
 
 // httpStatus has the codes of google.rpc.Code whose status is not 500.

@@ -1,14 +1,41 @@
 package chief
 
 import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
+	"errors"
+	"strings"
 	"time"
+	"unicode/utf16"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
+
+// asUTF8 returns JSON as UTF-8 without a byte-order mark. The JSON may also be UTF-16. Without a mark, that is known by its
+// first character, which is ASCII.
+func asUTF8(text []byte) []byte {
+	var order binary.ByteOrder
+	switch {
+	case len(text) < 2 || len(text)%2 != 0:
+	case text[0] == 0 || text[0] == 0xFE && text[1] == 0xFF:
+		order = binary.BigEndian
+	case text[1] == 0 || text[0] == 0xFF && text[1] == 0xFE:
+		order = binary.LittleEndian
+	}
+	if order != nil {
+		units := make([]uint16, len(text)/2)
+		for i := range units {
+			units[i] = order.Uint16(text[2*i:])
+		}
+		text = []byte(string(utf16.Decode(units)))
+	}
+	return bytes.TrimPrefix(text, []byte("\uFEFF"))
+}
 
 // jsonAny is a google.protobuf.Any, which is base64 in JSON. An empty one is left out.
 type jsonAny struct{ *anypb.Any }
@@ -25,7 +52,12 @@ func (a jsonAny) MarshalJSON() ([]byte, error) {
 
 func (a *jsonAny) UnmarshalJSON(text []byte) error {
 	var encoded []byte
-	if err := json.Unmarshal(text, &encoded); err != nil {
+	err := json.Unmarshal(text, &encoded)
+	if other := ""; errors.As(err, new(base64.CorruptInputError)) && json.Unmarshal(text, &other) == nil {
+		// The JSON of protobuf also allows base64 without padding, and with the alphabet for URLs.
+		encoded, err = base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(other, "=")))
+	}
+	if err != nil {
 		return err
 	}
 	a.Any = new(anypb.Any)

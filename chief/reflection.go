@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/chief/internal/subscribepb"
 )
 
 // registerTools adds the services for tools to a server that does not have them.
@@ -106,16 +107,30 @@ var originalFile = sync.OnceValues(func() (protoreflect.FileDescriptor, error) {
 		messageOf(method, "Request")
 		messageOf(method, "Response")
 	}
+	subscriptions := []string{"Subscribe", "SubscribeAll", "Unsubscribe", "UnsubscribeAll"}
+	for _, method := range subscriptions {
+		for _, message := range []string{method + "Request", method + "Response"} {
+			all := subscribepb.File_chief_internal_subscribepb_subscribe_proto.Messages()
+			found := all.ByName(protoreflect.Name(message))
+			if found == nil {
+				found = all.ByName(protoreflect.Name(strings.Replace(message, "All", "", 1)))
+			}
+			m := protodesc.ToDescriptorProto(found)
+			m.Name = proto.String(message)
+			add(m)
+		}
+	}
 	for _, service := range []struct {
 		name    string
 		methods []string
-	}{{"ChiefOfStateService", []string{"ProcessCommand", "GetState"}}, {"ReadSideManagerService", manager}} {
+	}{{"ChiefOfStateService", append([]string{"ProcessCommand", "GetState"}, subscriptions...)}, {"ReadSideManagerService", manager}} {
 		described := &descriptorpb.ServiceDescriptorProto{Name: proto.String(service.name)}
 		for _, method := range service.methods {
 			described.Method = append(described.Method, &descriptorpb.MethodDescriptorProto{
-				Name:       proto.String(method),
-				InputType:  proto.String("." + name + "." + method + "Request"),
-				OutputType: proto.String("." + name + "." + method + "Response"),
+				Name:            proto.String(method),
+				InputType:       proto.String("." + name + "." + method + "Request"),
+				OutputType:      proto.String("." + name + "." + method + "Response"),
+				ServerStreaming: proto.Bool(strings.HasPrefix(method, "Subscribe")),
 			})
 		}
 		file.Service = append(file.Service, described)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"strconv"
+	"unicode/utf8"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -42,6 +43,8 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 	case len(keys) == 0:
 	case len(keys) > 1 || keys[0] == "" || len(keys[0]) > longestKey:
 		return c, status.Errorf(codes.InvalidArgument, "%s must have one value with 1 to %d bytes", IdempotencyKeyHeader, longestKey)
+	case !utf8.ValidString(keys[0]):
+		return c, status.Errorf(codes.InvalidArgument, "%s must be UTF-8, got %q", IdempotencyKeyHeader, keys[0])
 	default:
 		c.key = keys[0]
 	}

@@ -1,6 +1,7 @@
 package chief
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -35,11 +36,16 @@ type Config struct {
 	// MaxWaiting is how many commands of one entity may wait for an earlier one in this process. Further ones fail at once
 	// with RESOURCE_EXHAUSTED. Default: 1000.
 	MaxWaiting int
-	// MaxWaitingBytes is how many bytes the commands of all entities may have together, from their arrival until their
-	// reply. Further ones fail at once with RESOURCE_EXHAUSTED. Default: 32 MiB.
+	// MaxWaitingBytes limits the commands of all entities, from their arrival until their reply. While they have so many
+	// bytes, further ones fail at once with RESOURCE_EXHAUSTED. A command counts with its headers and 8 KiB more. See also
+	// Service.ServerOptions. Default: 32 MiB.
+	//
+	// The states that requests work on have a limit of the same size, but of at least 32 MiB. So do the last revisions of all
+	// gRPC subscriptions.
 	MaxWaitingBytes int
-	// MaxStateBytes is how many bytes a state may have, together with its event and their metadata. A command that leads to
-	// more fails with RESOURCE_EXHAUSTED. Default: 3 MiB.
+	// MaxStateBytes is how many bytes a state may have. Together with its event and their metadata, it may have 1000 KiB
+	// more. Otherwise the command fails with RESOURCE_EXHAUSTED. A larger state that is already stored can change, but not
+	// grow. Default: 3 MiB, so that the messages fit into the 4 MiB that gRPC programs accept by default.
 	MaxStateBytes int
 	// KeyWindow is for how many events an entity remembers the idempotency key of a command, see IdempotencyKeyHeader. Each
 	// event needs about 10 bytes for each key that is remembered. Choose more for an entity that gets hundreds of commands
@@ -53,15 +59,15 @@ type Config struct {
 	KeepEvents int64
 
 	// PropagatedHeaders are the names of request headers that the writer gets with each command. RemoteWriter sends them as
-	// headers.
+	// headers. The writer always gets traceparent, tracestate and baggage, also with events.
 	PropagatedHeaders []string
 	// PersistedHeaders are the names of request headers that are stored with the events of the command. Everybody who gets
-	// the metadata of the event can see them.
+	// the metadata of the event can see them. They match in upper and lower case, and are stored as they are written here.
 	PersistedHeaders []string
 
-	// Subscriptions lets gRPC clients follow the events of all entities, with the SubscriptionService of package
-	// chiefpb. Default: they get UNIMPLEMENTED, as in Chief of State. Service.Subscribe and Service.SubscribeAll always
-	// work.
+	// Subscriptions lets gRPC clients follow the events of all entities, with the methods of Chief of State or with the
+	// SubscriptionService of package chiefpb. Default: they get UNIMPLEMENTED, as in Chief of State. Service.Subscribe and
+	// Service.SubscribeAll always work.
 	Subscriptions bool
 
 	// CheckTypes allows only the events in EventTypes and the states in StateTypes. These are full names of messages, such as
@@ -78,12 +84,13 @@ type Service struct {
 	stateTypes map[protoreflect.FullName]bool
 	engine     *engine.Engine[struct{}] // a command reads its state, so a round has none to pass on
 	health     *health.Server
+	memory     *memory
 
 	requests sync.WaitGroup
 
 	mu            sync.Mutex // guards what follows, and makes sure that requests.Add is not called after closed is set
 	closed        bool
-	subscriptions map[*context.CancelCauseFunc]bool // each function ends a subscription
+	subscriptions map[string]map[*context.CancelCauseFunc]bool // by their ids. Each function ends one
 }
 
 // New returns a service that stores its events with the client. It sends no request. The caller closes the client after the
@@ -101,6 +108,8 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	if cfg.KeyWindow == 0 {
 		cfg.KeyWindow = 100
 	}
+	cfg.MaxWaitingBytes = cmp.Or(cfg.MaxWaitingBytes, defaultWaitingBytes)
+	cfg.MaxStateBytes = min(cmp.Or(cfg.MaxStateBytes, defaultStateBytes), maxAppend)
 	switch {
 	case client == nil:
 		return invalid("the client is nil")
@@ -112,6 +121,10 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 		return invalid("Config.Timeout must not be negative, got %v", cfg.Timeout)
 	case cfg.MaxWaiting < 0:
 		return invalid("Config.MaxWaiting must not be negative, got %d", cfg.MaxWaiting)
+	case cfg.MaxWaitingBytes < 0:
+		return invalid("Config.MaxWaitingBytes must not be negative, got %d", cfg.MaxWaitingBytes)
+	case cfg.MaxStateBytes < 0:
+		return invalid("Config.MaxStateBytes must not be negative, got %d", cfg.MaxStateBytes)
 	case cfg.KeepEvents < 0:
 		return invalid("Config.KeepEvents must not be negative, got %d", cfg.KeepEvents)
 	case cfg.KeyWindow < 0 || cfg.KeyWindow > 10_000:
@@ -127,7 +140,7 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	}
 	s := &Service{
 		client: client, cfg: cfg, eventTypes: typeSet(cfg.EventTypes), stateTypes: typeSet(cfg.StateTypes), health: health.NewServer(),
-		subscriptions: make(map[*context.CancelCauseFunc]bool),
+		subscriptions: make(map[string]map[*context.CancelCauseFunc]bool), memory: newMemory(cfg.MaxWaitingBytes),
 		engine: &engine.Engine[struct{}]{
 			Streams: engine.NewStreams(engine.OnServer(client)), Alone: true, MaxWaiting: cfg.MaxWaiting,
 			Full: func(waiting int) error {
@@ -160,8 +173,10 @@ var errClosed = failure(codes.Unavailable, ReasonNotStored, "the service is clos
 func (s *Service) Close() error {
 	s.mu.Lock()
 	s.closed = true
-	for end := range s.subscriptions {
-		(*end)(errClosed)
+	for _, withID := range s.subscriptions {
+		for end := range withID {
+			(*end)(errClosed)
+		}
 	}
 	s.mu.Unlock()
 	s.health.Shutdown()
@@ -178,14 +193,16 @@ const serviceName = "chief_of_state.v1.ChiefOfStateService"
 // them first: gRPC ends the program when a service is registered twice. This health service says SERVING until Close. The
 // reflection lets tools such as grpcurl call the services, also in a program without generated code of chief_of_state.v1.
 func (s *Service) Register(server grpc.ServiceRegistrar) {
-	server.RegisterService(&grpc.ServiceDesc{
+	original := &grpc.ServiceDesc{
 		ServiceName: serviceName,
 		HandlerType: (*any)(nil),
 		Methods: []grpc.MethodDesc{
 			method(s, serviceName, "ProcessCommand", s.processCommand),
 			method(s, serviceName, "GetState", s.getState),
 		},
-	}, s)
+	}
+	s.addSubscriptionMethods(original)
+	server.RegisterService(original, s)
 	history := chiefpb.HistoryService_ServiceDesc
 	history.HandlerType = (*any)(nil)
 	history.Methods = []grpc.MethodDesc{
@@ -207,27 +224,28 @@ func method[Q any, R any, P interface {
 	*Q
 	request
 }](s *Service, service, name string, do func(context.Context, P) (R, error)) grpc.MethodDesc {
-	return unary.Method(service, name, func(ctx context.Context, in *Q) (R, error) {
+	return withStatusTrailer(unary.Method(service, name, func(ctx context.Context, in *Q) (R, error) {
 		out, err := serve(ctx, s, P(in), do)
 		if err != nil {
 			err = statusError(err)
 		}
 		return out, err
-	})
+	}))
 }
 
 // longestID is the longest entity id, in characters. It is that of Chief of State.
 const longestID = 255
 
-func checkID(id string) error {
+// checkID checks the id of an entity or of a subscription.
+func checkID(of, id string) error {
 	if id == "" {
-		return status.Error(codes.InvalidArgument, "empty entity ID")
+		return status.Errorf(codes.InvalidArgument, "empty %s ID", of)
 	}
 	if !utf8.ValidString(id) {
-		return status.Error(codes.InvalidArgument, "the entity ID is not UTF-8")
+		return status.Errorf(codes.InvalidArgument, "the %s ID is not UTF-8", of)
 	}
 	if n := utf8.RuneCountInString(id); n > longestID {
-		return status.Errorf(codes.InvalidArgument, "the entity ID has %d characters, at most %d are allowed", n, longestID)
+		return status.Errorf(codes.InvalidArgument, "the %s ID has %d characters, at most %d are allowed", of, n, longestID)
 	}
 	return nil
 }
@@ -242,7 +260,7 @@ func serve[P request, R any](ctx context.Context, s *Service, in P, do func(cont
 	s.requests.Add(1)
 	s.mu.Unlock()
 	defer s.requests.Done()
-	if err := checkID(in.GetEntityId()); err != nil {
+	if err := checkID("entity", in.GetEntityId()); err != nil {
 		return out, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)

@@ -255,7 +255,7 @@ func TestResultsOfTheWriterThatFailTheCommand(t *testing.T) {
 		"events that are too large":    {writer{events: []*anypb.Any{one, one, one, one, one, one, one, one}, state: large}, nil, codes.ResourceExhausted, "have more than"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := chief.Config{Writer: test.writer, CheckTypes: test.types != nil, EventTypes: test.types, StateTypes: test.types}
+			cfg := chief.Config{Writer: test.writer, MaxStateBytes: 20 << 20, CheckTypes: test.types != nil, EventTypes: test.types, StateTypes: test.types}
 			_, err := start(t, es, cfg).process(t.Context(), "7", "")
 			requireStatus(t, err, test.code, test.text)
 			require.Empty(t, storedEvents(t, es, "bank-7"))
@@ -274,17 +274,19 @@ func TestConfigsThatAreNotValid(t *testing.T) {
 	_, err := chief.New(nil, chief.Config{Service: "bank", Writer: bank{}})
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 	for text, cfg := range map[string]chief.Config{
-		"Config.Service":        {Writer: bank{}},
-		`"a-b"`:                 {Writer: bank{}, Service: "a-b"},
-		`"$a"`:                  {Writer: bank{}, Service: "$a"},
-		"Config.Writer":         {Service: "bank"},
-		"Config.Timeout":        {Service: "bank", Writer: bank{}, Timeout: -1},
-		"Config.KeepEvents":     {Service: "bank", Writer: bank{}, KeepEvents: -1},
-		"Config.MaxWaiting":     {Service: "bank", Writer: bank{}, MaxWaiting: -1},
-		"Config.KeyWindow":      {Service: "bank", Writer: bank{}, KeyWindow: -1},
-		"set Config.CheckTypes": {Service: "bank", Writer: bank{}, EventTypes: []string{"a"}},
-		`":authority"`:          {Service: "bank", Writer: bank{}, PropagatedHeaders: []string{":authority"}},
-		`got ""`:                {Service: "bank", Writer: bank{}, PersistedHeaders: []string{" "}},
+		"Config.Service":         {Writer: bank{}},
+		`"a-b"`:                  {Writer: bank{}, Service: "a-b"},
+		`"$a"`:                   {Writer: bank{}, Service: "$a"},
+		"Config.Writer":          {Service: "bank"},
+		"Config.Timeout":         {Service: "bank", Writer: bank{}, Timeout: -1},
+		"Config.KeepEvents":      {Service: "bank", Writer: bank{}, KeepEvents: -1},
+		"Config.MaxWaiting":      {Service: "bank", Writer: bank{}, MaxWaiting: -1},
+		"Config.MaxStateBytes":   {Service: "bank", Writer: bank{}, MaxStateBytes: -1},
+		"Config.MaxWaitingBytes": {Service: "bank", Writer: bank{}, MaxWaitingBytes: -1},
+		"Config.KeyWindow":       {Service: "bank", Writer: bank{}, KeyWindow: -1},
+		"set Config.CheckTypes":  {Service: "bank", Writer: bank{}, EventTypes: []string{"a"}},
+		`":authority"`:           {Service: "bank", Writer: bank{}, PropagatedHeaders: []string{":authority"}},
+		`got ""`:                 {Service: "bank", Writer: bank{}, PersistedHeaders: []string{" "}},
 	} {
 		_, err := chief.New(es, cfg)
 		require.ErrorIs(t, err, eventstore.ErrArgument)

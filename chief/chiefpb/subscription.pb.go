@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: chief/chiefpb/subscription.proto
 
-// Live subscriptions. Chief of State has them too, in its service ChiefOfStateService. The numbers of their fields are
-// not public, so this service is another one, and clients need code of this file.
+// Subscriptions that can begin at an earlier event, and continue after a lost connection. Those of Chief of State, in
+// the service ChiefOfStateService, send only new events.
 
 package chiefpb
 

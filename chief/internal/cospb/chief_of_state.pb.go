@@ -1691,6 +1691,414 @@ func (x *SkipOffsetByShardResponse) GetSuccessful() bool {
 	return false
 }
 
+type SubscribeRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	EntityId       string                 `protobuf:"bytes,1,opt,name=entity_id,json=entityId,proto3" json:"entity_id,omitempty"`
+	SubscriptionId string                 `protobuf:"bytes,2,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SubscribeRequest) Reset() {
+	*x = SubscribeRequest{}
+	mi := &file_chief_of_state_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubscribeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubscribeRequest) ProtoMessage() {}
+
+func (x *SubscribeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubscribeRequest.ProtoReflect.Descriptor instead.
+func (*SubscribeRequest) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *SubscribeRequest) GetEntityId() string {
+	if x != nil {
+		return x.EntityId
+	}
+	return ""
+}
+
+func (x *SubscribeRequest) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type SubscribeAllRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	SubscriptionId string                 `protobuf:"bytes,2,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SubscribeAllRequest) Reset() {
+	*x = SubscribeAllRequest{}
+	mi := &file_chief_of_state_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubscribeAllRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubscribeAllRequest) ProtoMessage() {}
+
+func (x *SubscribeAllRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubscribeAllRequest.ProtoReflect.Descriptor instead.
+func (*SubscribeAllRequest) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *SubscribeAllRequest) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type SubscribeResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Event          *anypb.Any             `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
+	ResultingState *anypb.Any             `protobuf:"bytes,2,opt,name=resulting_state,json=resultingState,proto3" json:"resulting_state,omitempty"`
+	Meta           *MetaData              `protobuf:"bytes,3,opt,name=meta,proto3" json:"meta,omitempty"`
+	SubscriptionId string                 `protobuf:"bytes,4,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SubscribeResponse) Reset() {
+	*x = SubscribeResponse{}
+	mi := &file_chief_of_state_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubscribeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubscribeResponse) ProtoMessage() {}
+
+func (x *SubscribeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubscribeResponse.ProtoReflect.Descriptor instead.
+func (*SubscribeResponse) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *SubscribeResponse) GetEvent() *anypb.Any {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+func (x *SubscribeResponse) GetResultingState() *anypb.Any {
+	if x != nil {
+		return x.ResultingState
+	}
+	return nil
+}
+
+func (x *SubscribeResponse) GetMeta() *MetaData {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *SubscribeResponse) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type SubscribeAllResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Event          *anypb.Any             `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
+	ResultingState *anypb.Any             `protobuf:"bytes,2,opt,name=resulting_state,json=resultingState,proto3" json:"resulting_state,omitempty"`
+	Meta           *MetaData              `protobuf:"bytes,3,opt,name=meta,proto3" json:"meta,omitempty"`
+	SubscriptionId string                 `protobuf:"bytes,4,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SubscribeAllResponse) Reset() {
+	*x = SubscribeAllResponse{}
+	mi := &file_chief_of_state_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SubscribeAllResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SubscribeAllResponse) ProtoMessage() {}
+
+func (x *SubscribeAllResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SubscribeAllResponse.ProtoReflect.Descriptor instead.
+func (*SubscribeAllResponse) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *SubscribeAllResponse) GetEvent() *anypb.Any {
+	if x != nil {
+		return x.Event
+	}
+	return nil
+}
+
+func (x *SubscribeAllResponse) GetResultingState() *anypb.Any {
+	if x != nil {
+		return x.ResultingState
+	}
+	return nil
+}
+
+func (x *SubscribeAllResponse) GetMeta() *MetaData {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *SubscribeAllResponse) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type UnsubscribeRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	SubscriptionId string                 `protobuf:"bytes,1,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UnsubscribeRequest) Reset() {
+	*x = UnsubscribeRequest{}
+	mi := &file_chief_of_state_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsubscribeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsubscribeRequest) ProtoMessage() {}
+
+func (x *UnsubscribeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsubscribeRequest.ProtoReflect.Descriptor instead.
+func (*UnsubscribeRequest) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *UnsubscribeRequest) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type UnsubscribeResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	SubscriptionId string                 `protobuf:"bytes,1,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UnsubscribeResponse) Reset() {
+	*x = UnsubscribeResponse{}
+	mi := &file_chief_of_state_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsubscribeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsubscribeResponse) ProtoMessage() {}
+
+func (x *UnsubscribeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsubscribeResponse.ProtoReflect.Descriptor instead.
+func (*UnsubscribeResponse) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *UnsubscribeResponse) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type UnsubscribeAllRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	SubscriptionId string                 `protobuf:"bytes,1,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UnsubscribeAllRequest) Reset() {
+	*x = UnsubscribeAllRequest{}
+	mi := &file_chief_of_state_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsubscribeAllRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsubscribeAllRequest) ProtoMessage() {}
+
+func (x *UnsubscribeAllRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsubscribeAllRequest.ProtoReflect.Descriptor instead.
+func (*UnsubscribeAllRequest) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *UnsubscribeAllRequest) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
+type UnsubscribeAllResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	SubscriptionId string                 `protobuf:"bytes,1,opt,name=subscription_id,json=subscriptionId,proto3" json:"subscription_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UnsubscribeAllResponse) Reset() {
+	*x = UnsubscribeAllResponse{}
+	mi := &file_chief_of_state_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsubscribeAllResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsubscribeAllResponse) ProtoMessage() {}
+
+func (x *UnsubscribeAllResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_of_state_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsubscribeAllResponse.ProtoReflect.Descriptor instead.
+func (*UnsubscribeAllResponse) Descriptor() ([]byte, []int) {
+	return file_chief_of_state_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *UnsubscribeAllResponse) GetSubscriptionId() string {
+	if x != nil {
+		return x.SubscriptionId
+	}
+	return ""
+}
+
 var File_chief_of_state_proto protoreflect.FileDescriptor
 
 const file_chief_of_state_proto_rawDesc = "" +
@@ -1821,10 +2229,37 @@ const file_chief_of_state_proto_rawDesc = "" +
 	"\x19SkipOffsetByShardResponse\x12\x1e\n" +
 	"\n" +
 	"successful\x18\x01 \x01(\bR\n" +
-	"successful2\xd1\x01\n" +
+	"successful\"X\n" +
+	"\x10SubscribeRequest\x12\x1b\n" +
+	"\tentity_id\x18\x01 \x01(\tR\bentityId\x12'\n" +
+	"\x0fsubscription_id\x18\x02 \x01(\tR\x0esubscriptionId\">\n" +
+	"\x13SubscribeAllRequest\x12'\n" +
+	"\x0fsubscription_id\x18\x02 \x01(\tR\x0esubscriptionId\"\xd8\x01\n" +
+	"\x11SubscribeResponse\x12*\n" +
+	"\x05event\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12=\n" +
+	"\x0fresulting_state\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x0eresultingState\x12/\n" +
+	"\x04meta\x18\x03 \x01(\v2\x1b.chief_of_state.v1.MetaDataR\x04meta\x12'\n" +
+	"\x0fsubscription_id\x18\x04 \x01(\tR\x0esubscriptionId\"\xdb\x01\n" +
+	"\x14SubscribeAllResponse\x12*\n" +
+	"\x05event\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x05event\x12=\n" +
+	"\x0fresulting_state\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x0eresultingState\x12/\n" +
+	"\x04meta\x18\x03 \x01(\v2\x1b.chief_of_state.v1.MetaDataR\x04meta\x12'\n" +
+	"\x0fsubscription_id\x18\x04 \x01(\tR\x0esubscriptionId\"=\n" +
+	"\x12UnsubscribeRequest\x12'\n" +
+	"\x0fsubscription_id\x18\x01 \x01(\tR\x0esubscriptionId\">\n" +
+	"\x13UnsubscribeResponse\x12'\n" +
+	"\x0fsubscription_id\x18\x01 \x01(\tR\x0esubscriptionId\"@\n" +
+	"\x15UnsubscribeAllRequest\x12'\n" +
+	"\x0fsubscription_id\x18\x01 \x01(\tR\x0esubscriptionId\"A\n" +
+	"\x16UnsubscribeAllResponse\x12'\n" +
+	"\x0fsubscription_id\x18\x01 \x01(\tR\x0esubscriptionId2\xd3\x04\n" +
 	"\x13ChiefOfStateService\x12e\n" +
 	"\x0eProcessCommand\x12(.chief_of_state.v1.ProcessCommandRequest\x1a).chief_of_state.v1.ProcessCommandResponse\x12S\n" +
-	"\bGetState\x12\".chief_of_state.v1.GetStateRequest\x1a#.chief_of_state.v1.GetStateResponse2\xdb\x01\n" +
+	"\bGetState\x12\".chief_of_state.v1.GetStateRequest\x1a#.chief_of_state.v1.GetStateResponse\x12X\n" +
+	"\tSubscribe\x12#.chief_of_state.v1.SubscribeRequest\x1a$.chief_of_state.v1.SubscribeResponse0\x01\x12a\n" +
+	"\fSubscribeAll\x12&.chief_of_state.v1.SubscribeAllRequest\x1a'.chief_of_state.v1.SubscribeAllResponse0\x01\x12\\\n" +
+	"\vUnsubscribe\x12%.chief_of_state.v1.UnsubscribeRequest\x1a&.chief_of_state.v1.UnsubscribeResponse\x12e\n" +
+	"\x0eUnsubscribeAll\x12(.chief_of_state.v1.UnsubscribeAllRequest\x1a).chief_of_state.v1.UnsubscribeAllResponse2\xdb\x01\n" +
 	"\x17WriteSideHandlerService\x12b\n" +
 	"\rHandleCommand\x12'.chief_of_state.v1.HandleCommandRequest\x1a(.chief_of_state.v1.HandleCommandResponse\x12\\\n" +
 	"\vHandleEvent\x12%.chief_of_state.v1.HandleEventRequest\x1a&.chief_of_state.v1.HandleEventResponse2\x7f\n" +
@@ -1855,7 +2290,7 @@ func file_chief_of_state_proto_rawDescGZIP() []byte {
 	return file_chief_of_state_proto_rawDescData
 }
 
-var file_chief_of_state_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_chief_of_state_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_chief_of_state_proto_goTypes = []any{
 	(*MetaData)(nil),                       // 0: chief_of_state.v1.MetaData
 	(*Header)(nil),                         // 1: chief_of_state.v1.Header
@@ -1890,69 +2325,91 @@ var file_chief_of_state_proto_goTypes = []any{
 	(*SkipOffsetResponse)(nil),             // 30: chief_of_state.v1.SkipOffsetResponse
 	(*SkipOffsetByShardRequest)(nil),       // 31: chief_of_state.v1.SkipOffsetByShardRequest
 	(*SkipOffsetByShardResponse)(nil),      // 32: chief_of_state.v1.SkipOffsetByShardResponse
-	nil,                                    // 33: chief_of_state.v1.MetaData.DataEntry
-	(*timestamppb.Timestamp)(nil),          // 34: google.protobuf.Timestamp
-	(*anypb.Any)(nil),                      // 35: google.protobuf.Any
+	(*SubscribeRequest)(nil),               // 33: chief_of_state.v1.SubscribeRequest
+	(*SubscribeAllRequest)(nil),            // 34: chief_of_state.v1.SubscribeAllRequest
+	(*SubscribeResponse)(nil),              // 35: chief_of_state.v1.SubscribeResponse
+	(*SubscribeAllResponse)(nil),           // 36: chief_of_state.v1.SubscribeAllResponse
+	(*UnsubscribeRequest)(nil),             // 37: chief_of_state.v1.UnsubscribeRequest
+	(*UnsubscribeResponse)(nil),            // 38: chief_of_state.v1.UnsubscribeResponse
+	(*UnsubscribeAllRequest)(nil),          // 39: chief_of_state.v1.UnsubscribeAllRequest
+	(*UnsubscribeAllResponse)(nil),         // 40: chief_of_state.v1.UnsubscribeAllResponse
+	nil,                                    // 41: chief_of_state.v1.MetaData.DataEntry
+	(*timestamppb.Timestamp)(nil),          // 42: google.protobuf.Timestamp
+	(*anypb.Any)(nil),                      // 43: google.protobuf.Any
 }
 var file_chief_of_state_proto_depIdxs = []int32{
-	34, // 0: chief_of_state.v1.MetaData.revision_date:type_name -> google.protobuf.Timestamp
-	33, // 1: chief_of_state.v1.MetaData.data:type_name -> chief_of_state.v1.MetaData.DataEntry
+	42, // 0: chief_of_state.v1.MetaData.revision_date:type_name -> google.protobuf.Timestamp
+	41, // 1: chief_of_state.v1.MetaData.data:type_name -> chief_of_state.v1.MetaData.DataEntry
 	1,  // 2: chief_of_state.v1.MetaData.headers:type_name -> chief_of_state.v1.Header
-	35, // 3: chief_of_state.v1.ProcessCommandRequest.command:type_name -> google.protobuf.Any
-	35, // 4: chief_of_state.v1.ProcessCommandResponse.state:type_name -> google.protobuf.Any
+	43, // 3: chief_of_state.v1.ProcessCommandRequest.command:type_name -> google.protobuf.Any
+	43, // 4: chief_of_state.v1.ProcessCommandResponse.state:type_name -> google.protobuf.Any
 	0,  // 5: chief_of_state.v1.ProcessCommandResponse.meta:type_name -> chief_of_state.v1.MetaData
-	35, // 6: chief_of_state.v1.GetStateResponse.state:type_name -> google.protobuf.Any
+	43, // 6: chief_of_state.v1.GetStateResponse.state:type_name -> google.protobuf.Any
 	0,  // 7: chief_of_state.v1.GetStateResponse.meta:type_name -> chief_of_state.v1.MetaData
-	35, // 8: chief_of_state.v1.HandleCommandRequest.command:type_name -> google.protobuf.Any
-	35, // 9: chief_of_state.v1.HandleCommandRequest.prior_state:type_name -> google.protobuf.Any
+	43, // 8: chief_of_state.v1.HandleCommandRequest.command:type_name -> google.protobuf.Any
+	43, // 9: chief_of_state.v1.HandleCommandRequest.prior_state:type_name -> google.protobuf.Any
 	0,  // 10: chief_of_state.v1.HandleCommandRequest.prior_event_meta:type_name -> chief_of_state.v1.MetaData
-	35, // 11: chief_of_state.v1.HandleCommandResponse.event:type_name -> google.protobuf.Any
-	35, // 12: chief_of_state.v1.HandleCommandResponse.events:type_name -> google.protobuf.Any
-	35, // 13: chief_of_state.v1.HandleEventRequest.event:type_name -> google.protobuf.Any
-	35, // 14: chief_of_state.v1.HandleEventRequest.prior_state:type_name -> google.protobuf.Any
+	43, // 11: chief_of_state.v1.HandleCommandResponse.event:type_name -> google.protobuf.Any
+	43, // 12: chief_of_state.v1.HandleCommandResponse.events:type_name -> google.protobuf.Any
+	43, // 13: chief_of_state.v1.HandleEventRequest.event:type_name -> google.protobuf.Any
+	43, // 14: chief_of_state.v1.HandleEventRequest.prior_state:type_name -> google.protobuf.Any
 	0,  // 15: chief_of_state.v1.HandleEventRequest.event_meta:type_name -> chief_of_state.v1.MetaData
-	35, // 16: chief_of_state.v1.HandleEventResponse.resulting_state:type_name -> google.protobuf.Any
-	35, // 17: chief_of_state.v1.HandleReadSideRequest.event:type_name -> google.protobuf.Any
-	35, // 18: chief_of_state.v1.HandleReadSideRequest.state:type_name -> google.protobuf.Any
+	43, // 16: chief_of_state.v1.HandleEventResponse.resulting_state:type_name -> google.protobuf.Any
+	43, // 17: chief_of_state.v1.HandleReadSideRequest.event:type_name -> google.protobuf.Any
+	43, // 18: chief_of_state.v1.HandleReadSideRequest.state:type_name -> google.protobuf.Any
 	0,  // 19: chief_of_state.v1.HandleReadSideRequest.meta:type_name -> chief_of_state.v1.MetaData
 	12, // 20: chief_of_state.v1.GetLatestOffsetResponse.offsets:type_name -> chief_of_state.v1.ReadSideOffset
 	12, // 21: chief_of_state.v1.GetLatestOffsetByShardResponse.offsets:type_name -> chief_of_state.v1.ReadSideOffset
-	35, // 22: chief_of_state.v1.MetaData.DataEntry.value:type_name -> google.protobuf.Any
-	2,  // 23: chief_of_state.v1.ChiefOfStateService.ProcessCommand:input_type -> chief_of_state.v1.ProcessCommandRequest
-	4,  // 24: chief_of_state.v1.ChiefOfStateService.GetState:input_type -> chief_of_state.v1.GetStateRequest
-	6,  // 25: chief_of_state.v1.WriteSideHandlerService.HandleCommand:input_type -> chief_of_state.v1.HandleCommandRequest
-	8,  // 26: chief_of_state.v1.WriteSideHandlerService.HandleEvent:input_type -> chief_of_state.v1.HandleEventRequest
-	10, // 27: chief_of_state.v1.ReadSideHandlerService.HandleReadSide:input_type -> chief_of_state.v1.HandleReadSideRequest
-	13, // 28: chief_of_state.v1.ReadSideManagerService.GetLatestOffset:input_type -> chief_of_state.v1.GetLatestOffsetRequest
-	15, // 29: chief_of_state.v1.ReadSideManagerService.GetLatestOffsetByShard:input_type -> chief_of_state.v1.GetLatestOffsetByShardRequest
-	17, // 30: chief_of_state.v1.ReadSideManagerService.RestartReadSide:input_type -> chief_of_state.v1.RestartReadSideRequest
-	19, // 31: chief_of_state.v1.ReadSideManagerService.RestartReadSideByShard:input_type -> chief_of_state.v1.RestartReadSideByShardRequest
-	21, // 32: chief_of_state.v1.ReadSideManagerService.PauseReadSide:input_type -> chief_of_state.v1.PauseReadSideRequest
-	23, // 33: chief_of_state.v1.ReadSideManagerService.PauseReadSideByShard:input_type -> chief_of_state.v1.PauseReadSideByShardRequest
-	25, // 34: chief_of_state.v1.ReadSideManagerService.ResumeReadSide:input_type -> chief_of_state.v1.ResumeReadSideRequest
-	27, // 35: chief_of_state.v1.ReadSideManagerService.ResumeReadSideByShard:input_type -> chief_of_state.v1.ResumeReadSideByShardRequest
-	29, // 36: chief_of_state.v1.ReadSideManagerService.SkipOffset:input_type -> chief_of_state.v1.SkipOffsetRequest
-	31, // 37: chief_of_state.v1.ReadSideManagerService.SkipOffsetByShard:input_type -> chief_of_state.v1.SkipOffsetByShardRequest
-	3,  // 38: chief_of_state.v1.ChiefOfStateService.ProcessCommand:output_type -> chief_of_state.v1.ProcessCommandResponse
-	5,  // 39: chief_of_state.v1.ChiefOfStateService.GetState:output_type -> chief_of_state.v1.GetStateResponse
-	7,  // 40: chief_of_state.v1.WriteSideHandlerService.HandleCommand:output_type -> chief_of_state.v1.HandleCommandResponse
-	9,  // 41: chief_of_state.v1.WriteSideHandlerService.HandleEvent:output_type -> chief_of_state.v1.HandleEventResponse
-	11, // 42: chief_of_state.v1.ReadSideHandlerService.HandleReadSide:output_type -> chief_of_state.v1.HandleReadSideResponse
-	14, // 43: chief_of_state.v1.ReadSideManagerService.GetLatestOffset:output_type -> chief_of_state.v1.GetLatestOffsetResponse
-	16, // 44: chief_of_state.v1.ReadSideManagerService.GetLatestOffsetByShard:output_type -> chief_of_state.v1.GetLatestOffsetByShardResponse
-	18, // 45: chief_of_state.v1.ReadSideManagerService.RestartReadSide:output_type -> chief_of_state.v1.RestartReadSideResponse
-	20, // 46: chief_of_state.v1.ReadSideManagerService.RestartReadSideByShard:output_type -> chief_of_state.v1.RestartReadSideByShardResponse
-	22, // 47: chief_of_state.v1.ReadSideManagerService.PauseReadSide:output_type -> chief_of_state.v1.PauseReadSideResponse
-	24, // 48: chief_of_state.v1.ReadSideManagerService.PauseReadSideByShard:output_type -> chief_of_state.v1.PauseReadSideByShardResponse
-	26, // 49: chief_of_state.v1.ReadSideManagerService.ResumeReadSide:output_type -> chief_of_state.v1.ResumeReadSideResponse
-	28, // 50: chief_of_state.v1.ReadSideManagerService.ResumeReadSideByShard:output_type -> chief_of_state.v1.ResumeReadSideByShardResponse
-	30, // 51: chief_of_state.v1.ReadSideManagerService.SkipOffset:output_type -> chief_of_state.v1.SkipOffsetResponse
-	32, // 52: chief_of_state.v1.ReadSideManagerService.SkipOffsetByShard:output_type -> chief_of_state.v1.SkipOffsetByShardResponse
-	38, // [38:53] is the sub-list for method output_type
-	23, // [23:38] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	43, // 22: chief_of_state.v1.SubscribeResponse.event:type_name -> google.protobuf.Any
+	43, // 23: chief_of_state.v1.SubscribeResponse.resulting_state:type_name -> google.protobuf.Any
+	0,  // 24: chief_of_state.v1.SubscribeResponse.meta:type_name -> chief_of_state.v1.MetaData
+	43, // 25: chief_of_state.v1.SubscribeAllResponse.event:type_name -> google.protobuf.Any
+	43, // 26: chief_of_state.v1.SubscribeAllResponse.resulting_state:type_name -> google.protobuf.Any
+	0,  // 27: chief_of_state.v1.SubscribeAllResponse.meta:type_name -> chief_of_state.v1.MetaData
+	43, // 28: chief_of_state.v1.MetaData.DataEntry.value:type_name -> google.protobuf.Any
+	2,  // 29: chief_of_state.v1.ChiefOfStateService.ProcessCommand:input_type -> chief_of_state.v1.ProcessCommandRequest
+	4,  // 30: chief_of_state.v1.ChiefOfStateService.GetState:input_type -> chief_of_state.v1.GetStateRequest
+	33, // 31: chief_of_state.v1.ChiefOfStateService.Subscribe:input_type -> chief_of_state.v1.SubscribeRequest
+	34, // 32: chief_of_state.v1.ChiefOfStateService.SubscribeAll:input_type -> chief_of_state.v1.SubscribeAllRequest
+	37, // 33: chief_of_state.v1.ChiefOfStateService.Unsubscribe:input_type -> chief_of_state.v1.UnsubscribeRequest
+	39, // 34: chief_of_state.v1.ChiefOfStateService.UnsubscribeAll:input_type -> chief_of_state.v1.UnsubscribeAllRequest
+	6,  // 35: chief_of_state.v1.WriteSideHandlerService.HandleCommand:input_type -> chief_of_state.v1.HandleCommandRequest
+	8,  // 36: chief_of_state.v1.WriteSideHandlerService.HandleEvent:input_type -> chief_of_state.v1.HandleEventRequest
+	10, // 37: chief_of_state.v1.ReadSideHandlerService.HandleReadSide:input_type -> chief_of_state.v1.HandleReadSideRequest
+	13, // 38: chief_of_state.v1.ReadSideManagerService.GetLatestOffset:input_type -> chief_of_state.v1.GetLatestOffsetRequest
+	15, // 39: chief_of_state.v1.ReadSideManagerService.GetLatestOffsetByShard:input_type -> chief_of_state.v1.GetLatestOffsetByShardRequest
+	17, // 40: chief_of_state.v1.ReadSideManagerService.RestartReadSide:input_type -> chief_of_state.v1.RestartReadSideRequest
+	19, // 41: chief_of_state.v1.ReadSideManagerService.RestartReadSideByShard:input_type -> chief_of_state.v1.RestartReadSideByShardRequest
+	21, // 42: chief_of_state.v1.ReadSideManagerService.PauseReadSide:input_type -> chief_of_state.v1.PauseReadSideRequest
+	23, // 43: chief_of_state.v1.ReadSideManagerService.PauseReadSideByShard:input_type -> chief_of_state.v1.PauseReadSideByShardRequest
+	25, // 44: chief_of_state.v1.ReadSideManagerService.ResumeReadSide:input_type -> chief_of_state.v1.ResumeReadSideRequest
+	27, // 45: chief_of_state.v1.ReadSideManagerService.ResumeReadSideByShard:input_type -> chief_of_state.v1.ResumeReadSideByShardRequest
+	29, // 46: chief_of_state.v1.ReadSideManagerService.SkipOffset:input_type -> chief_of_state.v1.SkipOffsetRequest
+	31, // 47: chief_of_state.v1.ReadSideManagerService.SkipOffsetByShard:input_type -> chief_of_state.v1.SkipOffsetByShardRequest
+	3,  // 48: chief_of_state.v1.ChiefOfStateService.ProcessCommand:output_type -> chief_of_state.v1.ProcessCommandResponse
+	5,  // 49: chief_of_state.v1.ChiefOfStateService.GetState:output_type -> chief_of_state.v1.GetStateResponse
+	35, // 50: chief_of_state.v1.ChiefOfStateService.Subscribe:output_type -> chief_of_state.v1.SubscribeResponse
+	36, // 51: chief_of_state.v1.ChiefOfStateService.SubscribeAll:output_type -> chief_of_state.v1.SubscribeAllResponse
+	38, // 52: chief_of_state.v1.ChiefOfStateService.Unsubscribe:output_type -> chief_of_state.v1.UnsubscribeResponse
+	40, // 53: chief_of_state.v1.ChiefOfStateService.UnsubscribeAll:output_type -> chief_of_state.v1.UnsubscribeAllResponse
+	7,  // 54: chief_of_state.v1.WriteSideHandlerService.HandleCommand:output_type -> chief_of_state.v1.HandleCommandResponse
+	9,  // 55: chief_of_state.v1.WriteSideHandlerService.HandleEvent:output_type -> chief_of_state.v1.HandleEventResponse
+	11, // 56: chief_of_state.v1.ReadSideHandlerService.HandleReadSide:output_type -> chief_of_state.v1.HandleReadSideResponse
+	14, // 57: chief_of_state.v1.ReadSideManagerService.GetLatestOffset:output_type -> chief_of_state.v1.GetLatestOffsetResponse
+	16, // 58: chief_of_state.v1.ReadSideManagerService.GetLatestOffsetByShard:output_type -> chief_of_state.v1.GetLatestOffsetByShardResponse
+	18, // 59: chief_of_state.v1.ReadSideManagerService.RestartReadSide:output_type -> chief_of_state.v1.RestartReadSideResponse
+	20, // 60: chief_of_state.v1.ReadSideManagerService.RestartReadSideByShard:output_type -> chief_of_state.v1.RestartReadSideByShardResponse
+	22, // 61: chief_of_state.v1.ReadSideManagerService.PauseReadSide:output_type -> chief_of_state.v1.PauseReadSideResponse
+	24, // 62: chief_of_state.v1.ReadSideManagerService.PauseReadSideByShard:output_type -> chief_of_state.v1.PauseReadSideByShardResponse
+	26, // 63: chief_of_state.v1.ReadSideManagerService.ResumeReadSide:output_type -> chief_of_state.v1.ResumeReadSideResponse
+	28, // 64: chief_of_state.v1.ReadSideManagerService.ResumeReadSideByShard:output_type -> chief_of_state.v1.ResumeReadSideByShardResponse
+	30, // 65: chief_of_state.v1.ReadSideManagerService.SkipOffset:output_type -> chief_of_state.v1.SkipOffsetResponse
+	32, // 66: chief_of_state.v1.ReadSideManagerService.SkipOffsetByShard:output_type -> chief_of_state.v1.SkipOffsetByShardResponse
+	48, // [48:67] is the sub-list for method output_type
+	29, // [29:48] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_chief_of_state_proto_init() }
@@ -1970,7 +2427,7 @@ func file_chief_of_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chief_of_state_proto_rawDesc), len(file_chief_of_state_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   34,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -174,10 +174,11 @@ var table = []row{
 	{pkg: "atomicstore/atomicgrpc/atomicpb"},
 	{pkg: "atomicstore/atomicgrpc", imports: []string{".", "typed", "atomicstore", "atomicstore/atomicgrpc/atomicpb"}, tests: []string{"server"}},
 	{pkg: "chief/chiefpb"},
+	{pkg: "chief/internal/subscribepb", imports: []string{"chief/chiefpb"}},
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
-		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/unary", "internal/engine"},
+		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine"},
 		tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages", "atomicstore", "eventsrc", "typed"},
 	},
 	{

@@ -1,0 +1,180 @@
+package chief
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// These values limit the memory for gRPC subscribers.
+const (
+	// After slowSend a client counts as slow. Its subscription to EventStore is then closed, which frees the events that
+	// wait there. A new one continues when the client reads again.
+	slowSend = 100 * time.Millisecond
+	// After a subscriber has got a revision of more than largeRevision bytes, all read pages of shortPage events.
+	largeRevision = 256 << 10
+	shortPage     = 4
+)
+
+// follower gets the events of one subscriber from EventStore.
+type follower struct {
+	*Service
+	subscriber
+	source subscription.Config                       // From is after the last event
+	idle   atomic.Pointer[subscription.Subscription] // has the subscription between calls of next, unless it is closed
+	isLive bool                                      // the subscription reads no pages
+	inGate bool                                      // it has entered memory.pages
+	last   claim                                     // gRPC can still have the last revision after it has accepted it
+}
+
+// follow calls handle when the subscription has begun, without a revision, and then for each event. next is where to
+// continue. The error is never nil.
+func (s *Service) follow(
+	ctx context.Context, who subscriber, cfg subscription.Config, handle func(revision *chiefpb.Revision, next eventstore.Checkpoint) error,
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	if err := s.addSubscription(who.id, &cancel); err != nil {
+		return err
+	}
+	defer s.removeSubscription(who.id, &cancel)
+	f := &follower{Service: s, subscriber: who, source: cfg, last: claim{budget: &s.memory.subscribers}}
+	defer f.last.release()
+	defer f.closeIdle()
+	f.source.RawLinks, f.source.CallOptions = true, []eventstore.CallOption{eventstore.RequireLeader(true)} // as in load
+	f.source.OnNotice = func(n subscription.Notice) {
+		switch n.Kind { //nolint:exhaustive // the others change nothing
+		case subscription.NoticeBeyond: // New events up to the checkpoint would be missing.
+			cancel(status.Errorf(codes.OutOfRange, "%v. Events were lost, or this is another database: subscribe from the start", n.Err))
+		case subscription.NoticeCaughtUp:
+			f.isLive = true
+			f.leaveGate()
+		case subscription.NoticeFellBehind:
+			f.isLive = false
+			f.enterGate(ctx)
+		}
+	}
+	sub, err := f.open(ctx)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	f.keep(sub)
+	slow := time.AfterFunc(time.Hour, f.closeIdle)
+	slow.Stop()
+	defer slow.Stop()
+	for revision := (*chiefpb.Revision)(nil); ; {
+		if err := handle(revision, f.source.From); err != nil {
+			return err
+		}
+		slow.Stop()
+		if revision, err = f.next(ctx); err == nil && f.isRemote {
+			err = f.count(proto.Size(revision))
+			slow.Reset(slowSend)
+		}
+		f.leaveGate()
+		if err := cmp.Or(context.Cause(ctx), err); err != nil {
+			return err
+		}
+	}
+}
+
+func (f *follower) open(ctx context.Context) (*subscription.Subscription, error) {
+	opening, stop := context.WithTimeout(ctx, f.cfg.Timeout)
+	defer stop()
+	f.isLive = false
+	sub, err := subscription.Open(opening, f.client, f.source)
+	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+		err = status.Errorf(codes.Unavailable, "EventStore did not reply within %v", f.cfg.Timeout)
+	}
+	return sub, err
+}
+
+// keep keeps the subscription for the next call of next.
+func (f *follower) keep(sub *subscription.Subscription) {
+	f.source.From = sub.Checkpoint()
+	f.idle.Store(sub)
+}
+
+// closeIdle is the only method that another goroutine may call.
+func (f *follower) closeIdle() {
+	if sub := f.idle.Swap(nil); sub != nil {
+		_ = sub.Close() // always nil
+	}
+}
+
+// next waits for the next revision. The caller must call leaveGate afterwards.
+func (f *follower) next(ctx context.Context) (revision *chiefpb.Revision, err error) {
+	if sub := f.idle.Load(); sub == nil || !f.isLive && sub.Stats().Buffered == 0 {
+		f.enterGate(ctx)
+	}
+	if f.inGate && f.source.PageSize == 0 && f.memory.hasLarge.Load() {
+		f.source.PageSize = shortPage
+		f.closeIdle()
+	}
+	sub := f.idle.Swap(nil)
+	if sub == nil {
+		if sub, err = f.open(ctx); err != nil {
+			return nil, err
+		}
+	}
+	defer f.keep(sub)
+	return f.nextRevision(ctx, sub)
+}
+
+// enterGate waits until the subscription may read a page, or until ctx ends.
+func (f *follower) enterGate(ctx context.Context) {
+	if f.isRemote && !f.inGate {
+		f.inGate = f.memory.pages.enter(ctx) == nil
+	}
+}
+
+func (f *follower) leaveGate() {
+	if f.inGate {
+		f.inGate = false
+		f.memory.pages.leave()
+	}
+}
+
+// count counts a revision instead of the one before it.
+func (f *follower) count(bytes int) error {
+	if bytes > largeRevision {
+		f.memory.hasLarge.Store(true)
+	}
+	f.last.release()
+	return f.last.add(bytes)
+}
+
+// nextRevision waits for the next event of an entity.
+func (s *Service) nextRevision(ctx context.Context, sub *subscription.Subscription) (*chiefpb.Revision, error) {
+	for ctx.Err() == nil {
+		received, err := sub.Recv(ctx)
+		if err != nil {
+			return nil, err
+		}
+		stored := received.Original()
+		if stored.Type == "$streamDeleted" { // the last event of a stream that was deleted for ever
+			continue
+		}
+		var e entity
+		if err = e.decode(strings.TrimPrefix(stored.Stream, s.stream("")), stored); err == nil && missing(e.event) {
+			continue // chief import stores such events in place of those that Chief of State had deleted
+		}
+		if _, all := sub.Checkpoint().Position(); all && err != nil {
+			err = fmt.Errorf("%w. To leave it out, subscribe from the checkpoint %q", err, sub.Checkpoint())
+		}
+		return e.revision(), err
+	}
+	return nil, ctx.Err()
+}
