@@ -33,12 +33,7 @@ func (s *Service) stream(id string) string { return s.cfg.Service + "-" + id }
 
 // load reads the last event of an entity.
 func (s *Service) load(ctx context.Context, id string) (entity, error) {
-	if err := s.memory.reads.enter(ctx); err != nil {
-		return entity{}, err
-	}
-	defer s.memory.reads.leave()
-	// A follower can miss the last events.
-	page, err := s.client.ReadPage(ctx, s.stream(id), eventstore.End, 1, eventstore.Backward(), eventstore.RawLinks(), eventstore.RequireLeader(true))
+	page, err := s.readPage(ctx, id, eventstore.End, 1, eventstore.Backward())
 	e := entity{last: page.Last}
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound), err == nil && len(page.Events) == 0 && page.End:
@@ -55,12 +50,28 @@ func (s *Service) load(ctx context.Context, id string) (entity, error) {
 }
 
 // readRevision reads the event with one revision of an entity.
-func (s *Service) readRevision(ctx context.Context, id string, revision uint32) (eventstore.ResolvedEvent, error) {
-	if err := s.memory.reads.enter(ctx); err != nil {
-		return eventstore.ResolvedEvent{}, err
-	}
-	defer s.memory.reads.leave()
-	return s.client.ReadEvent(ctx, s.stream(id), eventstore.At(int64(revision)-1), eventstore.RawLinks(), eventstore.RequireLeader(true))
+func (s *Service) readRevision(ctx context.Context, id string, revision uint32) (e eventstore.ResolvedEvent, err error) {
+	err = s.memory.read(ctx, func() (int, error) {
+		if e, err = s.client.ReadEvent(ctx, s.stream(id), eventstore.At(int64(revision)-1), eventstore.RawLinks(), eventstore.RequireLeader(true)); err != nil {
+			return 0, err
+		}
+		return len(e.Original().Data), nil
+	})
+	return e, err
+}
+
+// readPage reads events of an entity from the leader. A follower can miss the last ones.
+func (s *Service) readPage(
+	ctx context.Context, id string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption,
+) (page eventstore.Page, err error) {
+	err = s.memory.read(ctx, func() (bytes int, _ error) {
+		page, err = s.client.ReadPage(ctx, s.stream(id), from, count, append(opts, eventstore.RawLinks(), eventstore.RequireLeader(true))...)
+		for i := range page.Events {
+			bytes += len(page.Events[i].Original().Data)
+		}
+		return bytes, err
+	})
+	return page, err
 }
 
 // limitEvents writes Config.KeepEvents to the metadata of the stream, if the entity has no state.

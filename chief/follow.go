@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
@@ -20,12 +19,11 @@ import (
 
 // These values limit the memory for gRPC subscribers.
 const (
-	// After slowSend a client counts as slow. Its subscription to EventStore is then closed, which frees the events that
-	// wait there. A new one continues when the client reads again.
+	// When a subscription to EventStore has waited for slowSend, for its client or at the gate for pages, it is closed. This
+	// frees the events that wait in it. A new one continues later.
 	slowSend = 100 * time.Millisecond
-	// After a subscriber has got a revision of more than largeRevision bytes, all read pages of shortPage events.
-	largeRevision = 256 << 10
-	shortPage     = 4
+	// shortPage is how many events a page has while the service expects large ones.
+	shortPage = 2
 )
 
 // follower gets the events of one subscriber from EventStore.
@@ -34,6 +32,7 @@ type follower struct {
 	subscriber
 	source subscription.Config                       // From is after the last event
 	idle   atomic.Pointer[subscription.Subscription] // has the subscription between calls of next, unless it is closed
+	slow   *time.Timer                               // calls closeIdle
 	isLive bool                                      // the subscription reads no pages
 	inGate bool                                      // it has entered memory.pages
 	last   claim                                     // gRPC can still have the last revision after it has accepted it
@@ -54,6 +53,7 @@ func (s *Service) follow(
 	defer f.last.release()
 	defer f.closeIdle()
 	f.source.RawLinks, f.source.CallOptions = true, []eventstore.CallOption{eventstore.RequireLeader(true)} // as in load
+	f.source.Borrowed = true                                                                                // decoding makes a copy
 	f.source.OnNotice = func(n subscription.Notice) {
 		switch n.Kind { //nolint:exhaustive // the others change nothing
 		case subscription.NoticeBeyond: // New events up to the checkpoint would be missing.
@@ -70,20 +70,15 @@ func (s *Service) follow(
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	f.slow = time.AfterFunc(time.Hour, f.closeIdle)
+	f.slow.Stop()
+	defer f.slow.Stop()
 	f.keep(sub)
-	slow := time.AfterFunc(time.Hour, f.closeIdle)
-	slow.Stop()
-	defer slow.Stop()
 	for revision := (*chiefpb.Revision)(nil); ; {
 		if err := handle(revision, f.source.From); err != nil {
 			return err
 		}
-		slow.Stop()
-		if revision, err = f.next(ctx); err == nil && f.isRemote {
-			err = f.count(proto.Size(revision))
-			slow.Reset(slowSend)
-		}
-		f.leaveGate()
+		revision, err = f.next(ctx)
 		if err := cmp.Or(context.Cause(ctx), err); err != nil {
 			return err
 		}
@@ -105,6 +100,9 @@ func (f *follower) open(ctx context.Context) (*subscription.Subscription, error)
 func (f *follower) keep(sub *subscription.Subscription) {
 	f.source.From = sub.Checkpoint()
 	f.idle.Store(sub)
+	if f.isRemote {
+		f.slow.Reset(slowSend)
+	}
 }
 
 // closeIdle is the only method that another goroutine may call.
@@ -114,23 +112,33 @@ func (f *follower) closeIdle() {
 	}
 }
 
-// next waits for the next revision. The caller must call leaveGate afterwards.
+// next waits for the next revision.
 func (f *follower) next(ctx context.Context) (revision *chiefpb.Revision, err error) {
-	if sub := f.idle.Load(); sub == nil || !f.isLive && sub.Stats().Buffered == 0 {
+	defer f.leaveGate()
+	if f.needsPage() {
 		f.enterGate(ctx)
 	}
-	if f.inGate && f.source.PageSize == 0 && f.memory.hasLarge.Load() {
-		f.source.PageSize = shortPage
+	f.slow.Stop()
+	if isShort := f.source.PageSize > 0; f.inGate && isShort != f.memory.expectsLarge() {
+		if f.source.PageSize = shortPage; isShort {
+			f.source.PageSize = 0
+		}
 		f.closeIdle()
 	}
 	sub := f.idle.Swap(nil)
 	if sub == nil {
+		f.enterGate(ctx)
 		if sub, err = f.open(ctx); err != nil {
 			return nil, err
 		}
 	}
 	defer f.keep(sub)
 	return f.nextRevision(ctx, sub)
+}
+
+func (f *follower) needsPage() bool {
+	sub := f.idle.Load()
+	return sub == nil || !f.isLive && sub.Stats().Buffered == 0
 }
 
 // enterGate waits until the subscription may read a page, or until ctx ends.
@@ -149,15 +157,16 @@ func (f *follower) leaveGate() {
 
 // count counts a revision instead of the one before it.
 func (f *follower) count(bytes int) error {
-	if bytes > largeRevision {
-		f.memory.hasLarge.Store(true)
+	if !f.isRemote {
+		return nil
 	}
+	f.memory.noteRead(bytes)
 	f.last.release()
 	return f.last.add(bytes)
 }
 
 // nextRevision waits for the next event of an entity.
-func (s *Service) nextRevision(ctx context.Context, sub *subscription.Subscription) (*chiefpb.Revision, error) {
+func (f *follower) nextRevision(ctx context.Context, sub *subscription.Subscription) (*chiefpb.Revision, error) {
 	for ctx.Err() == nil {
 		received, err := sub.Recv(ctx)
 		if err != nil {
@@ -167,8 +176,11 @@ func (s *Service) nextRevision(ctx context.Context, sub *subscription.Subscripti
 		if stored.Type == "$streamDeleted" { // the last event of a stream that was deleted for ever
 			continue
 		}
+		if err := f.count(len(stored.Data)); err != nil {
+			return nil, err
+		}
 		var e entity
-		if err = e.decode(strings.TrimPrefix(stored.Stream, s.stream("")), stored); err == nil && missing(e.event) {
+		if err = e.decode(strings.TrimPrefix(stored.Stream, f.stream("")), stored); err == nil && missing(e.event) {
 			continue // chief import stores such events in place of those that Chief of State had deleted
 		}
 		if _, all := sub.Checkpoint().Position(); all && err != nil {

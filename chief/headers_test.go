@@ -2,11 +2,16 @@ package chief_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
@@ -56,4 +61,68 @@ func TestHeaders(t *testing.T) {
 		require.True(t, proto.Equal(want, &cospb.MetaData{Headers: meta.GetHeaders()}), "%v", meta)
 	}
 	require.Empty(t, n.ok("7", "1").GetMeta().GetHeaders(), "each command has its own headers")
+}
+
+func TestTraceHeadersReachTheWriteHandlerOnce(t *testing.T) {
+	received := make(chan metadata.MD, 2) // of a command and its event
+	record := func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		headers, _ := metadata.FromIncomingContext(ctx)
+		received <- headers
+		return next(ctx, in)
+	}
+	conn := serve(t, func(s *grpc.Server) { cospb.RegisterWriteSideHandlerServiceServer(s, new(handler)) }, grpc.UnaryInterceptor(record))
+	n := start(t, run(t).Client(t), chief.Config{Writer: chief.RemoteWriter(conn), PropagatedHeaders: []string{"Traceparent"}})
+	check := func(want ...string) {
+		t.Helper()
+		for range 2 {
+			got := <-received
+			require.Equal(t, want, slices.Concat(got["traceparent"], got["tracestate"], got["baggage"]))
+		}
+	}
+	ctx := metadata.AppendToOutgoingContext(t.Context(), "traceparent", "p", "tracestate", "s", "baggage", "b")
+	_, err := n.process(ctx, "7", "1")
+	require.NoError(t, err)
+	check("p", "s", "b")
+
+	r := serveHTTP(t, n)("POST", "/v1/commands/7/process", commandJSON(t, wrapperspb.String("1")), "Traceparent", "p", "Baggage", "caf\xe9")
+	require.Empty(t, r.Error)
+	check("p")
+
+	trace := func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		return next(metadata.AppendToOutgoingContext(ctx, "traceparent", "own"), in)
+	}
+	_, err = newNode(t, serve(t, func(s *grpc.Server) { n.service.Register(s) }, grpc.UnaryInterceptor(trace)), nil).process(ctx, "7", "1")
+	require.NoError(t, err)
+	check("own", "s", "b")
+}
+
+func TestHeadersThatAreNotUTF8(t *testing.T) {
+	call := serveHTTP(t, start(t, run(t).Client(t), chief.Config{PropagatedHeaders: []string{"X-Sent"}, PersistedHeaders: []string{"X-Stored"}}))
+	command := commandJSON(t, wrapperspb.String("1"))
+	for _, name := range []string{chief.IdempotencyKeyHeader, chief.ExpectedRevisionHeader, "x-sent", "X-Stored"} {
+		r := call("POST", "/v1/commands/7/process", command, name, "caf\xe9")
+		require.Equal(t, "INVALID_ARGUMENT", r.Code)
+		require.Contains(t, r.Error, name)
+	}
+	require.Equal(t, int64(1), call("POST", "/v1/commands/7/process", command, "x-other", "caf\xe9").balance(t))
+}
+
+func TestEachErrorIsAlsoInATrailer(t *testing.T) {
+	service := start(t, run(t).Client(t), chief.Config{}).service
+	hide := func(ctx context.Context, in any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+		out, err := next(ctx, in)
+		if status.Code(err) == codes.InvalidArgument {
+			err = status.Error(codes.PermissionDenied, "hidden")
+		}
+		return out, err
+	}
+	n := newNode(t, serve(t, func(s *grpc.Server) { service.Register(s) }, grpc.UnaryInterceptor(hide)), service)
+	for id, code := range map[string]codes.Code{"7": codes.NotFound, "": codes.PermissionDenied} {
+		var trailer metadata.MD
+		_, err := n.GetState(t.Context(), &cospb.GetStateRequest{EntityId: id}, grpc.Trailer(&trailer))
+		requireStatus(t, err, code, "")
+		want, err := proto.Marshal(status.Convert(err).Proto())
+		require.NoError(t, err)
+		require.Equal(t, []string{string(want)}, trailer["grpc-status-details-bin"])
+	}
 }

@@ -132,7 +132,7 @@ func (s *Service) listRevisions(ctx context.Context, r *chiefpb.ListRevisionsReq
 	limit := int(cmp.Or(min(r.GetLimit(), 1000), 100))
 	response, size := new(chiefpb.ListRevisionsResponse), 0
 	for from, count := eventstore.At(max(int64(r.GetFromRevision())-1, 0)), 1; ; {
-		page, err := s.client.ReadPage(ctx, s.stream(r.GetEntityId()), from, count, eventstore.RawLinks(), eventstore.RequireLeader(true))
+		page, err := s.readPage(ctx, r.GetEntityId(), from, count)
 		if errors.Is(err, eventstore.ErrStreamNotFound) {
 			return response, nil
 		}

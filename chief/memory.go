@@ -21,10 +21,16 @@ const (
 	commandOverhead     = 8 << 10  // counts for each command, so that the number of small ones has a limit too
 	smallBytes          = 16 << 10 // a request or a subscription can always have so many bytes of states
 
-	mostArrivals = 16 // gRPC requests whose message is being received
-	mostReads    = 16 // reads of one revision
+	mostArrivals = 8  // gRPC requests whose message is being received
+	mostReads    = 16 // reads of requests from EventStore
 	mostLists    = 4  // requests for a list of revisions
 	mostPages    = 2  // gRPC subscriptions that read earlier events
+
+	// EventStore closes a connection on which more than 10 MiB wait to be sent. So for largeTime after the service has read
+	// more than largeRead bytes at once, it makes only mostLargeReads reads at a time, and subscriptions read short pages.
+	largeRead      = 512 << 10
+	largeTime      = 10 * time.Second
+	mostLargeReads = 2
 )
 
 // memory has the budgets and gates of a service.
@@ -32,10 +38,9 @@ type memory struct {
 	commands    budget // from their arrival until their reply
 	states      budget // with their events, while a command is handled or a reply is sent over HTTP
 	subscribers budget // the last revision of each gRPC subscription
-	reads       gate
-	lists       gate
-	pages       gate
-	hasLarge    atomic.Bool // see largeRevision
+
+	reads, largeReads, lists, pages gate
+	lastLarge                       atomic.Pointer[time.Time] // of the last large read, or nil
 }
 
 func newMemory(waitingBytes int) *memory {
@@ -45,9 +50,40 @@ func newMemory(waitingBytes int) *memory {
 		states:      budget{what: "states of other requests", limit: others, free: smallBytes},
 		subscribers: budget{what: "events for other subscribers", limit: others, free: smallBytes},
 		reads:       make(gate, mostReads),
+		largeReads:  make(gate, mostLargeReads),
 		lists:       make(gate, mostLists),
 		pages:       make(gate, mostPages),
 	}
+}
+
+// noteRead is called with the size of what was read from EventStore.
+func (m *memory) noteRead(bytes int) {
+	if bytes > largeRead {
+		now := time.Now()
+		m.lastLarge.Store(&now)
+	}
+}
+
+func (m *memory) expectsLarge() bool {
+	last := m.lastLarge.Load()
+	return last != nil && time.Since(*last) < largeTime
+}
+
+// read calls a function that reads from EventStore, as soon as there are few enough others. do returns the size of its result.
+func (m *memory) read(ctx context.Context, do func() (bytes int, err error)) error {
+	if err := m.reads.enter(ctx); err != nil {
+		return err
+	}
+	defer m.reads.leave()
+	if m.expectsLarge() {
+		if err := m.largeReads.enter(ctx); err != nil {
+			return err
+		}
+		defer m.largeReads.leave()
+	}
+	bytes, err := do()
+	m.noteRead(bytes)
+	return err
 }
 
 // budget counts the bytes of claims.
@@ -96,7 +132,7 @@ func (g gate) enter(ctx context.Context) error {
 func (g gate) leave() { <-g }
 
 // ServerOptions returns options for the gRPC server of the service. gRPC receives a whole request before the service can
-// count or refuse it. With these options the server receives only 16 requests at a time, and 64 KiB of each other one.
+// count or refuse it. With these options the server receives only 8 requests at a time, and 64 KiB of each other one.
 // They apply to all services of the server, except for health checks and for methods in which the client sends a stream.
 func (s *Service) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{

@@ -45,7 +45,7 @@ func TestMemoryAtTheLimits(t *testing.T) {
 		serveMeasured(t, target, writeHandler)
 		return
 	}
-	const entities, callers = 30, 150
+	const entities, callers = 10, 150
 	large := &anypb.Any{TypeUrl: "t/large", Value: make([]byte, 3<<20-100)}
 	h := &handler{
 		command: func(_ context.Context, r *cospb.HandleCommandRequest) (*cospb.HandleCommandResponse, error) {

@@ -111,6 +111,13 @@ func TestReflection(t *testing.T) {
 	require.Equal(t, uint64(1), meta.Get(meta.Descriptor().Fields().ByName("revision_number")).Uint())
 
 	original := cospb.File_chief_of_state_proto
+	described, methods := found.(protoreflect.ServiceDescriptor).Methods(), original.Services().ByName("ChiefOfStateService").Methods()
+	for i := range methods.Len() {
+		shape := func(m protoreflect.MethodDescriptor) []any {
+			return []any{m.Name(), m.Input().FullName(), m.Output().FullName(), m.IsStreamingServer()}
+		}
+		require.Equal(t, shape(methods.Get(i)), shape(described.Get(i)))
+	}
 	for i := range original.Messages().Len() {
 		want := original.Messages().Get(i)
 		described, err := files.FindDescriptorByName(want.FullName())
