@@ -35,7 +35,7 @@
 //   - ABORTED: the entity does not have the expected revision.
 //   - ALREADY_EXISTS: a command with this idempotency key was processed, and its result is deleted.
 //   - OUT_OF_RANGE: a subscription would begin after the last event of EventStore.
-//   - RESOURCE_EXHAUSTED: too many commands of the entity wait, or an event and its state are too large for EventStore.
+//   - RESOURCE_EXHAUSTED: a limit of Config is reached, or an event and its state are too large for EventStore.
 //   - UNKNOWN: the events of the command may have been stored.
 //   - INTERNAL: everything else.
 //
