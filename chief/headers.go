@@ -58,14 +58,15 @@ var traceHeaders = []string{"traceparent", "tracestate", "baggage"}
 // because a broken trace is no reason to refuse a command.
 func withTraceHeaders(ctx context.Context, received metadata.MD) context.Context {
 	sent, _ := metadata.FromOutgoingContext(ctx)
+	var pairs []string
 	for _, name := range traceHeaders {
 		for _, value := range received[name] {
 			if len(sent[name]) == 0 && isPrintable(value) {
-				ctx = metadata.AppendToOutgoingContext(ctx, name, value)
+				pairs = append(pairs, name, value)
 			}
 		}
 	}
-	return ctx
+	return metadata.AppendToOutgoingContext(ctx, pairs...)
 }
 
 // propagatedHeaders returns the names and values of the headers that the writer gets only with the command.
