@@ -1,0 +1,118 @@
+package readside
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// ImportedShard says how a shard continues the work of another system.
+type ImportedShard struct {
+	From   eventstore.Checkpoint // in eventstore.AllStreams. The handler never gets the events before it
+	Paused bool
+}
+
+// Import sets the checkpoints and the pauses of read sides that another system has run so far. The command chief import uses
+// it. It reads only Service and Shards of cfg. sides has all shards of each read side, by its id.
+//
+// Until the read sides of the service have run with events, each call replaces what the call before it has set. After that, Import
+// only adds read sides that are new, and only if the number of shards is the same. It returns the ids of the others.
+func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides map[string][]ImportedShard) (unchanged []string, err error) {
+	r, err := New(client, Config{Service: cfg.Service, Shards: cfg.Shards})
+	if err != nil {
+		return nil, err
+	}
+	for id, shards := range sides {
+		if !validID.MatchString(id) || len(shards) != r.cfg.Shards {
+			return nil, fmt.Errorf("%w: readside: the read side %q needs a valid id and %d shards, got %d", eventstore.ErrArgument, id, r.cfg.Shards, len(shards))
+		}
+	}
+	hasRun, err := r.hasRun(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// The number of shards is stored first. Each checkpoint is then right by itself, also if Import is interrupted.
+	a, err := r.control.update(ctx, func(a *agreement) (bool, error) {
+		if len(sides) == 0 || a.Shards == r.cfg.Shards || a.Shards != 0 && hasRun {
+			return false, nil
+		}
+		if a.Shards != 0 {
+			if err := newCoordinator(r).leaveGeneration(ctx, a); err != nil {
+				return false, err
+			}
+		}
+		a.Shards = r.cfg.Shards
+		return true, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for id := range a.Sides {
+		if sides[id] != nil || hasRun {
+			continue
+		}
+		// The other system has forgotten the progress of this read side, so it begins with the first event.
+		shards := make([]ImportedShard, a.Shards)
+		for number := range shards {
+			shards[number].Paused = a.of(shard{id, number}).Paused
+		}
+		if err := r.importSide(ctx, a, id, shards); err != nil {
+			return nil, err
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(sides)) {
+		if hasRun && a.Sides[id] != nil || a.Shards != r.cfg.Shards {
+			unchanged = append(unchanged, id)
+		} else if err := r.importSide(ctx, a, id, sides[id]); err != nil {
+			return nil, err
+		}
+	}
+	return unchanged, nil
+}
+
+// hasRun reports whether a process may have sent events to a read handler. That is not so if the last process has ended before
+// the service had an event.
+func (r *ReadSides) hasRun(ctx context.Context) (bool, error) {
+	last, err := r.client.ReadEvent(ctx, r.processes.stream, eventstore.End, eventstore.RawLinks(), eventstore.RequireLeader(true))
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	var p process
+	if isProcess := json.Unmarshal(last.Event.Data, &p) == nil; !isProcess || !p.Ended {
+		return true, nil
+	}
+	prefix := eventstore.StreamPrefix(r.cfg.Service + "-")
+	for first, err := range r.client.ReadStream(ctx, eventstore.AllStreams, eventstore.Start, prefix, eventstore.RawLinks(), eventstore.RequireLeader(true)) {
+		return err == nil && !first.Event.Created.After(last.Event.Created), err
+	}
+	return false, nil
+}
+
+// importSide stores the checkpoints, and then adds the read side to the agreement. So Import still sees a new read side as new
+// after an interruption.
+func (r *ReadSides) importSide(ctx context.Context, before *agreement, id string, shards []ImportedShard) error {
+	for number, s := range shards {
+		if err := r.checkpoints.Save(ctx, checkpointName(before, shard{id, number}), s.From); err != nil {
+			return fmt.Errorf("store the checkpoint of the read side %q, shard %d: %w", id, number, err)
+		}
+	}
+	_, err := r.control.update(ctx, func(a *agreement) (bool, error) {
+		if a.Generation != before.Generation {
+			return false, fmt.Errorf("a process has changed the number of shards to %d during the import of the read side %q: stop it, and import again", a.Shards, id)
+		}
+		a.Sides[id] = new(sideAgreement)
+		for number, s := range shards {
+			a.set(shard{id, number}, shardAgreement{Paused: s.Paused})
+		}
+		return true, nil
+	})
+	return err
+}
