@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
+	"math"
 	"net"
 	"net/url"
 	"slices"
@@ -18,7 +19,7 @@ import (
 // importCommand is the command import.
 type importCommand struct {
 	Connect string   `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"EventStore server or cluster that gets the events."`
-	DB      string   `name:"db" placeholder:"DIR" help:"Folder that gets the events, for chief serve --db. No other process may use it now."`
+	DB      string   `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder that gets the events, for chief serve --db. No other process may use it now."`
 	Journal string   `placeholder:"URL" help:"PostgreSQL database of Chief of State, such as postgres://user@host/database?search_path=schema. Without it, the variables COS_DB_HOST, COS_DB_PORT, COS_DB_USER, COS_DB_PASSWORD, COS_DB_NAME and COS_DB_SCHEMA say where it is."`
 	DryRun  bool     `help:"Check all events, and store nothing."`
 	Skip    []string `sep:"none" placeholder:"ENTITY" help:"Leave out the entity with this id. Can be repeated."`
@@ -26,7 +27,8 @@ type importCommand struct {
 
 // Help is called by kong. It is the text below the summary.
 func (*importCommand) Help() string {
-	return "The entities then have the same states and revisions in the streams of COS_SERVICE_NAME. The old database is only read. " +
+	return "The entities then have the same states and revisions in the streams of COS_SERVICE_NAME, and the read sides continue after their offsets. " +
+		"Each application needs its own COS_SERVICE_NAME. The old database is only read. " +
 		"If the command is interrupted, run it again: it continues. Do not start chief serve before it has ended without an error. " +
 		"The page docs/chief/migration.md explains the steps."
 }
@@ -55,10 +57,15 @@ func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 	return pgx.ParseConfig(source.String())
 }
 
+// importMaxStateBytes is the default of chief.Config.MaxStateBytes.
+const importMaxStateBytes = 3 << 20
+
 // Run imports the journal.
 func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	service := env.category("COS_SERVICE_NAME", "chiefofstate")
+	shards := env.number("COS_NUM_SHARDS", 16, 1, 10000)
+	maxState := env.number("CHIEF_MAX_STATE_BYTES", importMaxStateBytes, 1, math.MaxInt32)
 	s := settings{
 		logLevel: env.choice("LOG_LEVEL", "info", "trace", "debug", "info", "warn", "warning", "error", "off"),
 		logStyle: env.choice("LOG_STYLE", "simple", "json", "standard", "simple"),
@@ -81,32 +88,73 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, old.close(ctx)) }()
-	var i *importer
-	var start int64
-	if !c.DryRun {
-		client, _, closeStore, err := (&serve{Connect: c.Connect, DB: c.DB}).open(ctx, log, nil)
-		if err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, closeStore()) }()
-		i = newImporter(old, client, service)
-		if start, err = old.lastImported(ctx, i.has); err != nil {
-			return err
-		}
-	}
-	// Nothing is stored before all events are checked. Otherwise chief could continue with an old state of an entity,
-	// because its last event cannot be read.
-	total, err := check(ctx, log, old, start)
+	oldSides, err := old.readSides(ctx)
 	if err != nil {
 		return err
 	}
-	if i != nil {
-		if err := i.store(ctx, log, start, total); err != nil {
-			return err
-		}
+	sides := newSideImport(oldSides, shards)
+	var total totals
+	if c.DryRun {
+		total, err = check(ctx, log, old, 0)
+	} else {
+		total, err = c.store(ctx, log, old, service, sides)
 	}
-	_, err = fmt.Fprintf(p.out, "entities: %d\nevents: %d\ndeleted events: %d\n", total.entities, total.events, total.revisions-total.events)
-	return err
+	if err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(p.out, "entities: %d\nevents: %d\ndeleted events: %d\n", total.entities, total.events, total.revisions-total.events); err != nil {
+		return err
+	}
+	// The import does not need the files with the read sides. So their errors are left to chief serve.
+	if err := sides.print(p.out, readReadSides(newEnvironment(p.environ)).sides, !c.DryRun); err != nil {
+		return err
+	}
+	return old.largeEntities(ctx, maxState, func(id string, size int64) error {
+		_, err := fmt.Fprintf(p.out, "entity %q: a state with its event has %d bytes, and CHIEF_MAX_STATE_BYTES is %d\n", id, size, maxState)
+		return err
+	})
+}
+
+// store stores the events, and then the positions of the read sides.
+func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journal, service string, sides *sideImport) (total totals, err error) {
+	client, _, closeStore, err := (&serve{Connect: c.Connect, DB: c.DB}).open(ctx, log, nil)
+	if err != nil {
+		return total, err
+	}
+	defer func() { err = errors.Join(err, closeStore()) }()
+	i := newImporter(old, client, service)
+	start, err := old.lastImported(ctx, i.has)
+	if err != nil {
+		return total, err
+	}
+	// Nothing is stored before all events are checked. Otherwise chief could continue with an old state of an entity,
+	// because its last event cannot be read.
+	if total, err = check(ctx, log, old, start); err != nil {
+		return total, err
+	}
+	stored, err := newComparison(ctx, log, i, sides)
+	if err != nil {
+		return total, err
+	}
+	if err := stored.run(ctx, total.events-total.left); len(stored.problems) > 0 {
+		return total, errors.Join(err, errors.New("nothing was stored: "+otherEventsAdvice))
+	} else if err != nil {
+		return total, err
+	}
+	if stored.newer > 0 {
+		log.LogAttrs(ctx, slog.LevelWarn, "chief has stored events that the journal does not have, and they stay: if they are from a trial, "+
+			"import into another server or with another COS_SERVICE_NAME", slog.Int64("events", stored.newer))
+	}
+	if err := i.store(ctx, log, start, total); err != nil || stored.byStream {
+		return total, err
+	}
+	// The read sides need the positions of the new events. This also finds an import of another journal at the same time.
+	if err := stored.run(ctx, total.left); len(stored.problems) > 0 {
+		return total, errors.Join(err, errors.New("another program has stored events during the import: "+otherEventsAdvice))
+	} else if err != nil {
+		return total, err
+	}
+	return total, sides.store(ctx, client, service, stored.end)
 }
 
 // totals are the numbers of a journal.
@@ -162,8 +210,8 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 }
 
 // progress logs how many of the rows the caller has done, at the beginning and every few seconds.
-func progress(ctx context.Context, log *slog.Logger, step string, total int64, rows iter.Seq2[row, error]) iter.Seq2[row, error] {
-	return func(yield func(row, error) bool) {
+func progress[T any](ctx context.Context, log *slog.Logger, step string, total int64, rows iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
 		done, next := 0, time.Now()
 		report := func() {
 			if !time.Now().Before(next) {

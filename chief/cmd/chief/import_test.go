@@ -162,6 +162,16 @@ func TestImport(t *testing.T) {
 		"into a folder":   testImportIntoAFolder,
 		"large events":    testLargeEvents,
 		"other databases": testOtherDatabases,
+
+		"other journals":         testOtherJournals,
+		"no administrator":       testImportWithoutAdministrator,
+		"large states":           testLargeStates,
+		"offsets":                testImportedOffsets,
+		"pauses":                 testImportedPauses,
+		"offsets in two steps":   testOffsetsInTwoSteps,
+		"interrupted read sides": testInterruptedReadSides,
+		"running read sides":     testImportAfterReadSidesHaveRun,
+		"unusual read sides":     testUnusualReadSides,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, pg) })
 	}
@@ -209,6 +219,7 @@ func testImportedEntities(t *testing.T, pg *postgres.Server) {
 	require.Zero(t, code, log)
 	require.Equal(t, "entities: 4\nevents: 10\ndeleted events: 0\n", out)
 	require.Contains(t, log, `msg=import step="store events" done=0 total=0`, "it continues after the last event")
+	require.Regexp(t, `level=WARN msg="chief has stored events that the journal does not have.* events=3\n`, log)
 	require.Equal(t, all, stored(t, srv), "a second import stores nothing")
 	require.Equal(t, before, j.contents(), "the old database is not changed")
 }
@@ -507,9 +518,13 @@ func testImportIntoAFolder(t *testing.T, pg *postgres.Server) {
 	j.event("7", 1)
 	code, _, log := runImport(t.Context(), nil, "--journal", j.url, "--db", db)
 	require.Zero(t, code, log)
+	j.event("7", 2)
+	t.Setenv("CHIEF_DB", db)
+	code, _, log = runImport(t.Context(), nil, "--journal", j.url)
+	require.Zero(t, code, log)
 	after, err := start(t, serveHandler(t, &texts{}), "--db", db).process(t.Context(), "7", "text")
 	require.NoError(t, err)
-	require.Equal(t, uint32(2), after.GetMeta().GetRevisionNumber())
+	require.Equal(t, uint32(3), after.GetMeta().GetRevisionNumber())
 }
 
 // Large events come in several pages. An entity without a state does not end them.
@@ -535,7 +550,7 @@ func testLargeEvents(t *testing.T, pg *postgres.Server) {
 		require.NoError(t, rows.Err())
 		require.Equal(t, 6, size>>20/3, "a page ends after 16 MiB")
 	}
-	require.Equal(t, "entities: 8\nevents: 8\ndeleted events: 0\n", j.to(srv))
+	require.Contains(t, j.to(srv), "entities: 8\nevents: 8\ndeleted events: 0\n")
 	require.Len(t, stored(t, srv), 8)
 }
 
@@ -547,7 +562,8 @@ func testOtherDatabases(t *testing.T, pg *postgres.Server) {
 		{`SELECT 1`, strings.Replace(j.url, "@", ":s3cret@", 1) + "&port=1", "connect"},
 		{`SELECT 1`, "postgres://user:s3cret@host:port/x", "cannot parse"},
 		{`SELECT 1`, j.url + "&search_path=other", `find the tables of Chief of State in the database "` + j.Config().Database + `", schema "other": `},
-		{`UPDATE cos_migrations SET version_number = 4`, j.url, "start the newest Chief of State once, which updates them"},
+		{`UPDATE cos_migrations SET version_number = 4`, j.url, "start version 0.8.2 of namely/chief-of-state once"},
+		{`DROP TABLE cos_migrations`, j.url, "start version 0.8.2 of namely/chief-of-state once"},
 	} {
 		j.exec(c.change)
 		code, _, log := runImport(t.Context(), nil, "--dry-run", "--journal", c.url)

@@ -19,7 +19,8 @@ import (
 )
 
 // importer stores events of a journal in the streams of a service. The number of an event is its revision minus 1,
-// and its id depends on the stream and the revision only. So an event that is stored again changes nothing.
+// and its id depends on the stream and the revision only. So an event that is stored again changes nothing, also if it
+// has other data: see comparison.
 type importer struct {
 	journal *journal
 	client  *eventstore.Client
@@ -186,8 +187,7 @@ func (i *importer) tail(ctx context.Context, r row) (t tail, err error) {
 	}
 	t.revision = page.Last + 1
 	if t.revision >= r.revision || len(page.Events) > 0 && page.Events[0].Original().ID != i.eventID(r.id, t.revision) {
-		return t, fmt.Errorf("the stream %q has other events than the journal, or had them before it was deleted: use another server or "+
-			"another COS_SERVICE_NAME, or leave the entity out with --skip %q", i.stream(r.id), r.id)
+		return t, fmt.Errorf("%s: %s", otherEvents(i.stream(r.id)), otherEventsAdvice)
 	}
 	if len(page.Events) == 0 {
 		return t, nil

@@ -23,6 +23,9 @@ type journal struct {
 // oldestSchema is the first version of the tables that journal can read.
 const oldestSchema = 5
 
+// updateTables is the advice for older tables. Later versions of Chief of State cannot update them.
+const updateTables = "make a backup and start version 0.8.2 of namely/chief-of-state once, which updates old tables"
+
 func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j *journal, err error) {
 	// A pooler such as PgBouncer refuses connections that ask for a schema.
 	schema := config.RuntimeParams["search_path"]
@@ -50,15 +53,22 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 			return nil, err
 		}
 	}
+	j = &journal{conn, tx, append([]string{}, skip...)} // a nil slice would be NULL in a query
+	found, err := j.hasTable(ctx, "cos_migrations")
+	if err == nil && !found {
+		err = errors.New("the table cos_migrations is missing: check the database and the schema. If they are right, " + updateTables)
+	}
 	var version int
-	if err := tx.QueryRow(ctx, `SELECT coalesce(max(version_number), 0) FROM cos_migrations`).Scan(&version); err != nil {
+	if err == nil {
+		err = tx.QueryRow(ctx, `SELECT coalesce(max(version_number), 0) FROM cos_migrations`).Scan(&version)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("find the tables of Chief of State in the database %q, schema %q: %w", config.Database, schema, err)
 	}
 	if version < oldestSchema {
-		return nil, fmt.Errorf("the tables have the version %d, and this program reads %d and later: start the newest Chief of State once, "+
-			"which updates them", version, oldestSchema)
+		return nil, fmt.Errorf("the tables have the version %d, and this program reads %d and later: %s", version, oldestSchema, updateTables)
 	}
-	return &journal{conn, tx, append([]string{}, skip...)}, nil // a nil slice would be NULL in a query
+	return j, nil
 }
 
 func (j *journal) close(ctx context.Context) error {
@@ -185,6 +195,19 @@ func (j *journal) rows(ctx context.Context, query string, last row, args func(ro
 func (j *journal) count(ctx context.Context, after int64) (n int64, err error) {
 	err = j.tx.QueryRow(ctx, `SELECT count(*) FROM event_journal WHERE NOT deleted AND persistence_id <> ALL ($1) AND ordering > $2`, j.skip, after).Scan(&n)
 	return n, err
+}
+
+// largeEntities calls found for each entity that has an event or a snapshot of more than limit bytes, with the largest size.
+func (j *journal) largeEntities(ctx context.Context, limit int, found func(id string, size int64) error) error {
+	var id string
+	var size int64
+	rows, _ := j.tx.Query(ctx, `SELECT persistence_id, max(size) FROM (
+			SELECT persistence_id, octet_length(event_payload) FROM event_journal WHERE NOT deleted
+			UNION ALL
+			SELECT persistence_id, octet_length(snapshot_payload) FROM state_snapshot
+		) sizes (persistence_id, size) WHERE size > $2 AND persistence_id <> ALL ($1) GROUP BY 1 ORDER BY 1`, j.skip, limit) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&id, &size}, func() error { return found(id, size) })
+	return err
 }
 
 // lastImported returns the place of the last event for which imported returns true. It expects that this is so for

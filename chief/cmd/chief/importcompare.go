@@ -1,0 +1,217 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/chiefpb"
+)
+
+// comparison compares the stored events of a service with a journal, and passes them on to the import of the read sides.
+type comparison struct {
+	*importer
+	sides *sideImport
+	log   *slog.Logger
+
+	byStream bool                  // the user may not read $all, so only the streams of the journal's entities are read
+	end      eventstore.Checkpoint // after the last event of $all that was compared
+	newer    int64                 // events that chief has stored after those of the journal
+
+	refused  map[string]bool // the entities that have a problem
+	problems []error
+}
+
+func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *sideImport) (*comparison, error) {
+	c := &comparison{importer: i, sides: sides, log: log, refused: make(map[string]bool)}
+	_, err := i.client.ReadPage(ctx, eventstore.AllStreams, eventstore.Start, 1, eventstore.RawLinks(), eventstore.RequireLeader(true))
+	if c.byStream = errors.Is(err, eventstore.ErrAccessDenied); !c.byStream {
+		return c, err
+	}
+	if len(sides.sides) > 0 {
+		return nil, fmt.Errorf("import the read sides: connect as a user who may read $all: %w", err)
+	}
+	log.LogAttrs(ctx, slog.LevelWarn, "the user may not read $all, so the import cannot find stored entities that the journal does not have")
+	return c, nil
+}
+
+// run compares the events that were stored since its last call. It returns an error for each entity that differs.
+func (c *comparison) run(ctx context.Context, total int64) error {
+	var page []eventstore.ResolvedEvent
+	size := 0
+	for e, err := range progress(ctx, c.log, "compare events", total, c.stored(ctx)) {
+		if err != nil {
+			return fmt.Errorf("read the stored events: %w", err)
+		}
+		if strings.HasPrefix(e.Event.Type, "$") {
+			continue // a link, or the end of a deleted stream
+		}
+		page = append(page, e.Clone())
+		if size += len(e.Event.Data); len(page) < maxPending && size < maxBytes {
+			continue
+		}
+		if err := c.comparePage(ctx, page); err != nil {
+			return err
+		}
+		if page, size = nil, 0; len(c.problems) == maxProblems {
+			break
+		}
+	}
+	if err := c.comparePage(ctx, page); err != nil {
+		return err
+	}
+	return errors.Join(c.problems...)
+}
+
+// stored returns the events that run has to compare.
+func (c *comparison) stored(ctx context.Context) iter.Seq2[eventstore.ResolvedEvent, error] {
+	raw, leader := eventstore.RawLinks(), eventstore.RequireLeader(true)
+	if !c.byStream {
+		return c.client.ReadStream(ctx, eventstore.AllStreams, c.end, eventstore.StreamPrefix(c.stream("")), raw, leader)
+	}
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		for r, err := range c.journal.entities(ctx) {
+			if err != nil {
+				yield(eventstore.ResolvedEvent{}, err)
+				return
+			}
+			for e, err := range c.client.ReadStream(ctx, c.stream(r.id), eventstore.Start, raw, leader) {
+				if !errors.Is(err, eventstore.ErrStreamNotFound) && (!yield(e, err) || err != nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (c *comparison) comparePage(ctx context.Context, page []eventstore.ResolvedEvent) error {
+	ids, revisions := make([]string, len(page)), make([]int64, len(page))
+	for n, e := range page {
+		ids[n], revisions[n] = strings.TrimPrefix(e.Event.Stream, c.stream("")), e.Event.Number+1
+	}
+	return c.journal.counterparts(ctx, ids, revisions, len(c.sides.sides) > 0, func(n int, old *counterpart) {
+		c.compare(page[n].Event, old)
+		if !c.byStream {
+			c.end = page[n].Checkpoint()
+		}
+	})
+}
+
+// compare compares one event.
+func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
+	stored := new(chiefpb.StoredEvent)
+	isImported := e.ID == c.eventID(old.id, old.revision) && proto.Unmarshal(e.Data, stored) == nil
+	switch {
+	case !isImported:
+		c.sides.add(old.id, c.end, 0, nil)
+	case stored.GetEvent() != nil && old.ordering > 0: // Chief of State sends nothing if it has deleted all rows of an entity
+		c.sides.add(old.id, c.end, old.ordering, old.tags)
+	}
+	if c.refused[old.id] || len(c.problems) == maxProblems || slices.Contains(c.journal.skip, old.id) {
+		return
+	}
+	var reason string
+	switch {
+	case !isImported && old.revision > old.last:
+		c.newer++
+	case !isImported:
+		reason = fmt.Sprintf("chief or another program has stored the revision %d", old.revision)
+	case old.last == 0:
+		reason = "an import has stored the entity, and this journal does not have it"
+	case old.revision > old.last:
+		reason = fmt.Sprintf("an import has stored the revision %d, and this journal ends with %d", old.revision, old.last)
+	case !old.matches(stored):
+		reason = fmt.Sprintf("the revision %d differs", old.revision)
+	}
+	if reason != "" {
+		c.refused[old.id] = true
+		c.problems = append(c.problems, fmt.Errorf("%s: %s", otherEvents(e.Stream), reason))
+	}
+}
+
+// otherEvents is the beginning of the error for an entity that differs. $all has the events of a deleted stream until a scavenge.
+func otherEvents(stream string) string {
+	return fmt.Sprintf("the stream %q has other events than the journal, or had them before it was deleted", stream)
+}
+
+// otherEventsAdvice is the end of this error.
+const otherEventsAdvice = "use another server or another COS_SERVICE_NAME for each application and each trial, or leave entities out with --skip ID"
+
+// counterpart is what a journal has for one revision of an entity.
+type counterpart struct {
+	// row has the event, or else a snapshot, or else no payload. If the event is no longer there, the ordering and the tags
+	// are those of the entity's next event: a read side that has handled that one is past this one too.
+	row
+	tags []string
+	live bool  // the event is there, and is not marked as deleted
+	last int64 // the last revision of the entity, or 0
+}
+
+// matches reports whether an import of this journal can have stored an event.
+func (c *counterpart) matches(stored *chiefpb.StoredEvent) bool {
+	isFiller := int64(stored.GetMeta().GetRevisionNumber()) != c.revision // see importer.extend
+	if c.payload == nil || isFiller {
+		return !c.live
+	}
+	e, err := c.decode()
+	if err != nil {
+		return false
+	}
+	if !c.live && (e.GetEvent() == nil || stored.GetEvent() == nil) { // one of them is from a snapshot
+		return proto.Equal(e.GetResultingState(), stored.GetResultingState()) && proto.Equal(e.GetMeta().GetRevisionDate(), stored.GetMeta().GetRevisionDate())
+	}
+	return proto.Equal(e, stored)
+}
+
+const pageOfCounterparts = `
+SELECT coalesce(e.ordering, 0), %s, coalesce(e.sequence_number = revision AND NOT e.deleted, false),
+	coalesce(greatest((SELECT max(sequence_number) FROM event_journal WHERE persistence_id = id),
+		(SELECT max(sequence_number) FROM state_snapshot WHERE persistence_id = id)), 0),
+	coalesce(serializer, 0), coalesce(manifest, ''), payload
+FROM unnest($1::text[], $2::bigint[]) WITH ORDINALITY wanted (id, revision, n)
+LEFT JOIN LATERAL (SELECT * FROM event_journal WHERE persistence_id = id AND sequence_number >= revision ORDER BY sequence_number LIMIT 1) e ON true
+LEFT JOIN LATERAL (
+	SELECT e.event_ser_id, e.event_ser_manifest, e.event_payload WHERE e.sequence_number = revision
+	UNION ALL
+	SELECT snapshot_ser_id, snapshot_ser_manifest, snapshot_payload FROM state_snapshot
+	WHERE persistence_id = id AND sequence_number = revision AND e.sequence_number IS DISTINCT FROM revision
+	LIMIT 1
+) found (serializer, manifest, payload) ON true
+ORDER BY n`
+
+// counterparts calls found for each id with its revision, in their order. It has one row in memory at a time.
+func (j *journal) counterparts(ctx context.Context, ids []string, revisions []int64, withTags bool, found func(n int, c *counterpart)) error {
+	tags := `NULL::text[]`
+	if withTags {
+		tags = `ARRAY(SELECT tag::text FROM event_tag WHERE event_id = e.ordering)`
+	}
+	// PostgreSQL refuses some ids that chief accepts. No entity has the empty id.
+	valid := slices.Clone(ids)
+	for n, id := range ids {
+		if strings.Contains(id, "\x00") || !utf8.ValidString(id) {
+			valid[n] = ""
+		}
+	}
+	var c counterpart
+	n := 0
+	rows, _ := j.tx.Query(ctx, fmt.Sprintf(pageOfCounterparts, tags), valid, revisions) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&c.ordering, &c.tags, &c.live, &c.last, &c.serializer, &c.manifest, &c.payload}, func() error {
+		c.id, c.revision = ids[n], revisions[n]
+		found(n, &c)
+		n++
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read the journal: %w", err)
+	}
+	return nil
+}
