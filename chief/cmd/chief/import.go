@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"log/slog"
-	"math"
 	"net"
 	"net/url"
 	"slices"
@@ -65,7 +65,7 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	service := env.category("COS_SERVICE_NAME", "chiefofstate")
 	shards := env.number("COS_NUM_SHARDS", 16, 1, 10000)
-	maxState := env.number("CHIEF_MAX_STATE_BYTES", importMaxStateBytes, 1, math.MaxInt32)
+	maxState := cmp.Or(env.number("CHIEF_MAX_STATE_BYTES", 0, 0, maxResponse), importMaxStateBytes)
 	s := settings{
 		logLevel: env.choice("LOG_LEVEL", "info", "trace", "debug", "info", "warn", "warning", "error", "off"),
 		logStyle: env.choice("LOG_STYLE", "simple", "json", "standard", "simple"),

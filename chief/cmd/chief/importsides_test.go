@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -71,7 +72,10 @@ func deliver(t *testing.T, srv *eventstoretest.Server, id string, shards int) (e
 	t.Helper()
 	client, got := srv.Client(t), make(chan string, 100)
 	sides, err := readside.New(client, readside.Config{Service: "chiefofstate", Shards: shards, Sides: []readside.Side{{
-		ID: id, Handler: func(_ context.Context, r *chiefpb.HandleReadSideRequest) error { got <- textOf(r.GetEvent()); return nil },
+		ID: id, Handler: func(_ context.Context, r *chiefpb.HandleReadSideRequest) error {
+			got <- textOf(r.GetEvent())
+			return nil
+		},
 	}}})
 	require.NoError(t, err)
 	list, err := sides.List(t.Context(), id)
@@ -192,6 +196,7 @@ func testOffsetsInTwoSteps(t *testing.T, pg *postgres.Server) {
 
 // The import can be interrupted at each write for the read sides.
 func testInterruptedReadSides(t *testing.T, pg *postgres.Server) {
+	testenv.FullLaneOnly(t)
 	j := newSides(t, pg)
 	j.offset("mailer", "0", 6)
 	j.offset("mailer", "1", 5)
