@@ -75,6 +75,13 @@ func (s *Subscription) confirmedEnd(m *pb.SubscriptionConfirmation, numbers32 bo
 
 // requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
 func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
+	if s.shared == nil {
+		return s.requestOwnPage(ctx)
+	}
+	return s.shared(ctx, s.next, func() (eventstore.Page, error) { return s.requestOwnPage(ctx) })
+}
+
+func (s *Subscription) requestOwnPage(ctx context.Context) (eventstore.Page, error) {
 	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
 	if s.cfg.RawLinks {
 		opts = append(opts, eventstore.RawLinks())

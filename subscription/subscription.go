@@ -83,6 +83,7 @@ type Subscription struct {
 	events   []eventstore.ResolvedEvent // of the last page, which are not delivered yet
 	pageEnd  eventstore.Checkpoint      // the checkpoint after these events
 	maxCount int                        // how many events the next page may have
+	shared   consumer.Pages             // nil if the subscription reads all pages itself
 
 	backlog        int  // how many new events Recv must take before the subscription is live
 	live           bool // NoticeCaughtUp was reported, and not NoticeFellBehind since
@@ -121,7 +122,7 @@ type Subscription struct {
 func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
 	s := &Subscription{
 		client: c, cfg: cfg, all: cfg.Stream == eventstore.AllStreams, from: cfg.From,
-		absent: present, maxCount: eventstore.MaxPageSize, retries: pause.NewRetries(),
+		absent: present, maxCount: eventstore.MaxPageSize, retries: pause.NewRetries(), shared: consumer.PagesOf(ctx),
 	}
 	if err := s.check(); err != nil {
 		return nil, s.wrap(err)
