@@ -33,18 +33,51 @@ func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, err
 	if client == nil {
 		client = http.DefaultClient
 	}
-	return httpHandler{base: base.JoinPath(path), client: client}, nil
+	own := *client
+	own.CheckRedirect = func(next *http.Request, via []*http.Request) error {
+		switch {
+		case next.Method != http.MethodPost, len(via) >= 10: // after 301, 302 and 303 the request would have no body
+			return http.ErrUseLastResponse
+		case client.CheckRedirect != nil:
+			return client.CheckRedirect(next, via)
+		}
+		return nil
+	}
+	return httpHandler{base: base.JoinPath(path), client: &own}, nil
 }
 
-// post sends a request with the headers that the context has for gRPC, and decodes the response.
+// post calls a method of a write handler, and decodes the response. An empty body leaves out as it is.
 func (h *httpHandler) post(ctx context.Context, method string, in, out any) error {
+	reply, err := h.send(ctx, method, in)
+	switch {
+	case err != nil:
+		return err
+	case reply.StatusCode != http.StatusOK:
+		return refusal(reply)
+	case len(reply.body) == 0:
+		return nil
+	}
+	if err := json.Unmarshal(reply.body, out); err != nil {
+		return fmt.Errorf("decode the response of %s: %w", method, err)
+	}
+	return nil
+}
+
+// httpReply is a response whose body is read and closed.
+type httpReply struct {
+	*http.Response
+	body []byte // without a byte-order mark, and without spaces around it
+}
+
+// send sends a request with the headers that the context has for gRPC.
+func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpReply, error) {
 	body, err := json.Marshal(in)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, h.base.JoinPath(method).String(), bytes.NewReader(body))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	headers, _ := metadata.FromOutgoingContext(ctx)
 	for name, values := range headers {
@@ -58,25 +91,19 @@ func (h *httpHandler) post(ctx context.Context, method string, in, out any) erro
 	r.Header.Set("Content-Type", "application/json")
 	response, err := h.client.Do(r)
 	if err != nil {
-		return unreachable(err)
+		return nil, unreachable(err)
 	}
 	defer func() { _ = response.Body.Close() }()
 	body, err = io.ReadAll(io.LimitReader(response.Body, 2*maxAppend)) // base64 needs less than twice the size
 	if err != nil {
-		return unreachable(err)
+		return nil, unreachable(err)
 	}
-	if response.StatusCode != http.StatusOK {
-		return refusal(response, body)
-	}
-	if err := json.Unmarshal(body, out); err != nil {
-		return fmt.Errorf("decode the response of %s: %w", method, err)
-	}
-	return nil
+	return &httpReply{response, bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\uFEFF")))}, nil
 }
 
 // unreachable returns the error of a call without a response. It has the code that gRPC has then.
 func unreachable(err error) error {
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) || status.Code(err) == codes.Unavailable {
 		return err
 	}
 	return status.Error(codes.Unavailable, err.Error())
@@ -91,10 +118,15 @@ var refusals = map[int]codes.Code{
 	http.StatusServiceUnavailable: codes.Unavailable,
 }
 
-func refusal(r *http.Response, body []byte) error {
-	text := strings.TrimSpace(strings.ToValidUTF8(string(body[:min(len(body), 1000)]), ""))
+func refusal(r *httpReply) error {
+	text := excerpt(r.body)
 	if code, ok := refusals[r.StatusCode]; ok && text != "" {
 		return status.Error(code, text)
 	}
 	return status.Errorf(codes.Internal, "the handler replied %s: %s", r.Status, text)
+}
+
+// excerpt returns the beginning of a body, for the text of an error.
+func excerpt(body []byte) string {
+	return strings.TrimSpace(strings.ToValidUTF8(string(body[:min(len(body), 1000)]), ""))
 }

@@ -1,31 +1,82 @@
 package chief
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
 // HTTPReader returns a function that calls an HTTP read handler for Chief of State. Package readside uses it. It sends POST
-// requests with JSON to /v1/readside/handle below the base URL. The handler has handled the event if it replies with 200 and
-// {"successful": true}. A nil client is http.DefaultClient.
+// requests with JSON to /v1/readside/handle below the base URL. A nil client is http.DefaultClient.
+//
+// The handler has handled the event if it replies with 200 and {"successful": true}. The value may also be "true" or 1. It
+// has refused the event if it replies with 200 and {"successful": false} or {}, or with 400, 409, 412, 422 or 500 and a body
+// that is not HTML. Each other reply can be that of a proxy. Its error has the gRPC code UNAVAILABLE, so that no readside.Policy
+// applies.
 func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chiefpb.HandleReadSideRequest) error, error) {
 	h, err := newHTTPHandler(baseURL, "v1/readside", client)
 	return func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
-		var response struct {
-			Successful bool `json:"successful"`
-		}
-		err := h.post(ctx, "handle", struct {
+		reply, err := h.send(ctx, "handle", struct {
 			Event jsonAny   `json:"event,omitzero"`
 			State jsonAny   `json:"state,omitzero"`
 			Meta  *jsonMeta `json:"meta"`
 			ID    string    `json:"read_side_id"`
-		}{jsonAny{r.GetEvent()}, jsonAny{r.GetState()}, metaOf(r.GetMeta()), r.GetReadSideId()}, &response)
-		if err == nil && !response.Successful {
-			err = errors.New("the read handler has replied successful=false")
+		}{jsonAny{r.GetEvent()}, jsonAny{r.GetState()}, metaOf(r.GetMeta()), r.GetReadSideId()})
+		if err != nil {
+			return unreachable(err)
 		}
-		return err
+		return readResult(reply)
 	}, err
+}
+
+// readRefusals are the HTTP codes with which a read handler can refuse an event.
+var readRefusals = []int{
+	http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity, http.StatusInternalServerError,
+}
+
+// readResult returns nil if a reply says that the read handler has handled the event.
+func readResult(r *httpReply) error {
+	isPage := bytes.HasPrefix(r.body, []byte("<")) || strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "html")
+	isRedirected := r.Request != nil && r.Request.Response != nil // perhaps to a login
+	switch successful, ok := parseSuccessful(r.body); {
+	case r.StatusCode == http.StatusOK && ok && successful:
+		return nil
+	case r.StatusCode == http.StatusOK && ok:
+		return errors.New("the read handler has replied successful=false")
+	case slices.Contains(readRefusals, r.StatusCode) && !isPage && !isRedirected:
+		return refusal(r)
+	default:
+		return status.Errorf(codes.Unavailable, "the reply %s neither confirms nor refuses the event: %s", r.Status, excerpt(r.body))
+	}
+}
+
+// parseSuccessful returns the field successful of a reply. ok is false if the body is not a reply of a read handler.
+func parseSuccessful(body []byte) (successful, ok bool) {
+	var fields map[string]any
+	if json.Unmarshal(body, &fields) != nil || fields == nil {
+		return false, false
+	}
+	var reply struct {
+		Successful any `json:"successful"`
+	}
+	_ = json.Unmarshal(body, &reply) // it is an object. Unlike the map, this finds the name in upper case too
+	switch value := reply.Successful.(type) {
+	case bool:
+		return value, true
+	case string:
+		return strings.EqualFold(value, "true"), strings.EqualFold(value, "true") || strings.EqualFold(value, "false")
+	case float64:
+		return value == 1, value == 1 || value == 0
+	default:
+		return false, len(fields) == 0 // the JSON of protobuf leaves out false
+	}
 }

@@ -25,6 +25,7 @@ type checkpoints struct {
 	mu   sync.Mutex
 	held map[string]string // the leases of this process, with the part of the program that has them
 	owed map[string]bool   // leases that this process has asked for, and has not released
+	had  map[string]int64  // all leases that it has asked for, with the last connection on which it has looked at them
 }
 
 // The parts of a process that acquire leases.
@@ -40,7 +41,8 @@ type record struct {
 	Lease uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
 	Owner string                 `json:"owner,omitempty"` // the process that has the lease
 
-	version eventstore.ExpectedVersion
+	version  eventstore.ExpectedVersion
+	position eventstore.Position // in the log; only replace sets it
 }
 
 func (c *checkpoints) read(ctx context.Context, name string) (r record, err error) {
@@ -50,7 +52,7 @@ func (c *checkpoints) read(ctx context.Context, name string) (r record, err erro
 
 // replace stores a record in place of the one that has the version of next.
 func (c *checkpoints) replace(ctx context.Context, name string, next *record) (err error) {
-	next.version, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
+	next.version, next.position, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
 	return err
 }
 
@@ -79,6 +81,14 @@ func (c *checkpoints) Save(ctx context.Context, name string, at eventstore.Check
 // Acquire waits until no other process that is alive has the lease, and no other part of this process. owner is the part. It
 // has only one lease with this name at a time, and may acquire it again after it was lost.
 func (c *checkpoints) Acquire(ctx context.Context, name, owner string, _ time.Duration) (listener.Lease, error) {
+	l, err := c.acquire(ctx, name, owner)
+	if err != nil {
+		return nil, err
+	}
+	return l, nil
+}
+
+func (c *checkpoints) acquire(ctx context.Context, name, owner string) (*lease, error) {
 	var dead deadOwner
 	for {
 		if c.reserve(name, owner) {
@@ -122,7 +132,7 @@ func (c *checkpoints) owe(name string, mayOwn bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if mayOwn {
-		c.owed[name] = true
+		c.owed[name], c.had[name] = true, connectionOf(c.client)
 	} else {
 		delete(c.owed, name)
 	}
@@ -131,6 +141,9 @@ func (c *checkpoints) owe(name string, mayOwn bool) {
 // tidy frees the leases that this process may still have, although no part of it works with them. Other processes would wait
 // for them as long as this one is alive.
 func (c *checkpoints) tidy(ctx context.Context) error {
+	if err := c.findRestored(ctx); err != nil {
+		return err
+	}
 	c.mu.Lock()
 	owed := slices.Collect(maps.Keys(c.owed))
 	c.mu.Unlock()
@@ -140,6 +153,32 @@ func (c *checkpoints) tidy(ctx context.Context) error {
 		}
 		err := c.free(ctx, name)
 		c.owe(name, err != nil)
+		c.forget(name, partTidy)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findRestored adds the leases to owed that this process has released, and that the restore of a backup has given back to it.
+func (c *checkpoints) findRestored(ctx context.Context) error {
+	connection := connectionOf(c.client)
+	c.mu.Lock()
+	had := maps.Clone(c.had)
+	c.mu.Unlock()
+	for name, last := range had {
+		if last == connection || !c.reserve(name, partTidy) {
+			continue
+		}
+		r, err := c.read(ctx, name)
+		if err == nil {
+			c.mu.Lock()
+			if c.had[name] = connection; r.Owner == c.processes.self.Name {
+				c.owed[name] = true
+			}
+			c.mu.Unlock()
+		}
 		c.forget(name, partTidy)
 		if err != nil {
 			return err
@@ -174,7 +213,7 @@ type deadOwner struct {
 
 // tryAcquire returns nil if another process has the lease.
 func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwner) (*lease, error) {
-	life, self := c.processes.life(), c.processes.self.Name
+	life, self, connection := c.processes.life(), c.processes.self.Name, connectionOf(c.client)
 	r, err := c.read(ctx, name)
 	if err != nil || life == 0 {
 		return nil, err
@@ -196,7 +235,7 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 		}
 		return nil, err
 	}
-	return &lease{checkpoints: c, name: name, life: life, last: r}, nil
+	return &lease{checkpoints: c, name: name, life: life, connection: connection, first: r, last: r}, nil
 }
 
 // lease is a lease that this process has.
@@ -205,6 +244,9 @@ type lease struct {
 	name string
 	part string // of the program that has the lease
 	life int    // as processes.life returned it
+
+	connection int64  // on which the process has read the record
+	first      record // with which it has acquired the lease
 
 	mu   sync.Mutex // guards last
 	last record
@@ -268,30 +310,4 @@ func (l *lease) update(ctx context.Context, change func(*record)) error {
 		}
 		l.last = stored
 	}
-}
-
-// shardStore has the checkpoint of a shard. All listeners of a read side have the same name, so that each of them can replay
-// the skipped events of all.
-type shardStore struct {
-	*checkpoints
-	side, checkpoint string
-}
-
-func (s shardStore) name(name string) string {
-	if name == s.side {
-		return s.checkpoint
-	}
-	return name
-}
-
-func (s shardStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
-	return s.checkpoints.Load(ctx, s.name(name))
-}
-
-func (s shardStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return s.checkpoints.Save(ctx, s.name(name), at)
-}
-
-func (s shardStore) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
-	return s.checkpoints.Acquire(ctx, s.name(name), owner, ttl)
 }

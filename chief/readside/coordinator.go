@@ -18,6 +18,7 @@ type coordinator struct {
 	*ReadSides
 	workers  map[shard]*worker
 	reported time.Time // when the last problem was logged
+	hasBegun bool      // logHalted was called
 }
 
 func newCoordinator(r *ReadSides) *coordinator {
@@ -47,6 +48,10 @@ func (c *coordinator) step(ctx context.Context) error {
 			return err
 		}
 	}
+	if !c.hasBegun {
+		c.hasBegun = true
+		c.logHalted(ctx, agreed)
+	}
 	for id := range c.sides {
 		for number := range c.cfg.Shards {
 			s := shard{id, number}
@@ -54,6 +59,29 @@ func (c *coordinator) step(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// logHalted names the shards that are paused or stopped, because a new start does not continue them.
+func (c *coordinator) logHalted(ctx context.Context, a *agreement) {
+	log := c.client.Transport().Logger()
+	for _, id := range c.processes.self.Sides {
+		var paused, stopped []int
+		for number := range c.cfg.Shards {
+			if about := a.of(shard{id, number}); about.Paused {
+				paused = append(paused, number)
+			} else if about.Stopped {
+				stopped = append(stopped, number)
+			}
+		}
+		if len(paused) > 0 {
+			log.LogAttrs(ctx, slog.LevelWarn, "shards of a read side are paused, continue them with: chief readside resume",
+				slog.String("read_side", id), slog.Any("shards", paused))
+		}
+		if len(stopped) > 0 {
+			log.LogAttrs(ctx, slog.LevelWarn, "shards of a read side are stopped after a failure, continue them with: chief readside resume",
+				slog.String("read_side", id), slog.Any("shards", stopped))
+		}
+	}
 }
 
 // isPartOf reports whether the agreement has the read sides and the number of shards of this process.

@@ -5,19 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -25,14 +24,19 @@ import (
 func (w *worker) config(onFailure listener.Policy) listener.Config {
 	cfg := listener.Config{
 		Name: w.side, Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(w.cfg.Service + "-"),
-		Pick:   func(e eventstore.ResolvedEvent) bool { return w.numberOf(e) == w.number },
-		Fanout: w.fanout, From: w.from, Store: shardStore{w.checkpoints, w.side, w.checkpoint}, SaveEvery: 1000,
+		Pick: w.pick, OnNotice: w.noteNotice, Fanout: w.fanout, From: w.from, Store: shardStore{w}, SaveEvery: 1000,
 		Logger: slog.New(w.quiet), Owner: partWorker, LeaseTTL: w.cfg.LeaseTTL / 2, OnFailure: onFailure, // see processes.life
 	}
 	if w.settings.OnFailure == ReplayStop || w.settings.OnFailure == ReplaySkip {
 		cfg.Backoff = func() backoff.BackOff { return backoff.NewConstantBackOff(replayWait) }
 	}
 	return cfg
+}
+
+// pick reports whether an event of the service belongs to the shard.
+func (w *worker) pick(e eventstore.ResolvedEvent) bool {
+	w.seen = e.Checkpoint()
+	return w.numberOf(e) == w.number
 }
 
 // These are the numbers of Chief of State for ReplayStop and ReplaySkip.
@@ -56,18 +60,23 @@ func (p Policy) of(skippedStream string) listener.Policy {
 	}
 }
 
-// handle is the handler of the listener. While the read handler cannot be reached, the listener waits, and the policy does not
-// apply.
+// handle is the handler of the listener. Unless the read handler has refused the event, the listener waits after a failure, and
+// the policy does not apply.
 func (w *worker) handle(ctx context.Context, e eventstore.ResolvedEvent) error {
 	err := w.call(ctx, e)
-	if status.Code(err) == codes.Unavailable {
-		return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
+	if err != nil && !isRefusal(err) {
+		return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, noRefusalError{err})
 	}
 	return err
 }
 
 // call calls the handler of the read side with an event.
 func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
+	if !w.missesNothing(ctx, e.Checkpoint()) {
+		w.cancel()
+		<-ctx.Done() // An error before that would count as a failure of the handler.
+		return ctx.Err()
+	}
 	select {
 	case w.calling <- struct{}{}:
 		defer func() { <-w.calling }()
@@ -75,6 +84,9 @@ func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
 		return ctx.Err()
 	}
 	err := w.callHandler(ctx, w.settings, e)
+	if err == nil {
+		w.handled = handledEvent{e.Event.ID, e.Position}
+	}
 	if ctx.Err() == nil {
 		w.note(ctx, e, err)
 	}
@@ -83,30 +95,67 @@ func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
 
 // callHandler decodes an event and calls the handler of a read side. When ctx ends, the call has some time to complete, which
 // ends before another process can get the lease.
-func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.ResolvedEvent) (err error) {
-	defer func() {
-		if v := recover(); v != nil { // the listener would recover too, but then the worker would not note the failure
-			err = &eventstore.PanicError{Value: v, Stack: debug.Stack()}
-		}
-	}()
+func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.ResolvedEvent) error {
 	if e.Event == nil {
 		return errors.New("the event is deleted")
 	}
 	revision, err := chief.ParseEvent(e.Event)
 	if err != nil {
-		return err
+		return noRefusalError{err} // a newer program may have stored it
 	}
-	if revision.GetEvent().GetTypeUrl() == "" {
+	if event := revision.GetEvent(); event.GetTypeUrl() == "" && len(event.GetValue()) == 0 {
 		return nil // chief import stores such events in place of those that Chief of State had deleted
 	}
 	id := revision.GetMeta().GetEntityId()
-	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), side.Timeout)
+	call, cancel := context.WithTimeout(consumer.WithPages(context.WithoutCancel(ctx), nil), side.Timeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(r.cfg.LeaseTTL/20, cancel) })()
-	call = metadata.AppendToOutgoingContext(call, "x-cos-entity-id", id, "x-cos-event-tag", strconv.Itoa(ShardOf(id, r.cfg.Shards)))
-	return side.Handler(call, &chiefpb.HandleReadSideRequest{
-		Event: revision.GetEvent(), State: revision.GetState(), Meta: revision.GetMeta(), ReadSideId: side.ID,
+	call = metadata.AppendToOutgoingContext(call, "x-cos-entity-id", headerValue(id), "x-cos-event-tag", strconv.Itoa(ShardOf(id, r.cfg.Shards)))
+	err = protected(func() error {
+		return side.Handler(call, &chiefpb.HandleReadSideRequest{
+			Event: revision.GetEvent(), State: revision.GetState(), Meta: revision.GetMeta(), ReadSideId: side.ID,
+		})
 	})
+	if err != nil && call.Err() != nil {
+		return noRefusalError{err} // the handler has had too little time, whatever its error says
+	}
+	return err
+}
+
+// protected calls a handler on another goroutine, so that neither a panic nor runtime.Goexit ends the caller.
+func protected(handler func() error) error {
+	result := make(chan error, 1) // one element, so that the goroutine always ends
+	go func() {
+		err := errGoexit
+		defer func() { result <- err }()
+		err = consumer.Call(func() error {
+			err := handler()
+			if err != nil {
+				_ = err.Error() // it panics for a nil pointer in an error
+			}
+			return err
+		})
+	}()
+	return <-result
+}
+
+var errGoexit = errors.New("the handler called runtime.Goexit")
+
+// headerValue returns an entity id with "?" for each character that gRPC or HTTP does not allow in a header. These are all but
+// printable ASCII, and a space at the beginning or the end.
+func headerValue(id string) string {
+	const longest = 255 // as the ids that chief accepts. Another program may have written a stream with a longer name
+	value := make([]byte, 0, min(len(id), longest))
+	for i, c := range id {
+		if len(value) == longest {
+			break
+		}
+		if c < ' ' || c > '~' || c == ' ' && (i == 0 || i == len(id)-1 || len(value) == longest-1) {
+			c = '?'
+		}
+		value = append(value, byte(c))
+	}
+	return string(value)
 }
 
 // nameOf returns the name of an event in a job. The event is not a link.
@@ -127,8 +176,11 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 	}
 	isNew := w.failing == nil || w.failing.Error != f.Error
 	w.failing = f
-	if status.Code(err) != codes.Unavailable {
+	if isRefusal(err) {
 		w.attempts++
+	}
+	if panicked := new(eventstore.PanicError); w.attempts == 1 && errors.As(err, &panicked) {
+		w.log(ctx, slog.LevelError, "a read handler has panicked", f, slog.String("stack", string(panicked.Stack)))
 	}
 	policy := w.settings.OnFailure
 	switch {
@@ -152,12 +204,13 @@ func (w *worker) noteSuccess(ctx context.Context) {
 }
 
 // log writes a message about the shard. It does not contain what is in the event.
-func (w *worker) log(ctx context.Context, level slog.Level, message string, f *failure) {
+func (w *worker) log(ctx context.Context, level slog.Level, message string, f *failure, more ...slog.Attr) {
 	attributes := []slog.Attr{slog.String("read_side", w.side), slog.Int("shard", w.number)}
 	if f.Entity != "" {
 		attributes = append(attributes, slog.String("entity", f.Entity), slog.Int("revision", int(f.Revision)))
 	}
-	w.client.Transport().Logger().LogAttrs(ctx, level, message, append(attributes, slog.String("error", f.Error))...) //nolint:sloglint // the callers have constants
+	attributes = append(attributes, slog.String("error", f.Error))
+	w.client.Transport().Logger().LogAttrs(ctx, level, message, append(attributes, more...)...) //nolint:sloglint // the callers have constants
 }
 
 // errorText returns the text of an error without the prefix of gRPC. It is short enough to be stored.

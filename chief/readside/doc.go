@@ -26,6 +26,9 @@
 // own checkpoint. Start any number of processes with the same configuration: they share the shards of each read side. When
 // a process stops, the others continue its shards at once. When it crashes, they do so after Config.LeaseTTL.
 //
+// The shards of a process share one subscription for new events, and the last 32 MiB of stored events that they have read. A
+// shard that is further behind reads its events itself, so that it holds up no other.
+//
 // A new read side begins with the first event. If Config.Shards changes, the new shards begin where the slowest old one
 // was, so that handlers get some events again. This happens as soon as no process with the old number is left.
 //
@@ -35,7 +38,7 @@
 //	running   a process sends the events to the handler
 //	retrying  the handler fails, and gets the same event again after a wait
 //	paused    Pause was called, or the read side is new and has Side.StartPaused
-//	stopped   the handler has failed as often as Side.OnFailure allows
+//	stopped   the handler has refused an event as often as Side.OnFailure allows
 //
 //	waiting            -> running   a process has the lease of the shard
 //	running            -> retrying  the handler has failed

@@ -26,18 +26,18 @@ func lastStored(ctx context.Context, c *eventstore.Client, stream string, value 
 	return eventstore.ExpectedVersion(e.Event.Number), nil
 }
 
-// replaceStored appends a value to a stream in place of the one that has the version, and returns its version.
+// replaceStored appends a value to a stream in place of the one that has the version, and returns its version and position.
 func replaceStored(
 	ctx context.Context, c *eventstore.Client, stream string, version eventstore.ExpectedVersion, kind string, value any,
-) (eventstore.ExpectedVersion, error) {
+) (eventstore.ExpectedVersion, eventstore.Position, error) {
 	result, err := c.Append(ctx, stream, version, []eventstore.EventData{eventstore.JSONEvent(kind, value)}, eventstore.RequireLeader(true))
 	if err != nil {
-		return version, err
+		return version, eventstore.Position{}, err
 	}
 	if version == eventstore.NoStream || result.Last%keptValues == 0 {
 		bookkeeping.Limit(ctx, c, stream, keptValues, eventstore.RequireLeader(true))
 	}
-	return result.Last, nil
+	return result.Last, result.Position, nil
 }
 
 // keptValues is the $maxCount of the streams of replaceStored.

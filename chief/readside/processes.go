@@ -3,6 +3,7 @@ package readside
 import (
 	"context"
 	"encoding/json"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -19,7 +20,7 @@ type processes struct {
 	ttl    time.Duration
 	self   process
 
-	// Only refresh uses these fields:
+	// Only refresh and say use these fields:
 	next int64     // the number of the next event to read
 	said time.Time // the time before this process has appended its last event
 
@@ -123,6 +124,11 @@ func (p *processes) say(ctx context.Context, ended bool) error {
 	self := p.self
 	self.Ended = ended
 	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
+	if err == nil && int64(written.Last) < p.next {
+		p.next = int64(written.Last)
+		p.client.Transport().Logger().LogAttrs(ctx, slog.LevelWarn,
+			"EventStore has lost events, as after the restore of a backup: the read models may have results of them", slog.String("stream", p.stream))
+	}
 	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {
 		bookkeeping.Limit(ctx, p.client, p.stream, 1000)
 	}

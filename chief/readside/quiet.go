@@ -2,6 +2,7 @@ package readside
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -21,14 +22,17 @@ func (q *quiet) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
-	problem := r.Message
+	problem, isOfHandler := r.Message, false
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "problem" {
 			problem = a.Value.String()
 		}
+		if err, ok := a.Value.Any().(error); ok && errors.As(err, new(noRefusalError)) {
+			isOfHandler = true
+		}
 		return true
 	})
-	if r.Message == "a listener has given up on an event" || r.Level >= slog.LevelError {
+	if isOfHandler || r.Message == "a listener has given up on an event" || r.Level >= slog.LevelError {
 		return nil
 	}
 	q.mu.Lock()

@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
 // Config has the settings of read sides. Service is required. All processes of a service need the same ones.
@@ -26,8 +27,7 @@ type Config struct {
 	Service string
 	// Sides are the read sides.
 	Sides []Side
-	// Shards is how many events of a read side can be handled at the same time, at most 10000. A shard without events costs
-	// about a request every 30 s. Default: 16.
+	// Shards is how many events of a read side can be handled at the same time, at most 10000. Default: 16.
 	Shards int
 	// Process is the name of this process that others see. No two running processes may have the same. Default: host, process
 	// and a random part.
@@ -49,15 +49,21 @@ type Side struct {
 	StartPaused bool
 }
 
-// Policy says what a shard does with an event when the handler fails. An error with the gRPC code UNAVAILABLE says nothing about
-// the event: the handler then gets it again until there is another result, whatever the policy is.
+// Policy says what a shard does with an event that the handler has refused. After each other failure the handler gets the event
+// again, whatever the policy is. These failures are:
+//
+//   - a call that takes longer than Side.Timeout, and the errors of a context
+//   - the gRPC codes that a proxy or gRPC itself can cause: UNAVAILABLE, DEADLINE_EXCEEDED, CANCELLED, RESOURCE_EXHAUSTED,
+//     UNIMPLEMENTED, UNAUTHENTICATED and PERMISSION_DENIED. RemoteHandler and chief.HTTPReader return UNAVAILABLE for a reply that
+//     is not one of a read handler
+//   - a stored event that this program cannot decode
 type Policy int
 
 const (
 	// Retry sends the event again until the handler succeeds, after waits that grow up to 30 s. The events after it in the
 	// same shard wait. It is the zero value.
 	Retry Policy = iota
-	// Stop stops the shard at the first failure. Resume starts it again with the same event.
+	// Stop stops the shard at the first refusal. Resume starts it again with the same event.
 	Stop
 	// Skip goes on with the next event. Skipped events are kept: see ReadSides.Skipped and ReadSides.Replay.
 	Skip
@@ -74,7 +80,10 @@ type ReadSides struct {
 	sides   map[string]*Side
 	control *control
 	fanout  *listener.Fanout // delivers the new events to all shards
+	pages   *pages           // has stored events for all shards
 	wake    chan struct{}    // makes Run look for changes at once; has room for one value
+
+	stopFanout context.CancelFunc // ends the present run of fanout; only the goroutine of follow uses it
 
 	quiet       *quiet // the log of the listeners
 	processes   *processes
@@ -115,11 +124,19 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
+		pages:   &pages{client: client, reading: make(map[eventstore.Checkpoint]chan struct{})},
 		control: &control{client: client, stream: cfg.Service + "~readsides"},
 		quiet:   &quiet{Handler: client.Transport().Logger().Handler(), logged: make(map[string]time.Time)},
 	}
 	var err error
-	r.fanout, err = listener.NewFanout(client, listener.FanoutConfig{Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(cfg.Service + "-")})
+	r.fanout, err = listener.NewFanout(client, listener.FanoutConfig{
+		Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(cfg.Service + "-"),
+		OnNotice: func(n subscription.Notice) {
+			if n.Kind == subscription.NoticeResubscribed { // the server may run on a backup now: see progress.go
+				r.stopFanout()
+			}
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +160,10 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		client: client, stream: cfg.Service + "~readside~processes", ttl: cfg.LeaseTTL, alive: make(map[string]process), dead: make(map[string]bool),
 		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards},
 	}
-	r.checkpoints = &checkpoints{client: client, prefix: cfg.Service + "~readside~", processes: r.processes, held: make(map[string]string), owed: make(map[string]bool)}
+	r.checkpoints = &checkpoints{
+		client: client, prefix: cfg.Service + "~readside~", processes: r.processes,
+		held: make(map[string]string), owed: make(map[string]bool), had: make(map[string]int64),
+	}
 	return r, nil
 }
 
@@ -170,6 +190,7 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	c := newCoordinator(r)
 	var closed error
 	for ctx.Err() == nil {
+		r.pages.trim()
 		err := c.step(ctx)
 		if errors.Is(err, eventstore.ErrClosed) {
 			closed = fmt.Errorf("readside: %w", err)
@@ -203,8 +224,12 @@ func (r *ReadSides) Run(ctx context.Context) error {
 // problem.
 func (r *ReadSides) follow(ctx context.Context) {
 	for ctx.Err() == nil {
-		_ = r.fanout.Run(ctx)
-		_ = sleep(ctx, poll)
+		run, stop := context.WithCancel(ctx)
+		r.stopFanout = stop
+		if err := r.fanout.Run(run); err != nil {
+			_ = sleep(ctx, poll)
+		}
+		stop()
 	}
 }
 

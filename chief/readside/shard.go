@@ -31,10 +31,15 @@ func (r *ReadSides) numberOf(e eventstore.ResolvedEvent) int {
 
 // earlier returns the earlier one of two checkpoints. The first may be End.
 func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
-	if c, err := b.Compare(a); a.IsEnd() || err == nil && c < 0 {
+	if a.IsEnd() || isBefore(b, a) {
 		return b
 	}
 	return a
+}
+
+func isBefore(a, b eventstore.Checkpoint) bool {
+	c, err := a.Compare(b)
+	return err == nil && c < 0
 }
 
 // entityOf returns the entity of a stream. The name of the service has no "-".

@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -65,11 +66,17 @@ type worker struct {
 	failing    *failure // nil after a success
 	attempts   int      // how often the handler has failed for this event
 	isReported bool     // the other processes know about the failure
+
+	// Only the goroutine of the worker uses these too. See progress.go.
+	lease   *lease                // the last one that the listener has acquired
+	checked int64                 // the last connection on which the server still had this lease
+	seen    eventstore.Checkpoint // after the last event of the service, in any shard
+	handled handledEvent
 }
 
 // startWorker starts a worker that goes on after ctx has ended.
 func startWorker(ctx context.Context, r *ReadSides, s shard, j job, isFailing bool) *worker {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	ctx, cancel := context.WithCancel(consumer.WithPages(context.WithoutCancel(ctx), r.pages.get))
 	w := &worker{
 		ReadSides: r, shard: s, job: j, settings: r.sides[s.side], cancel: cancel,
 		done: make(chan struct{}), calling: make(chan struct{}, 1), isReported: isFailing,
@@ -206,7 +213,7 @@ func (w *worker) skipOne(ctx context.Context) error {
 	defer cancel()
 	isDone, otherFailure := false, error(nil)
 	cfg := w.config(listener.RetryThenPark(1, w.skippedStream(w.side)))
-	cfg.OnCaughtUp = func(context.Context) { isDone = true; cancel() }
+	cfg.OnCaughtUp = func(context.Context) { isDone = !w.hasReconnected(); cancel() }
 	reached := false
 	l, err := listener.New(w.client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		switch isSkipped := nameOf(e) == w.skipped; {

@@ -189,8 +189,10 @@ var table = []row{
 		tests: []string{"chief/chieftyped", "chief/internal/cospb", "chief/examples/..."},
 	},
 	{
-		pkg: "chief/readside", imports: []string{".", "listener", "internal/bookkeeping", "chief", "chief/chiefpb", "chief/internal/unary"},
-		tests: []string{"chief/internal/cospb", "eventstoretest"},
+		pkg: "chief/readside", imports: []string{
+			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "chief", "chief/chiefpb", "chief/internal/unary",
+		},
+		tests: []string{"chief/internal/cospb", "eventstoretest", "server"},
 	},
 	{pkg: "chief/deploy"},
 	{pkg: "chief/cmd/chief", imports: []string{"..."}},

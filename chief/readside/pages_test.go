@@ -1,0 +1,56 @@
+package readside
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+)
+
+func TestKeptPages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory())
+		r, err := New(srv.Client(t), Config{Service: "bank"})
+		require.NoError(t, err)
+		position := func(n int64) eventstore.Position { return eventstore.Position{Commit: n, Prepare: n} }
+		data := make([]byte, keptBytes/8)
+		// get reads pages of two events, and returns whether it has needed the server.
+		get := func(from int64, size int) (p eventstore.Page, hasRead bool) {
+			p, err := r.pages.get(context.Background(), eventstore.AtPosition(position(from)), func() (eventstore.Page, error) {
+				hasRead = true
+				return eventstore.Page{Next: eventstore.AtPosition(position(from + 2)), End: true, Events: []eventstore.ResolvedEvent{
+					{All: true, Position: position(from), Event: &eventstore.Event{Data: data[:size]}},
+					{All: true, Position: position(from + 1), Event: &eventstore.Event{}},
+				}}, nil
+			})
+			require.NoError(t, err)
+			return p, hasRead
+		}
+		get(0, 0)
+		p, hasRead := get(1, 0)
+		require.False(t, hasRead)
+		require.False(t, p.End, "the log may have grown")
+		require.Len(t, p.Events, 1)
+		require.Equal(t, position(1), p.Events[0].Position)
+
+		srv.Cut()
+		synctest.Wait()
+		_, hasRead = get(1, 0)
+		require.True(t, hasRead, "the server may have other events now")
+
+		for i := range int64(9) {
+			get(10+2*i, len(data))
+			require.LessOrEqual(t, r.pages.bytes, keptBytes)
+		}
+		require.Len(t, r.pages.kept, 7)
+		time.Sleep(keptTime + time.Second)
+		r.pages.trim()
+		require.Empty(t, r.pages.kept)
+		require.Zero(t, r.pages.bytes)
+	})
+}
