@@ -40,7 +40,8 @@ const (
 
 // get is a consumer.Pages.
 func (p *pages) get(ctx context.Context, from eventstore.Checkpoint, read func() (eventstore.Page, error)) (eventstore.Page, error) {
-	for mayWait := true; ; mayWait = false {
+	for waitedOn := int64(-1); ; {
+		connection := connectionOf(p.client)
 		p.mu.Lock()
 		found, ok := p.find(from)
 		other, isRead := p.reading[from]
@@ -54,9 +55,10 @@ func (p *pages) get(ctx context.Context, from eventstore.Checkpoint, read func()
 		case !isRead:
 			defer p.endRead(from)
 			return p.readAndKeep(from, read)
-		case !mayWait:
+		case connection == waitedOn: // the other read has found nothing, as at the end of the log
 			return p.readAndKeep(from, read)
 		}
+		waitedOn = connection
 		select {
 		case <-other:
 		case <-ctx.Done():

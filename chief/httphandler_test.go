@@ -1,0 +1,29 @@
+package chief_test
+
+import (
+	"io"
+	"net/http"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// The page after such a redirect has not got the command, so its empty body must not count as "no events".
+func TestARedirectWithoutTheRequestIsNoReplyOfAWriteHandler(t *testing.T) {
+	w := httpWriter(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			http.Redirect(w, r, "/login", http.StatusFound)
+		}
+	})
+	_, err := w.HandleCommand(t.Context(), nil, nil, nil)
+	require.ErrorContains(t, err, "302 Found")
+}
+
+func TestAWriteHandlerMayReplyWithAMarkOrNothing(t *testing.T) {
+	for body, want := range map[string]string{"\uFEFF" + `{"event":"CgFh"}`: "a", "": "", "\r\n": ""} {
+		w := httpWriter(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) })
+		events, err := w.HandleCommand(t.Context(), nil, nil, nil)
+		require.NoError(t, err)
+		require.Equal(t, want, append(events, nil)[0].GetTypeUrl())
+	}
+}
