@@ -30,8 +30,8 @@ func newCoordinator(r *ReadSides) *coordinator {
 func (c *coordinator) step(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL)
 	defer cancel()
-	if c.processes.life() == 0 {
-		return c.processes.problem() // this process has no leases now
+	if _, _, round := c.processes.find(c.cfg.Process); round == 0 || c.processes.life() == 0 {
+		return c.processes.problem() // this process does not know the others yet, or has no leases now
 	}
 	if err := c.checkpoints.tidy(ctx); err != nil {
 		return err

@@ -13,6 +13,8 @@ import (
 
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/readside"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // shares returns how many shards each process works on.
@@ -133,6 +135,27 @@ func TestAnotherNumberOfShards(t *testing.T) {
 				require.Equal(t, 4-uint32(len(r))+uint32(i)+1, r[i], "%s: %v", id, r)
 			}
 		}
+	})
+}
+
+// A process that has not heard of the others yet must not change the number of shards.
+func TestANewProcessFirstLooksForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := run(t)
+		var got received
+		cfg := readside.Config{Process: "old", Shards: 1, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
+		old := start(t, srv.Client(t), cfg)
+		time.Sleep(time.Second)
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Conn == 2 && f.Command == messages.ReadStreamEventsForward {
+				return eventstoretest.Drop
+			}
+			return eventstoretest.Pass
+		})
+		cfg.Process, cfg.Shards = "new", 2
+		start(t, srv.Client(t), cfg)
+		time.Sleep(3 * time.Second)
+		require.NoError(t, old.Pause(t.Context(), "accounts", 0))
 	})
 }
 
