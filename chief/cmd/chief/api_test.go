@@ -20,7 +20,7 @@ import (
 )
 
 // post sends a text as a command over HTTP, and returns the response.
-func post(ctx context.Context, address, command string) (status int, body string, err error) {
+func post(ctx context.Context, address, command string, changes ...func(*http.Request, *http.Transport)) (status int, body string, err error) {
 	packed, err := anypb.New(wrapperspb.String(command))
 	if err != nil {
 		return 0, "", err
@@ -35,7 +35,11 @@ func post(ctx context.Context, address, command string) (status int, body string
 		return 0, "", err
 	}
 	r.Header.Set("Content-Type", "application/json")
-	response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	transport := &http.Transport{DisableKeepAlives: true}
+	for _, change := range changes {
+		change(r, transport)
+	}
+	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return 0, "", err
 	}

@@ -76,7 +76,7 @@ func TestReleasedCommandLines(t *testing.T) {
 		defer database.Close()
 		host, port, err := net.SplitHostPort(database.Listener.Addr().String())
 		require.NoError(t, err)
-		environ := append(serveHandler(t, &texts{}), "COS_ADDRESS=127.0.0.1", "COS_PORT=0", "LOG_LEVEL=off", "COS_DB_HOST="+host, "COS_DB_PORT="+port)
+		environ := append(serveHandler(t, &texts{}), "COS_ADDRESS=127.0.0.1", "COS_PORT=0", "LOG_LEVEL=off")
 		words := strings.NewReplacer("ADDRESS", startWithEverything(t).addresses[0], "DIR", t.TempDir(), "SERVER", store.AdminURL(),
 			"JOURNAL", "postgres://ada:secret@"+database.Listener.Addr().String()+"/old")
 		for _, row := range rows {
@@ -86,8 +86,11 @@ func TestReleasedCommandLines(t *testing.T) {
 			}
 			ctx, cancel := context.WithCancel(t.Context())
 			out := &stoppingWriter{stop: func() {}}
+			environ := environ
 			if args[0] == "serve" {
 				out.stop = cancel
+			} else { // with these and without a store, serve refuses to start
+				environ = append(environ, "COS_DB_HOST="+host, "COS_DB_PORT="+port)
 			}
 			var complaint bytes.Buffer
 			code := run(ctx, args, process{environ, out, &complaint})

@@ -4,44 +4,99 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // environment reads variables, and collects what is wrong with them. An empty variable counts as one that is not set.
 type environment struct {
-	values map[string]string
-	read   map[string]bool // the variables that the program has asked for
-	errs   []error
+	values  map[string]string
+	read    map[string]bool   // the variables that the program has asked for
+	unclear map[string]string // the variables with a comment or a stray quote, and what to do about it
+	errs    []error
 }
 
 func newEnvironment(environ []string) *environment {
-	e := &environment{values: make(map[string]string), read: make(map[string]bool)}
+	e := &environment{values: make(map[string]string), read: make(map[string]bool), unclear: make(map[string]string)}
 	for _, pair := range environ {
 		name, value, _ := strings.Cut(pair, "=")
+		name = strings.TrimFunc(name, invisible)
 		if e.values[name] = unquoted(value); e.values[name] == "" {
 			delete(e.values, name)
+		}
+		delete(e.unclear, name)
+		if problem := unclear(value); problem != "" && !strings.HasSuffix(name, "_PASSWORD") { // it can have any character
+			e.unclear[name] = problem
 		}
 	}
 	return e
 }
 
+// cleanProcessVariables prepares the variables that kong and OpenTelemetry read themselves, so that quotes and spaces do
+// not matter there either.
+func cleanProcessVariables() error {
+	e := newEnvironment(os.Environ())
+	for _, pair := range os.Environ() {
+		given, _, _ := strings.Cut(pair, "=")
+		name := strings.TrimFunc(given, invisible)
+		if strings.HasPrefix(name, "CHIEF_") {
+			e.get(name, "") // adds the error if it is unclear
+		} else if !strings.HasPrefix(name, "OTEL_") {
+			continue
+		}
+		e.errs = append(e.errs, os.Unsetenv(given))
+		if value, ok := e.values[name]; ok {
+			e.errs = append(e.errs, os.Setenv(name, value))
+		}
+	}
+	return e.err()
+}
+
+// invisible reports whether r is a space, a line end, a byte-order mark or a space without width.
+func invisible(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' }
+
+var (
+	inQuotes   = regexp.MustCompile(`^("[^"]*"|'[^']*')$`)
+	comment    = regexp.MustCompile(`(^|[\s\pZ"'])#`)
+	outerQuote = regexp.MustCompile(`^["'\x60\p{Pi}\p{Pf}„]|["'\x60\p{Pi}\p{Pf}]$`)
+)
+
+// unclear says what is wrong with a value that has a comment or a stray quote. docker run --env-file and others pass both
+// on as a part of the value. It returns "" for other values.
+func unclear(value string) string {
+	value = strings.TrimFunc(value, invisible)
+	switch {
+	case inQuotes.MatchString(value):
+		return ""
+	case comment.MatchString(value):
+		return `has a comment that begins with "#": move it to a line of its own. If "#" belongs to the value, put quotes around the value`
+	case outerQuote.MatchString(value) && !strings.Contains(value, ","): // each word of a list can have quotes
+		return `has a quote that is not one of a pair of " or ' around the value: remove it`
+	}
+	return ""
+}
+
 // unquoted returns a value without spaces and quotes around it. Files for containers often have quotes that no shell
 // removes.
 func unquoted(value string) string {
-	value = strings.TrimSpace(value)
+	value = strings.TrimFunc(value, invisible)
 	if n := len(value); n > 1 && value[0] == value[n-1] && (value[0] == '"' || value[0] == '\'') {
-		return strings.TrimSpace(value[1 : n-1])
+		return strings.TrimFunc(value[1:n-1], invisible)
 	}
 	return value
 }
 
 func (e *environment) get(name, fallback string) string {
+	if problem := e.unclear[name]; problem != "" && !e.read[name] {
+		e.errs = append(e.errs, fmt.Errorf("%s %s", name, problem)) // without the value, which can have a password
+	}
 	e.read[name] = true
 	if value, ok := e.values[name]; ok {
 		return value
@@ -51,6 +106,9 @@ func (e *environment) get(name, fallback string) string {
 
 // invalid adds an error. allowed completes the sentence "the variable must be".
 func (e *environment) invalid(name, allowed string) {
+	if e.unclear[name] != "" {
+		return // get has named the cause
+	}
 	value, ok := e.values[name]
 	if !ok {
 		e.errs = append(e.errs, fmt.Errorf("%s is not set, it must be %s", name, allowed))
@@ -71,10 +129,20 @@ func (e *environment) host(name, fallback string) string {
 	if strings.HasPrefix(host, "[") && strings.HasSuffix(host, "]") {
 		host = host[1 : len(host)-1]
 	}
-	if host == "" || (strings.ContainsAny(host, ":/@[] \t") && net.ParseIP(host) == nil) {
+	if host == "" || (strings.ContainsAny(host, ":/@[] \t\r\n") && net.ParseIP(host) == nil) {
 		e.invalid(name, "a host name or an IP address, without a port")
 	}
 	return host
+}
+
+// address reads a host with a port. Without the variable it returns "".
+func (e *environment) address(name string) string {
+	address := e.get(name, "")
+	_, port, _ := net.SplitHostPort(address)
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil && address != "" {
+		e.invalid(name, "HOST:PORT, such as 127.0.0.1:9002")
+	}
+	return address
 }
 
 func (e *environment) number(name string, fallback, least, most int) int {
@@ -91,13 +159,26 @@ var units = map[string]time.Duration{
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
 	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
 	"h": time.Hour, "hour": time.Hour, "hours": time.Hour,
+	"d": day, "day": day, "days": day,
 }
 
+const (
+	day  = 24 * time.Hour
+	year = 365 * day // the limit of durations for which Chief of State has none
+)
+
 var duration = regexp.MustCompile(`^(\d+(?:\.\d+)?)\s*([a-z]*)$`)
+
+// thousands matches 60.000, which is sixty in some countries and sixty thousand in others.
+var thousands = regexp.MustCompile(`^[1-9]\d{0,2}(\.\d{3})+\s*(ms|milli[a-z]*)?$`)
 
 // duration reads a duration such as "5s", "5 seconds" or "1m30s". A number alone has the unit that it has in Chief of State.
 func (e *environment) duration(name string, fallback, unit, least, most time.Duration) time.Duration {
 	value := strings.ToLower(e.get(name, fallback.String()))
+	if thousands.MatchString(value) {
+		e.invalid(name, "a duration without a separator between the thousands, such as 60000 or 60s")
+		return fallback
+	}
 	d, err := time.ParseDuration(strings.ReplaceAll(value, " ", ""))
 	if parts := duration.FindStringSubmatch(value); parts != nil {
 		given := unit

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/keepalive"
 
 	"github.com/goeventstore/eventstore/chief"
 )
@@ -24,14 +23,18 @@ import (
 // maxResponse is the size of the largest response of the write handler. It has room for the events of the largest append.
 const maxResponse = 64 << 20
 
+// messageLimit returns the size of the largest gRPC message that the program accepts. It is at least usual, and has room
+// for the largest state with the other fields of a message.
+func messageLimit(usual, maxState int) int { return max(usual, maxState+1<<20) }
+
 // newWriter returns a Writer that calls the write handler. It does not wait for a connection, because the write handler may
 // start later than this program.
-func newWriter(s handlerSettings, options []grpc.DialOption) (w chief.Writer, closeAll func() error, err error) {
+func newWriter(s handlerSettings, reports *telemetry) (w chief.Writer, closeAll func() error, err error) {
 	if s.protocol == "http" {
-		w, closeAll, err = httpWriter(s)
+		w, closeAll, err = httpWriter(s, reports)
 	} else {
 		var p *handlerPool
-		if p, err = dialHandler(s, options); err == nil {
+		if p, err = dialHandler(s, net.DefaultResolver.LookupHost, reports.handler); err == nil {
 			w, closeAll = chief.RemoteWriter(p), p.Close
 		}
 	}
@@ -44,13 +47,13 @@ func newWriter(s handlerSettings, options []grpc.DialOption) (w chief.Writer, cl
 	return w, closeAll, nil
 }
 
-func httpWriter(s handlerSettings) (chief.Writer, func() error, error) {
+func httpWriter(s handlerSettings, reports *telemetry) (chief.Writer, func() error, error) {
 	transport := newTransport()
 	base := url.URL{Scheme: "http", Host: net.JoinHostPort(s.host, strconv.Itoa(s.port))}
 	if s.tls {
 		base.Scheme = "https"
 	}
-	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: transport, Timeout: s.timeout})
+	w, err := chief.HTTPWriter(base.String(), &http.Client{Transport: reports.traceCalls(transport), Timeout: s.timeout})
 	return w, func() error {
 		transport.CloseIdleConnections()
 		return nil
@@ -71,14 +74,17 @@ type handlerPool struct {
 	timeout     time.Duration // of a call
 }
 
-func dialHandler(s handlerSettings, options []grpc.DialOption) (*handlerPool, error) {
+// dialHandler connects to all addresses that lookup finds for the host, and uses them in turn.
+func dialHandler(s handlerSettings, lookup lookupHost, options []grpc.DialOption) (*handlerPool, error) {
 	security := insecure.NewCredentials()
 	if s.tls {
 		security = credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS12})
 	}
 	options = append(options,
 		grpc.WithTransportCredentials(security),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageLimit(maxResponse, s.maxState))),
+		grpc.WithResolvers(lookup),
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithNoProxy(), // Chief of State ignores HTTPS_PROXY too
 		// The default is two minutes. A write handler that has started again would get no commands for so long.
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -86,10 +92,8 @@ func dialHandler(s handlerSettings, options []grpc.DialOption) (*handlerPool, er
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	)
-	if s.keepalive {
-		options = append(options, grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: s.keepaliveTime, Timeout: s.keepaliveWait, PermitWithoutStream: s.keepaliveIdle,
-		}))
+	if s.keepalive.enabled {
+		options = append(options, grpc.WithKeepaliveParams(s.keepalive.parameters()))
 	}
 	p := &handlerPool{timeout: s.timeout}
 	for range s.connections {

@@ -22,9 +22,11 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve    serve            `cmd:"" help:"Process commands over gRPC until an interrupt or SIGTERM."`
+	Serve    serve            `cmd:"" aliases:"run" help:"Process commands over gRPC until an interrupt or SIGTERM."`
 	Readside readSideCommands `cmd:"" help:"Show and control the read sides of a running chief serve."`
 	Import   importCommand    `cmd:"" help:"Copy the entities of Chief of State from its database."`
+	Backup   backupCommand    `cmd:"" help:"Write a backup of the folder of a running chief serve --db."`
+	Scavenge scavengeCommand  `cmd:"" help:"Free the room of removed events in the folder of a running chief serve --db."`
 }
 
 // process has what the program gets from the one that starts it.
@@ -42,7 +44,12 @@ Start it with the address of your write handler:
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal ends the program at once
-	code := run(ctx, os.Args[1:], process{os.Environ(), os.Stdout, os.Stderr})
+	code, environ := exitFailed, os.Environ()
+	if err := cleanProcessVariables(); err != nil {
+		printError(os.Stderr, err)
+	} else {
+		code = run(ctx, os.Args[1:], process{environ, os.Stdout, os.Stderr})
+	}
 	stop()
 	os.Exit(code)
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -108,6 +110,11 @@ type node struct {
 // start runs the command serve on free ports, until the end of the test.
 func start(t *testing.T, environ []string, args ...string) *node {
 	t.Helper()
+	return startCommand(t, "serve", environ, args...)
+}
+
+func startCommand(t *testing.T, command string, environ []string, args ...string) *node {
+	t.Helper()
 	n := &node{t: t, code: make(chan int, 1)}
 	ctx, cancel := context.WithCancel(t.Context())
 	n.signal = cancel
@@ -115,7 +122,7 @@ func start(t *testing.T, environ []string, args ...string) *node {
 	// A busy machine can miss the default timeout of commands.
 	environ = append([]string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0", "COS_COMMAND_HANDLER_TIMEOUT=60"}, environ...)
 	go func() {
-		n.code <- run(ctx, append([]string{"serve", "--health", "127.0.0.1:0"}, args...), process{environ, in, &n.log})
+		n.code <- run(ctx, append([]string{command, "--health", "127.0.0.1:0"}, args...), process{environ, in, &n.log})
 		_ = in.Close()
 	}()
 	text := make([]byte, 1000)
@@ -125,15 +132,30 @@ func start(t *testing.T, environ []string, args ...string) *node {
 	}
 	n.addresses = strings.Fields(string(text[:length]))
 	n.health = n.addresses[len(n.addresses)-1]
-	n.conn, err = grpc.NewClient(n.addresses[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
-	require.NoError(t, err)
+	n.conn = dial(t, n.addresses[0], insecure.NewCredentials())
 	n.ChiefOfStateServiceClient = cospb.NewChiefOfStateServiceClient(n.conn)
 	t.Cleanup(func() {
 		cancel()
-		require.NoError(t, n.conn.Close())
+		_ = n.conn.Close() // the program would wait for its streams
 		n.code <- <-n.code // also after end
 	})
 	return n
+}
+
+// dial returns a client that connects only once. After the end of the server, another program could have the port.
+func dial(t *testing.T, address string, security credentials.TransportCredentials) *grpc.ClientConn {
+	t.Helper()
+	var used atomic.Bool
+	conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(security),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			if used.Swap(true) {
+				return nil, net.ErrClosed
+			}
+			return (&net.Dialer{}).DialContext(ctx, "tcp", address)
+		}))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn
 }
 
 // end stops the program like SIGTERM, and returns its log.
@@ -183,6 +205,8 @@ func TestWrongCommandLines(t *testing.T) {
 		"serve tcp://admin:s3cret@node":  "chief: a target must follow --connect, as in --connect tcp://user:password@host:1113\n",
 		"serve --connect http://a:s3c@b": "--connect: ",
 		"serve --db d --connect tcp://n": "--connect and --db cannot be used together",
+		"serve --db d --memory":          "--memory (CHIEF_MEMORY) cannot be used together",
+		"backup f --address nowhere":     `--address: "nowhere" is not HOST:PORT`,
 		"serve --health 8558":            `--health: "8558" is not HOST:PORT`,
 	} {
 		t.Run(args, func(t *testing.T) {

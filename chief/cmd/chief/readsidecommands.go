@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,9 +18,6 @@ import (
 
 	"github.com/alecthomas/kong"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
@@ -30,8 +26,8 @@ import (
 
 // readSideCommands has the commands for the read sides of a program that runs chief serve.
 type readSideCommands struct {
-	Address string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS" placeholder:"HOST:PORT" help:"Where chief serve runs (default: ${default})."`
-	JSON    bool   `name:"json" help:"Print JSON instead of tables."`
+	managerFlags
+	JSON bool `name:"json" help:"Print JSON instead of tables."`
 
 	List    listReadSides  `cmd:"" help:"Show what each shard does, how old the events are that it has not handled yet, and what fails."`
 	Offset  readSideOffset `cmd:"" help:"Show up to which position in the log of EventStore the events are handled."`
@@ -42,14 +38,6 @@ type readSideCommands struct {
 	ToEnd   moveToEnd      `cmd:"" help:"Continue with the events that are stored from now on. The read handler never gets the others."`
 	Skipped skippedEvents  `cmd:"" help:"Show the events that were skipped, oldest first."`
 	Replay  replaySkipped  `cmd:"" help:"Send the skipped events to the read handler again."`
-}
-
-// Validate is called by kong. An error says that the command line is wrong.
-func (c *readSideCommands) Validate() error {
-	if _, _, err := net.SplitHostPort(c.Address); err != nil {
-		return fmt.Errorf("--address: %q is not HOST:PORT, such as 127.0.0.1:9000", c.Address)
-	}
-	return nil
 }
 
 // chosenShards are the shards that a command is for.
@@ -202,30 +190,13 @@ const callTimeout = time.Minute
 
 // call calls a method of the program at c.Address.
 func (c *readSideCommands) call(ctx context.Context, method string, request, response proto.Message) error {
-	conn, err := grpc.NewClient("dns:///"+c.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithNoProxy(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
-	if err != nil {
-		return fmt.Errorf("--address: %w", err)
-	}
-	defer func() { _ = conn.Close() }()
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if method == chiefpb.ReadSideService_ReplaySkipped_FullMethodName {
 		limited = ctx
 	}
-	err = conn.Invoke(limited, method, request, response)
-	text := printable(status.Convert(err).Message())
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		return errors.New("interrupted")
-	case status.Code(err) == codes.Unavailable:
-		return fmt.Errorf("%s: %s. Does chief serve run there? --address sets another address", c.Address, text)
-	case status.Code(err) == codes.Unimplemented:
-		return fmt.Errorf("%s: %s. Read sides need COS_READ_SIDE_ENABLED=true where chief serve runs", c.Address, text)
-	}
-	return fmt.Errorf("%s: %s", c.Address, text)
+	const missing = "Read sides need COS_READ_SIDE_ENABLED=true where chief serve runs. If it has CHIEF_MANAGER_ADDRESS, use that address"
+	return c.use(ctx, missing, func(conn *grpc.ClientConn) error { return conn.Invoke(limited, method, request, response) })
 }
 
 // print prints a response as JSON or as a table. The first row is the header. nil is no table.

@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -246,7 +248,11 @@ a          12        1         -
 }
 
 func TestReadSideCommandsWithoutAnAnswer(t *testing.T) {
-	closed := serveManager(t, func(s *grpc.Server) { s.Stop() })
+	closing := httptest.NewUnstartedServer(nil) // keeps its port, and closes each connection
+	closing.Config.ConnState = func(c net.Conn, _ http.ConnState) { _ = c.Close() }
+	closing.Start()
+	defer closing.Close()
+	closed := closing.Listener.Addr().String()
 	code, _, stderr := runReadside(t, closed, "list")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, closed)

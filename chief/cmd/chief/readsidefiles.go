@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"unicode"
 
@@ -16,12 +18,12 @@ import (
 	"go.yaml.in/yaml/v4/plugin/tabindent"
 )
 
-// maxReadSideFile is the size of the largest file with read sides. It has room for thousands of them.
-const maxReadSideFile = 1 << 20
+// maxFile is the size of the largest file with settings. It has room for thousands of read sides or certificates.
+const maxFile = 1 << 20
 
-// readFiles reads the read sides in a file, or in all YAML files of a folder and of the folders in it.
+// readFiles reads the read sides in a file, or in all files of a folder and of the folders in it.
 func (s *readSidesSettings) readFiles(e *environment, path string) (found []foundReadSide) {
-	files := folderFiles{yaml: []string{path}}
+	files := folderFiles{paths: []string{path}}
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
 		files = folderFiles{seen: make(map[string]bool)}
@@ -31,14 +33,14 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 		e.errs = append(e.errs, fmt.Errorf("COS_READ_SIDE_CONFIG: %w", err))
 		return nil
 	}
-	if n := len(files.others); n > 0 {
-		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
-			log.LogAttrs(ctx, slog.LevelWarn, "files are not read, because their names do not end with .yaml or .yml",
-				slog.Any("files", files.others[:min(n, 10)]), slog.Int("number", n))
-		})
-	}
-	for _, file := range files.yaml {
-		data, err := readLimited(file)
+	var skipped []string
+	for _, file := range files.paths {
+		data, err := readLimited(file, "a file with read sides")
+		// A folder can have other files too, such as a README.
+		if file != path && !isYAML(file) && (isCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
+			skipped = append(skipped, file)
+			continue
+		}
 		if err != nil {
 			e.errs = append(e.errs, err)
 			continue
@@ -47,13 +49,29 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 		found = append(found, sides...)
 		e.errs = append(e.errs, errs...)
 	}
+	if n := len(skipped); n > 0 {
+		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
+			log.LogAttrs(ctx, slog.LevelWarn, "files are not read, because they have no readSideId or are copies of YAML files",
+				slog.Any("files", skipped[:min(n, 10)]), slog.Int("number", n))
+		})
+	}
 	return found
 }
 
+var isYAML = regexp.MustCompile(`(?i)\.ya?ml$`).MatchString
+
+var idKey = regexp.MustCompile(`(?i)read[_-]?side[_-]?id["']?\s*:`)
+
+// namesReadSide reports whether a file has the key readSideId, in UTF-8 or UTF-16.
+func namesReadSide(data []byte) bool { return idKey.Match(bytes.ReplaceAll(data, []byte{0}, nil)) }
+
+// isCopy reports whether a name is one that editors and people give to an old version of a YAML file.
+var isCopy = regexp.MustCompile(`(?i)(~|\.ya?ml\.(bak|old|orig))$`).MatchString
+
 // folderFiles collects the files of a folder.
 type folderFiles struct {
-	yaml, others []string
-	seen         map[string]bool // folders and YAML files, by their paths without links
+	paths []string
+	seen  map[string]bool // folders and files, by their paths without links
 }
 
 // add adds a file, or the files in a folder and below it. It follows links, because all files are links in a folder
@@ -67,7 +85,6 @@ func (f *folderFiles) add(path string) error {
 	if err != nil || f.seen[target] {
 		return err
 	}
-	extension := strings.ToLower(filepath.Ext(path))
 	switch {
 	case info.IsDir():
 		f.seen[target] = true
@@ -79,11 +96,9 @@ func (f *folderFiles) add(path string) error {
 			}
 		}
 		return err
-	case info.Mode().IsRegular() && (extension == ".yaml" || extension == ".yml"):
+	case info.Mode().IsRegular():
 		f.seen[target] = true
-		f.yaml = append(f.yaml, path)
-	default:
-		f.others = append(f.others, path)
+		f.paths = append(f.paths, path)
 	}
 	return nil
 }
@@ -113,15 +128,16 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 	}
 }
 
-func readLimited(path string) ([]byte, error) {
+// readLimited reads a file of at most maxFile bytes. kind names it in an error.
+func readLimited(path, kind string) ([]byte, error) {
 	file, err := os.Open(path) // #nosec G304 -- the variable names the file
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	data, err := io.ReadAll(io.LimitReader(file, maxReadSideFile+1))
-	if err == nil && len(data) > maxReadSideFile {
-		err = fmt.Errorf("%s: a file with read sides cannot be larger than %d MiB", path, maxReadSideFile>>20)
+	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
+	if err == nil && len(data) > maxFile {
+		err = fmt.Errorf("%s: %s cannot be larger than %d MiB", path, kind, maxFile>>20)
 	}
 	return data, err
 }

@@ -9,8 +9,6 @@ import (
 	"net/url"
 	"strconv"
 
-	"google.golang.org/grpc"
-
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/readside"
@@ -27,14 +25,14 @@ var readSidePolicies = map[string]readside.Policy{
 	"": readside.Retry, "STOP": readside.Stop, "SKIP": readside.Skip, "REPLAY_STOP": readside.ReplayStop, "REPLAY_SKIP": readside.ReplaySkip,
 }
 
-func newReadSides(client *eventstore.Client, cfg *settings, options []grpc.DialOption) (*readSides, error) {
+func newReadSides(client *eventstore.Client, cfg *settings, reports *telemetry) (*readSides, error) {
 	if len(cfg.readSides.sides) == 0 {
 		return nil, nil //nolint:nilnil // see the type
 	}
 	r := new(readSides)
 	sides := make([]readside.Side, len(cfg.readSides.sides))
 	for i, s := range cfg.readSides.sides {
-		handler, err := r.connect(s, options)
+		handler, err := r.connect(s, cfg.handler.keepalive, reports)
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("read side %q: %w", s.id, err), r.close())
 		}
@@ -54,9 +52,10 @@ func newReadSides(client *eventstore.Client, cfg *settings, options []grpc.DialO
 }
 
 // connect returns a function that calls the read handler. It does not wait for a connection.
-func (r *readSides) connect(s readSideSettings, options []grpc.DialOption) (readside.Handler, error) {
+func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports *telemetry) (readside.Handler, error) {
 	if s.protocol != "http" {
-		p, err := dialHandler(handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout}, options)
+		handler := handlerSettings{host: s.host, port: s.port, tls: s.tls, connections: 1, timeout: s.timeout, keepalive: pings}
+		p, err := dialHandler(handler, net.DefaultResolver.LookupHost, reports.handler)
 		if err != nil {
 			return nil, err
 		}
@@ -69,7 +68,7 @@ func (r *readSides) connect(s readSideSettings, options []grpc.DialOption) (read
 	}
 	transport := newTransport()
 	r.closers = append(r.closers, func() error { transport.CloseIdleConnections(); return nil })
-	return chief.HTTPReader(base.String(), &http.Client{Transport: transport})
+	return chief.HTTPReader(base.String(), &http.Client{Transport: reports.traceCalls(transport)})
 }
 
 // start runs the read sides until stop is called. If they end before, failed gets the reason.

@@ -98,7 +98,7 @@ func (e *environment) readSide(id string, name func(setting string) string) (f f
 		host:      e.host(name("HOST"), ""),
 		port:      e.number(name("PORT"), 0, 1, 65535),
 		tls:       e.yes(name("USE_TLS"), false),
-		timeout:   e.duration(name("TIMEOUT"), 30*time.Second, time.Millisecond, time.Millisecond, time.Hour),
+		timeout:   e.duration(name("TIMEOUT"), 30*time.Second, time.Millisecond, time.Millisecond, year),
 		autoStart: e.yes(name("AUTO_START"), true),
 	}
 	if e.get(name("FAILURE_POLICY"), "") != "" {

@@ -130,11 +130,12 @@ func TestReadSidesOfAFolder(t *testing.T) {
 		"b.yaml": readSideFile("b"), "a.yml": readSideFile("a"), "below/it/C.YAML": readSideFile("c"),
 		"README.md": "# Read sides", "old.yaml~": readSideFile("a"), ".a.yaml.swp": "\x00", "._a.yaml": "\x00",
 		"again.yaml": "-> b.yaml", "loop": "-> .", "empty.yaml": "",
+		"no-extension": readSideFile("d"), "e.conf": readSideFile("e"), "f.json": `{"readSideId": "f", "host": "h", "port": 1}`,
 	})
 	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
 	require.NoError(t, err)
-	require.Equal(t, []string{"a", "b", "c"}, idsOf(s))
-	require.Contains(t, log, "files are not read, because their names do not end with .yaml or .yml")
+	require.Equal(t, []string{"a", "b", "c", "d", "e", "f"}, idsOf(s))
+	require.Contains(t, log, "files are not read, because they have no readSideId or are copies of YAML files")
 	require.Contains(t, log, "README.md")
 	require.Contains(t, log, "old.yaml~")
 	require.Contains(t, log, "number=2\n")
@@ -144,11 +145,11 @@ func TestReadSidesOfAFolder(t *testing.T) {
 func TestReadSidesOfAConfigMap(t *testing.T) {
 	folder := writeFiles(t, map[string]string{
 		"..2026_12_23/a.yaml": readSideFile("a"), "..2026_12_23/below/b.yaml": readSideFile("b"), "..data": "-> ..2026_12_23",
-		"a.yaml": "-> ..data/a.yaml", "below": "-> ..data/below",
+		"a.yaml": "-> ..data/a.yaml", "below": "-> ..data/below", "..2026_12_23/c": readSideFile("c"), "c": "-> ..data/c",
 	})
 	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
 	require.NoError(t, err)
-	require.Equal(t, []string{"a", "b"}, idsOf(s))
+	require.Equal(t, []string{"a", "b", "c"}, idsOf(s))
 	require.Empty(t, log)
 }
 
@@ -230,7 +231,7 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 		"policy":                {readSideFile("a") + "failurePolicy: REPLAY-STOP\n", `failurePolicy must be stop, skip, replay_stop, replay_skip, got "REPLAY-STOP"`},
 		"protocol":              {readSideFile("a") + "protocol: tcp\n", `protocol must be grpc, http, got "tcp"`},
 		"boolean":               {readSideFile("a") + "enabled: maybe\n", `enabled must be true or false, got "maybe"`},
-		"timeout":               {readSideFile("a") + "timeout: -1\n", `timeout must be a duration from 1ms to 1h0m0s`},
+		"timeout":               {readSideFile("a") + "timeout: -1\n", `timeout must be a duration from 1ms to 8760h0m0s`},
 		"a misspelled key":      {"readSideId: a\nhots: h\nport: 1\n", `the program does not know the settings ["hots"]`},
 		"twice":                 {readSideFile("a") + "Port: 2\n", `read side "a": port is set twice`},
 		"a list for a host":     {"readSideId: a\nhost: [h]\nport: 1\n", `host must be a single value`},
@@ -239,7 +240,7 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 		"syntax":                {"readSideId: a\n  host: h\n", `a.yaml, line 2 is not valid YAML: mapping values are not allowed in this context`},
 		"Latin-1":               {"# f\xfcr\n" + readSideFile("a"), `a.yaml: invalid leading UTF-8 octet (value: 252): save the file as UTF-8`},
 		"UTF-16 without a mark": {"p\x00:\x00 \x001\x00", `control characters are not allowed (value: 0): save the file as UTF-8`},
-		"too large":             {strings.Repeat("#", maxReadSideFile+1), "a.yaml: a file with read sides cannot be larger than 1 MiB"},
+		"too large":             {strings.Repeat("#", maxFile+1), "a.yaml: a file with read sides cannot be larger than 1 MiB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": c.text}))
@@ -252,6 +253,8 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 	}
 	_, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"1.yaml": readSideFile("a"), "2.yaml": readSideFile("a")}))
 	require.Regexp(t, `two read sides have the id "a", in \S+1.yaml, line 1 and in \S+2.yaml, line 1: choose another id for one of them`, err)
+	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"sides": "readSideId: a\n"}))
+	require.ErrorContains(t, err, "host is not set")
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG=some-path")
 	require.ErrorContains(t, err, "COS_READ_SIDE_CONFIG: stat some-path: no such file or directory")
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": "-> gone"}))

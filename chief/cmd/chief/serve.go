@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,8 @@ import (
 // serve is the command serve.
 type serve struct {
 	Connect string `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"EventStore server or cluster for the events. Without it, the program runs a server of its own."`
-	DB      string `name:"db" placeholder:"DIR" help:"Folder in which the program's own server stores the events. Without it they are in memory only, and are lost at the end."`
+	DB      string `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder in which the program's own server stores the events. Without it they are in memory only, and are lost at the end."`
+	Memory  bool   `env:"CHIEF_MEMORY" help:"Keep the events in memory, although variables such as COS_DB_HOST name a database."`
 	Health  string `placeholder:"ADDR" help:"Address for the HTTP requests /ready and /alive, or off (default: port 8558 at COS_ADDRESS)."`
 }
 
@@ -35,7 +37,10 @@ func (*serve) Help() string {
 // Validate is called by kong. An error says that the command line is wrong.
 func (s *serve) Validate() error {
 	if s.Connect != "" && s.DB != "" {
-		return errors.New("--connect and --db cannot be used together: --db is for the program's own server")
+		return errors.New("--connect and --db cannot be used together: --db is for the program's own server. CHIEF_CONNECT and CHIEF_DB set them too")
+	}
+	if s.Memory && s.Connect+s.DB != "" {
+		return errors.New("--memory (CHIEF_MEMORY) cannot be used together with --connect (CHIEF_CONNECT) or --db (CHIEF_DB)")
 	}
 	if s.Connect != "" {
 		if _, err := eventstore.ParseTarget(s.Connect); err != nil {
@@ -52,7 +57,7 @@ func (s *serve) Validate() error {
 func (s *serve) Run(ctx context.Context, p process) (err error) {
 	env := newEnvironment(p.environ)
 	cfg, err := readSettings(env)
-	if err != nil {
+	if err = errors.Join(err, s.checkStore(env)); err != nil {
 		return err
 	}
 	log := cfg.logger(p.err)
@@ -69,9 +74,10 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer ports.close()
+	log.LogAttrs(ctx, slog.LevelInfo, "ports are open", slog.Any("addresses", ports.addresses()))
 	state := health.NewServer()
 	state.SetServingStatus("", grpc_health_v1.HealthCheckResponse_NOT_SERVING) // until watch has asked EventStore
-	failed := make(chan error, 4)                                              // one for each listener, and one for the read sides
+	failed := make(chan error, 5)                                              // one for each listener, and one for the read sides
 	if ports.health != nil {
 		web := &http.Server{Handler: healthPages(state), ReadHeaderTimeout: 5 * time.Second}
 		go func() { failed <- web.Serve(ports.health) }()
@@ -83,7 +89,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer reports.Close(ctx)
-	client, ended, closeStore, err := s.open(ctx, log, reports.client)
+	client, own, closeStore, err := s.open(ctx, log, reports.client)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil // the program was stopped before it was ready
@@ -91,7 +97,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeStore()) }()
-	writer, closeWriter, err := newWriter(cfg.handler, reports.handler)
+	writer, closeWriter, err := newWriter(cfg.handler, &reports)
 	if err != nil {
 		return err
 	}
@@ -102,13 +108,16 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	stopWatching := watch(ctx, client, state)
 	defer stopWatching()
-	clients := newAPI(service, state, reports.server, log)
-	sides, err := newReadSides(client, &cfg, reports.handler)
+	clients := newAPI(service, state, &cfg, &reports, log)
+	sides, err := newReadSides(client, &cfg, &reports)
 	if err != nil {
 		return err
 	}
 	if sides != nil {
-		sides.Register(clients.grpc)
+		sides.Register(cmp.Or(clients.manager, clients.grpc))
+	}
+	if s.DB != "" && clients.manager != nil { // never on the port of the commands: a backup has all events
+		registerFolder(clients.manager, own, client, log)
 	}
 	stopReadSides := sides.start(ctx, failed)
 	defer func() { err = errors.Join(err, stopReadSides()) }()
@@ -119,6 +128,10 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	log.LogAttrs(ctx, slog.LevelInfo, "service started", slog.Any("addresses", ports.addresses()), slog.String("category", cfg.service))
 	if _, err := fmt.Fprintln(p.out, strings.Join(ports.addresses(), "\n")); err != nil {
 		return err
+	}
+	var ended <-chan struct{}
+	if own != nil {
+		ended = own.Done()
 	}
 	select {
 	case <-ctx.Done():
@@ -134,34 +147,6 @@ func newService(client *eventstore.Client, writer chief.Writer, cfg *settings) (
 		Service: cfg.service, Writer: writer, Timeout: cfg.timeout, Subscriptions: cfg.subscriptions,
 		PropagatedHeaders: cfg.propagated, PersistedHeaders: cfg.persisted,
 		CheckTypes: cfg.checkTypes, EventTypes: cfg.events, StateTypes: cfg.states,
+		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting,
 	})
-}
-
-// connectTimeout is how long the program waits for EventStore, which may have been started at the same time.
-const connectTimeout = time.Minute
-
-// open returns a client for the events. ended is closed when the program's own server ends by itself.
-func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore.Option) (client *eventstore.Client, ended <-chan struct{}, closeAll func() error, err error) {
-	target, closeServer := s.Connect, func() error { return nil }
-	if target == "" {
-		if s.DB == "" {
-			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost at the end: use --connect or --db to keep them")
-		}
-		own, err := server.Start(server.Config{DB: s.DB, HTTP: server.Off, Projections: true, Logger: log}) //nolint:contextcheck // Start does not wait
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		target, ended, closeServer = own.AdminURL(), own.Done(), own.Close
-	}
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-	defer cancel()
-	options = append(options, eventstore.WithLogger(log))
-	if parsed, err := eventstore.ParseTarget(target); err == nil && parsed.User != "" {
-		options = append(options, eventstore.WithAuthenticate()) // report a wrong password now, not with the first command
-	}
-	client, err = eventstore.Connect(ctx, target, options...)
-	if err != nil {
-		return nil, nil, nil, errors.Join(err, closeServer())
-	}
-	return client, ended, func() error { return errors.Join(client.Close(), closeServer()) }, nil
 }

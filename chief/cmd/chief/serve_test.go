@@ -3,11 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -138,23 +140,34 @@ func TestStopBeforeEventStoreReplies(t *testing.T) {
 	defer func() { require.NoError(t, silent.Close()) }()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	free, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, free.Close())
-	n := &node{t: t, health: "http://" + free.Addr().String()}
+	var out bytes.Buffer
+	log := &firstLine{line: make(chan []byte, 1)}
 	var pages []int
 	go func() {
 		if conn, err := silent.Accept(); err == nil {
+			var open struct{ Addresses []string }
+			_ = json.Unmarshal(<-log.line, &open)
+			n := &node{t: t, health: open.Addresses[1]}
 			pages = []int{n.get("/alive"), n.get("/ready")}
 			cancel()
 			_ = conn.Close()
 		}
 	}()
-	var out, log bytes.Buffer
-	environ := []string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0", "COS_WRITE_SIDE_HOST=127.0.0.1", "COS_WRITE_SIDE_PORT=1"}
-	require.Zero(t, run(ctx, []string{"serve", "--health", free.Addr().String(), "--connect", "tcp://" + silent.Addr().String()}, process{environ, &out, &log}), log.String())
+	environ := append(serveHandler(t, &texts{}), "COS_ADDRESS=127.0.0.1", "COS_PORT=0")
+	require.Zero(t, run(ctx, []string{"serve", "--health", "127.0.0.1:0", "--connect", "tcp://" + silent.Addr().String()}, process{environ, &out, log}))
 	require.Empty(t, out.String())
 	require.Equal(t, []int{http.StatusOK, http.StatusServiceUnavailable}, pages)
+}
+
+// firstLine passes on the first line of a log.
+type firstLine struct {
+	once sync.Once
+	line chan []byte
+}
+
+func (f *firstLine) Write(p []byte) (int, error) {
+	f.once.Do(func() { f.line <- bytes.Clone(p) })
+	return len(p), nil
 }
 
 // COS_GRPC_CALLS_TIMEOUT limits one call of the write handler, and COS_COMMAND_HANDLER_TIMEOUT the request.
@@ -211,27 +224,54 @@ func (c *collector) Export(_ context.Context, r *collectortrace.ExportTraceServi
 	return &collectortrace.ExportTraceServiceResponse{}, nil
 }
 
-func TestTelemetry(t *testing.T) {
+// spansOf runs the program with a collector while use runs, and returns the names of the spans.
+func spansOf(t *testing.T, environ []string, use func(*node)) (names []string) {
+	t.Helper()
 	c := &collector{names: make(chan string, 1000)}
-	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	s := grpc.NewServer()
-	collectortrace.RegisterTraceServiceServer(s, c)
-	go func() { _ = s.Serve(listener) }()
-	defer s.Stop()
-	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://"+listener.Addr().String())
-	n := start(t, append(serveHandler(t, &texts{}), "OTEL_EXPORTER_OTLP_ENDPOINT="+os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")))
-	_, err = n.process(t.Context(), "7", "text")
-	require.NoError(t, err)
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "http://"+serveGRPC(t, func(s *grpc.Server) { collectortrace.RegisterTraceServiceServer(s, c) }))
+	n := start(t, append(environ, "OTEL_EXPORTER_OTLP_ENDPOINT="+os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT")))
+	use(n)
 	n.end()
 	close(c.names)
-	var names []string
 	for name := range c.names {
 		names = append(names, name)
 	}
+	return names
+}
+
+func TestTelemetry(t *testing.T) {
+	names := spansOf(t, serveHandler(t, &texts{}), func(n *node) {
+		_, err := n.process(t.Context(), "7", "text")
+		require.NoError(t, err)
+	})
 	require.Subset(t, names, []string{
 		services[1] + "/ProcessCommand", "chief_of_state.v1.WriteSideHandlerService/HandleCommand", "WriteEvents",
 	})
+}
+
+// The trace of an HTTP client goes on in the program and in a write handler over HTTP.
+func TestTelemetryOverHTTP(t *testing.T) {
+	const trace, parent = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
+	got := make(chan []string, 1)
+	handler := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		got <- r.Header.Values("traceparent")
+		w.WriteHeader(http.StatusPreconditionFailed)
+	}))
+	defer handler.Close()
+	_, port, _ := strings.Cut(handler.Listener.Addr().String(), ":")
+	environ := []string{"COS_WRITE_SIDE_HOST=127.0.0.1", "COS_WRITE_SIDE_PORT=" + port, "COS_WRITE_SIDE_PROTOCOL=http", "COS_SERVER_PROTOCOL=http", "COS_HTTP_PORT=0"}
+	names := spansOf(t, environ, func(n *node) {
+		code, _, err := post(t.Context(), n.addresses[0], "text", func(r *http.Request, _ *http.Transport) {
+			r.Header.Set("traceparent", "00-"+trace+"-"+parent+"-01")
+		})
+		require.NoError(t, err)
+		require.Equal(t, http.StatusBadRequest, code)
+	})
+	require.Subset(t, names, []string{"POST /v1/commands/{entityId}/process", "POST /v1/writeside/handleCommand"})
+	headers := <-got
+	require.Len(t, headers, 1)
+	require.Contains(t, headers[0], trace)
+	require.NotContains(t, headers[0], parent)
 }
 
 // Several processes serve the same entities of one server. The category has no "-".

@@ -1,24 +1,33 @@
 package main
 
 import (
+	"cmp"
 	"io"
 	"log/slog"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
 
+	"google.golang.org/grpc/keepalive"
+
 	"github.com/goeventstore/eventstore/chief"
 )
 
-// settings are what the variables of Chief of State say.
+// settings are what the variables say.
 type settings struct {
 	address, service      string
 	port                  int
 	grpc, http            bool // which protocols clients can use
 	httpAddress           string
 	httpPort              int
+	httpHosts             hosts
+	managerAddress        string // "" if the manager is on the port of the commands
+	tls                   tlsSettings
+	maxState, maxWaiting  int // bytes, or 0 for the default of package chief
 	subscriptions         bool
 	readSides             readSidesSettings
 	timeout               time.Duration // of a request
@@ -32,16 +41,45 @@ type settings struct {
 
 // handlerSettings say how to call the write handler.
 type handlerSettings struct {
-	protocol                     string
-	useBreaker                   bool
-	breaker                      chief.BreakerConfig
-	host                         string
-	port, connections            int
-	tls                          bool
-	timeout                      time.Duration // of a call
-	keepalive                    bool
-	keepaliveTime, keepaliveWait time.Duration
-	keepaliveIdle                bool
+	protocol          string
+	useBreaker        bool
+	breaker           chief.BreakerConfig
+	host              string
+	port, connections int
+	tls               bool
+	timeout           time.Duration // of a call
+	maxState          int           // see settings
+	keepalive         keepaliveSettings
+}
+
+// keepaliveSettings say how to check connections to write and read handlers.
+type keepaliveSettings struct {
+	enabled      bool
+	time, wait   time.Duration // time is 0 if its variable is not set
+	withoutCalls string        // "true", "false", or "" if its variable is not set
+}
+
+// parameters returns the settings with their defaults. A gRPC server with default settings closes a connection that has
+// pings more often than every 5 minutes, or pings without calls. Who sets the time has prepared the server for them.
+func (k keepaliveSettings) parameters() keepalive.ClientParameters {
+	return keepalive.ClientParameters{
+		Time: cmp.Or(k.time, 5*time.Minute), Timeout: k.wait,
+		PermitWithoutStream: k.withoutCalls == "true" || k.withoutCalls == "" && k.time != 0,
+	}
+}
+
+func readKeepalive(e *environment) (k keepaliveSettings) {
+	if k.enabled = e.yes("COS_GRPC_KEEPALIVE_ENABLED", false); !k.enabled {
+		return k
+	}
+	k.wait = e.duration("COS_GRPC_KEEPALIVE_TIMEOUT", time.Minute, time.Millisecond, time.Second, day)
+	if name := "COS_GRPC_KEEPALIVE_TIME"; e.get(name, "") != "" {
+		k.time = e.duration(name, 0, time.Millisecond, time.Second, year)
+	}
+	if name := "COS_GRPC_KEEPALIVE_WITHOUT_CALLS"; e.get(name, "") != "" {
+		k.withoutCalls = strconv.FormatBool(e.yes(name, false))
+	}
+	return k
 }
 
 // readSettings asks only for variables that have an effect. The others are ignored.
@@ -61,20 +99,20 @@ func readSettings(e *environment) (settings, error) {
 			host:        e.host("COS_WRITE_SIDE_HOST", ""),
 			port:        e.number("COS_WRITE_SIDE_PORT", 0, 1, 65535),
 			tls:         e.yes("COS_WRITE_SIDE_USE_TLS", false),
-			timeout:     e.duration("COS_GRPC_CALLS_TIMEOUT", time.Minute, time.Millisecond, time.Millisecond, time.Hour),
-			connections: e.number("COS_GRPC_CLIENT_POOL_SIZE", 1, 1, 100),
-			keepalive:   e.yes("COS_GRPC_KEEPALIVE_ENABLED", false),
+			timeout:     e.duration("COS_GRPC_CALLS_TIMEOUT", time.Minute, time.Millisecond, time.Millisecond, year),
+			connections: e.number("COS_GRPC_CLIENT_POOL_SIZE", 1, 1, 10000),
+			keepalive:   readKeepalive(e),
 			useBreaker:  e.yes("COS_WRITE_SIDE_BREAKER_ENABLED", false),
 		},
 	}
 	if s.checkTypes {
 		s.events, s.states = e.types("COS_WRITE_SIDE_EVENT_PROTOS"), e.types("COS_WRITE_SIDE_STATE_PROTOS")
 	}
-	if h := &s.handler; h.keepalive {
-		h.keepaliveTime = e.duration("COS_GRPC_KEEPALIVE_TIME", 2*time.Minute, time.Millisecond, time.Second, 24*time.Hour)
-		h.keepaliveWait = e.duration("COS_GRPC_KEEPALIVE_TIMEOUT", time.Minute, time.Millisecond, time.Second, time.Hour)
-		h.keepaliveIdle = e.yes("COS_GRPC_KEEPALIVE_WITHOUT_CALLS", true)
-	}
+	s.maxState = e.number("CHIEF_MAX_STATE_BYTES", 0, 0, maxResponse)
+	s.maxWaiting = e.number("CHIEF_MAX_WAITING_BYTES", 0, 0, math.MaxInt32)
+	s.handler.maxState = s.maxState
+	s.managerAddress = e.address("CHIEF_MANAGER_ADDRESS")
+	s.tls = readTLS(e, s.managerAddress != "")
 	if h := &s.handler; h.useBreaker {
 		h.breaker = chief.BreakerConfig{
 			Failures: e.number("COS_WRITE_SIDE_BREAKER_MAX_FAILURES", 5, 1, 100),
@@ -89,6 +127,7 @@ func readSettings(e *environment) (settings, error) {
 	s.grpc, s.http = protocol != "http", protocol != "grpc"
 	if s.http {
 		s.httpAddress, s.httpPort = e.host("COS_HTTP_ADDRESS", s.address), e.number("COS_HTTP_PORT", 9001, 0, 65535)
+		s.httpHosts = e.hosts("CHIEF_HTTP_HOSTS")
 	}
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT"} {
 		s.telemetry = s.telemetry || e.get(name, "") != ""
@@ -150,11 +189,11 @@ var ignored = []struct {
 	{"COS_READ_SIDE_CONFIG has the path of the settings, or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG__"}},
 	{"COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG", "COS_READ_SIDE_BREAKER_ENABLED", "COS_NUM_SHARDS"}},
 	{"COS_READ_SIDE_BREAKER_ENABLED or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_BREAKER_"}},
-	{"COS_SERVER_PROTOCOL is grpc", []string{"COS_HTTP_"}},
+	{"COS_SERVER_PROTOCOL is grpc", []string{"COS_HTTP_", "CHIEF_HTTP_HOSTS"}},
 	{"telemetry has the variables of OpenTelemetry", []string{"COS_TELEMETRY_", "COS_TRACE_", "COS_JAEGER_", "COS_PROMETHEUS_"}},
 	{"the program uses tracecontext and baggage", []string{"OTEL_PROPAGATORS"}},
 	{"Kubernetes sets it for a service that is called cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_PORT_"}},
-	{"the program does not know it", []string{"COS_"}},
+	{"the program does not know it", []string{"COS_", "CHIEF_MAX_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
 }
 
 // logIgnored names the variables that are set and have no effect. It does not log their values, which can be passwords.

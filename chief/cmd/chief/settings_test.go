@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc/keepalive"
 )
 
 // handlerVariables are the two that are required.
@@ -23,12 +24,37 @@ func TestDefaults(t *testing.T) {
 		grpc: true, address: "0.0.0.0", port: 9000, service: "chiefofstate", timeout: 5 * time.Second, logLevel: "info", logStyle: "json",
 		handler: handlerSettings{protocol: "grpc", host: "handler", port: 50051, connections: 1, timeout: time.Minute},
 	}, s)
-	s, err = readSettings(newEnvironment(append(handlerVariables, "COS_GRPC_KEEPALIVE_ENABLED=true")))
-	require.NoError(t, err)
-	require.Equal(t, handlerSettings{
-		protocol: "grpc", host: "handler", port: 50051, connections: 1, timeout: time.Minute,
-		keepalive: true, keepaliveTime: 2 * time.Minute, keepaliveWait: time.Minute, keepaliveIdle: true,
-	}, s.handler)
+}
+
+// A gRPC server with default settings allows a ping every 5 minutes, and only during calls.
+func TestKeepalive(t *testing.T) {
+	for variable, want := range map[string]keepalive.ClientParameters{
+		"":                                     {Time: 5 * time.Minute, Timeout: time.Minute},
+		"COS_GRPC_KEEPALIVE_TIME=30s":          {Time: 30 * time.Second, Timeout: time.Minute, PermitWithoutStream: true},
+		"COS_GRPC_KEEPALIVE_WITHOUT_CALLS=yes": {Time: 5 * time.Minute, Timeout: time.Minute, PermitWithoutStream: true},
+	} {
+		k := readKeepalive(newEnvironment([]string{"COS_GRPC_KEEPALIVE_ENABLED=true", variable}))
+		require.Equal(t, want, k.parameters(), variable)
+	}
+}
+
+// kong and OpenTelemetry read the variables of the process themselves.
+func TestVariablesOfTheProcess(t *testing.T) {
+	t.Setenv("CHIEF_DB", "\"/data\"\r")
+	t.Setenv("CHIEF_MEMORY", " ")
+	t.Setenv("OTEL_SERVICE_NAME", "'bank' ")
+	require.NoError(t, cleanProcessVariables())
+	require.Equal(t, "/data", os.Getenv("CHIEF_DB"))
+	require.Equal(t, "bank", os.Getenv("OTEL_SERVICE_NAME"))
+	_, set := os.LookupEnv("CHIEF_MEMORY")
+	require.False(t, set)
+	t.Setenv("CHIEF_DB", "/data # prod")
+	require.ErrorContains(t, cleanProcessVariables(), "CHIEF_DB has a comment")
+
+	e := newEnvironment([]string{"\ufeffCOS_SERVICE_NAME =bank", `COS_DB_PASSWORD="a #b`})
+	require.Equal(t, "bank", e.get("COS_SERVICE_NAME", ""))
+	require.Equal(t, `"a #b`, e.get("COS_DB_PASSWORD", ""))
+	require.NoError(t, e.err())
 }
 
 func TestValues(t *testing.T) {
@@ -41,9 +67,15 @@ func TestValues(t *testing.T) {
 		{"COS_COMMAND_HANDLER_TIMEOUT", []string{"7", "7s", "7 s", " 7 S ", `"7s"`, "'7'", "7.0 seconds", "7 sec", "7000ms", "7000 millis"}, func(s settings) any { return s.timeout }, 7 * time.Second},
 		{"COS_COMMAND_HANDLER_TIMEOUT", []string{"90", "1.5m", "1m30s", "1m 30s", "1.5 Minutes"}, func(s settings) any { return s.timeout }, 90 * time.Second},
 		{"COS_GRPC_CALLS_TIMEOUT", []string{"5000", "5s", "5 s", "5 SECONDS"}, func(s settings) any { return s.handler.timeout }, 5 * time.Second},
-		{"COS_GRPC_KEEPALIVE_TIME", []string{"30000", "30s", "0.5 min"}, func(s settings) any { return s.handler.keepaliveTime }, 30 * time.Second},
-		{"COS_GRPC_KEEPALIVE_TIMEOUT", []string{"30000", "30s"}, func(s settings) any { return s.handler.keepaliveWait }, 30 * time.Second},
-		{"COS_GRPC_KEEPALIVE_WITHOUT_CALLS", []string{"false", "FALSE", " no ", "off", "0", `"False"`}, func(s settings) any { return s.handler.keepaliveIdle }, false},
+		{"COS_GRPC_KEEPALIVE_TIME", []string{"30000", "30s", "0.5 min"}, func(s settings) any { return s.handler.keepalive.time }, 30 * time.Second},
+		{"COS_GRPC_KEEPALIVE_TIMEOUT", []string{"30000", "30s"}, func(s settings) any { return s.handler.keepalive.wait }, 30 * time.Second},
+		{"COS_GRPC_KEEPALIVE_WITHOUT_CALLS", []string{"false", "FALSE", " no ", "off", "0", `"False"`}, func(s settings) any { return s.handler.keepalive.parameters().PermitWithoutStream }, false},
+		{"COS_GRPC_CALLS_TIMEOUT", []string{"2d", "2 days", "48h", "172800000"}, func(s settings) any { return s.handler.timeout }, 48 * time.Hour},
+		{"COS_GRPC_CALLS_TIMEOUT", []string{"1.500s", "1.5s"}, func(s settings) any { return s.handler.timeout }, 1500 * time.Millisecond},
+		{"COS_GRPC_CLIENT_POOL_SIZE", []string{"128"}, func(s settings) any { return s.handler.connections }, 128},
+		{"COS_SERVICE_NAME", []string{"bank\r", "\"bank\"\r", " 'bank' ", "\ufeffbank", "bank\u00a0"}, func(s settings) any { return s.service }, "bank"},
+		{"COS_SERVICE_NAME", []string{`"bank # 2"`}, func(s settings) any { return s.service }, "bank # 2"},
+		{"COS_SERVICE_NAME", []string{"bank#2"}, func(s settings) any { return s.service }, "bank#2"},
 		{"COS_GRPC_CLIENT_POOL_SIZE", []string{"4", " 4 "}, func(s settings) any { return s.handler.connections }, 4},
 		{"COS_WRITE_SIDE_USE_TLS", []string{"true", "True", "yes", "ON", "1", `'true'`}, func(s settings) any { return s.handler.tls }, true},
 		{"COS_WRITE_SIDE_PROTOCOL", []string{"http", "HTTP"}, func(s settings) any { return s.handler.protocol }, "http"},
@@ -95,7 +127,17 @@ func TestValuesThatAreNotValid(t *testing.T) {
 		"COS_COMMAND_HANDLER_TIMEOUT=-5s":            "COS_COMMAND_HANDLER_TIMEOUT must be",
 		"COS_GRPC_CALLS_TIMEOUT=0":                   "Without a unit it is in milliseconds",
 		"COS_GRPC_CALLS_TIMEOUT=" + manyDigits:       "COS_GRPC_CALLS_TIMEOUT must be",
-		"COS_GRPC_CLIENT_POOL_SIZE=0":                "from 1 to 100",
+		"COS_GRPC_CLIENT_POOL_SIZE=0":                "from 1 to 10000",
+		"COS_GRPC_CALLS_TIMEOUT=60.000":              `without a separator between the thousands, such as 60000 or 60s, got "60.000"`,
+		"COS_GRPC_CALLS_TIMEOUT=60.000 ms":           "without a separator between the thousands",
+		"COS_SERVICE_NAME=bank # prod":               "COS_SERVICE_NAME has a comment",
+		`COS_SERVICE_NAME="bank" # "prod"`:           "COS_SERVICE_NAME has a comment",
+		"COS_SERVICE_NAME= # bank":                   "COS_SERVICE_NAME has a comment",
+		"COS_PORT=0\t# any":                          "COS_PORT has a comment",
+		`COS_SERVICE_NAME="bank`:                     "COS_SERVICE_NAME has a quote",
+		"COS_SERVICE_NAME=“bank”":                    "COS_SERVICE_NAME has a quote",
+		"CHIEF_MAX_STATE_BYTES=8MB":                  "CHIEF_MAX_STATE_BYTES must be a number from 0 to 67108864",
+		"CHIEF_MANAGER_ADDRESS=9002":                 "CHIEF_MANAGER_ADDRESS must be HOST:PORT",
 		"COS_SERVICE_NAME=a~b":                       `without "~"`,
 		"COS_SERVICE_NAME=$ce":                       `without "$" at the beginning`,
 		"COS_SERVICE_NAME=" + manyDigits:             "1 to 64 characters",
@@ -119,7 +161,7 @@ var manyDigits = strings.Repeat("9", 400)
 
 // The log names each variable that has no effect, but not its value.
 func TestIgnoredVariables(t *testing.T) {
-	log := start(t, append(serveHandler(t, &texts{}), "COS_DB_PASSWORD=s3cret", "COS_DB_HOST=db", "COS_NUM_SHARDS=16", "COS_READ_SIDE_BREAKER_RESET_TIMEOUT=1s", "COS_GRPC_KEEPALIVE_TIME=1", "COS_WRITE_SIDE_BREAKER_MAX_FAILURES=1", "COS_PORT_9000_TCP=x", "COS_WRITE_SIDE_HOTS=x", "COS_HTTP_PORT=9001", "PATH=/bin")).end()
+	log := start(t, append(serveHandler(t, &texts{}), "COS_DB_PASSWORD=s3cret", "COS_DB_HOST=db", "COS_NUM_SHARDS=16", "COS_READ_SIDE_BREAKER_RESET_TIMEOUT=1s", "COS_GRPC_KEEPALIVE_TIME=1", "COS_WRITE_SIDE_BREAKER_MAX_FAILURES=1", "COS_PORT_9000_TCP=x", "COS_WRITE_SIDE_HOTS=x", "COS_HTTP_PORT=9001", "PATH=/bin"), "--memory").end()
 	for _, want := range []string{
 		`"variables":["COS_DB_HOST","COS_DB_PASSWORD"],"reason":"events are in EventStore, see --connect. Only chief import reads a database"`,
 		`"variables":["COS_NUM_SHARDS"],"reason":"COS_READ_SIDE_ENABLED is not true"`,
@@ -157,7 +199,7 @@ func TestThePagesHaveTheVariables(t *testing.T) {
 	for _, name := range []string{"README.md", "clients.md", "read-sides.md"} {
 		page, err := os.ReadFile("../../../docs/chief/" + name)
 		require.NoError(t, err)
-		for _, row := range regexp.MustCompile("(?m)^\\| `(?:COS|OTEL|LOG)_[^|]*").FindAllString(string(page), -1) {
+		for _, row := range regexp.MustCompile("(?m)^\\| `(?:COS|OTEL|LOG|CHIEF)_[^|]*").FindAllString(string(page), -1) {
 			for _, variable := range regexp.MustCompile(`[A-Z_]+`).FindAllString(row, -1) {
 				documented[variable] = true
 			}

@@ -4,29 +4,37 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/http"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc/filters"
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetricgrpc"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/trace"
+	oteltrace "go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 
 	"github.com/goeventstore/eventstore"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
 
-// telemetry has the options that make gRPC and the client of EventStore report traces and metrics. The zero value has none.
+// telemetry has the options that make gRPC, HTTP and the client of EventStore report traces and metrics. The zero value has none.
 type telemetry struct {
 	server  []grpc.ServerOption
 	handler []grpc.DialOption
 	client  []eventstore.Option
+	tracer  oteltrace.Tracer            // for HTTP, or nil
 	close   func(context.Context) error // or nil
 }
+
+var propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
 // closeTelemetry is how long the program tries to send the last spans.
 const closeTelemetry = 5 * time.Second
@@ -50,7 +58,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	}
 	traces := trace.NewTracerProvider(trace.WithBatcher(spans))
 	metrics := metric.NewMeterProvider(metric.WithReader(metric.NewPeriodicReader(figures)))
-	propagator := propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
+	t.tracer = traces.Tracer("github.com/goeventstore/eventstore/chief/cmd/chief")
 	options := []otelgrpc.Option{
 		otelgrpc.WithTracerProvider(traces), otelgrpc.WithMeterProvider(metrics), otelgrpc.WithPropagators(propagator),
 		otelgrpc.WithFilter(filters.Not(filters.HealthCheck())),
@@ -66,6 +74,76 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 		return errors.Join(traces.Shutdown(ctx), metrics.Shutdown(ctx))
 	}
 	return t, nil
+}
+
+// traceRequests gives each request of the HTTP API a span, which continues the trace of the client.
+func (t *telemetry) traceRequests(next http.Handler) http.Handler {
+	if t.tracer == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		name := "HTTP" // a name must not have the id of an entity
+		switch {
+		case r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/v1/commands/"):
+			name = "POST /v1/commands/{entityId}/process"
+		case r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/v1/entities/"):
+			name = "GET /v1/entities/{entityId}/state"
+		}
+		ctx := propagator.Extract(r.Context(), propagation.HeaderCarrier(r.Header))
+		ctx, span := t.tracer.Start(ctx, name, oteltrace.WithSpanKind(oteltrace.SpanKindServer))
+		defer span.End()
+		next.ServeHTTP(tracedResponse{w, span}, r.WithContext(ctx))
+	})
+}
+
+// tracedResponse adds the status of a response to its span.
+type tracedResponse struct {
+	http.ResponseWriter
+	span oteltrace.Span
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (w tracedResponse) WriteHeader(status int) {
+	setStatus(w.span, status)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Unwrap is called by http.ResponseController.
+func (w tracedResponse) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func setStatus(span oteltrace.Span, status int) {
+	span.SetAttributes(attribute.Int("http.response.status_code", status))
+	if status >= http.StatusInternalServerError {
+		span.SetStatus(codes.Error, "")
+	}
+}
+
+// traceCalls gives each call of a handler over HTTP a span, and passes the trace on.
+func (t *telemetry) traceCalls(next http.RoundTripper) http.RoundTripper {
+	if t.tracer == nil {
+		return next
+	}
+	return tracedTransport{next, t.tracer}
+}
+
+type tracedTransport struct {
+	next   http.RoundTripper
+	tracer oteltrace.Tracer
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t tracedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	ctx, span := t.tracer.Start(r.Context(), r.Method+" "+r.URL.Path, oteltrace.WithSpanKind(oteltrace.SpanKindClient))
+	defer span.End()
+	r = r.Clone(ctx)
+	propagator.Inject(ctx, propagation.HeaderCarrier(r.Header))
+	response, err := t.next.RoundTrip(r)
+	if err != nil {
+		span.SetStatus(codes.Error, err.Error())
+		return nil, err
+	}
+	setStatus(span, response.StatusCode)
+	return response, nil
 }
 
 // Close sends what is left. A collector that cannot be reached is no reason for the program to fail.

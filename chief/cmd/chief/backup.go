@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/unary"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// folderService backs up and scavenges the folder of chief serve --db. Only the commands in this file call it. Both
+// requests are empty. Backup replies with a stream of BytesValue, and Scavenge with the removed bytes in an Int64Value.
+const folderService = "goeventstore.chief.v1.FolderService"
+
+const noFolderService = "This needs a chief serve with --db and CHIEF_MANAGER_ADDRESS, and that address in --address"
+
+func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventstore.Client, log *slog.Logger) {
+	scavenge := func(ctx context.Context, _ *emptypb.Empty) (*wrapperspb.Int64Value, error) {
+		result, err := client.Scavenge(ctx)
+		if err != nil {
+			return nil, status.Error(codes.FailedPrecondition, err.Error())
+		}
+		log.LogAttrs(ctx, slog.LevelInfo, "folder scavenged", slog.Int64("removed_bytes", result.Saved))
+		return wrapperspb.Int64(result.Saved), nil
+	}
+	backup := func(_ any, stream grpc.ServerStream) error {
+		if err := stream.RecvMsg(new(emptypb.Empty)); err != nil {
+			return err
+		}
+		if err := own.Backup(stream.Context(), backupSender{stream}); err != nil {
+			return status.Error(codes.Aborted, err.Error())
+		}
+		log.LogAttrs(stream.Context(), slog.LevelInfo, "backup sent")
+		return nil
+	}
+	s.RegisterService(&grpc.ServiceDesc{
+		ServiceName: folderService,
+		Methods:     []grpc.MethodDesc{unary.Method(folderService, "Scavenge", scavenge)},
+		Streams:     []grpc.StreamDesc{{StreamName: "Backup", ServerStreams: true, Handler: backup}},
+	}, nil)
+}
+
+type backupSender struct{ stream grpc.ServerStream }
+
+// Write implements io.Writer.
+func (s backupSender) Write(p []byte) (n int, err error) {
+	for part := range slices.Chunk(p, 1<<20) {
+		if err := s.stream.SendMsg(wrapperspb.Bytes(slices.Clone(part))); err != nil { // gRPC may use a message later
+			return n, err
+		}
+		n += len(part)
+	}
+	return n, nil
+}
+
+// backupCommand is the command backup.
+type backupCommand struct {
+	managerFlags
+	File string `arg:"" help:"File to write the backup to. It must not exist. With - the backup goes to the standard output."`
+}
+
+// Run writes a backup to a file. The file gets its name when it is complete and on disk.
+func (b *backupCommand) Run(ctx context.Context, p process) error {
+	if b.File == "-" {
+		return b.receive(ctx, p.out)
+	}
+	exists := fmt.Errorf("%s exists: choose another name", b.File)
+	if _, err := os.Lstat(b.File); err == nil {
+		return exists
+	}
+	part, err := os.CreateTemp(filepath.Dir(b.File), filepath.Base(b.File)+".incomplete-*")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(part.Name()) }()
+	if err := errors.Join(b.receive(ctx, part), part.Sync(), part.Close()); err != nil {
+		return err
+	}
+	switch err := os.Link(part.Name(), b.File); {
+	case errors.Is(err, fs.ErrExist):
+		return exists
+	case err != nil: // the file system has no hard links
+		return os.Rename(part.Name(), b.File)
+	}
+	return nil
+}
+
+// receive returns nil only if w has the whole backup.
+func (b *backupCommand) receive(ctx context.Context, w io.Writer) error {
+	return b.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
+		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/"+folderService+"/Backup")
+		if err != nil {
+			return err
+		}
+		_ = stream.SendMsg(new(emptypb.Empty)) // RecvMsg has the error
+		for {
+			var part wrapperspb.BytesValue
+			if err := stream.RecvMsg(&part); errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			if _, err := w.Write(part.GetValue()); err != nil {
+				return err
+			}
+		}
+	})
+}
+
+// scavengeCommand is the command scavenge.
+type scavengeCommand struct{ managerFlags }
+
+// Run waits for the end of a scavenge.
+func (s *scavengeCommand) Run(ctx context.Context, p process) error {
+	return s.use(ctx, noFolderService, func(conn *grpc.ClientConn) error {
+		var removed wrapperspb.Int64Value
+		if err := conn.Invoke(ctx, "/"+folderService+"/Scavenge", new(emptypb.Empty), &removed); err != nil {
+			return err
+		}
+		_, err := fmt.Fprintf(p.out, "removed bytes: %d\n", removed.GetValue())
+		return err
+	})
+}

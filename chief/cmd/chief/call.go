@@ -1,0 +1,90 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+)
+
+// managerFlags say how a command reaches the manager of a running chief serve.
+type managerFlags struct {
+	Address       string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS,CHIEF_MANAGER_ADDRESS" placeholder:"HOST:PORT" help:"Where the manager of chief serve runs (default: ${default})."`
+	TLS           bool   `name:"tls" help:"Connect with TLS. The other flags for TLS include this one."`
+	TLSCA         string `name:"tls-ca" placeholder:"FILE" help:"PEM file with the authorities to trust, instead of those of the system."`
+	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"PEM file with the client certificate."`
+	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"PEM file with the private key of the client certificate."`
+	TLSServerName string `name:"tls-server-name" placeholder:"HOST" help:"Name in the certificate of chief serve, if it is not the host of --address."`
+}
+
+// Validate is called by kong. An error says that the command line is wrong.
+func (f *managerFlags) Validate() error {
+	if _, _, err := net.SplitHostPort(f.Address); err != nil {
+		return fmt.Errorf("--address: %q is not HOST:PORT, such as 127.0.0.1:9000", f.Address)
+	}
+	return nil
+}
+
+func (f *managerFlags) usesTLS() bool {
+	return f.TLS || f.TLSCA+f.TLSCert+f.TLSKey+f.TLSServerName != ""
+}
+
+func (f *managerFlags) credentials() (_ credentials.TransportCredentials, err error) {
+	if !f.usesTLS() {
+		return insecure.NewCredentials(), nil
+	}
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: f.TLSServerName}
+	if f.TLSCA != "" {
+		if c.RootCAs, err = (pemFile{"--tls-ca", f.TLSCA}).authorities(); err != nil {
+			return nil, err
+		}
+	}
+	if f.TLSCert+f.TLSKey != "" {
+		pair, err := keyPair(pemFile{"--tls-cert", f.TLSCert}, pemFile{"--tls-key", f.TLSKey})
+		if err != nil {
+			return nil, err
+		}
+		c.Certificates = []tls.Certificate{*pair}
+	}
+	return credentials.NewTLS(c), nil
+}
+
+// use calls do with a connection to the manager, and explains an error of gRPC. missing says what to do if the port does
+// not have the method.
+func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.ClientConn) error) error {
+	security, err := f.credentials()
+	if err != nil {
+		return err
+	}
+	conn, err := grpc.NewClient("dns:///"+f.Address, grpc.WithTransportCredentials(security), grpc.WithNoProxy(),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse)))
+	if err != nil {
+		return fmt.Errorf("--address: %w", err)
+	}
+	defer func() { _ = conn.Close() }()
+	err = do(conn)
+	failure, fromCall := status.FromError(err)
+	text := printable(failure.Message())
+	switch {
+	case err == nil || !fromCall:
+		return err
+	case ctx.Err() != nil:
+		return errors.New("interrupted")
+	case failure.Code() == codes.Unavailable:
+		hint := "A port with TLS needs --tls or --tls-ca"
+		if f.usesTLS() {
+			hint = "A port that checks its clients needs --tls-cert and --tls-key, with a certificate that it trusts"
+		}
+		return fmt.Errorf("%s: %s. Does chief serve run there? --address sets another address. %s", f.Address, text, hint)
+	case failure.Code() == codes.Unimplemented:
+		return fmt.Errorf("%s: %s. %s", f.Address, text, missing)
+	}
+	return fmt.Errorf("%s: %s", f.Address, text)
+}

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// tlsSettings have the TLS of the ports. Both are nil without TLS.
+type tlsSettings struct{ clients, manager *tls.Config }
+
+// readTLS reads the variables for TLS and their files. ownPort says whether the manager has a port of its own.
+func readTLS(e *environment, ownPort bool) (s tlsSettings) {
+	file := func(name string) pemFile { return pemFile{name, e.get(name, "")} }
+	cert, key := file("CHIEF_TLS_CERT"), file("CHIEF_TLS_KEY")
+	clientCA, managerCA := file("CHIEF_TLS_CLIENT_CA"), file("CHIEF_TLS_MANAGER_CLIENT_CA")
+	for _, name := range slices.Sorted(maps.Keys(e.values)) {
+		if strings.HasPrefix(name, "CHIEF_TLS_") && !e.read[name] { // a wrong name must not leave a port open
+			e.errs = append(e.errs, fmt.Errorf("the program does not know %s: the variables for TLS are %s, %s, %s and %s",
+				name, cert.setting, key.setting, clientCA.setting, managerCA.setting))
+		}
+	}
+	if cert.path+key.path+clientCA.path+managerCA.path == "" {
+		return s
+	}
+	if managerCA.path == "" {
+		managerCA = clientCA
+	} else if !ownPort {
+		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.setting+" is for a port that only the manager has")
+	}
+	var err error
+	if s.clients, err = serverTLS(cert, key, clientCA); err == nil {
+		s.manager, err = serverTLS(cert, key, managerCA)
+	}
+	if err != nil {
+		e.errs = append(e.errs, err)
+	}
+	return s
+}
+
+// serverTLS returns the configuration of a port. If clientCA has a path, each client needs a certificate from it.
+func serverTLS(cert, key, clientCA pemFile) (*tls.Config, error) {
+	first, err := keyPair(cert, key)
+	if err != nil {
+		return nil, err
+	}
+	var last atomic.Pointer[tls.Certificate]
+	last.Store(first)
+	c := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if renewed, err := keyPair(cert, key); err == nil { // it fails while only one of the two files is renewed
+			last.Store(renewed)
+		}
+		return last.Load(), nil
+	}}
+	if clientCA.path != "" {
+		c.ClientAuth = tls.RequireAndVerifyClientCert
+		c.ClientCAs, err = clientCA.authorities()
+	}
+	return c, err
+}
+
+// pemFile is a file with certificates or a key, and the variable or flag that names it.
+type pemFile struct{ setting, path string }
+
+func (f pemFile) errorf(format string, args ...any) error {
+	return fmt.Errorf("%s: %s %w", f.setting, f.path, fmt.Errorf(format, args...))
+}
+
+// read returns the text of the file, which must have a block of a kind such as CERTIFICATE. It removes what editors add
+// and package pem does not accept: a byte-order mark, UTF-16, indentation and blank lines.
+func (f pemFile) read(kind string) ([]byte, error) {
+	if f.path == "" {
+		return nil, fmt.Errorf("%s is not set, it must be a PEM file with the %s", f.setting, strings.ToLower(kind))
+	}
+	if strings.Contains(f.path, "-----BEGIN") { // an error of the file system would print the key
+		return nil, fmt.Errorf("%s must be the path of a file, and not its content", f.setting)
+	}
+	data, err := readLimited(f.path, "a PEM file")
+	if err == nil {
+		data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", f.setting, err)
+	}
+	var text []byte
+	// Files that were joined can have a mark in the middle, and no line end between them.
+	joined := strings.NewReplacer("\ufeff", "", "-----BEGIN", "\n-----BEGIN").Replace(string(data))
+	for line := range strings.FieldsFuncSeq(joined, func(r rune) bool { return r == '\r' || r == '\n' }) {
+		if line = strings.TrimSpace(line); line != "" {
+			text = append(append(text, line...), '\n')
+		}
+	}
+	if !bytes.Contains(text, []byte(kind+"-----")) {
+		return nil, f.errorf("has no %s in PEM format, which begins with the line -----BEGIN %s-----", strings.ToLower(kind), kind)
+	}
+	blocks := 0
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		blocks++
+	}
+	if blocks != bytes.Count(text, []byte("-----BEGIN")) { // package pem skips a damaged block
+		return nil, f.errorf("is damaged or not complete: copy it again")
+	}
+	return text, nil
+}
+
+// authorities returns the certificates in the file.
+func (f pemFile) authorities() (*x509.CertPool, error) {
+	text, err := f.read("CERTIFICATE")
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, f.errorf("has no valid certificate")
+	}
+	return pool, nil
+}
+
+// keyPair reads a certificate and its private key. Both can be in the same file.
+func keyPair(cert, key pemFile) (*tls.Certificate, error) {
+	certText, err := cert.read("CERTIFICATE")
+	if err != nil {
+		return nil, err
+	}
+	keyText, err := key.read("PRIVATE KEY")
+	if err != nil {
+		return nil, err
+	}
+	if bytes.Contains(keyText, []byte("BEGIN ENCRYPTED")) || bytes.Contains(keyText, []byte("4,ENCRYPTED")) {
+		return nil, key.errorf("has a key with a password: remove the password, for example with openssl pkey")
+	}
+	pair, err := tls.X509KeyPair(certText, keyText)
+	if err != nil {
+		return nil, fmt.Errorf("%s %s and %s %s: %w", cert.setting, cert.path, key.setting, key.path, err)
+	}
+	return &pair, nil
+}

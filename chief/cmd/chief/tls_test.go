@@ -1,0 +1,195 @@
+package main
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/binary"
+	"encoding/pem"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/reflection/grpc_reflection_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/goeventstore/eventstore/chief/internal/cospb"
+)
+
+// identity is a certificate for 127.0.0.1 that is its own authority.
+type identity struct {
+	certText, keyText string
+	cert, key         string // files
+	pair              tls.Certificate
+}
+
+func newIdentity(t *testing.T, name string) (id identity) {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	require.NoError(t, err)
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true,
+	}
+	certBytes, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	require.NoError(t, err)
+	keyBytes, err := x509.MarshalPKCS8PrivateKey(key)
+	require.NoError(t, err)
+	id.certText = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certBytes}))
+	id.keyText = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyBytes}))
+	id.cert, id.key = fileWith(t, id.certText), fileWith(t, id.keyText)
+	id.pair, err = tls.LoadX509KeyPair(id.cert, id.key)
+	require.NoError(t, err)
+	return id
+}
+
+func fileWith(t *testing.T, text string) string {
+	t.Helper()
+	return filepath.Join(writeFiles(t, map[string]string{"file.pem": text}), "file.pem")
+}
+
+// trusting returns the configuration of a client that trusts this server, and shows its certificate to each server.
+func (id identity) trusting(own tls.Certificate) *tls.Config {
+	pool := x509.NewCertPool()
+	pool.AddCert(id.pair.Leaf)
+	return &tls.Config{RootCAs: pool, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }}
+}
+
+// withReadSide returns the variables for a write handler, a read side and both protocols.
+func withReadSide(t *testing.T, more ...string) []string {
+	t.Helper()
+	reader := readHandler{got: make(chan string, 100)} // more than a test sends
+	_, port, err := net.SplitHostPort(serveGRPC(t, func(s *grpc.Server) { cospb.RegisterReadSideHandlerServiceServer(s, reader) }))
+	require.NoError(t, err)
+	return append(append(serveHandler(t, &texts{}), "COS_SERVER_PROTOCOL=both", "COS_HTTP_PORT=0", "COS_READ_SIDE_ENABLED=true", "COS_NUM_SHARDS=1",
+		"COS_READ_SIDE_CONFIG__HOST__bank=127.0.0.1", "COS_READ_SIDE_CONFIG__PORT__bank="+port), more...)
+}
+
+// accepts reports whether a client can send a command over gRPC and over HTTP. security is nil without TLS.
+func (n *node) accepts(security *tls.Config) [2]bool {
+	n.t.Helper()
+	transport, url := insecure.NewCredentials(), strings.Replace(n.addresses[1], "https:", "http:", 1)
+	if security != nil {
+		transport, url = credentials.NewTLS(security), n.addresses[1]
+	}
+	conn := dial(n.t, n.addresses[0], transport)
+	defer func() { _ = conn.Close() }()
+	_, err := (&node{t: n.t, ChiefOfStateServiceClient: cospb.NewChiefOfStateServiceClient(conn)}).process(n.t.Context(), "7", "text")
+	code, _, _ := post(n.t.Context(), url, "text", func(_ *http.Request, t *http.Transport) { t.TLSClientConfig = security })
+	return [2]bool{err == nil, code == http.StatusOK}
+}
+
+func TestTLS(t *testing.T) {
+	server, renewed := newIdentity(t, "server"), newIdentity(t, "renewed")
+	n := start(t, withReadSide(t, "CHIEF_TLS_CERT="+server.cert, "CHIEF_TLS_KEY="+server.key))
+	require.Equal(t, [2]bool{true, true}, n.accepts(server.trusting(tls.Certificate{})))
+	require.Equal(t, [2]bool{}, n.accepts(nil))
+	require.Equal(t, http.StatusOK, n.get("/ready"))
+	require.Contains(t, succeed(t, "readside", "list", "--address", n.addresses[0], "--tls-ca", server.cert), "bank")
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[0]), "A port with TLS needs --tls")
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[0], "--tls-ca", renewed.cert), "unknown authority")
+
+	require.NoError(t, os.Rename(renewed.cert, server.cert))
+	require.Equal(t, [2]bool{true, true}, n.accepts(server.trusting(tls.Certificate{})), "the key is not renewed yet")
+	require.NoError(t, os.Rename(renewed.key, server.key))
+	require.Equal(t, [2]bool{true, true}, n.accepts(renewed.trusting(tls.Certificate{})))
+}
+
+func TestClientCertificates(t *testing.T) {
+	server, client, operator := newIdentity(t, "server"), newIdentity(t, "client"), newIdentity(t, "operator")
+	environ := withReadSide(t, "CHIEF_TLS_CERT="+server.cert, "CHIEF_TLS_KEY="+server.key, "CHIEF_TLS_CLIENT_CA="+client.cert, "CHIEF_MANAGER_ADDRESS=127.0.0.1:0")
+	list := func(n *node, as identity) []string {
+		return []string{"readside", "list", "--address", n.addresses[2], "--tls-ca", server.cert, "--tls-cert", as.cert, "--tls-key", as.key}
+	}
+	n := start(t, environ)
+	require.Equal(t, [2]bool{true, true}, n.accepts(server.trusting(client.pair)))
+	require.Equal(t, [2]bool{}, n.accepts(server.trusting(tls.Certificate{})))
+	require.Equal(t, [2]bool{}, n.accepts(server.trusting(operator.pair)))
+	require.Equal(t, http.StatusOK, n.get("/ready"))
+	require.Contains(t, succeed(t, list(n, client)...), "bank")
+	require.Contains(t, fail(t, exitFailed, nil, list(n, identity{})...), "needs --tls-cert and --tls-key")
+
+	n = start(t, append(environ, "CHIEF_TLS_MANAGER_CLIENT_CA="+operator.cert))
+	require.Contains(t, succeed(t, list(n, operator)...), "bank")
+	require.Contains(t, fail(t, exitFailed, nil, list(n, client)...), "with a certificate that it trusts")
+}
+
+// Each of the two ports has only its own services.
+func TestTheManagerOnItsOwnPort(t *testing.T) {
+	n := start(t, withReadSide(t, "CHIEF_MANAGER_ADDRESS=127.0.0.1:0"), "--db", t.TempDir())
+	require.Len(t, n.addresses, 4)
+	require.Contains(t, succeed(t, "readside", "list", "--address", n.addresses[2]), "bank")
+	for _, args := range [][]string{{"list"}, {"pause", "--id", "bank"}} {
+		require.Contains(t, fail(t, exitFailed, nil, append([]string{"readside", "--address", n.addresses[0]}, args...)...), "unknown service")
+	}
+	manager := dial(t, n.addresses[2], insecure.NewCredentials())
+	_, err := cospb.NewChiefOfStateServiceClient(manager).GetState(t.Context(), &cospb.GetStateRequest{EntityId: "7"})
+	require.Equal(t, codes.Unimplemented, status.Code(err), err)
+
+	stream, err := grpc_reflection_v1.NewServerReflectionClient(manager).ServerReflectionInfo(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, stream.Send(&grpc_reflection_v1.ServerReflectionRequest{MessageRequest: &grpc_reflection_v1.ServerReflectionRequest_ListServices{}}))
+	reply, err := stream.Recv()
+	require.NoError(t, err)
+	require.Contains(t, reply.String(), "ReadSideManagerService")
+	require.NotContains(t, reply.String(), folderService)
+}
+
+func TestPEMFilesAsPeopleSaveThem(t *testing.T) {
+	id := newIdentity(t, "server")
+	text := id.certText + id.keyText
+	var wide []byte
+	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
+		wide = binary.LittleEndian.AppendUint16(wide, unit)
+	}
+	for name, text := range map[string]string{
+		"byte-order marks": "\ufeff" + id.certText + "\ufeff" + id.keyText,
+		"UTF-16":           string(wide),
+		"CRLF":             strings.ReplaceAll(text, "\n", "\r\n"),
+		"indented":         strings.ReplaceAll("\n"+text, "\n", "\n\n  "),
+		"no line ends":     strings.TrimSpace(id.keyText) + strings.TrimSpace(id.certText),
+		"other text":       "Bag Attributes\n  name: f\xfcr\n" + text,
+	} {
+		file := pemFile{"NAME", fileWith(t, text)}
+		pair, err := keyPair(file, file)
+		require.NoError(t, err, name)
+		require.Equal(t, id.pair.Certificate, pair.Certificate, name)
+		_, err = file.authorities()
+		require.NoError(t, err, name)
+	}
+}
+
+func TestTLSSettingsThatAreNotValid(t *testing.T) {
+	id := newIdentity(t, "server")
+	for variable, want := range map[string]string{
+		"CHIEF_TLS_KEY=":                                                    "CHIEF_TLS_KEY is not set, it must be a PEM file with the private key",
+		"CHIEF_TLS_CERT=":                                                   "CHIEF_TLS_CERT is not set",
+		"CHIEF_TLS_KEY=" + id.cert:                                          "has no private key in PEM format",
+		"CHIEF_TLS_KEY=" + id.keyText:                                       "CHIEF_TLS_KEY must be the path of a file",
+		"CHIEF_TLS_KEY=" + newIdentity(t, "other").key:                      "private key does not match",
+		"CHIEF_TLS_CERT=" + fileWith(t, string(id.pair.Leaf.Raw)):           "has no certificate in PEM format",
+		"CHIEF_TLS_CLIENT_CA=" + id.cert + ".missing":                       "CHIEF_TLS_CLIENT_CA: open ",
+		"CHIEF_TLS_CLIENT_CA=" + fileWith(t, id.certText+id.certText[:100]): "is damaged or not complete",
+		"CHIEF_TLS_CA=" + id.cert:                                           "the program does not know CHIEF_TLS_CA",
+		"CHIEF_TLS_MANAGER_CLIENT_CA=" + id.cert:                            "CHIEF_MANAGER_ADDRESS is not set",
+		"CHIEF_TLS_KEY=" + fileWith(t, strings.ReplaceAll(id.keyText, "PRIVATE", "ENCRYPTED PRIVATE")): "has a key with a password",
+	} {
+		e := newEnvironment([]string{"CHIEF_TLS_CERT=" + id.cert, "CHIEF_TLS_KEY=" + id.key, variable})
+		readTLS(e, false)
+		require.ErrorContains(t, e.err(), want)
+		require.NotContains(t, e.err().Error(), strings.Split(id.keyText, "\n")[1])
+	}
+}
