@@ -7,13 +7,15 @@ FROM golang:1.26 AS build
 ENV CGO_ENABLED=0 GOCACHE=/cache/build GOMODCACHE=/cache/modules
 WORKDIR /source
 COPY . .
-RUN --mount=type=cache,target=/cache go build -C chief -ldflags=-s -o /chief ./cmd/chief
+RUN --mount=type=cache,target=/cache mkdir /data && go build -C chief -ldflags=-s -o /chief ./cmd/chief
 
 FROM scratch
 # The certificates let the program trust write handlers and other servers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /chief /chief
+# For CHIEF_DB. A new volume at this path gets the owner of the folder.
+COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532
-EXPOSE 9000 8558
+EXPOSE 9000 9001 8558
 ENTRYPOINT ["/chief"]
 CMD ["serve"]

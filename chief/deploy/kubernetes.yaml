@@ -32,6 +32,10 @@ spec:
               value: bank
             - name: COS_COMMAND_HANDLER_TIMEOUT
               value: "5"
+            - name: GOMEMLIMIT # Go frees memory before it reaches the limit below
+              value: 400MiB
+            - name: CHIEF_MANAGER_ADDRESS # only for kubectl exec and kubectl port-forward
+              value: 127.0.0.1:9002
             - name: CHIEF_CONNECT
               valueFrom:
                 secretKeyRef:

@@ -104,10 +104,9 @@ type api struct {
 
 // newAPI creates the servers. Later code can add services to the gRPC servers before start is called.
 func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports *telemetry, log *slog.Logger) *api {
-	in := newIntake()
 	a := &api{service: service}
 	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.maxState))
-	a.grpc = newGRPCServer(state, cfg.tls.clients, append(slices.Concat(reports.server, in.options()), limit))
+	a.grpc = newGRPCServer(state, cfg.tls.clients, append(slices.Concat(reports.server, service.ServerOptions()), limit))
 	service.Register(a.grpc) // with reflection
 	if cfg.managerAddress != "" {
 		a.manager = newGRPCServer(state, cfg.tls.manager, slices.Clone(reports.server))
@@ -116,7 +115,7 @@ func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports
 	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // not every system has it
 	allowed := slices.Concat(privateHosts, serviceHosts(resolvConf), cfg.httpHosts, hosts{strings.ToLower(cfg.httpAddress)})
 	a.http = &http.Server{
-		Handler: allowed.check(reports.traceRequests(in.limit(service.HTTPHandler()))), TLSConfig: cfg.tls.clients,
+		Handler: allowed.check(reports.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.clients,
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	return a

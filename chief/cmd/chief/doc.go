@@ -7,12 +7,12 @@
 //
 // # serve
 //
-//	chief serve [--connect TARGET | --db DIR] [--health ADDR]
+//	chief serve [--connect TARGET | --db DIR | --memory] [--health ADDR]
 //
-// serve prints its addresses when it accepts requests: first the one for gRPC, then the one of the HTTP API, and last the one
-// for /ready and /alive. With --connect the events are in a real server or cluster. Without it, the program runs a server of its own. That
-// server keeps its events in memory, or with --db in a folder. The variable CHIEF_CONNECT can have the target too, so that
-// the list of processes does not show its password.
+// serve prints the addresses of all its ports when it accepts requests: for gRPC, of the HTTP API, of the manager, and last
+// the one for /ready and /alive. With --connect the events are in a real server or cluster. Without it, the program runs a
+// server of its own, which has no port. That server keeps its events in memory, or with --db in a folder. The variables
+// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY do the same as the flags. Compose files for Chief of State call this command run.
 //
 // The page docs/chief/README.md of the repository lists the environment variables.
 //
@@ -22,6 +22,14 @@
 //
 // readside shows and controls the read sides of a running chief serve. The variable CHIEF_ADDRESS can have the address. The
 // page docs/chief/read-sides.md explains the commands.
+//
+// # backup and scavenge
+//
+//	chief backup FILE [--address HOST:PORT]
+//	chief scavenge [--address HOST:PORT]
+//
+// Both are for the folder of a running chief serve --db, which must have the variable CHIEF_MANAGER_ADDRESS. The page
+// docs/backup.md explains them. Like readside, they have flags for TLS.
 //
 // # import
 //

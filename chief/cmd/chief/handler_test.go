@@ -148,17 +148,28 @@ func TestReadHandlersHaveTheKeepalive(t *testing.T) {
 
 func TestTheLimitsOfBytes(t *testing.T) {
 	environ := serveHandler(t, &texts{})
-	for _, variable := range []string{"CHIEF_MAX_STATE_BYTES=2000", "CHIEF_MAX_WAITING_BYTES=2000"} {
-		n := start(t, append(environ, variable))
-		_, err := n.process(t.Context(), "7", "small")
-		require.NoError(t, err, variable)
-		_, err = n.process(t.Context(), "7", strings.Repeat("a", 3000))
-		require.Equal(t, codes.ResourceExhausted, status.Code(err), variable)
-	}
+	n := start(t, append(environ, "CHIEF_MAX_STATE_BYTES=2000"))
+	_, err := n.process(t.Context(), "7", "small")
+	require.NoError(t, err)
+	_, err = n.process(t.Context(), "7", strings.Repeat("a", 3000))
+	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
+
+	slow := &texts{commands: make(chan string, 1), proceed: make(chan struct{})}
+	n = start(t, append(serveHandler(t, slow), "CHIEF_MAX_WAITING_BYTES=2000"))
+	first := make(chan error, 1)
+	go func() {
+		_, err := n.process(t.Context(), "7", strings.Repeat("a", 3000))
+		first <- err
+	}()
+	<-slow.commands
+	_, err = n.process(t.Context(), "8", "second")
+	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
+	close(slow.proceed)
+	require.NoError(t, <-first)
 
 	// gRPC passes a command of more than 4 MiB on to the service only if states may be that large.
 	large := strings.Repeat("a", maxCommand)
-	_, err := start(t, environ).process(t.Context(), "", large)
+	_, err = start(t, environ).process(t.Context(), "", large)
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
 	_, err = start(t, append(environ, "CHIEF_MAX_STATE_BYTES=5000000")).process(t.Context(), "", large)
 	require.Equal(t, codes.InvalidArgument, status.Code(err), err)

@@ -63,17 +63,12 @@ func (h hosts) allow(host string) bool {
 func (h hosts) check(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil && !h.allow(r.Host) {
-			refuseHTTP(w, http.StatusForbidden, "PERMISSION_DENIED",
-				fmt.Sprintf("chief does not serve the host %.300q: add its name to the variable CHIEF_HTTP_HOSTS", r.Host))
+			text := fmt.Sprintf("chief does not serve the host %.300q: add its name to the variable CHIEF_HTTP_HOSTS", r.Host)
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusForbidden)
+			_ = json.NewEncoder(w).Encode(map[string]string{"error": text, "code": "PERMISSION_DENIED"}) // fails if the client has gone
 			return
 		}
 		next.ServeHTTP(w, r)
 	})
-}
-
-// refuseHTTP sends an error in the format of the HTTP API.
-func refuseHTTP(w http.ResponseWriter, status int, code, text string) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]string{"error": text, "code": code}) // an error means that the client has gone
 }

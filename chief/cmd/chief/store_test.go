@@ -101,7 +101,7 @@ func TestScavenge(t *testing.T) {
 		_, err = client.AppendOne(t.Context(), "old", eventstore.Any, eventstore.JSONEvent("text", []byte(`"`+text+`"`)))
 		require.NoError(t, err)
 	}
-	_, err = client.DeleteStream(t.Context(), "old", eventstore.Any)
+	_, err = client.Delete(t.Context(), "old", eventstore.Any)
 	require.NoError(t, err)
 	require.NoError(t, closeAll())
 

@@ -128,6 +128,30 @@ func TestThePodsHaveTimeToStop(t *testing.T) {
 	require.Fail(t, "the variable COS_COMMAND_HANDLER_TIMEOUT is not set")
 }
 
+// Without GOMEMLIMIT, Go lets the memory grow to twice of what is in use.
+func TestGoKnowsTheMemoryLimit(t *testing.T) {
+	container := readManifests(t).deployment.Spec.Template.Spec.Containers[0]
+	var mebibytes int64
+	for _, v := range container.Env {
+		if v.Name == "GOMEMLIMIT" {
+			_, err := fmt.Sscanf(v.Value, "%dMiB", &mebibytes)
+			require.NoError(t, err)
+		}
+	}
+	require.Positive(t, mebibytes)
+	require.LessOrEqual(t, mebibytes<<20, container.Resources.Limits.Memory().Value()*8/10)
+}
+
+// The compose file of the page mounts its volume at a folder that belongs to the user of the image.
+func TestTheUserCanWriteToTheVolume(t *testing.T) {
+	page := read(t, "docs/chief/deploy.md")
+	folder := regexp.MustCompile(`CHIEF_DB: (\S+)`).FindStringSubmatch(page)
+	require.NotNil(t, folder)
+	require.Contains(t, page, "- events:"+folder[1]+"\n")
+	require.Contains(t, instruction(t, "RUN"), "mkdir "+folder[1]+" ")
+	require.Contains(t, read(t, "chief/deploy/Dockerfile"), fmt.Sprintf("--chown=%s %s %[2]s\n", instruction(t, "USER"), folder[1]))
+}
+
 func port(t *testing.T, container corev1.Container, name string) int32 {
 	t.Helper()
 	for _, p := range container.Ports {
@@ -181,7 +205,7 @@ func TestTheProgramRunsInThePods(t *testing.T) {
 		if v.ValueFrom != nil {
 			v.Value = eventstoretest.Run(t, eventstoretest.ForceEmbedded()).URL()
 		}
-		program.Env = append(program.Env, v.Name+"="+v.Value)
+		program.Env = append(program.Env, v.Name+"="+strings.Replace(v.Value, "127.0.0.1:9002", address+":9002", 1))
 	}
 	if os.Geteuid() == 0 {
 		var user, group uint32
@@ -202,7 +226,8 @@ func TestTheProgramRunsInThePods(t *testing.T) {
 
 	lines := bufio.NewScanner(stdout)
 	for _, want := range []string{
-		fmt.Sprintf("%s:%d", address, port(t, container, "grpc")), fmt.Sprintf("http://%s:%d", address, port(t, container, "health")),
+		fmt.Sprintf("%s:%d", address, port(t, container, "grpc")), address + ":9002",
+		fmt.Sprintf("http://%s:%d", address, port(t, container, "health")),
 	} {
 		if !lines.Scan() {
 			_ = program.Wait()
