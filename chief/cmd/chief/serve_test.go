@@ -255,7 +255,7 @@ func TestTelemetryOverHTTP(t *testing.T) {
 	got := make(chan []string, 1)
 	handler := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		got <- r.Header.Values("traceparent")
-		w.WriteHeader(http.StatusPreconditionFailed)
+		http.Error(w, "refused", http.StatusPreconditionFailed)
 	}))
 	defer handler.Close()
 	_, port, _ := strings.Cut(handler.Listener.Addr().String(), ":")

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"crypto/rand"
 	"net"
 	"os"
 	"path/filepath"
@@ -93,12 +94,13 @@ func TestBackupAndRestore(t *testing.T) {
 }
 
 func TestScavenge(t *testing.T) {
-	const removed = "the text of a deleted stream"
+	removed := make([]byte, 1<<19)
+	_, _ = rand.Read(removed) // so that the server cannot compress it
 	folder := t.TempDir()
 	client, _, closeAll, err := (&serve{DB: folder}).open(t.Context(), (&settings{logLevel: "off"}).logger(nil), nil)
 	require.NoError(t, err)
-	for _, text := range []string{removed, "the last event of a stream can stay"} {
-		_, err = client.AppendOne(t.Context(), "old", eventstore.Any, eventstore.JSONEvent("text", []byte(`"`+text+`"`)))
+	for _, data := range [][]byte{removed, nil} { // the last event of a stream can stay
+		_, err = client.AppendOne(t.Context(), "old", eventstore.Any, eventstore.EventData{Type: "bytes", Data: data})
 		require.NoError(t, err)
 	}
 	_, err = client.Delete(t.Context(), "old", eventstore.Any)
@@ -109,9 +111,9 @@ func TestScavenge(t *testing.T) {
 	_, err = n.process(t.Context(), "7", "before")
 	require.NoError(t, err)
 	require.Contains(t, fail(t, exitFailed, nil, "scavenge", "--address", n.addresses[0]), "CHIEF_MANAGER_ADDRESS")
-	require.True(t, strings.Contains(succeed(t, "backup", "-", "--address", n.addresses[1]), removed))
+	require.Greater(t, len(succeed(t, "backup", "-", "--address", n.addresses[1])), len(removed))
 	require.Regexp(t, `^removed bytes: [1-9]\d*\n$`, succeed(t, "scavenge", "--address", n.addresses[1]))
-	require.False(t, strings.Contains(succeed(t, "backup", "-", "--address", n.addresses[1]), removed))
+	require.Less(t, len(succeed(t, "backup", "-", "--address", n.addresses[1])), len(removed))
 	after, err := n.process(t.Context(), "7", "after")
 	require.NoError(t, err)
 	require.Equal(t, uint32(2), after.GetMeta().GetRevisionNumber())
