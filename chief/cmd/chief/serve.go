@@ -108,7 +108,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	stopWatching := watch(ctx, client, state)
 	defer stopWatching()
-	clients := newAPI(service, state, &cfg, &reports, log)
+	clients := newAPI(service, state, &cfg, &reports, log) //nolint:contextcheck // each request has its own context
 	sides, err := newReadSides(client, &cfg, &reports)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		sides.Register(cmp.Or(clients.manager, clients.grpc))
 	}
 	if s.DB != "" && clients.manager != nil { // never on the port of the commands: a backup has all events
-		registerFolder(clients.manager, own, client, log)
+		registerFolder(clients.manager, own, client, log) //nolint:contextcheck // each request has its own context
 	}
 	stopReadSides := sides.start(ctx, failed)
 	defer func() { err = errors.Join(err, stopReadSides()) }()

@@ -47,9 +47,10 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 		if s.DB == "" {
 			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost at the end: use --connect or --db to keep them")
 		}
+		// It has no projections. Nothing reads their links, and a scavenge would leave those to removed events.
 		pipe := bufconn.Listen(pipeSize)
 		own, err = server.Start(server.Config{ //nolint:contextcheck // Start does not wait
-			DB: s.DB, HTTP: server.Off, Projections: true, Logger: slog.New(warnings{log.Handler()}),
+			DB: s.DB, HTTP: server.Off, Logger: slog.New(warnings{log.Handler()}),
 			Listen: func(_, _ string) (net.Listener, error) { return pipe, nil },
 		})
 		if err != nil {

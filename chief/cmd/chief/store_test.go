@@ -49,13 +49,16 @@ func TestTheCommandAndVariablesOfAComposeFile(t *testing.T) {
 }
 
 // chief serve and chief import both open the store in this way.
-func TestTheOwnServerHasNoPort(t *testing.T) {
+func TestTheOwnServerHasNoPortAndNoProjections(t *testing.T) {
 	var log bytes.Buffer
 	client, own, closeAll, err := (&serve{DB: t.TempDir()}).open(t.Context(), (&settings{}).logger(&log), nil)
 	require.NoError(t, err)
 	_, err = client.AppendOne(t.Context(), "a", eventstore.Any, eventstore.JSONEvent("b", nil))
 	require.NoError(t, err)
 	require.Equal(t, []string{"tcp://bufconn", "", ""}, []string{own.URL(), own.HTTPURL(), own.SecureURL()})
+	require.NoError(t, own.WaitForProjections(t.Context()))
+	_, err = client.ReadEvent(t.Context(), "$et-b", eventstore.End)
+	require.ErrorIs(t, err, eventstore.ErrStreamNotFound, "a scavenge does not remove links")
 	require.NoError(t, closeAll())
 	require.NotContains(t, log.String(), "url=")
 }
