@@ -189,3 +189,21 @@ func TestServeCluster(t *testing.T) {
 		require.Contains(t, stderr, want)
 	}
 }
+
+func TestServeWithoutRights(t *testing.T) {
+	p := start(t, "--no-auth", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")
+	require.Contains(t, get(t, p.http+"/users/"), `"ops"`)
+	if runtime.GOOS != "windows" {
+		require.Zero(t, p.end(t, syscall.SIGTERM))
+		require.Contains(t, p.stderr.String(), `level=WARN msg="rights are switched off`)
+		require.Contains(t, p.stderr.String(), strings.Replace(p.http, "http", "kurrentdb", 1)+"?tls=false")
+	}
+
+	// With TLS and a folder, only --no-auth keeps other machines out.
+	s := serve{TCP: "127.0.0.1:0", HTTP: ":0", TLSCert: "cert", TLSKey: "key", DB: "db", Dialect: "20.10"}
+	require.NoError(t, s.Validate())
+	s.NoAuth = true
+	require.ErrorContains(t, s.Validate(), "--no-auth")
+	s.Insecure = true
+	require.NoError(t, s.Validate())
+}

@@ -54,7 +54,10 @@ func pages(t *testing.T) []string {
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	require.NoError(t, err)
-	inOtherModules := []string{"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go"}
+	inOtherModules := []string{
+		"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go",
+		"../../tests/official/clients/example_test.go",
+	}
 	for _, examples := range inOtherModules {
 		nested, err := filepath.Glob(examples)
 		require.NoError(t, err)

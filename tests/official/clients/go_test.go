@@ -44,7 +44,7 @@ func TestBothClientsSeeTheSameAcrossACut(t *testing.T) {
 	require.NoError(t, err)
 	srv.Cut()
 	for message := sub.Recv(); message.SubscriptionDropped == nil; message = sub.Recv() {
-		require.NotNil(t, message.CaughtUp)
+		require.Nil(t, message.EventAppeared)
 	}
 	result := appendOne(t, official, kurrentdb.NoStream{})
 	for e, err := range srv.Client(t).ReadAll(t.Context(), eventstore.Start) {

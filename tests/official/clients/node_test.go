@@ -33,7 +33,7 @@ func TestTheFirstProgramsOfNode(t *testing.T) {
 	t.Run("without TLS", func(t *testing.T) {
 		firstPrograms(t, eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.NoAuth()).GRPCURL())
 	})
-	t.Run("with TLS", func(t *testing.T) { // the target has the name of a folder that has this name
+	t.Run("with TLS", func(t *testing.T) {
 		firstPrograms(t, eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()})).GRPCURL())
 	})
 }
@@ -45,11 +45,8 @@ func TestTheCommandWithNode(t *testing.T) {
 	t.Setenv("PATH", folder+string(filepath.ListSeparator)+os.Getenv("PATH"))
 
 	t.Run("the test of the manual", func(t *testing.T) {
-		test, err := os.ReadFile("order.test.js")
-		require.NoError(t, err)
-		page, err := os.ReadFile("../../../docs/official-clients.md")
-		require.NoError(t, err)
-		require.Contains(t, string(page), "```js\n"+string(test)+"```\n", "change the page and order.test.js together")
+		page, test := read(t, "../../../docs/official-clients.md"), read(t, "order.test.js")
+		require.Contains(t, page, "```js\n"+test+"```\n", "change the page and order.test.js together")
 
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()

@@ -148,9 +148,9 @@ func TestTheListMustBeTrue(t *testing.T) {
 	const recorded = `{"code":"OK","responses":[{"a":1,"ab":2}]}` + "\n"
 	listed := []listing{{1, "a kind", []string{"responses.a"}}}
 	for answered, want := range map[string]string{
-		`{"code":"OK","responses":[{"a":9,"ab":2}]}`:          "^$",
-		`{"code":"OK","responses":[{"a":9,"ab":9}]}`:          "^step 1 differs in responses.ab,",
-		`{"code":"OK"}`:                                       "^step 1 differs in responses,",
+		`{"code":"OK","responses":[{"a":9,"ab":2}]}`: "^$",
+		`{"code":"OK","responses":[{"a":9,"ab":9}]}`: "^step 1 differs in responses.ab,",
+		`{"code":"OK"}`: "^step 1 differs in responses,",
 		`{"code":"OK","responses":[{"a":9,"ab":2}]}` + "\n{}": "^step 2 differs in line,",
 		recorded: "^step 1 no longer differs",
 	} {

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore/tests/official/witness/witnesspb"
 	"github.com/goeventstore/eventstore/tests/official/witness/record"
+	"github.com/goeventstore/eventstore/tests/official/witness/witnesspb"
 
 	_ "github.com/kurrent-io/KurrentDB-Client-Go/protos/kurrentdb/protocols/v1/gossip"
 	_ "github.com/kurrent-io/KurrentDB-Client-Go/protos/kurrentdb/protocols/v1/serverfeatures"

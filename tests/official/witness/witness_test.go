@@ -73,7 +73,7 @@ func (c comparison) answers(t *testing.T, s scenario) (lines []byte) {
 	t.Helper()
 	dialect, err := server.ParseDialect(c.dialect)
 	require.NoError(t, err)
-	dialect.TLS = false // unlike official clients, the witness sends its login without TLS too
+	dialect.TLS = false        // unlike official clients, the witness sends its login without TLS too
 	dialect.NoAnonymous = true // as on the recorded servers; only 4.1 lacks it
 	options := []eventstoretest.Option{eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{
 		Dialect: dialect, NoAuth: strings.HasSuffix(c.name, "no-auth"), Projections: strings.HasPrefix(s.name, "projections") || s.name == "operations-restart",

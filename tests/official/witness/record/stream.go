@@ -29,7 +29,7 @@ type Stream struct {
 	cancel context.CancelFunc
 	in     chan answer
 	ctx    context.Context //nolint:containedctx // the context of this call
-	err    error // how the call ended; io.EOF if well
+	err    error           // how the call ended; io.EOF if well
 }
 
 type answer struct {
