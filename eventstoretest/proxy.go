@@ -63,6 +63,12 @@ func (p *proxy) open(at *port) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l, err := p.network.Listen("tcp", "127.0.0.1:0")
+	if err == nil && slices.ContainsFunc(p.ports, func(o *port) bool { return o.addr == l.Addr().String() }) {
+		// The address is free only while connections are refused. Keep it in use, so that the next one is another.
+		taken := l
+		l, err = p.network.Listen("tcp", "127.0.0.1:0")
+		_ = taken.Close()
+	}
 	if err != nil {
 		return err
 	}

@@ -12,14 +12,15 @@ import (
 
 // batch is a BatchAppend request. Only the last one of a batch is final, and only the first has options.
 func batch(id uuid.UUID, options string, final bool, messages ...string) string {
-	request := fmt.Sprintf("correlation_id{%s} is_final:%t", structured(id), final)
+	var request strings.Builder
+	request.WriteString(fmt.Sprintf("correlation_id{%s} is_final:%t", structured(id), final))
 	if options != "" {
-		request += " options{" + options + "}"
+		request.WriteString(" options{" + options + "}")
 	}
 	for _, m := range messages {
-		request += " proposed_messages{" + m + "}"
+		request.WriteString(" proposed_messages{" + m + "}")
 	}
-	return request
+	return request.String()
 }
 
 func batchTo(stream, rest string) string {

@@ -23,7 +23,7 @@ func consumer(stream, group string, buffer int) string {
 // ids lists the ids of the events among the responses, as acks and nacks want them:
 // a link's own id where there is one.
 func ids(responses []proto.Message) string {
-	list := ""
+	var list strings.Builder
 	for _, m := range responses {
 		e := m.(*api.ReadResp).GetEvent()
 		id := e.GetEvent().GetId()
@@ -31,10 +31,10 @@ func ids(responses []proto.Message) string {
 			id = e.GetLink().GetId()
 		}
 		if id != nil {
-			list += fmt.Sprintf(" ids{%s}", prototext.MarshalOptions{}.Format(id))
+			list.WriteString(fmt.Sprintf(" ids{%s}", prototext.MarshalOptions{}.Format(id)))
 		}
 	}
-	return list
+	return list.String()
 }
 
 func ack(responses []proto.Message) string { return "ack{" + ids(responses) + "}" }

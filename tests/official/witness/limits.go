@@ -15,7 +15,13 @@ const mega = 1 << 20 // the default limit of one append
 var limits = []scenario{
 	{"limit-append", func(s *record.Session) {
 		for _, sizes := range [][]int{
-			{mega - 10000}, {mega - 2}, {mega - 1}, {mega}, {mega + 1}, {mega / 2, mega / 2}, {mega / 2, mega/2 - 4},
+			{mega - 10000},
+			{mega - 2},
+			{mega - 1},
+			{mega},
+			{mega + 1},
+			{mega / 2, mega / 2},
+			{mega / 2, mega/2 - 4},
 			{mega/2 - 2, mega/2 - 2},
 		} {
 			var list []string

@@ -66,27 +66,28 @@ type way func(*record.Session, ...part)
 func bySession(s *record.Session, parts ...part) {
 	var requests []string
 	for _, p := range parts {
-		request := fmt.Sprintf("stream:%q expected_revision:%d", p.stream, p.state)
+		var request strings.Builder
+		request.WriteString(fmt.Sprintf("stream:%q expected_revision:%d", p.stream, p.state))
 		for _, e := range p.entries {
-			request += " records{" + e + "}"
+			request.WriteString(" records{" + e + "}")
 		}
-		requests = append(requests, request)
+		requests = append(requests, request.String())
 	}
 	s.Call(appendSession, requests...)
 }
 
 // byRecords sends one request, with a check for each part that expects something.
 func byRecords(s *record.Session, parts ...part) {
-	request := ""
+	var request strings.Builder
 	for _, p := range parts {
 		if p.state != anyState {
-			request += check(p.stream, p.state)
+			request.WriteString(check(p.stream, p.state))
 		}
 		for _, e := range p.entries {
-			request += fmt.Sprintf(" records{%s stream:%q}", e, p.stream)
+			request.WriteString(fmt.Sprintf(" records{%s stream:%q}", e, p.stream))
 		}
 	}
-	s.Call(appendRecords, request)
+	s.Call(appendRecords, request.String())
 }
 
 func check(stream string, state int) string {
@@ -175,9 +176,16 @@ var multis = slices.Concat(
 				pa, pb := to(a, state, e[:2]...), to(b, state, f[:2]...)
 				put(s.Note("first"), pa, pb)
 				put(s.Note("%s", note), [][]part{
-					{pa, pb}, {pb, pa}, {pb}, {to(a, state, e[0]), to(b, state, f[0])}, {to(a, state, e[1]), to(b, state, f[1])},
-					{pa, to(b, state, f[2])}, {to(a, state, e[2]), pb},
-					{to(a, state, e...), pb}, {to(a, state, e[2], e[0]), pb}, {pa, pb, to(s.Name(fmt.Sprint("new-", n)), noStream, f[2])},
+					{pa, pb},
+					{pb, pa},
+					{pb},
+					{to(a, state, e[0]), to(b, state, f[0])},
+					{to(a, state, e[1]), to(b, state, f[1])},
+					{pa, to(b, state, f[2])},
+					{to(a, state, e[2]), pb},
+					{to(a, state, e...), pb},
+					{to(a, state, e[2], e[0]), pb},
+					{pa, pb, to(s.Name(fmt.Sprint("new-", n)), noStream, f[2])},
 				}[j]...)
 				for _, stream := range []string{a, b} {
 					s.Call("streams.Read", from(stream, "end{}", "count:1"+backwards+usual))
@@ -201,7 +209,8 @@ var multis = slices.Concat(
 		}
 		const schema = ` schema{format:SCHEMA_FORMAT_JSON name:"x"} data:"{}"`
 		for _, c := range []struct{ note, entry string }{
-			{"no id", schema}, {"no id, again", schema},
+			{"no id", schema},
+			{"no id, again", schema},
 			{"empty id", `record_id:""` + schema},
 			{"id of zeros", fmt.Sprintf("record_id:%q", uuid.Nil) + schema},
 			{"id that is none", `record_id:"none"` + schema},

@@ -82,6 +82,9 @@ func (c comparison) answers(t *testing.T, s scenario) (lines []byte) {
 		to := record.Server{User: "admin", Password: "changeit", Quiet: quiet, Patience: patience, Settle: time.Millisecond}
 		if c.name == "follower" {
 			cluster := eventstoretest.Cluster(t, 3, options...)
+			for cluster.Leader() != 1 { // as in the recording; the first leader is chosen by chance
+				cluster = eventstoretest.Cluster(t, 3, options...)
+			}
 			to.Addr, to.Dial = cluster.HTTPURL(cluster.Followers()[0]), cluster.Dial
 		} else {
 			srv := eventstoretest.Run(t, options...)
