@@ -13,7 +13,7 @@ import (
 // batch is a BatchAppend request. Only the last one of a batch is final, and only the first has options.
 func batch(id uuid.UUID, options string, final bool, messages ...string) string {
 	var request strings.Builder
-	request.WriteString(fmt.Sprintf("correlation_id{%s} is_final:%t", structured(id), final))
+	fmt.Fprintf(&request, "correlation_id{%s} is_final:%t", structured(id), final)
 	if options != "" {
 		request.WriteString(" options{" + options + "}")
 	}

@@ -31,7 +31,7 @@ func ids(responses []proto.Message) string {
 			id = e.GetLink().GetId()
 		}
 		if id != nil {
-			list.WriteString(fmt.Sprintf(" ids{%s}", prototext.MarshalOptions{}.Format(id)))
+			fmt.Fprintf(&list, " ids{%s}", prototext.MarshalOptions{}.Format(id))
 		}
 	}
 	return list.String()

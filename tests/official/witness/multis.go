@@ -67,7 +67,7 @@ func bySession(s *record.Session, parts ...part) {
 	var requests []string
 	for _, p := range parts {
 		var request strings.Builder
-		request.WriteString(fmt.Sprintf("stream:%q expected_revision:%d", p.stream, p.state))
+		fmt.Fprintf(&request, "stream:%q expected_revision:%d", p.stream, p.state)
 		for _, e := range p.entries {
 			request.WriteString(" records{" + e + "}")
 		}
@@ -84,7 +84,7 @@ func byRecords(s *record.Session, parts ...part) {
 			request.WriteString(check(p.stream, p.state))
 		}
 		for _, e := range p.entries {
-			request.WriteString(fmt.Sprintf(" records{%s stream:%q}", e, p.stream))
+			fmt.Fprintf(&request, " records{%s stream:%q}", e, p.stream)
 		}
 	}
 	s.Call(appendRecords, request.String())
