@@ -438,7 +438,7 @@ const gossipAgain = 100 * time.Millisecond
 
 func (c *Cluster) ready(w *quorum.World) bool {
 	leader, ok := leaderOf(w)
-	if !ok {
+	if !ok || !c.slots[leader].node.server.groups.Running() {
 		return false
 	}
 	at := w.Status(leader)

@@ -109,6 +109,9 @@ func isLeaderOnly(c messages.Command) bool {
 func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	s := n.role.Load()
 	if s.leads() {
+		if isLeaderOnly(f.Command) && !n.server.groups.Running() {
+			return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
+		}
 		return nil
 	}
 	field := requireLeaderField[f.Command]

@@ -83,7 +83,8 @@ const (
 	correctStore    = "correct"
 	earlyStore      = "early"
 	scavengingStore = "scavenging"
-	smallStore      = "small" // its file cannot grow until the test sends a line
+	severalStore    = "several" // it appends to several streams by itself
+	smallStore      = "small"   // its file cannot grow until the test sends a line
 )
 
 // serveFolder is the main function of such a server. It prints its address, and ends when its input ends.
@@ -123,6 +124,9 @@ func serveFolder(kind, folder string) error {
 		}()
 	}
 	fmt.Println(s.listener.Addr())
+	if kind == severalStore {
+		go appendSeveralForever(s) // it ends with the process
+	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		if err := limitFiles(1 << 40); err != nil {
 			return errors.Join(err, s.Close())

@@ -1,10 +1,16 @@
 package server
 
 import (
+	"context"
+	"fmt"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
@@ -64,4 +70,57 @@ func TestSeveralStreamsAreOneCommitOnDisk(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, outcome.Failed())
 	require.Zero(t, last(), "a repeated append must store nothing")
+}
+
+var killedTogether = []string{"a", "b", "c"}
+
+// appendSeveralForever appends the same number of events to each stream of killedTogether. After each append it prints
+// the number of their last events. It returns after a failure.
+func appendSeveralForever(s *Server) {
+	for round := 0; ; round++ {
+		several := new(core.Several)
+		for part, stream := range killedTogether {
+			events := manyEvents(1 + round%4*500)
+			several.Parts = append(several.Parts, core.Part{Append: messages.Append{Stream: stream, Expected: core.ExpectAny, Events: events}})
+			for range events {
+				several.Order = append(several.Order, part)
+			}
+		}
+		if outcome, err := s.core.AppendSeveral(several); err != nil || outcome.Failed() {
+			fmt.Println("the append has failed:", outcome, err)
+			return
+		}
+		fmt.Println(several.Parts[0].State)
+	}
+}
+
+func TestKillsLeaveAppendsToSeveralStreamsWhole(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	plan, folder := kills.Make(t, 10), t.TempDir()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute+time.Duration(plan.Kills)*2*time.Second)
+	defer cancel()
+	for range plan.Kills {
+		p := startServed(ctx, t, severalStore, folder)
+		require.True(t, p.lines.Scan(), "it did not append: %s", &p.stderr)
+		time.AfterFunc(time.Duration(plan.Random.Int64N(int64(100*time.Millisecond))), func() { _ = p.Process.Kill() })
+		line := p.lines.Text()
+		for p.lines.Scan() {
+			line = p.lines.Text()
+		}
+		require.Error(t, p.Wait())
+		acknowledged, err := strconv.ParseInt(line, 10, 64)
+		require.NoError(t, err)
+
+		s, err := Start(Config{DB: folder, HTTP: Off})
+		require.NoError(t, err)
+		var last []int64
+		for _, stream := range killedTogether {
+			info, err := s.core.View().Info(stream)
+			require.NoError(t, err)
+			last = append(last, info.Last)
+		}
+		require.NoError(t, s.Close())
+		require.Equal(t, []int64{last[0], last[0], last[0]}, last)
+		require.GreaterOrEqual(t, last[0], acknowledged)
+	}
 }

@@ -13,7 +13,7 @@ import (
 func (w *writer) delete(r *Request) error {
 	stream := r.Write.Stream
 	event := messages.NewEvent{ID: w.newID()}
-	d, err := w.decide(stream, r.Write.Expected, []messages.NewEvent{event})
+	d, err := w.decide(w.rules(r), stream, r.Write.Expected, []messages.NewEvent{event})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -32,17 +34,28 @@ func NewFilter(m *pb.Filter) (f *Filter, ok bool) {
 	case len(m.GetData()) == 0:
 		return nil, true
 	}
-	f = &Filter{byType: context == pb.Filter_EventType}
-	if kind == pb.Filter_Prefix {
-		f.prefixes = m.GetData()
-		return f, true
+	of := groups.Filter{ByType: context == pb.Filter_EventType, Prefixes: m.GetData()}
+	if kind == pb.Filter_Regex {
+		of.Regexp = m.GetData()[0] // an empty one selects all events, and so does the empty prefix that stays
 	}
-	if len(m.GetData()[0]) > maxPattern {
-		return nil, false
-	}
-	pattern, err := regexp.Compile(m.GetData()[0])
-	f.pattern = pattern
+	f, err := CompileFilter(&of)
 	return f, err == nil
+}
+
+// CompileFilter returns the filter of a gRPC read or of a group. It returns nil for nil.
+func CompileFilter(of *groups.Filter) (*Filter, error) {
+	switch {
+	case of == nil:
+		return nil, nil
+	case of.Regexp == "":
+		return &Filter{byType: of.ByType, prefixes: of.Prefixes}, nil
+	}
+	if len(of.Regexp) <= maxPattern {
+		if pattern, err := regexp.Compile(of.Regexp); err == nil {
+			return &Filter{byType: of.ByType, pattern: pattern}, nil
+		}
+	}
+	return nil, fmt.Errorf("the filter needs a regular expression of at most 4 KiB in the syntax of Go, and has %.200q", of.Regexp)
 }
 
 // Picks reports whether the filter selects an event.

@@ -83,7 +83,7 @@ func (w *writer) beginLarge(r *Request) {
 	}
 	w.beginBatch()
 	w.assignIDs(r)
-	d, err := w.decide(r.Write.Stream, r.Write.Expected, r.Write.Events)
+	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	switch {
 	case err != nil || w.fatal != nil || d.info.softDeleted:
 		w.commit([]*Request{r})

@@ -35,9 +35,6 @@ type Metadata struct {
 // NoMetadata is the metadata of a stream without any.
 var NoMetadata = new(Metadata)
 
-// ParseMetadata is Rules.ParseMetadata of the default dialect.
-func ParseMetadata(e *messages.EventRecord) *Metadata { return new(Rules).ParseMetadata(e) }
-
 // ParseMetadata reads a metadata event. It returns NoMetadata if the data is not a JSON object, or if one of the known
 // keys has a value of the wrong type. Text after the object is ignored.
 func (d *Rules) ParseMetadata(e *messages.EventRecord) *Metadata {

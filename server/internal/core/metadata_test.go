@@ -12,7 +12,7 @@ import (
 )
 
 func parsed(json string) Metadata {
-	return *ParseMetadata(&messages.EventRecord{ContentType: 1, Data: []byte(json)})
+	return *new(Rules).ParseMetadata(&messages.EventRecord{ContentType: 1, Data: []byte(json)})
 }
 
 // TestParseMetadata checks what a real server reads in metadata. One value of the wrong type makes all of them void.
@@ -90,7 +90,7 @@ func TestParseMetadata(t *testing.T) {
 	} {
 		require.Equal(t, want, parsed(json), "%.80q", json)
 	}
-	require.Equal(t, NoMetadata, ParseMetadata(&messages.EventRecord{Data: []byte(`{"$tb":2}`)}), "not JSON by its own word")
+	require.Equal(t, NoMetadata, new(Rules).ParseMetadata(&messages.EventRecord{Data: []byte(`{"$tb":2}`)}), "not JSON by its own word")
 }
 
 // From 20.6 on a number that is too large is infinite. So a write can undelete a stream with such metadata.

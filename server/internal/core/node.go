@@ -28,7 +28,7 @@ type Node struct {
 	events   Events
 	endpoint string // the address of the node in the events that a scavenge writes
 
-	grpcRules *Rules // Dialect for requests over gRPC
+	GRPCRules *Rules // Dialect for requests over gRPC
 
 	shuttingDown atomic.Bool               // the node refuses requests
 	scavenging   atomic.Pointer[uuid.UUID] // the id of the scavenge that is in progress
@@ -77,7 +77,7 @@ var ErrClosed = errors.New("the server was closed")
 func Open(cfg *Config) (*Node, error) {
 	n := &Node{
 		Dialect: cfg.Dialect, Log: cfg.Log, Store: cfg.Store, Now: cfg.Now, member: cfg.Member, events: cfg.Events,
-		endpoint: cfg.Endpoint, Stop: cfg.Stop, grpcRules: cfg.Dialect.forGRPC(),
+		endpoint: cfg.Endpoint, Stop: cfg.Stop, GRPCRules: cfg.Dialect.forGRPC(),
 	}
 	n.Access = access.NewControl(access.Options{
 		NoAnonymous: cfg.Dialect.NoAnonymous, MetaOfMeta: cfg.Dialect.Generation >= Generation20,

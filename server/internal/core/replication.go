@@ -147,7 +147,7 @@ func (w *writer) publish(entries int, committed bool) {
 		for _, request := range p.requests {
 			switch {
 			case committed:
-			case request.several != nil: // only versions that confirm nothing uncommitted have such appends
+			case request.GRPC: // versions with gRPC confirm nothing that is not committed
 				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			case request.links != nil || request.Answer.Result != messages.Success:
 				request.NotReady = true
@@ -159,8 +159,8 @@ func (w *writer) publish(entries int, committed bool) {
 }
 
 // lostLeadership is called when this node is no longer the leader. Like a real server, it publishes everything that it
-// has staged and reports it as written, although it may be lost. The groups end first, so that they do not see these
-// events.
+// has staged and reports it as written, although it may be lost. Writes over gRPC time out instead. The groups end
+// first, so that they do not see these events.
 func (w *writer) lostLeadership() {
 	r := w.replication
 	r.leads = false

@@ -27,7 +27,7 @@ func (n *Node) BeginScavenge(by *access.User) (id string, begun bool, err error)
 			return "", false, errNoScavenge
 		}
 		return reply.GetScavengeId(), reply.GetResult() == pb.ScavengeDatabaseResponse_Started, nil
-	case <-n.writer.ended:
+	case <-n.RepliesEnded():
 		return "", false, errWriterEnded
 	}
 }

@@ -48,13 +48,13 @@ func EventSize(e *messages.NewEvent) int {
 // one. After an error, the writer may still use s.
 func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	r := n.NewRequest()
-	r.Command, r.several = messages.WriteEvents, s
+	r.Command, r.GRPC, r.several = messages.WriteEvents, true, s
 	outcome := make(chan Outcome, 1) // so that the writer does not block
 	n.submitLocal(r, func(c *Outcome) { outcome <- *c })
 	select {
 	case c := <-outcome:
 		return c, nil
-	case <-n.Stop:
+	case <-n.RepliesEnded():
 		return Outcome{}, errWriterEnded
 	}
 }
@@ -101,7 +101,7 @@ func (w *writer) decidePart(p *Part) (decision, error) {
 	if expected == ExpectSoftDeleted || expected == ExpectHardDeleted {
 		expected = ExpectAny
 	}
-	d, err := w.decide(p.Stream, expected, p.Events)
+	d, err := w.decide(w.node.GRPCRules, p.Stream, expected, p.Events)
 	onlyCheck, gone := len(p.Events) == 0, d.verdict == streamDeleted
 	switch {
 	case onlyCheck && p.Expected == ExpectHardDeleted && gone,
@@ -137,7 +137,7 @@ func (w *writer) repeatSeveral(r *Request, decisions []decision) error {
 			r.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			return nil
 		}
-		a, err := w.repeatedWrite(w.node.Dialect, p.Stream, d)
+		a, err := w.repeatedWrite(w.node.GRPCRules, p.Stream, d)
 		if err != nil {
 			return err
 		}

@@ -65,13 +65,19 @@ func (n *Node) submitAndWait(r *Request) (messages.AppendCompleted, error) {
 	select {
 	case a := <-answer:
 		return a, nil
-	case <-n.writer.ended:
+	case <-n.RepliesEnded():
 		return messages.AppendCompleted{}, errWriterEnded
 	}
 }
 
-// WriterEnded returns a channel that is closed when the writer has ended. Then requests get no reply any more.
-func (n *Node) WriterEnded() <-chan struct{} { return n.writer.ended }
+// RepliesEnded returns a channel that is closed when requests may get no reply any more. A single node replies until its
+// writer ends. A node of a cluster ends like a killed process, and replies to nothing while it is closed.
+func (n *Node) RepliesEnded() <-chan struct{} {
+	if n.InCluster() {
+		return n.Stop
+	}
+	return n.writer.ended
+}
 
 // assignIDs gives ids to events without one. Only events of the server itself have none.
 func (w *writer) assignIDs(r *Request) {

@@ -62,7 +62,7 @@ func (w *writer) commitTransaction(r *Request) error {
 	for i := range records {
 		events[i].ID = records[i].ID
 	}
-	d, err := w.decide(t.stream, t.expected, events)
+	d, err := w.decide(w.node.Dialect, t.stream, t.expected, events)
 	if err != nil {
 		return err
 	}

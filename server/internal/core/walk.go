@@ -11,7 +11,7 @@ import (
 // GRPCReader is Reader for a request over gRPC, see Rules.forGRPC.
 func (n *Node) GRPCReader(u *access.User) Reader {
 	r := n.Reader(u)
-	r.dialect = n.grpcRules
+	r.dialect = n.GRPCRules
 	return r
 }
 

@@ -33,12 +33,6 @@ const (
 	textForwardTimeout = "Forwarding timeout"
 )
 
-// ValidWrite is Rules.ValidWrite of the default dialect.
-func ValidWrite(m *messages.Append) bool { return new(Rules).ValidWrite(m) }
-
-// ValidEvents is Rules.ValidEvents of the default dialect.
-func ValidEvents(events []messages.NewEvent) bool { return new(Rules).ValidEvents(events) }
-
 // ValidWrite reports whether a write is valid, whatever is in the log. It also replaces bytes in names that are not
 // UTF-8.
 func (d *Rules) ValidWrite(m *messages.Append) bool {
@@ -88,11 +82,12 @@ type decision struct {
 	verdict     verdict
 	info        StreamInfo
 	first, last int64 // the events that the write repeats
+	newest      int64 // the highest of their numbers
 }
 
 // decide decides a write, or a delete, which counts as a write of one event. A write is idempotent if its events are in
 // the log already.
-func (w *writer) decide(stream string, expected int64, events []messages.NewEvent) (decision, error) {
+func (w *writer) decide(rules *Rules, stream string, expected int64, events []messages.NewEvent) (decision, error) {
 	info, err := w.staged().Info(stream)
 	if err != nil {
 		return decision{}, err
@@ -116,6 +111,10 @@ func (w *writer) decide(stream string, expected int64, events []messages.NewEven
 	switch {
 	case expected == ExpectAny || expected == ExpectStreamExists:
 		err = w.decideAny(&d, stream, events)
+		// Over TCP, a real server never replies to a write whose last event is before its first one.
+		if d.verdict == idempotent && d.last < d.first && rules != w.node.GRPCRules {
+			d.verdict = wrongVersion
+		}
 	case expected < info.Last:
 		err = w.decideBehind(&d, stream, expected, events)
 	case expected > info.Last: // the ids do not matter here
@@ -124,7 +123,7 @@ func (w *writer) decide(stream string, expected int64, events []messages.NewEven
 	if d.verdict == idempotent && err == nil {
 		var committed store.Head
 		committed, err = w.store.Head(stream, w.store.Tip().Commit)
-		if committed.Last < d.last {
+		if committed.Last < max(d.last, d.newest) {
 			d.verdict = undecided
 		}
 	}
@@ -149,13 +148,13 @@ func (w *writer) decideAny(d *decision, stream string, events []messages.NewEven
 		if i == 0 {
 			d.first = place.Number
 		}
-		d.last = place.Number
+		d.last, d.newest = place.Number, max(d.newest, place.Number)
 	}
 	same, err := w.hasRest(stream, d.last+1, d.info.Last, events)
 	d.last += int64(max(0, len(events)-idsOfWrite))
 	switch {
 	case len(events) == 0:
-	case !same || d.last < d.first: // a real server never replies to a write whose last event is before its first one
+	case !same:
 		d.verdict = wrongVersion
 	default:
 		d.verdict = idempotent
@@ -224,7 +223,7 @@ func (w *writer) hasIDAt(id uuid.UUID, stream string, number int64) (same bool, 
 
 // append decides a write and stages its events.
 func (w *writer) append(r *Request) error {
-	d, err := w.decide(r.Write.Stream, r.Write.Expected, r.Write.Events)
+	d, err := w.decide(w.rules(r), r.Write.Stream, r.Write.Expected, r.Write.Events)
 	if err != nil {
 		return err
 	}

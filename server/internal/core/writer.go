@@ -302,7 +302,7 @@ func (w *writer) serve(r *Request) error {
 // rules returns the rules for a request.
 func (w *writer) rules(r *Request) *Rules {
 	if r.GRPC {
-		return w.node.grpcRules
+		return w.node.GRPCRules
 	}
 	return w.node.Dialect
 }

@@ -81,13 +81,12 @@ func (s *Service) exists(stream string) bool {
 // jsonTime formats a time like a real server.
 func jsonTime(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.9999999+00:00") }
 
-// Load creates the groups that are stored in the log. Nobody may use the service yet.
+// Load creates the groups that are stored in the log. No group can be created before.
 func (s *Service) Load() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	err := errors.Join(s.load(groupsStream), s.load(logGroupsStream))
-	s.running.Store(err == nil)
-	return err
+	defer s.running.Store(true) // also after an error, so that an operator can create the groups again
+	return errors.Join(s.load(groupsStream), s.load(logGroupsStream))
 }
 
 // usable reports whether a group with these stored settings can run.

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
@@ -19,28 +18,14 @@ const (
 	maxPageBytes   = 256 << 10
 )
 
-// CompileFilter returns a function that reports whether a filter picks an event. f may be nil.
-func CompileFilter(f *groups.Filter) (picks func(*store.Record) bool, err error) {
-	if f == nil {
-		return func(*store.Record) bool { return true }, nil
+// CompileFilter is core.CompileFilter with the limit of a filter that is stored.
+func CompileFilter(f *groups.Filter) (*core.Filter, error) {
+	if f != nil {
+		if size := len(strings.Join(f.Prefixes, ",")); size >= maxFilter {
+			return nil, fmt.Errorf("the prefixes of the filter have %d bytes; use fewer than %d", size, maxFilter)
+		}
 	}
-	m := &pb.Filter{Context: pb.Filter_StreamId.Enum(), Type: pb.Filter_Prefix.Enum(), Data: f.Prefixes}
-	if f.ByType {
-		m.Context = pb.Filter_EventType.Enum()
-	}
-	switch size := len(strings.Join(f.Prefixes, ",")); {
-	case size >= maxFilter:
-		return nil, fmt.Errorf("the prefixes of the filter have %d bytes; use fewer than %d", size, maxFilter)
-	case f.Regexp != "":
-		m.Type, m.Data = pb.Filter_Regex.Enum(), []string{f.Regexp}
-	case len(f.Prefixes) == 0:
-		return func(*store.Record) bool { return false }, nil
-	}
-	filter, ok := core.NewFilter(m)
-	if !ok {
-		return nil, fmt.Errorf("the filter needs a regular expression of at most 4 KiB in the syntax of Go, and has %.200q", f.Regexp)
-	}
-	return filter.Picks, nil
+	return core.CompileFilter(f)
 }
 
 // writtenByLogGroup reports whether a stream has the checkpoints or the parked messages of a group on $all. These groups
@@ -60,7 +45,7 @@ func (g *group) readLogPage(v core.View, count int) error {
 		}
 		next, records, bytes = r.Position().Next(), records+1, bytes+len(r.Encoded)
 		if r.Kind == store.Event && !writtenByLogGroup(r.Stream) {
-			picked := g.picks(r)
+			picked := g.filter.Picks(r)
 			g.Examined(eventOf(v, r, picked && g.Settings().ResolveLinks), picked)
 			if picked {
 				count--

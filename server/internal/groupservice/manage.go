@@ -51,6 +51,7 @@ const (
 	textBadStart     = "Invalid Start From position: event number must be greater than or equal to -1."
 	textBadBatch     = "Specified argument was out of the range of valid values. (Parameter 'ReadBatchSize may not be greater than or equal to BufferSize')"
 	textTooMany      = "There are too many groups."
+	textNotRunning   = "This node does not run the groups. Send the request to the leader."
 	textNotKept      = "The groups could not be stored: "
 )
 
@@ -119,6 +120,8 @@ func (s *Service) Create(u *access.User, settings *groups.Settings, done Done) {
 	switch wrong := s.checkSettings(settings); {
 	case badStream != "":
 		done(Failed, badStream)
+	case !s.Running(): // the new group would be stored in the place of those that are not loaded
+		done(Failed, textNotRunning)
 	case s.byKey[Key(settings.Stream, settings.Group)] != nil:
 		done(AlreadyExists, "Group '"+settings.Group+"' already exists.")
 	case !groups.KnownStrategy(settings.Strategy):

@@ -1,6 +1,7 @@
 package grpcapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,10 +47,6 @@ type call struct {
 func (c *call) next() ([]byte, error) {
 	c.forget()
 	size, err := rpc.ReadHead(c.body, &c.head)
-	limit := max(maxRequest, c.method.limit)
-	if c.method.large {
-		limit = maxLargeRequest
-	}
 	switch {
 	case c.ctx.Err() != nil:
 		return nil, c.ctx.Err()
@@ -57,7 +54,7 @@ func (c *call) next() ([]byte, error) {
 		return nil, err
 	case err != nil:
 		return nil, readFailure(err)
-	case size > limit:
+	case size > cmp.Or(c.method.limit, maxRequest):
 		return nil, rpc.NewStatus(rpc.ResourceExhausted, "Received message exceeds the maximum configured message size.")
 	case size > held.Block:
 		var ok bool
@@ -80,7 +77,8 @@ func (c *call) next() ([]byte, error) {
 	return c.in, nil
 }
 
-// forget frees the last request if it is large.
+// forget frees the last request if it is large. A call does that before it waits for its client, because nothing else
+// takes the memory of a complete request back.
 func (c *call) forget() {
 	if c.received.End(); c.received != nil {
 		c.in, c.received = nil, nil
@@ -109,13 +107,14 @@ func (c *call) receive(m proto.Message) error {
 	if err != nil {
 		return err
 	}
+	defer c.forget() // m has copies
 	return undecodable(proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, m))
 }
 
 // receiveOne is receive for a request that must be there.
 func (c *call) receiveOne(m proto.Message) error {
 	err := c.receive(m)
-	if errors.Is(err, io.EOF) {
+	if c.in = nil; errors.Is(err, io.EOF) {
 		return readFailure(err)
 	}
 	return err
@@ -133,7 +132,10 @@ func undecodable(err error) error {
 // method returns, the function gets an error from next and an ended context, and the call waits for it.
 func (c *call) receiveBeside(receive func() error) <-chan error {
 	ended := make(chan error, 1)
-	c.receiving.Go(func() { ended <- receive() })
+	c.receiving.Go(func() {
+		defer c.forget()
+		ended <- receive()
+	})
 	return ended
 }
 

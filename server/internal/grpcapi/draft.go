@@ -62,7 +62,7 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 		return invalidRequest("The expected version %d is too large.", uint64(o.Number))
 	case !c.Node.Access.Allowed(c.user, d.stream, right):
 		return errDenied
-	case !core.ValidWrite(&messages.Append{Stream: d.stream}):
+	case !c.Node.GRPCRules.ValidWrite(&messages.Append{Stream: d.stream}):
 		return invalidRequest("The stream name %q is not allowed.", d.stream)
 	}
 	r := c.Node.NewRequest()
@@ -94,7 +94,7 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	events := append(r.Write.Events, e.NewEvent) //nolint:gocritic // it is assigned in the next line
 	r.Write.Events = events
 	added := events[len(events)-1:]
-	if !core.ValidEvents(added) {
+	if !c.Node.GRPCRules.ValidEvents(added) {
 		return invalidRequest("Event %d of the append is not valid. It needs an id and a type, and must be smaller than 16 MiB.", len(events))
 	}
 	if size > cap(r.Body)-len(r.Body) { // all events move, so that the old memory is freed

@@ -1,6 +1,7 @@
 package grpcapi
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -17,8 +18,15 @@ var (
 	errDenied          = rpc.NewStatus(rpc.PermissionDenied, "Access Denied", exception, "access-denied")
 	errNotReady        = rpc.NewStatus(rpc.Unavailable, "Server Is Not Ready")
 	errShuttingDown    = rpc.NewStatus(rpc.Unavailable, "Server Is Shutting Down")
+	errOptionsMissing  = invalidRequest("The request has no options.")
 	errNoMemory        = rpc.NewStatus(rpc.ResourceExhausted, "Too many large requests and replies are in progress. Try again later.")
 )
+
+// invalidRequest returns the status for a request on which a real server fails with an exception. That has the code
+// Unknown.
+func invalidRequest(format string, args ...any) *rpc.Status {
+	return rpc.NewStatus(rpc.Unknown, fmt.Sprintf(format, args...))
+}
 
 // requiresLeader reports whether the client wants only the leader to serve the call.
 func (c *call) requiresLeader() bool {

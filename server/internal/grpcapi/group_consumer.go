@@ -79,9 +79,9 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 	case !known || !c.Node.Access.Allowed(c.user, n.stream, access.Read):
 		return nil, errDenied
 	case o.GetIds() == nil:
-		return nil, badGroupRequest("The request has no uuid_option.")
+		return nil, invalidRequest("The request has no uuid_option.")
 	case o.GetWindow() < 0:
-		return nil, badGroupRequest("The buffer size must not be negative.")
+		return nil, invalidRequest("The buffer size must not be negative.")
 	}
 	if err := c.runsGroups(); err != nil {
 		return nil, err

@@ -48,13 +48,10 @@ func groupNameOf(m groupOptions) (groupName, error) {
 	case m.GetAll() != nil:
 		return groupName{access.AllStreams, m.GetGroup()}, nil
 	case m.GetStream() == nil:
-		return groupName{}, badGroupRequest("The request names neither a stream nor $all.")
+		return groupName{}, invalidRequest("The request names neither a stream nor $all.")
 	}
 	return groupName{dotnet.DecodeUTF8(string(m.GetStream().GetName())), m.GetGroup()}, nil
 }
-
-// badGroupRequest returns the status for a request for which a real server says "Exception was thrown by handler."
-func badGroupRequest(text string) error { return rpc.NewStatus(rpc.Unknown, text) }
 
 // status returns an error about the group. The two verbs of format stand for the group and its stream.
 func (n groupName) status(code rpc.Code, kind, format string) *rpc.Status {
@@ -108,7 +105,7 @@ func (c *call) changeGroup(n groupName, change func(groupservice.Done)) (*rpcpb.
 	select {
 	case err := <-known:
 		return &rpcpb.Empty{}, err
-	case <-c.Node.WriterEnded():
+	case <-c.Node.RepliesEnded():
 		return nil, errShuttingDown
 	case <-c.ctx.Done():
 		return nil, c.ctx.Err()
@@ -125,8 +122,11 @@ func (c *call) createGroup(m *rpcpb.GroupChange) (*rpcpb.Empty, error) {
 	}
 	s.Strategy = cmp.Or(m.GetOptions().GetSettings().GetStrategyName(), s.Strategy)
 	if filter := m.GetOptions().GetAll().GetFilter(); filter != nil {
-		if s.Log.Filter, err = groupFilterOf(filter); err != nil {
+		if s.Log.Filter, err = filterOf(filter); err != nil { // as on a real server, its window has no effect
 			return nil, err
+		}
+		if _, err := groupservice.CompileFilter(s.Log.Filter); err != nil {
+			return nil, invalidRequest("The group was not created: %v.", err)
 		}
 	}
 	return c.changeGroup(groupName{s.Stream, s.Group}, func(done groupservice.Done) { c.Groups.Create(c.user, s, done) })
@@ -165,7 +165,7 @@ func (c *call) replayParked(m *rpcpb.GroupReplay) (*rpcpb.Empty, error) {
 	case err != nil:
 		return nil, err
 	case o.GetLimit() == nil:
-		return nil, badGroupRequest("The request has neither stop_at nor no_limit.")
+		return nil, invalidRequest("The request has neither stop_at nor no_limit.")
 	case stopAt < 0:
 		return nil, n.failure(groupservice.Failed, "Cannot stop replaying parked message at a negative version.")
 	case o.GetNoLimit() != nil:
@@ -187,7 +187,7 @@ var errNoGroupStart = rpc.NewStatus(rpc.InvalidArgument, "The request does not s
 func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 	m := o.GetSettings()
 	if m == nil {
-		return nil, badGroupRequest("The request has no settings.")
+		return nil, invalidRequest("The request has no settings.")
 	}
 	s := &groups.Settings{
 		GRPC: true, Group: o.GetGroup(), ResolveLinks: m.GetResolveLinks(), Statistics: m.GetStatistics(),
@@ -219,7 +219,7 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 	}
 	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
 	if s.Stream == access.AllStreams {
-		return nil, badGroupRequest("$all is not a stream. Use the client's method for groups on $all.")
+		return nil, invalidRequest("$all is not a stream. Use the client's method for groups on $all.")
 	}
 	return s, nil
 }
@@ -227,17 +227,4 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 // ticksToMilliseconds converts units of 100 ns. A time that does not fit becomes the nearest one that does.
 func ticksToMilliseconds(ticks int64) int32 {
 	return int32(min(max(ticks/10_000, math.MinInt32), math.MaxInt32))
-}
-
-// groupFilterOf returns the filter of a group. As on a real server, its window has no effect.
-func groupFilterOf(m *rpcpb.Filter) (*groups.Filter, error) {
-	e := cmp.Or(m.GetStreams(), m.GetTypes())
-	if e == nil {
-		return nil, rpc.NewStatus(rpc.InvalidArgument, "The filter selects neither by stream nor by event type.")
-	}
-	f := &groups.Filter{ByType: m.GetTypes() != nil, Regexp: e.GetRegexp(), Prefixes: e.GetPrefixes()}
-	if _, err := groupservice.CompileFilter(f); err != nil {
-		return nil, badGroupRequest("The group was not created: " + err.Error() + ".")
-	}
-	return f, nil
 }

@@ -86,6 +86,3 @@ func onlyFor(right func(*access.User) bool, serve func(*call) error) func(*call)
 
 // anyLogin is the right of everybody who has signed in.
 func anyLogin(u *access.User) bool { return u != nil }
-
-// errOptionsMissing has the code with which a real server fails on such a request.
-var errOptionsMissing = rpc.NewStatus(rpc.Unknown, "The request has no options.")

@@ -81,7 +81,7 @@ func checkRead(o *rpcpb.ReadRequest_Options) error {
 	}
 	switch {
 	case o == nil:
-		return invalidRequest("The request has no options.")
+		return errOptionsMissing
 	case o.GetSource() == nil:
 		return rpc.NewStatus(rpc.InvalidArgument, "The request names neither a stream nor $all.")
 	case stream && len(o.GetStream().GetName().GetName()) == 0:

@@ -6,8 +6,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -104,28 +104,27 @@ func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error)
 	if window = uint64(m.GetMax()); m.GetDefaultWindow() != nil {
 		window = realPage
 	}
+	of, err := filterOf(m)
 	switch {
-	case m == nil:
-		return nil, 0, nil
-	case m.GetSubject() == nil:
-		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter is neither for streams nor for event types.")
+	case of == nil:
+		return nil, 0, err
 	case window == 0:
 		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter needs a window of at least 1 event.")
 	}
-	expression, subject := m.GetStreams(), pb.Filter_StreamId
-	if expression == nil {
-		expression, subject = m.GetTypes(), pb.Filter_EventType
-	}
-	kind, texts := pb.Filter_Prefix, expression.GetPrefixes()
-	if expression.GetRegexp() != "" {
-		kind, texts = pb.Filter_Regex, []string{expression.GetRegexp()}
-	}
-	if len(texts) == 0 {
-		return new(core.Filter), window, nil // it picks no event
-	}
-	filter, ok := core.NewFilter(&pb.Filter{Context: &subject, Type: &kind, Data: texts})
-	if !ok {
-		return nil, 0, invalidRequest("The regular expression %q of the filter is too long, or not valid in the syntax of Go.", texts[0])
+	if filter, err = core.CompileFilter(of); err != nil {
+		return nil, 0, invalidRequest("The log was not read: %v.", err)
 	}
 	return filter, window, nil
+}
+
+// filterOf returns what a filter selects, nil for nil.
+func filterOf(m *rpcpb.Filter) (*groups.Filter, error) {
+	switch e := cmp.Or(m.GetStreams(), m.GetTypes()); {
+	case m == nil:
+		return nil, nil
+	case e == nil:
+		return nil, rpc.NewStatus(rpc.InvalidArgument, "The filter selects neither by stream nor by event type.")
+	default:
+		return &groups.Filter{ByType: m.GetTypes() != nil, Regexp: e.GetRegexp(), Prefixes: e.GetPrefixes()}, nil
+	}
 }

@@ -92,14 +92,14 @@ type method struct {
 	features      []string // for GetSupportedMethods
 	refuses       bool     // it only says why it is not supported, and GetSupportedMethods does not list it
 	twoWay        bool     // the client may send for as long as it wants; else its requests must arrive within a minute
-	large         bool     // a request may have maxLargeRequest bytes
-	limit         int64    // the bytes that a request may have, if neither maxRequest nor maxLargeRequest fits
+	limit         int64    // the bytes that a request may have, 0 for maxRequest
 }
 
 // Limits of calls. Package httpapi has those of connections.
 const (
 	maxCalls        = 10_000
 	maxRequest      = 256 << 10
+	maxReadRequest  = held.Block      // a read keeps its names and its filter, and they do not count in Memory
 	maxLargeRequest = 16<<20 + 64<<10 // has room for the largest event
 	maxCredentials  = 8 << 10
 )

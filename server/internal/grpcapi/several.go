@@ -83,6 +83,8 @@ func severalMethod(read func(*several) error, conflict func([]core.Part) error) 
 			reply.Streams = append(reply.Streams, &rpcpb.StreamState{Stream: s.Parts[i].Stream, State: s.Parts[i].State})
 		}
 		s.eachTransfer((*held.Transfer).End) // a large reply may need the room
+		s.Parts = nil
+		c.forget()
 		return c.queue(reply)
 	}
 }

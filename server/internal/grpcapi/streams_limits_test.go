@@ -3,6 +3,7 @@ package grpcapi_test
 import (
 	"context"
 	"encoding/binary"
+	"io"
 	"net"
 	"net/http"
 	"runtime"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -28,7 +30,7 @@ func (c streamsClient) stranger() streamsClient {
 func TestLargeMessagesAreRefusedByTheirHeads(t *testing.T) {
 	withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
 		const small, large = 256<<10 + 1, 17 << 20
-		for method, size := range map[string]uint32{"Read": small, "Delete": small, "Tombstone": small, "Append": large, "BatchAppend": large} {
+		for method, size := range map[string]uint32{"Read": 64<<10 + 1, "Delete": small, "Tombstone": small, "Append": large, "BatchAppend": large} {
 			o := c.stranger().open(streamsService + method)
 			_, err := o.body.Write(binary.BigEndian.AppendUint32([]byte{0}, size))
 			require.NoError(t, err)
@@ -100,5 +102,64 @@ func TestBatchStopsTakingAppendsWhoseRepliesAreNotRead(t *testing.T) {
 		for range appends {
 			require.True(t, strings.HasSuffix(nextBatchReply(o), "a AccessDenied"))
 		}
+	})
+}
+
+func TestAnAppendHasAtMost64MiB(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	withStreams(t, server.Config{Dialect: server.Dialect261()}, func(t *testing.T, c streamsClient) {
+		events := proposed(8, "t", strings.Repeat("x", 8<<20))
+		_, end := c.tryAppend("a", "any{}", events)
+		require.Equal(t, "67108864", end.trailers.Get("Maximum-Append-Size"))
+		events[7].Data = events[7].GetData()[2<<10:]
+		c.write("a", events)
+		c.read(`stream{name{name:"a"} start{}} count:9`).expect(numbered("a", 0, 7) + "last=7")
+	})
+}
+
+func TestTheServerHasAtMostTenThousandCalls(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	withStreams(t, server.Config{}, func(_ *testing.T, c streamsClient) {
+		const subscription = `stream{name{name:"a"} end{}} subscribe{}`
+		var last *readCall
+		for range 100 {
+			stranger := c.stranger()
+			for range 100 {
+				last = stranger.read(subscription).expect("confirmation")
+			}
+		}
+		c.read(subscription).expect("status=8")
+		last.end()
+		synctest.Wait()
+		c.read(subscription).expect("confirmation")
+	})
+}
+
+// With HTTP/1.1 the limit of connections bounds the requests.
+func TestOtherRequestsOverHTTP2AreAtMostAThousand(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
+		post := func(c *client) *openCall {
+			return c.with("Content-Type", "application/vnd.eventstore.events+json").open("streams/a") // the server waits for the body
+		}
+		var last *openCall
+		for range 10 {
+			stranger := c.stranger()
+			for range 100 {
+				last = post(stranger.client)
+				synctest.Wait()
+			}
+		}
+		refused := post(c.client)
+		<-refused.begun
+		require.Equal(t, http.StatusServiceUnavailable, refused.reply.StatusCode)
+		c.fill("a", 1)
+		last.end()
+		synctest.Wait()
+		served := post(c.client)
+		_, _ = io.WriteString(served.body, "no JSON")
+		served.closeSend()
+		<-served.begun
+		require.Equal(t, http.StatusBadRequest, served.reply.StatusCode)
 	})
 }

@@ -193,3 +193,24 @@ func TestStreamsOnNodesThatDoNotLead(t *testing.T) {
 		}
 	})
 }
+
+func TestARepeatInAnotherOrderSucceeds(t *testing.T) {
+	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
+		events := proposed(2, "t", "{}")
+		c.write("a", events)
+		reply, _ := c.tryAppend("a", "any{}", []*rpcpb.ProposedEvent{events[1], events[0]})
+		require.NotNil(t, reply.GetWritten().GetPosition())
+		require.Zero(t, reply.GetWritten().GetNumber())
+		c.read(`stream{name{name:"a"} start{}} count:9`).expect("0@a 1@a last=1")
+	})
+}
+
+func TestTrailersEscapeNamesThatAreNotASCII(t *testing.T) {
+	withStreams(t, server.Config{}, func(t *testing.T, c streamsClient) {
+		const stream = "ä\r\n%"
+		require.Equal(t, rpc.OK, c.remove("Tombstone", stream).code)
+		_, end := c.tryAppend(stream, "any{}", nil)
+		require.Equal(t, "Event stream '"+stream+"' is deleted.", end.message)
+		require.Equal(t, "%C3%A4%0D%0A%", end.trailers.Get("Stream-Name"))
+	})
+}

@@ -101,3 +101,24 @@ func TestSubscriptionEndsWithItsRight(t *testing.T) {
 		s.expect("status=7")
 	})
 }
+
+func TestASlowSubscriberGoesOnAfterAScavenge(t *testing.T) {
+	for _, db := range []string{"", filepath.Join(t.TempDir(), "db")} {
+		withStreams(t, server.Config{DB: db}, func(t *testing.T, c streamsClient) {
+			c.write("a", proposed(10, "t", strings.Repeat("x", 40<<10))) // a call holds one of them
+			slow := streamsClient{c.stranger().as("admin", "changeit")}
+			subscriptions := []*readCall{
+				slow.read(`stream{name{name:"a"} start{}} subscribe{}`),
+				slow.read(`all{start{}} subscribe{} filter{streams{prefixes:"a"} max:9999 multiplier:1}`),
+			}
+			synctest.Wait()
+			c.write("$$a", proposed(1, "$metadata", `{"$tb":8}`))
+			_, err := c.overTCP().Scavenge(t.Context())
+			require.NoError(t, err)
+			c.fill("a", 1)
+			for _, s := range subscriptions {
+				s.expect("confirmation 0@a 8@a 9@a 10@a caught_up")
+			}
+		})
+	}
+}

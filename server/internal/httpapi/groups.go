@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
 // groupStatus returns the status for a result.
@@ -63,15 +64,29 @@ func (a *api) groupRoutes() []route {
 	if a.since(core.Generation20) {
 		change = append(change, allowed(operators, of(http.MethodPost, "/subscriptions/restart", (*call).restartGroups, nil))...)
 	}
-	return slices.Concat(
+	routes := slices.Concat(
 		allowed(consume, a.messageRoutes(group)...),
 		allowed(signedIn,
 			of(http.MethodGet, "/subscriptions", (*call).listGroups, nil),
 			of(http.MethodGet, "/subscriptions/{stream}", (*call).listGroups, nil),
 			of(http.MethodGet, group+"/info", (*call).groupInfo, nil),
 		),
-		change, a.parkedRoutes(),
+		change,
 	)
+	for i := range routes {
+		routes[i].serve = withGroups(routes[i].serve)
+	}
+	return append(routes, a.parkedRoutes()...)
+}
+
+// withGroups refuses requests while a new leader has not loaded its groups.
+func withGroups(serve func(*call) response) func(*call) response {
+	return func(c *call) response {
+		if c.host.State() == quorum.Master && !c.groups.Running() {
+			return response{status: http.StatusServiceUnavailable}
+		}
+		return serve(c)
+	}
 }
 
 // changeGroup calls change, waits for the result and replies with it.
@@ -85,7 +100,7 @@ func (c *call) changeGroup(success int, t messageType, change func(done groupser
 	var o outcome
 	select {
 	case o = <-known:
-	case <-c.node.WriterEnded():
+	case <-c.node.RepliesEnded():
 		return response{status: http.StatusServiceUnavailable}
 	}
 	return c.json(c.groupStatus(o.result, success), struct {

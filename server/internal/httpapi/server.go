@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -29,6 +30,7 @@ type Server struct {
 	running  sync.WaitGroup // the goroutines of the listener, the connections and the requests
 
 	connections connections
+	overHTTP2   atomic.Int64 // the requests in progress, without those of gRPC
 
 	mu     sync.Mutex
 	closed bool
@@ -144,9 +146,14 @@ func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer h.running.Done()
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 		h.grpc.ServeHTTP(w, r)
-	} else {
-		h.plain.ServeHTTP(w, r)
+		return
 	}
+	defer h.overHTTP2.Add(-1)
+	if h.overHTTP2.Add(1) > maxConnections { // as many as HTTP/1.1 can have
+		http.Error(w, "the server has as many requests over HTTP/2 as it allows (1,000): try again later", http.StatusServiceUnavailable)
+		return
+	}
+	h.plain.ServeHTTP(w, r)
 }
 
 // Addr returns the address that the HTTP side listens on.

@@ -249,7 +249,7 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 
 // write writes events and returns the reply.
 func (c *call) write(m *messages.Append) response {
-	if !core.ValidWrite(m) {
+	if !c.dialect.ValidWrite(m) {
 		return response{status: http.StatusInternalServerError}
 	}
 	if !c.node.Access.Allowed(c.user, m.Stream, access.Write) {

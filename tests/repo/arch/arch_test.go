@@ -106,7 +106,7 @@ var table = []row{
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
 		},
-		tests: []string{".", "server/internal/access", "server/internal/groups"}, // the client connects to Server.AdminURL
+		tests: []string{".", "server/internal/access", "server/internal/groups", "internal/rpc", "internal/rpc/rpcpb"}, // the client connects to Server.AdminURL
 	},
 	{
 		pkg: "server/internal/tcp", imports: []string{
@@ -116,7 +116,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/grpcapi", imports: []string{
-			"messages", "messages/pb", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
+			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
 			"server/internal/store", "server/internal/dotnet", "server/internal/held", "internal/wire",
 		},
