@@ -99,7 +99,7 @@ func TestOpenCallsDoNotKeepTheMemoryOfOldRequests(t *testing.T) {
 		},
 	} {
 		with261(t, func(t *testing.T, n *node) {
-			n.stalledCall(t, path, requests...)
+			n.stalledCall(t, path, requests...) //nolint:bodyclose // the end of the test closes it
 			require.True(t, n.hasAllMemory(), path)
 		})
 	}
@@ -112,7 +112,7 @@ func TestIdleRequestsEndWhenMemoryIsShort(t *testing.T) {
 	}}}, 0)
 	for _, sent := range []int{len(event) / 2, len(event)} {
 		with261(t, func(t *testing.T, n *node) {
-			ended := n.stalledCall(t, grpcStreams+"Append", options, event[:sent])
+			ended := n.stalledCall(t, grpcStreams+"Append", options, event[:sent]) //nolint:bodyclose // the end of the test closes it
 			require.False(t, n.hasAllMemory(), "the client is not idle yet")
 			time.Sleep(held.IdleAfter)
 			require.True(t, n.hasAllMemory())
