@@ -106,7 +106,7 @@ var table = []row{
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
 		},
-		tests: []string{".", "server/internal/access", "server/internal/groups"}, // the client connects to Server.AdminURL
+		tests: []string{".", "server/internal/access", "server/internal/groups", "internal/rpc", "internal/rpc/rpcpb"}, // the client connects to Server.AdminURL
 	},
 	{
 		pkg: "server/internal/tcp", imports: []string{
@@ -116,7 +116,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/grpcapi", imports: []string{
-			"messages", "messages/pb", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
+			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
 			"server/internal/store", "server/internal/dotnet", "server/internal/held", "internal/wire",
 		},
@@ -187,10 +187,11 @@ var table = []row{
 	{pkg: "atomicstore/atomicgrpc/atomicpb"},
 	{pkg: "atomicstore/atomicgrpc", imports: []string{".", "typed", "atomicstore", "atomicstore/atomicgrpc/atomicpb"}, tests: []string{"server"}},
 	{pkg: "chief/chiefpb"},
+	{pkg: "chief/internal/subscribepb", imports: []string{"chief/chiefpb"}},
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
-		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/unary", "internal/engine"},
+		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine"},
 		tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages", "atomicstore", "eventsrc", "typed"},
 	},
 	{
@@ -202,8 +203,10 @@ var table = []row{
 		tests: []string{"chief/chieftyped", "chief/internal/cospb", "chief/examples/..."},
 	},
 	{
-		pkg: "chief/readside", imports: []string{".", "listener", "internal/bookkeeping", "chief", "chief/chiefpb", "chief/internal/unary"},
-		tests: []string{"chief/internal/cospb", "eventstoretest"},
+		pkg: "chief/readside", imports: []string{
+			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "chief", "chief/chiefpb", "chief/internal/unary",
+		},
+		tests: []string{"chief/internal/cospb", "eventstoretest", "server"},
 	},
 	{pkg: "chief/deploy"},
 	{pkg: "chief/cmd/chief", imports: []string{"..."}},
