@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -229,9 +230,12 @@ func (e *ServerError) Error() string {
 	return fmt.Sprintf("the server refused %s: %s", e.Command, strings.TrimSpace(e.Message))
 }
 
-// Is makes errors.Is(err, transport.ErrBadRequest) true for the reply BadRequest. The packages of this module use it.
+// Is makes the error match ErrTooLarge if a server has refused the size of an append over gRPC, and
+// errors.ErrUnsupported if the request is not possible over gRPC.
 func (e *ServerError) Is(target error) bool {
-	return target == transport.ErrBadRequest && e.Command == messages.BadRequest
+	return target == transport.ErrBadRequest && e.Command == messages.BadRequest || // for the packages of this module
+		target == ErrTooLarge && strings.HasPrefix(e.Message, bridge.TooLarge) ||
+		target == errors.ErrUnsupported && strings.HasPrefix(e.Message, bridge.Unsupported)
 }
 
 // MaybeApplied reports whether a write that failed with err may have been stored. That is so when the client sent the
@@ -286,6 +290,9 @@ func resultError(r messages.OperationResult, message string) error {
 	case messages.AccessDenied:
 		return ErrAccessDenied
 	case messages.InvalidTransaction:
+		if what, ok := strings.CutPrefix(message, bridge.Unsupported); ok {
+			return fmt.Errorf("%w: %w over gRPC: %s", ErrInvalidTransaction, errors.ErrUnsupported, what)
+		}
 		return fmt.Errorf("%w: %s", ErrInvalidTransaction, message)
 	}
 	if err := transport.ResultTimeout(r); err != nil {

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -26,13 +27,16 @@ func (r *pageReader) readAllPage(ctx context.Context, count int) error {
 	switch {
 	case !backward && isPosition && r.next.Exclusive():
 		r.keep = func(p Position) bool { return p.Compare(at) > 0 }
+		if r.c.transport.GRPC { // otherwise the last page would never be empty
+			return r.fetchAll(ctx, Position(bridge.Position(at).Marker()), count, false)
+		}
 		return r.fetchAll(ctx, at, min(count+1, MaxPageSize), false)
 	case backward && isPosition && !r.next.Exclusive():
 		r.keep = func(p Position) bool { return p == at }
 		err := r.fetchAll(ctx, at, 1, false)
 		r.next, r.end = AfterPosition(at), false
 		return err
-	case backward && isPosition && !r.next.raw && at.Prepare != at.Commit:
+	case backward && isPosition && !r.next.raw && at.Prepare != at.Commit && !r.c.transport.GRPC: // the bridge does it itself
 		after, err := r.afterTransaction(ctx, at)
 		if err != nil {
 			return err
@@ -160,8 +164,12 @@ func (r *pageReader) openAllPage(from Position, backward bool) error {
 	}
 	next := Position{Commit: page.NextCommit, Prepare: page.NextPrepare}
 	r.next, r.end = AtPosition(next), page.EndOfStream || !page.Filtered && page.Count == 0
-	if backward {
-		r.next.after, r.next.raw = true, true
+	// Over gRPC, the next page begins after the last event. The checkpoint says so in the form that is also valid over TCP.
+	switch event, isMarker := bridge.Position(next).Marked(); {
+	case backward:
+		r.next.after, r.next.raw = true, !r.c.transport.GRPC
+	case isMarker && r.c.transport.GRPC:
+		r.next = AfterPosition(Position(event))
 	}
 	moves := next.Compare(from)
 	if !r.end && (!backward && moves <= 0 || backward && from.Commit >= 0 && moves >= 0) {

@@ -3,7 +3,6 @@ package conn
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -105,43 +105,13 @@ func tlsConfig(cfg Config) *tls.Config {
 // tlsError adds the likely cause and what to do. It adds ErrRefused when dialling again is useless.
 func tlsError(err error, host string) error {
 	var record tls.RecordHeaderError
-	var cert *tls.CertificateVerificationError
-	switch {
-	case errors.As(err, &record):
+	if errors.As(err, &record) {
 		return &explainedError{"the server does not use TLS on this port", []error{ErrRefused, err}}
-	case errors.As(err, &cert):
-		names := ""
-		if len(cert.UnverifiedCertificates) > 0 {
-			names = fmt.Sprintf(" (the certificate is for %v)", certificateNames(cert.UnverifiedCertificates[0]))
-		}
-		text := fmt.Sprintf("the server's certificate is not accepted for %s%s: %s", host, names, certificateCause(err))
+	}
+	if text := secure.ExplainCertificate(err, host); text != "" {
 		return &explainedError{text, []error{ErrRefused, err}}
 	}
 	return fmt.Errorf("TLS handshake (does the server speak TLS on this port?): %w", err)
-}
-
-// certificateCause returns why a certificate is not accepted and, for the usual causes, what to do about it.
-func certificateCause(err error) string {
-	var authority x509.UnknownAuthorityError
-	var name x509.HostnameError
-	var invalid x509.CertificateInvalidError
-	switch {
-	case errors.As(err, &authority):
-		return "signed by an unknown authority; set tlsCA or RootCAs"
-	case errors.As(err, &name):
-		return "connect by one of its names, or set tlsServerName or ServerName"
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "expired or not valid yet; check the clock"
-	}
-	return err.Error()
-}
-
-func certificateNames(c *x509.Certificate) []string {
-	names := c.DNSNames
-	for _, ip := range c.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
 }
 
 // lengthOfHTTP is the length in a frame that begins with "HTTP".

@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -88,4 +89,38 @@ func escape(text string, percent bool) string {
 		}
 	}
 	return b.String()
+}
+
+// ReadStatus returns the status in the headers or the trailers of a reply, or nil if they have none.
+func ReadStatus(h http.Header) *Status {
+	code, err := strconv.ParseInt(h.Get("Grpc-Status"), 10, 32)
+	if err != nil {
+		return nil
+	}
+	s := &Status{Code: Code(code), Message: h.Get("Grpc-Message")}
+	if s.Code == OK {
+		return s
+	}
+	if text, err := url.PathUnescape(s.Message); err == nil {
+		s.Message = text
+	}
+	for name := range h {
+		s.Trailers = append(s.Trailers, strings.ToLower(name), h.Get(name))
+	}
+	var whole rpcpb.Status
+	encoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(h.Get("Grpc-Status-Details-Bin"), "="))
+	if err == nil && proto.Unmarshal(encoded, &whole) == nil {
+		s.Details = whole.GetDetails()
+	}
+	return s
+}
+
+// Trailer returns the value of the trailer with a name in lower case, or "".
+func (s *Status) Trailer(name string) string {
+	for i := 0; i+1 < len(s.Trailers); i += 2 {
+		if s.Trailers[i] == name {
+			return s.Trailers[i+1]
+		}
+	}
+	return ""
 }

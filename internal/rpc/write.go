@@ -39,13 +39,7 @@ func (o *WriteOptions) decode(b []byte) error {
 	for f.Next() {
 		switch f.Key {
 		case 1<<3 | wire.Text:
-			name := wire.Fields{Rest: f.Bytes}
-			for name.Next() {
-				if name.Key == 3<<3|wire.Text {
-					o.Stream = name.Bytes
-				}
-			}
-			f.Err = name.Err
+			o.Stream, f.Err = decodeStream(f.Bytes)
 		case 2<<3 | wire.Varint:
 			o.Expect, o.Number = ExpectNumber, int64(f.Number)
 		case 3<<3 | wire.Text, 4<<3 | wire.Text, 5<<3 | wire.Text:
@@ -99,16 +93,7 @@ func (e *ProposedEvent) decode(b []byte, names *messages.Names) error {
 }
 
 func (e *ProposedEvent) decodeEntry(b []byte, names *messages.Names) error {
-	var key, value []byte
-	f := wire.Fields{Rest: b}
-	for f.Next() {
-		switch f.Key {
-		case 1<<3 | wire.Text:
-			key = f.Bytes
-		case 2<<3 | wire.Text:
-			value = f.Bytes
-		}
-	}
+	key, value, err := decodeEntry(b)
 	switch string(key) {
 	case keyType:
 		e.HasType, e.Type = true, names.String(value)
@@ -117,7 +102,7 @@ func (e *ProposedEvent) decodeEntry(b []byte, names *messages.Names) error {
 			e.ContentType = 1
 		}
 	}
-	return f.Err
+	return err
 }
 
 // WriteRequest is the message rpcpb.WriteRequest.

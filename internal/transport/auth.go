@@ -151,7 +151,7 @@ const (
 //	another error        when the connection or ctx has ended, or Config.Supply has panicked
 func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 	block := t.Credentials()
-	if block == nil {
+	if block == nil && t.Token == nil {
 		return nil
 	}
 	ping := messages.Raw(messages.Ping, nil)

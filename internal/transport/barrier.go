@@ -20,12 +20,13 @@ func (Probe) Command() messages.Command { return messages.Ping }
 func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 
 // stayBehindAppends waits until a call that is not an append cannot overtake earlier appends. A change waits for their
-// results, because servers can reorder requests. A Ping only has to be sent after them.
+// results, because servers can reorder requests. A Ping only has to be sent after them, except over gRPC, where calls
+// have no order.
 func (c *Call) stayBehindAppends(ctx context.Context) error {
 	switch c.request.Command() {
 	case messages.Ping:
 		if _, probe := c.request.(Probe); !probe {
-			return c.t.streams.waitFor(ctx, "", true)
+			return c.t.streams.waitFor(ctx, "", !c.t.GRPC)
 		}
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))

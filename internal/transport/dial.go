@@ -141,6 +141,9 @@ func (t *Transport) dialAddr(
 		HeartbeatTimeout:  t.HeartbeatTimeout,
 		Logger:            t.Logger,
 	}
+	if t.GRPC {
+		cfg.Dial, cfg.TLS = t.bridgeDialer(dial, cfg.TLS), nil
+	}
 	if report := t.Observer.Heartbeat; report != nil {
 		cfg.OnHeartbeat = func(roundTrip time.Duration) { report(addr, roundTrip) }
 	}

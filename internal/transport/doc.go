@@ -6,6 +6,7 @@
 //	transport.go     Transport: connect, close, state
 //	supervisor.go    the goroutine that replaces the connection when it is lost
 //	dial.go          finding the address of a node, and dialling it
+//	grpc.go          reaching a node over gRPC
 //	auth.go          credentials, and waiting for a server that has not loaded its users yet
 //	logins.go        logins and passwords that newer servers cannot read
 //	failover.go      moving to another node when the current one does not lead

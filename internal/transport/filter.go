@@ -49,6 +49,9 @@ func (t *Transport) KnowsFilters(ctx context.Context) (bool, error) {
 }
 
 func (t *Transport) knowsFilters(ctx context.Context, c *conn.Conn) (bool, error) {
+	if t.GRPC {
+		return true, nil
+	}
 	if t.unfiltered.Load() == c {
 		return false, nil
 	}

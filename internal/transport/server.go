@@ -3,9 +3,10 @@ package transport
 import "github.com/goeventstore/eventstore/internal/appendqueue"
 
 // describeServer returns how appends may be sent. A cluster before 23.10 can cut a request when its leader fails. So
-// there are no batches with a cluster, unless its gossip says that it is newer, or Config.Batches asks for them.
+// there are no batches with a cluster, unless Config.Batches asks for them, or it is known to be newer. Gossip says
+// that, and so does a node over gRPC.
 func (t *Transport) describeServer() appendqueue.Server {
-	s := appendqueue.Server{Batches: t.members == nil && !t.hasCluster.Load()}
+	s := appendqueue.Server{Batches: t.members == nil && !t.hasCluster.Load() || t.GRPC && !t.mayCut.Load()}
 	if nodes, ok := t.Resolver.(interface{ WriteGuarantees() (whole, ordered bool) }); ok { // a *cluster.Gossip
 		s.Batches, s.KeepsOrder = nodes.WriteGuarantees()
 	}

@@ -46,6 +46,7 @@ type Transport struct {
 	reconnects  atomic.Int64
 	connection  atomic.Int64 // see Session.Connection
 	hasCluster  atomic.Bool  // a reply has shown that the node belongs to a cluster
+	mayCut      atomic.Bool  // a gRPC node was older than 23.10; see describeServer
 	batches     atomic.Bool  // a copy of streams.server.Batches, which can be read without the lock
 	draining    atomic.Bool  // Shutdown was called
 
@@ -172,8 +173,8 @@ func (t *Transport) connect(ctx context.Context) (*conn.Conn, error) {
 		if !final && Sleep(ctx, waits) == nil {
 			continue
 		}
-		failed := &connectError{addr: t.Addr, failures: failures, tcpHint: true}
-		if nodes, ok := t.Resolver.(interface{ TCPNeedsOption() bool }); ok { // a *cluster.Gossip
+		failed := &connectError{addr: t.Addr, failures: failures, tcpHint: !t.GRPC}
+		if nodes, ok := t.Resolver.(interface{ TCPNeedsOption() bool }); ok && !t.GRPC { // a *cluster.Gossip
 			failed.tcpHint = nodes.TCPNeedsOption()
 		}
 		if ctx.Err() != nil && !errors.Is(failed, ctx.Err()) {

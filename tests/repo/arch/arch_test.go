@@ -48,12 +48,16 @@ var table = []row{
 	{pkg: "internal/rpc", imports: []string{"messages", "internal/wire", "internal/rpc/rpcpb"}},
 	{pkg: "cluster", imports: []string{"internal/gossipdoc"}},
 	// connection
-	{pkg: "conn", imports: []string{"messages"}},
+	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
+	{
+		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause"},
+		tests: []string{".", "subscription", "persistent"},
+	},
 	// client
-	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/pause", "internal/appendqueue"}},
+	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
-		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
+		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{".", "messages"}},

@@ -1,0 +1,196 @@
+package bridge
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Config has the node and the settings of a bridge. Every field without the word "optional" must be set.
+type Config struct {
+	Addr string // host:port for HTTP
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	TLS  *tls.Config // optional: nil connects without TLS
+
+	// Token is optional. It returns the token for a request without credentials. The bridge calls it for each gRPC call,
+	// from several goroutines.
+	Token func(ctx context.Context) (string, error)
+
+	Timeout      time.Duration // for a request, and for connecting
+	PingInterval time.Duration // the bridge pings a connection that has been silent for this time
+	PingTimeout  time.Duration // for the reply to a ping
+
+	// MaxCalls is optional. The bridge reads no frames while it serves so many requests. Each may hold a page. Appends and
+	// subscriptions do not count.
+	MaxCalls int
+	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
+	CallBuffer int
+}
+
+// Bridge serves one client. After Dial, the caller must call Serve once.
+type Bridge struct {
+	cfg  Config
+	node *node
+	nc   net.Conn
+
+	ctx        context.Context //nolint:containedctx // the life of the bridge; its cause says why it has ended
+	fail       context.CancelCauseFunc
+	goroutines sync.WaitGroup
+
+	turn  chan struct{} // has a value while a goroutine writes to nc. Unlike a mutex, it is fair and works in virtual time
+	slots chan struct{} // has a value for each request that counts in Config.MaxCalls; nil without a limit
+
+	login atomic.Pointer[string] // the authorization for frames without credentials, set by Authenticate
+	name  atomic.Pointer[string] // of the client, set by IdentifyClient
+
+	loop readLoop
+
+	mu            sync.Mutex // guards subscriptions
+	subscriptions map[messages.ID]*subscription
+}
+
+// readLoop has the fields that only the read loop uses.
+type readLoop struct {
+	names       messages.Names
+	append      messages.Append
+	ack         messages.PersistentAck
+	batches     map[sender]*batchCall
+	unannounced *queue // has new requests, and has not been told yet
+
+	credentials, authorization string // of the last frame that had some
+}
+
+// Dial connects to the node and asks for its version. If dialling again is useless, the error matches conn.ErrRefused.
+// The bridge keeps the values of ctx, and does not end with it.
+func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
+	b := &Bridge{cfg: cfg, turn: make(chan struct{}, 1), subscriptions: make(map[messages.ID]*subscription)}
+	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
+	b.loop.batches = make(map[sender]*batchCall)
+	if cfg.MaxCalls > 0 {
+		b.slots = make(chan struct{}, cfg.MaxCalls)
+	}
+	b.node = newNode(b.ctx, &b.cfg) //nolint:contextcheck // later connections outlive ctx
+	if err := b.connect(ctx); err != nil {
+		b.fail(err)
+		b.node.close()
+		return nil, err
+	}
+	return b, nil
+}
+
+// Since reports whether the node has this version or a later one.
+func (b *Bridge) Since(major, minor, patch int) bool {
+	return b.node.version.since(major, minor, patch)
+}
+
+// readBuffer is the size of the buffer for frames. Only a larger frame makes it grow.
+const readBuffer = 64 << 10
+
+// Serve serves the frames of nc until nc or a connection to the node ends. It then closes both, waits for its
+// goroutines, and returns the first cause. That is io.EOF if the client has closed nc between two frames.
+func (b *Bridge) Serve(nc net.Conn) error {
+	b.nc = nc
+	b.goroutines.Go(func() {
+		<-b.ctx.Done()
+		_ = nc.Close()
+		b.node.close()
+	})
+	b.goroutines.Go(b.watch)
+	b.fail(b.readFrames())
+	b.goroutines.Wait()
+	return context.Cause(b.ctx)
+}
+
+func (b *Bridge) readFrames() error {
+	frames := messages.NewReader(b.nc, readBuffer)
+	var f messages.Frame
+	for b.ctx.Err() == nil {
+		if !frames.Ready() {
+			b.announce(nil)
+		}
+		if err := frames.ReadTo(&f); err != nil {
+			return err
+		}
+		b.dispatch(&f)
+	}
+	return nil
+}
+
+// announce tells the queue that got the last requests about them, unless that is next. So frames that arrive together
+// also leave together.
+func (b *Bridge) announce(next *queue) {
+	if q := b.loop.unannounced; q != nil && q != next {
+		q.announce()
+	}
+	b.loop.unannounced = next
+}
+
+// send writes frames to the client. It waits while the client does not read.
+func (b *Bridge) send(frames []byte) {
+	if len(frames) == 0 {
+		return
+	}
+	b.turn <- struct{}{} // the end of the bridge closes nc, so no writer keeps its turn
+	_, err := b.nc.Write(frames)
+	<-b.turn
+	if err != nil {
+		b.fail(err)
+	}
+}
+
+// reply sends one message to the client.
+func (b *Bridge) reply(id messages.ID, m messages.Request) {
+	frame, err := messages.AppendFrame(nil, id, nil, m)
+	if err != nil {
+		b.fail(err)
+	}
+	b.send(frame)
+}
+
+// Pipe returns the two ends of a connection in memory. When the bridge ends, reads and writes of the client return the
+// cause. Closing the end of the client ends the bridge.
+func (b *Bridge) Pipe() (client, served net.Conn) {
+	client, served = net.Pipe()
+	return pipeEnd{client, b}, served
+}
+
+type pipeEnd struct {
+	net.Conn
+	b *Bridge
+}
+
+func (p pipeEnd) Read(b []byte) (int, error) {
+	n, err := p.Conn.Read(b)
+	return n, p.explain(err)
+}
+
+func (p pipeEnd) Write(b []byte) (int, error) {
+	n, err := p.Conn.Write(b)
+	return n, p.explain(err)
+}
+
+// Close also ends a read loop that waits for the node, and would not notice the end of the pipe.
+func (p pipeEnd) Close() error {
+	p.b.fail(net.ErrClosed)
+	return p.Conn.Close()
+}
+
+// SetReadDeadline succeeds after the end of the bridge, so that the client goes on to read the cause.
+func (p pipeEnd) SetReadDeadline(t time.Time) error {
+	_ = p.Conn.SetReadDeadline(t)
+	return nil
+}
+
+func (p pipeEnd) explain(err error) error {
+	if err != nil && p.b.ctx.Err() != nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrClosedPipe)) {
+		return context.Cause(p.b.ctx)
+	}
+	return err
+}

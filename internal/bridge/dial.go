@@ -1,0 +1,299 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/secure"
+)
+
+// node has the connections to the node. A connection carries 100 calls, and net/http opens another one for more.
+type node struct {
+	cfg       *Config
+	url       string
+	transport *http.Transport
+	version   version
+	addr      string // for further connections
+
+	mu      sync.Mutex // guards the fields below
+	first   net.Conn   // the connection that connect has made, until net/http takes it
+	sockets map[*socket]struct{}
+	closed  bool
+}
+
+// newNode returns a node without connections. ctx ends the dials of net/http.
+func newNode(ctx context.Context, cfg *Config) *node {
+	n := &node{cfg: cfg, addr: cfg.Addr, sockets: make(map[*socket]struct{})}
+	n.transport = &http.Transport{
+		Protocols:          new(http.Protocols),
+		DisableCompression: true,
+		MaxConnsPerHost:    1, // it limits the dials at a time; without it, each call that finds no room dials
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout: cfg.PingInterval, PingTimeout: cfg.PingTimeout, WriteByteTimeout: max(cfg.Timeout, cfg.PingTimeout),
+			MaxReceiveBufferPerStream: cfg.CallBuffer,
+		},
+	}
+	dial := func(context.Context, string, string) (net.Conn, error) { return n.nextConnection(ctx) }
+	if cfg.TLS != nil {
+		n.url, n.transport.DialTLSContext = "https://"+escapeZone(cfg.Addr), dial
+		n.transport.Protocols.SetHTTP2(true)
+	} else {
+		n.url, n.transport.DialContext = "http://"+escapeZone(cfg.Addr), dial
+		n.transport.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return n
+}
+
+// escapeZone returns an address as a URL has it. An IPv6 address may have a zone after %.
+func escapeZone(addr string) string { return strings.ReplaceAll(addr, "%", "%25") }
+
+func (n *node) nextConnection(ctx context.Context) (net.Conn, error) {
+	n.mu.Lock()
+	nc := n.first
+	n.first = nil
+	n.mu.Unlock()
+	if nc != nil {
+		return nc, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timeout)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return n.secure(ctx, s)
+}
+
+func (n *node) dial(ctx context.Context) (*socket, error) {
+	nc, err := n.cfg.Dial(ctx, "tcp", n.addr)
+	if err != nil {
+		return nil, err
+	}
+	s := &socket{Conn: nc, node: n}
+	n.mu.Lock()
+	closed := n.closed
+	if !closed {
+		n.sockets[s] = struct{}{}
+	}
+	n.mu.Unlock()
+	if closed {
+		_ = nc.Close()
+		return nil, net.ErrClosed
+	}
+	return s, nil
+}
+
+// secure makes the TLS handshake, if the node has TLS.
+func (n *node) secure(ctx context.Context, s *socket) (net.Conn, error) {
+	if n.cfg.TLS == nil {
+		return s, nil
+	}
+	cfg := secure.AtLeast12(n.cfg.TLS)
+	cfg.NextProtos = []string{"h2", "http/1.1"} // with the second one, a server without HTTP/2 completes the handshake
+	if cfg.ServerName == "" {
+		cfg.ServerName, _, _ = net.SplitHostPort(n.cfg.Addr)
+	}
+	tc := tls.Client(s, cfg)
+	err := tc.HandshakeContext(ctx)
+	var record tls.RecordHeaderError
+	switch text := secure.ExplainCertificate(err, cfg.ServerName); {
+	case text != "":
+		err = &refusedError{text, err}
+	case errors.As(err, &record):
+		err = &refusedError{"the server does not use TLS on this port; add tls=false to the connection string", err}
+	case err != nil:
+		err = fmt.Errorf("TLS handshake (does the server speak TLS on this port?): %w", err)
+	case tc.ConnectionState().NegotiatedProtocol != "h2":
+		err = &refusedError{text: textNoHTTP2}
+	default:
+		return tc, nil
+	}
+	_ = s.Close()
+	return nil, err
+}
+
+// close closes all connections at once. net/http would keep those that have calls.
+func (n *node) close() {
+	n.mu.Lock()
+	sockets := n.sockets
+	n.closed, n.sockets = true, nil
+	n.mu.Unlock()
+	for s := range sockets {
+		_ = s.Conn.Close()
+	}
+	n.transport.CloseIdleConnections()
+}
+
+// socket is a connection to the node, below TLS.
+type socket struct {
+	net.Conn
+	node     *node
+	greeting atomic.Pointer[[]byte] // the first bytes that the node has sent
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.Conn.Read(b)
+	if n > 0 && s.greeting.Load() == nil {
+		greeting := slices.Clone(b[:min(n, 16)])
+		s.greeting.Store(&greeting)
+	}
+	return n, err
+}
+
+func (s *socket) Close() error {
+	s.node.mu.Lock()
+	delete(s.node.sockets, s)
+	s.node.mu.Unlock()
+	return s.Conn.Close()
+}
+
+// connect makes the first connection, and asks for the version of the node.
+func (b *Bridge) connect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
+	defer cancel()
+	n := b.node
+	s, err := n.dial(ctx)
+	if err != nil {
+		return err
+	}
+	n.addr = sameNode(n.addr, s.RemoteAddr())
+	if n.first, err = n.secure(ctx, s); err != nil {
+		return n.explain(ctx, s, err)
+	}
+	var features rpcpb.Features
+	err = b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
+	n.version = parseVersion(features.GetVersion())
+	switch kind, status := kindOf(err); {
+	case err == nil && n.version.since(22, 10, 0):
+		return nil
+	case err == nil:
+		return &refusedError{text: fmt.Sprintf("the server has the version %.40q, and gRPC needs 22.10 or later; %s", features.GetVersion(), textUseTCP)}
+	case status != nil && status.Code == rpc.Unimplemented:
+		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
+	case kind != noStatus:
+		return fmt.Errorf("ask for the version of the server: %w", err)
+	case b.ctx.Err() == nil:
+		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
+	}
+	if err = context.Cause(b.ctx); errors.Is(err, errNotGRPC) {
+		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
+	}
+	return n.explain(ctx, s, err)
+}
+
+// sameNode returns the address for further connections. A name may stand for all nodes of a cluster, so this is the IP
+// address of the first connection. If that has another port, it leads to a proxy, which needs the name.
+func sameNode(addr string, remote net.Addr) string {
+	_, port, _ := net.SplitHostPort(addr)
+	if tcp, ok := remote.(*net.TCPAddr); ok && strconv.Itoa(tcp.Port) == port && len(tcp.IP) > 0 && !tcp.IP.IsUnspecified() {
+		return tcp.String()
+	}
+	return addr
+}
+
+const (
+	textUseTCP  = "connect to its TCP port with tcp://"
+	textNoHTTP2 = "this port does not speak gRPC, because it has no HTTP/2; servers before 20.6 have only TCP, usually on port 1113"
+)
+
+// explain finds out what the port speaks, after the first connection has failed with err. It sends no credentials.
+func (n *node) explain(ctx context.Context, s *socket, err error) error {
+	var greeting []byte
+	if g := s.greeting.Load(); g != nil {
+		greeting = *g
+	}
+	const settings = 4 // the type of the first frame of HTTP/2
+	plain := n.cfg.TLS == nil
+	switch {
+	case ctx.Err() != nil, errors.As(err, new(*tls.CertificateVerificationError)):
+	case plain && len(greeting) > 0 && greeting[0] == 0 && (len(greeting) < 4 || greeting[3] == settings):
+	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && !n.speaksTLS(ctx):
+		return &refusedError{textNoHTTP2, err}
+	case n.speaksTCP(ctx, nil) || !plain && n.speaksTCP(ctx, n.cfg.TLS):
+		return &refusedError{"this port speaks the TCP protocol and not gRPC; use tcp://, or the HTTP port, which is usually 2113", err}
+	case plain && n.speaksTLS(ctx):
+		return &refusedError{"the server uses TLS on this port; remove tls=false from the connection string", err}
+	case plain && len(greeting) > 0:
+		return &refusedError{fmt.Sprintf("this port does not speak gRPC: its reply begins with %q", greeting), err}
+	}
+	return err
+}
+
+// probeTime is how long explain waits for the reply in another protocol.
+const probeTime = time.Second
+
+func (n *node) speaksTCP(ctx context.Context, cfg *tls.Config) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	c, err := conn.Dial(ctx, conn.Config{
+		Addr: n.cfg.Addr, Dial: n.cfg.Dial, TLS: cfg, Timeout: probeTime, HeartbeatInterval: probeTime, HeartbeatTimeout: probeTime,
+	})
+	if err == nil {
+		c.Close()
+	}
+	return err == nil
+}
+
+func (n *node) speaksTLS(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = s.Close() }()
+	return tls.Client(s, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil // #nosec G402 -- nothing is sent over it
+}
+
+// refusedError says that dialling the address again is useless.
+type refusedError struct {
+	text  string
+	cause error // may be nil
+}
+
+func (e *refusedError) Error() string { return e.text }
+
+func (e *refusedError) Is(target error) bool { return target == conn.ErrRefused }
+
+func (e *refusedError) Unwrap() error { return e.cause }
+
+// watch keeps a call open, so that the bridge notices the loss of the node while the client is idle. The heartbeats of
+// the client do not reach the node.
+func (b *Bridge) watch() {
+	c, err := b.openTwoWay(b.ctx, sender{anonymous: true}, methodBatch, newQueue())
+	if err == nil {
+		defer c.close()
+		c.useIdleBuffer()
+		_, err = c.next()
+	}
+	if kind, _ := kindOf(err); kind != unauthenticated && kind != denied { // else only the calls of the client notice a loss
+		b.fail(fmt.Errorf("the server ended an idle call: %v", err)) //nolint:errorlint // io.EOF would stand for the client
+	}
+}
+
+// version has the first three numbers of the version of a server.
+type version [3]int
+
+// parseVersion reads a text such as 24.10.4-prerelease. Missing numbers are 0.
+func parseVersion(text string) (v version) {
+	_, _ = fmt.Sscanf(text, "%d.%d.%d", &v[0], &v[1], &v[2])
+	return v
+}
+
+func (v version) since(major, minor, patch int) bool {
+	return slices.Compare(v[:], []int{major, minor, patch}) >= 0
+}

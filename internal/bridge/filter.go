@@ -1,0 +1,125 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+const (
+	// serverPage is how many events a server reads at a time.
+	serverPage = 32
+	// searchWindow is after how many events a search gets a checkpoint.
+	searchWindow = 1024
+)
+
+// filterOf returns the gRPC form of a filter. A subscription gets a checkpoint after each window of events.
+func (b *Bridge) filterOf(m *pb.Filter, window int32) *rpcpb.Filter {
+	e := &rpcpb.Filter_Expression{Prefixes: m.GetData()}
+	switch {
+	case m.GetType() == pb.Filter_Regex && len(m.GetData()) > 0 && m.GetData()[0] != "":
+		e = &rpcpb.Filter_Expression{Regexp: m.GetData()[0]}
+	case len(m.GetData()) == 0 || slices.Contains(m.GetData(), ""): // over TCP it picks every event
+		e = &rpcpb.Filter_Expression{Regexp: "^"}
+	}
+	if !b.Since(23, 10, 2) { // these leave out transactions if the window is larger than their page
+		window = min(window, serverPage)
+	}
+	f := &rpcpb.Filter{Subject: &rpcpb.Filter_Streams{Streams: e}, Window: &rpcpb.Filter_Max{Max: uint32(max(window, 1))}, Multiplier: 1}
+	if m.GetContext() == pb.Filter_EventType {
+		f.Subject = &rpcpb.Filter_Types{Types: e}
+	}
+	return f
+}
+
+// isIndex reports whether the node serves a filter from an index. The events then have streams that it does not match.
+func (b *Bridge) isIndex(f *rpcpb.Filter) bool {
+	prefixes := f.GetStreams().GetPrefixes()
+	return len(prefixes) == 1 && strings.HasPrefix(prefixes[0], "$idx-") && b.Since(25, 1, 0)
+}
+
+// errNoSearch makes our client read all events and apply the filter itself.
+var errNoSearch = errors.New(Unsupported + "filtered reads forward on servers before 23.10; read without the filter")
+
+func (r *request) readFiltered(ctx context.Context) error {
+	var m pb.FilteredReadAllEvents
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	p := allPage{AllRead: messages.AllRead{
+		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
+		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
+	}}
+	switch {
+	case p.Backward:
+		p.filter = r.filterOf(m.GetFilter(), p.Count)
+		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p)
+	case !r.Since(23, 10, 0): // they have no caught_up
+		return errNoSearch
+	}
+	p.filter = r.filterOf(m.GetFilter(), searchWindow)
+	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p)
+}
+
+// afterEvent returns the options of a subscription to the events after one that exists. event is endOfAll if there is
+// no such event. A position without an event would make servers up to 23.10 leave out the next one.
+func afterEvent(event Position, resolve bool, filter *rpcpb.Filter) *readOptions {
+	o := inAll(event, false, resolve)
+	if event == endOfAll {
+		o.GetAll().From = &rpcpb.ReadRequest_All_Start{}
+	}
+	if filter != nil {
+		o.Selection = &rpcpb.ReadRequest_Options_Filter{Filter: filter}
+	}
+	return o
+}
+
+// searchForward fills a filtered page from a subscription. A filtered read reports no progress, so it would time out
+// again and again in a long part of the log without a match.
+func (r *request) searchForward(ctx context.Context, p *allPage) error {
+	last, err := r.eventBefore(ctx, endOfAll)
+	if p.end = last.before(p.from); err != nil || p.end {
+		return err
+	}
+	start := endOfAll
+	if p.from != (Position{}) {
+		if start, err = r.eventBefore(ctx, p.from.forServer()); err != nil {
+			return err
+		}
+	}
+	ended, err := r.read(ctx, afterEvent(start, p.ResolveLinks, p.filter), subscribing, func() bool {
+		switch r.got.Content {
+		case rpc.HasEvent:
+			return r.position().before(p.from) || r.add(p) && p.events < p.Count
+		case rpc.HasCheckpoint:
+			// Other checkpoints are in a transaction, and do not say whether the event there was examined.
+			if at := (Position{r.got.Commit, r.got.Prepare}); at.Prepare == 0 || at.Prepare == at.Commit {
+				p.moveTo(at.Marker())
+			}
+			return p.next == p.from || !r.isFull(p.slowAt)
+		case rpc.HasCaughtUp:
+			p.moveTo(last.Marker())
+			p.end = true
+			return false
+		default:
+			return true
+		}
+	})
+	if ended {
+		return errEndedEarly
+	}
+	return err
+}
+
+// moveTo says that all events before next were examined. A checkpoint may be before the last event that was sent.
+func (p *allPage) moveTo(next Position) {
+	if p.next.before(next) {
+		p.next = next
+	}
+}

@@ -1,0 +1,123 @@
+package bridge
+
+import (
+	"context"
+	"io"
+	"sync"
+	"time"
+)
+
+// maxQueued is the size from which a queue takes no further request until it has sent some.
+const maxQueued = 4 << 20
+
+// queue is the body of a two-way call. The read loop adds requests, and net/http reads them.
+//
+// It never returns io.EOF. A server that sees the end of the requests stores the remaining appends without replies.
+type queue struct {
+	more chan struct{} // has room for one value, which tells Read to look again
+
+	sending []byte // only for Read
+	sent    int    // bytes of sending
+
+	mu      sync.Mutex // guards the fields below
+	added   []byte
+	closed  bool
+	busy    bool          // some requests are not written to the connection yet
+	idleAt  time.Time     // when busy became false
+	changed chan struct{} // made by a goroutine that waits, and closed when Read has taken requests or is idle
+}
+
+func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
+
+// add lets encode append requests. The caller must call announce later.
+func (q *queue) add(encode func([]byte) []byte) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.closed {
+		q.added, q.busy = encode(q.added), true
+	}
+}
+
+func (q *queue) announce() {
+	select {
+	case q.more <- struct{}{}:
+	default:
+	}
+}
+
+// Read implements io.Reader.
+func (q *queue) Read(b []byte) (int, error) {
+	for q.sent == len(q.sending) {
+		q.mu.Lock()
+		q.sending, q.added, q.sent = q.added, emptied(q.sending, maxKept), 0
+		if len(q.sending) == 0 && q.busy { // net/http writes what it has read before it reads again
+			q.busy, q.idleAt = false, time.Now()
+		}
+		closed := q.closed
+		q.notify()
+		q.mu.Unlock()
+		if closed {
+			return 0, io.ErrClosedPipe
+		}
+		if len(q.sending) == 0 {
+			<-q.more
+		}
+	}
+	n := copy(b, q.sending[q.sent:])
+	q.sent += n
+	return n, nil
+}
+
+// Close drops the requests that wait, and makes net/http cancel the call.
+func (q *queue) Close() error {
+	q.mu.Lock()
+	q.closed, q.busy, q.added = true, false, nil
+	q.notify()
+	q.mu.Unlock()
+	q.announce()
+	return nil
+}
+
+// notify is called with mu held.
+func (q *queue) notify() {
+	if q.changed != nil {
+		close(q.changed)
+		q.changed = nil
+	}
+}
+
+// waitForRoom waits until the queue may take a request.
+func (q *queue) waitForRoom(ctx context.Context) error {
+	return q.waitUntil(ctx, func() bool { return len(q.added) < maxQueued })
+}
+
+// flush waits until all requests are written to the connection, and returns when the last one was.
+func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
+	err = q.waitUntil(ctx, func() bool {
+		written = q.idleAt
+		return !q.busy
+	})
+	return written, err
+}
+
+// waitUntil waits until done returns true. It calls done with mu held.
+func (q *queue) waitUntil(ctx context.Context, done func() bool) error {
+	for {
+		q.mu.Lock()
+		if done() {
+			q.mu.Unlock()
+			return nil
+		}
+		if q.changed == nil {
+			q.changed = make(chan struct{})
+		}
+		changed := q.changed
+		q.mu.Unlock()
+		q.announce()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return errNoReply
+		}
+	}
+}

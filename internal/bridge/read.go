@@ -1,0 +1,277 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The limits of a page. The client sees no byte of a page before the bridge has all of it. So the bridge ends a page
+// early that is large or slow.
+const (
+	maxCount  = 4096
+	pageBytes = 4 << 20
+	pageTime  = time.Second
+)
+
+// readOptions are the options of a call of Read.
+type readOptions = rpcpb.ReadRequest_Options
+
+// The options that all reads share.
+var (
+	idsAsNumbers = &rpcpb.UUIDForm{Form: &rpcpb.UUIDForm_Halves{}}
+	withNumbers  = &rpcpb.ReadRequest_Control{Compatibility: 1}
+	noFilter     = &rpcpb.ReadRequest_Options_NoFilter{}
+)
+
+// inStream returns the options for a stream. The number -1 is its end.
+func inStream(stream string, from int64, backward, resolve bool) *readOptions {
+	source := &rpcpb.ReadRequest_Stream{Name: streamName(stream), From: &rpcpb.ReadRequest_Stream_Number{Number: uint64(from)}}
+	if from < 0 {
+		source.From = &rpcpb.ReadRequest_Stream_End{}
+	}
+	return &readOptions{Source: &rpcpb.ReadRequest_Options_Stream{Stream: source}, Backward: backward, ResolveLinks: resolve}
+}
+
+// subscribing is the count for a subscription. A read with this count would hang.
+const subscribing = 0
+
+// openRead begins a read of count events, or a subscription. The caller must close the call.
+func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
+	s := r.sender
+	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
+	if count == subscribing {
+		o.Extent, s.needsLeader = &rpcpb.ReadRequest_Options_Subscribe{}, false // a follower would end it with Unknown
+	}
+	if o.Selection == nil {
+		o.Selection = noFilter
+	}
+	return r.open(ctx, s, methodRead, &rpcpb.ReadRequest{Options: o})
+}
+
+// receive decodes the next reply into r.got.
+func (r *request) receive(c *call) error {
+	encoded, err := c.next()
+	if err != nil {
+		return err
+	}
+	if err := r.got.Decode(encoded, &r.names); err != nil {
+		return c.lost(err)
+	}
+	if e := &r.got.Event; r.got.Content == rpc.HasEvent && !e.HasEvent && !e.HasLink {
+		r.got.Content = 0
+	}
+	return nil
+}
+
+// read makes a call of Read, and calls visit when r.got has a reply. It cancels the call when visit returns false.
+// ended says that the node has ended it.
+func (r *request) read(ctx context.Context, o *readOptions, count int64, visit func() bool) (ended bool, err error) {
+	c, err := r.openRead(ctx, o, count)
+	if err != nil {
+		return false, err
+	}
+	defer c.close()
+	for {
+		switch err := r.receive(c); {
+		case errors.Is(err, io.EOF):
+			return true, nil
+		case err != nil:
+			return false, err
+		case !visit():
+			return false, nil
+		}
+	}
+}
+
+// records returns the event in r.got and the link to it, as the TCP protocol encodes them. A missing one is nil.
+func (r *request) records() (event, link []byte) {
+	e := &r.got.Event
+	if e.HasEvent {
+		r.event = e.Event.AppendTo(r.event[:0])
+		event = r.event
+	}
+	if e.HasLink {
+		r.link = e.Link.AppendTo(r.link[:0])
+		link = r.link
+	}
+	return event, link
+}
+
+// beginReply drops what r.out has, and begins a frame there.
+func (r *request) beginReply(c messages.Command) {
+	r.out = messages.AppendFrameStart(r.out[:0], c, r.id, nil)
+}
+
+// sendReply sends the frame in r.out.
+func (r *request) sendReply() (err error) {
+	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
+		return fmt.Errorf("%s%w", TooLarge, err)
+	}
+	r.send(r.out)
+	return nil
+}
+
+// pageEnd returns the time from which a page that begins now is slow.
+func (r *request) pageEnd() time.Time { return time.Now().Add(min(pageTime, r.cfg.Timeout/2)) }
+
+// isFull reports whether the page in r.out must end.
+func (r *request) isFull(end time.Time) bool { return len(r.out) >= pageBytes || time.Until(end) <= 0 }
+
+// checkCount returns what a server says about the size of a page.
+func checkCount(count int32) error {
+	if count < 1 || count > maxCount {
+		return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("the count of a read must be 1 to %d, got %d", maxCount, count))
+	}
+	return nil
+}
+
+func (r *request) readStream(ctx context.Context) error {
+	m := messages.StreamRead{Backward: r.command == messages.ReadStreamEventsBackward}
+	if err := m.Decode(r.body, &r.names); err != nil {
+		return err
+	}
+	r.needsLeader = m.RequireLeader
+	page, err := r.streamPage(ctx, &m)
+	if err != nil {
+		page = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true}
+		switch kind, status := kindOf(err); kind {
+		case deleted:
+			page.Result, page.Last = messages.ReadStreamStreamDeleted, messages.DeletedNumber
+		case denied:
+			page.Result = messages.ReadStreamAccessDenied
+		case failed:
+			page.Result, page.Error = messages.ReadStreamError, status.Message
+		default:
+			return err
+		}
+	}
+	if page.Result != messages.ReadStreamSuccess {
+		r.beginReply(r.command + 1)
+	}
+	page.LastCommit = -1 // gRPC does not say it
+	r.out = page.AppendTo(r.out)
+	return r.sendReply()
+}
+
+// streamPage leaves the events of a page in r.out, and returns its other fields.
+func (r *request) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+	if err := checkCount(m.Count); err != nil {
+		return page, err
+	}
+	if m.From < 0 && !m.Backward {
+		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at the event number %d", m.From))
+	}
+	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
+		page, err = r.readEvents(ctx, m)
+		return page.Result == messages.ReadStreamSuccess, err
+	})
+	if !found {
+		page = messages.StreamPage{Result: messages.ReadStreamNoStream, Next: -1, Last: last, EndOfStream: true}
+	}
+	return page, err
+}
+
+// readEvents is streamPage without the last number of a stream that is not found.
+func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+	r.beginReply(r.command + 1)
+	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
+	ended, err := r.read(ctx, inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), func() bool {
+		switch r.got.Content {
+		case rpc.HasEvent:
+			event, link := r.records()
+			r.out = messages.AppendIndexed(r.out, 1, event, link)
+			count, number = count+1, r.got.Event.Original().Number
+			return count == m.Count || count < m.Count && !r.isFull(end)
+		case rpc.HasLastNumber:
+			page.Last, hasLast = r.got.Number, true
+		case rpc.HasNotFound:
+			page.Result = messages.ReadStreamNoStream
+		default:
+		}
+		return true
+	})
+	if err != nil || page.Result != messages.ReadStreamSuccess {
+		return page, err
+	}
+	if !hasLast {
+		var found bool
+		if found, err = r.readOne(ctx, m.Stream, -1, false, nil); err != nil || !found {
+			return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
+		}
+		page.Last = r.got.Number
+	}
+	switch {
+	case m.Backward && (number <= 0 || ended && count < m.Count): // the node leaves out hidden events, and reads on
+		page.Next, page.EndOfStream = -1, true
+	case m.Backward:
+		page.Next = number - 1
+	case count == 0:
+		page.Next, page.EndOfStream = page.Last+1, true
+	default:
+		page.Next, page.EndOfStream = number+1, number >= page.Last
+	}
+	return page, nil
+}
+
+// readOne reads the last event up to a number, which is -1 for the end. It calls take, if that is not nil, while r.got
+// has the event. found says that the stream exists, and r.got.Number is then its last number.
+func (r *request) readOne(ctx context.Context, stream string, number int64, resolve bool, take func()) (found bool, err error) {
+	last, missing := int64(-1), false
+	_, err = r.read(ctx, inStream(stream, number, true, resolve), 1, func() bool {
+		switch r.got.Content {
+		case rpc.HasEvent:
+			if last = r.got.Event.Original().Number; take != nil {
+				take()
+			}
+		case rpc.HasLastNumber:
+			last = r.got.Number
+		case rpc.HasNotFound:
+			missing = true
+		default:
+		}
+		return true
+	})
+	r.got.Number = last
+	return err == nil && !missing, err
+}
+
+func (r *request) readEvent(ctx context.Context) error {
+	var m messages.EventRead
+	if err := m.Decode(r.body, &r.names); err != nil {
+		return err
+	}
+	if m.Number < -1 {
+		return fmt.Errorf("the event number %d is not valid", m.Number)
+	}
+	r.needsLeader = m.RequireLeader
+	result, text := messages.ReadEventNotFound, ""
+	var event, link []byte
+	found, err := r.readOne(ctx, m.Stream, m.Number, m.ResolveLinks, func() {
+		if m.Number == -1 || m.Number == r.got.Event.Original().Number {
+			result = messages.ReadEventSuccess
+			event, link = r.records()
+		}
+	})
+	switch kind, status := kindOf(err); {
+	case kind == deleted:
+		result = messages.ReadEventStreamDeleted
+	case kind == denied:
+		result = messages.ReadEventAccessDenied
+	case kind == failed:
+		result, text = messages.ReadEventError, status.Message
+	case err != nil:
+		return err
+	case !found:
+		result = messages.ReadEventNoStream
+	}
+	r.beginReply(messages.ReadEventCompleted)
+	r.out = messages.AppendEventRead(r.out, result, event, link, text)
+	return r.sendReply()
+}

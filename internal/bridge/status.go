@@ -1,0 +1,117 @@
+package bridge
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// The TCP protocol has no results for these two refusals. So their texts have a fixed beginning, by which the client
+// knows them.
+const (
+	Unsupported = "not supported over gRPC: "
+	TooLarge    = "too large: "
+)
+
+// kind says what the end of a call means.
+type kind uint8
+
+const (
+	noStatus  kind = iota // there is no error, or it is not from the node
+	failed                // the node has refused the request, and its text says why
+	undecided             // the node may have carried out the request
+	unauthenticated
+	denied
+	deleted // the stream is hard-deleted
+	notLeader
+	notReady
+	busy
+	tooLarge
+)
+
+// textException is what a node says for each error that it has not expected, also while it shuts down.
+const textException = "Exception was thrown by handler."
+
+// kindOf returns what an error means. The status is nil for noStatus.
+func kindOf(err error) (kind, *rpc.Status) {
+	if err == nil {
+		return noStatus, nil
+	}
+	var s *rpc.Status
+	if !errors.As(err, &s) {
+		return noStatus, nil
+	}
+	exception, text := s.Trailer("exception"), strings.ToLower(s.Message)
+	switch {
+	case s.Code == rpc.Unauthenticated:
+		return unauthenticated, s
+	case s.Code == rpc.PermissionDenied:
+		return denied, s
+	case exception == "stream-deleted":
+		return deleted, s
+	case exception == "not-leader", s.Code == rpc.Unknown && strings.HasPrefix(text, "no leader info"):
+		return notLeader, s
+	case s.Code == rpc.Unavailable && strings.Contains(text, "not ready"):
+		return notReady, s
+	case s.Code == rpc.Unavailable && strings.Contains(text, "busy"):
+		return busy, s
+	case strings.HasPrefix(exception, "maximum-append"), s.Code == rpc.ResourceExhausted && strings.Contains(text, "exceeds the maximum"):
+		return tooLarge, s
+	case s.Code == rpc.Aborted, s.Code == rpc.DeadlineExceeded, s.Code == rpc.Canceled, s.Code == rpc.Unavailable,
+		s.Code == rpc.ResourceExhausted, s.Message == textException:
+		return undecided, s
+	}
+	return failed, s
+}
+
+// refusalOf returns the reply that stands for an error in place of the proper one.
+//
+// A request that changes something must handle undecided itself. For all others it is NotHandled, and the client tries
+// again.
+func refusalOf(err error) messages.Request {
+	kind, s := kindOf(err)
+	switch kind {
+	case noStatus:
+		return messages.Raw(messages.BadRequest, []byte(err.Error()))
+	case unauthenticated:
+		return messages.Raw(messages.NotAuthenticated, []byte(s.Message))
+	case notLeader:
+		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: leaderInfo(s)})
+	case notReady:
+		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()})
+	case busy, undecided:
+		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()})
+	case tooLarge:
+		return messages.Raw(messages.BadRequest, []byte(TooLarge+s.Message))
+	default:
+		return messages.Raw(messages.BadRequest, []byte(s.Message))
+	}
+}
+
+// leaderInfo returns the address of the leader as NotHandled has it, or nil. It is the address for HTTP in all fields.
+func leaderInfo(s *rpc.Status) []byte {
+	host := s.Trailer("leader-endpoint-host")
+	number, err := strconv.ParseUint(s.Trailer("leader-endpoint-port"), 10, 16)
+	if host == "" || err != nil {
+		return nil
+	}
+	port := int32(number)
+	info, _ := proto.Marshal(&pb.LeaderInfo{ // the message has no field that can be wrong
+		ExternalTcpAddress: &host, ExternalTcpPort: &port, ExternalSecureTcpAddress: &host, ExternalSecureTcpPort: &port,
+		HttpAddress: &host, HttpPort: &port,
+	})
+	return info
+}
+
+// refuse replies to a request that has failed.
+func (b *Bridge) refuse(id messages.ID, err error) {
+	if !errors.Is(err, errNoReply) {
+		b.reply(id, refusalOf(err))
+	}
+}

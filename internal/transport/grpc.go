@@ -1,0 +1,40 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+
+	"github.com/goeventstore/eventstore/internal/bridge"
+)
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// bridgeDialer returns a function that connects to a node over gRPC. Its connection is a pipe to a bridge, which ends
+// with it.
+func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
+	return func(ctx context.Context, _, addr string) (net.Conn, error) {
+		cfg := bridge.Config{
+			Addr: addr, Dial: dial, TLS: secure, Timeout: t.Timeout, PingInterval: t.HeartbeatInterval, PingTimeout: t.HeartbeatTimeout,
+		}
+		if t.Token != nil {
+			cfg.Token = t.token
+		}
+		b, err := bridge.Dial(ctx, cfg)
+		if err != nil {
+			return nil, err
+		}
+		if !b.Since(23, 10, 0) {
+			t.mayCut.Store(true)
+		}
+		client, served := b.Pipe()
+		t.Workers.Go(func() { _ = b.Serve(served) }) // the client reads the error from its end of the pipe
+		return client, nil
+	}
+}
+
+// token calls Config.Token for a bridge. The function may call Close, which must not wait for the bridge then.
+func (t *Transport) token(ctx context.Context) (token string, err error) {
+	t.Workers.Call(func() { token, err = t.Token(ctx) })
+	return token, err
+}
