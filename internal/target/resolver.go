@@ -10,14 +10,14 @@ import (
 // NewResolver returns the resolver for a target. It requests gossip over HTTPS if the client uses TLS, and over HTTP
 // otherwise. The key gossip replaces this choice. The resolver never falls back to the other protocol.
 func (t *Target) NewResolver(o *Options) (cluster.Resolver, error) {
-	if t.Scheme == "tcp" {
+	if t.isNode() {
 		return cluster.Static(t.Addr), nil
 	}
 	cfg := cluster.Config{
 		Preference: o.Preference, Secure: o.TLS != nil, Timeout: o.GossipTimeout, Translate: o.Translate, Dial: o.Dial,
 		Lookup: o.Lookup, LookupSRV: o.LookupSRV, Logger: o.Logger,
 	}
-	if t.Scheme == "gossip" {
+	if t.Scheme == "gossip" || strings.Contains(t.Addr, ",") {
 		cfg.Seeds = strings.Split(t.Addr, ",")
 	} else {
 		cfg.DNS = t.Addr

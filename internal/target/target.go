@@ -60,50 +60,39 @@ func parse(s string) (Target, error) {
 		}
 		return Target{}, transport.Argument("the target is not a valid URL: %w; want tcp://user:password@host:%d", cause, DefaultPort)
 	}
-	t := Target{Scheme: u.Scheme}
+	scheme, unknown := schemeNamed(u.Scheme)
 	seeds := u.Host
-	if u.Scheme == "gossip" {
+	if scheme.several {
 		seeds = seedsOf(s)
 	}
 	shown := (&url.URL{Scheme: u.Scheme, User: hidePassword(u.User), Host: seeds, Path: u.Path}).Redacted()
 	if u.Host == "" { // url.URL writes tcp: and not tcp://
 		shown = u.Scheme + "://"
 	}
-	port := DefaultGossipPort
-	switch u.Scheme {
-	case "tcp":
-		port = DefaultPort
-	case "tls":
-		port = DefaultPort
-		t.Scheme, t.TLS = "tcp", true
-	case "discover", "gossip":
-	case "http", "https":
+	switch {
+	case u.Scheme == "http" || u.Scheme == "https":
 		return Target{}, transport.Argument("target %s: this client speaks the TCP protocol, want tcp://%s:%d", shown, u.Hostname(), DefaultPort)
-	case "":
+	case u.Scheme == "":
 		return Target{}, transport.Argument("target %s: want tcp://host:%d", shown, DefaultPort)
-	default:
-		return Target{}, transport.Argument("target %s: unknown scheme %q, want tcp, tls, discover or gossip", shown, u.Scheme)
-	}
-	if strings.Trim(u.Path, "/") != "" || u.Fragment != "" {
+	case unknown != nil:
+		return Target{}, transport.Argument("target %s: %w", shown, unknown)
+	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
 		return Target{}, transport.Argument("target %s: a path is not allowed", shown)
 	}
 	hosts := []string{u.Host}
-	if t.Scheme == "gossip" {
+	if scheme.several {
 		hosts = strings.Split(seeds, ",")
-	}
-	for _, h := range hosts {
-		if t.Scheme == "gossip" {
+		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
 			if err != nil {
 				return Target{}, transport.Argument("target %s: %q is not a valid host:port", shown, h)
 			}
-			h = one.Host
+			hosts[i] = one.Host
 		}
-		addr, err := hostPort(h, port)
-		if err != nil {
-			return Target{}, transport.Argument("target %s: %w", shown, err)
-		}
-		t.add(addr)
+	}
+	var t Target
+	if err := t.setHosts(scheme, hosts); err != nil {
+		return Target{}, transport.Argument("target %s: %w", shown, err)
 	}
 	if u.User != nil {
 		t.User = u.User.Username()
@@ -118,26 +107,17 @@ func parse(s string) (Target, error) {
 // Validate checks a target that a program has made or changed. It returns the target as Parse would, with its default
 // ports.
 func (t Target) Validate() (Target, error) {
-	valid := Target{Scheme: t.Scheme, TLS: t.TLS, User: t.User, Password: t.Password}
-	port, hosts := DefaultGossipPort, []string{t.Addr}
-	switch t.Scheme {
-	case "tcp":
-		port = DefaultPort
-	case "tls":
-		port = DefaultPort
-		valid.Scheme, valid.TLS = "tcp", true
-	case "discover":
-	case "gossip":
-		hosts = strings.Split(t.Addr, ",")
-	default:
-		return Target{}, transport.Argument("target: unknown scheme %q, want tcp, tls, discover or gossip", t.Scheme)
+	scheme, err := schemeNamed(t.Scheme)
+	if err != nil {
+		return Target{}, transport.Argument("target: %w", err)
 	}
-	for _, host := range hosts {
-		addr, err := hostPort(host, port)
-		if err != nil {
-			return Target{}, transport.Argument("target: %w", err)
-		}
-		valid.add(addr)
+	hosts := []string{t.Addr}
+	if scheme.several {
+		hosts = strings.Split(t.Addr, ",")
+	}
+	valid := Target{TLS: t.TLS, User: t.User, Password: t.Password}
+	if err := valid.setHosts(scheme, hosts); err != nil {
+		return Target{}, transport.Argument("target: %w", err)
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.Settings)) {
 		if err := valid.setNamed(name, t.Settings[name]); err != nil {
@@ -162,7 +142,8 @@ func hidePassword(u *url.Userinfo) *url.Userinfo {
 // ports. It changes gossip://a:1,b:2 to gossip://a:1.
 func withFirstSeed(s string) string {
 	start, end := hostRange(s)
-	if start < 0 || !strings.HasPrefix(strings.ToLower(s), "gossip:") {
+	name, _, _ := strings.Cut(s, "://")
+	if scheme, _ := schemeNamed(name); !scheme.several { // an unknown scheme has one host
 		return s
 	}
 	first, _, _ := strings.Cut(s[start:end], ",")
@@ -258,6 +239,9 @@ func (t *Target) parseQuery(raw string) error {
 			return err
 		}
 	}
+	if _, given := t.Settings["tls"]; !given && t.isGRPC() {
+		t.TLS = true
+	}
 	return t.check()
 }
 
@@ -312,7 +296,7 @@ func (t *Target) check() error {
 // Apply writes the settings of the target to the options. It ignores errors, because the values of a parsed or
 // validated target are valid.
 func (t *Target) Apply(o *Options) {
-	o.TargetTLS.On = t.TLS
+	o.GRPC, o.TargetTLS.On = t.isGRPC(), t.TLS
 	if t.User != "" || t.Password != "" {
 		o.User, o.Password = t.User, t.Password
 	}
@@ -327,10 +311,12 @@ func (t *Target) Apply(o *Options) {
 func (t Target) String() string {
 	u := url.URL{Scheme: t.Scheme, Host: t.Addr}
 	var query []string
-	if t.TLS && t.Scheme == "tcp" {
+	switch {
+	case t.TLS && t.Scheme == "tcp":
 		u.Scheme = "tls"
-	} else if t.TLS {
-		query = append(query, "tls=true")
+	case t.TLS == t.isGRPC(): // the default
+	default:
+		query = append(query, "tls="+strconv.FormatBool(t.TLS))
 	}
 	if t.User != "" {
 		u.User = url.UserPassword(t.User, "xxxxx")

@@ -1,0 +1,55 @@
+package target
+
+import (
+	"fmt"
+	"strings"
+)
+
+// The schemes of parsed targets for gRPC.
+const (
+	grpcNode    = "kurrentdb"
+	grpcCluster = "kurrentdb+discover"
+)
+
+// scheme is what the scheme of a target means.
+type scheme struct {
+	name    string // in a parsed target
+	port    int    // the default
+	tls     bool   // the scheme itself asks for TLS
+	several bool   // the target may have several hosts
+}
+
+// schemeNamed returns the meaning of a scheme, which may have letters of any case.
+func schemeNamed(name string) (scheme, error) {
+	switch name := strings.ToLower(name); name {
+	case "tcp", "tls":
+		return scheme{name: "tcp", port: DefaultPort, tls: name == "tls"}, nil
+	case "discover", "gossip":
+		return scheme{name: name, port: DefaultGossipPort, several: name == "gossip"}, nil
+	case "kurrentdb", "kurrent", "kdb", "esdb":
+		return scheme{name: grpcNode, port: DefaultHTTPPort, several: true}, nil
+	case "kurrentdb+discover", "kurrent+discover", "kdb+discover", "esdb+discover":
+		return scheme{name: grpcCluster, port: DefaultHTTPPort, several: true}, nil
+	}
+	return scheme{}, fmt.Errorf("unknown scheme %q, want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover", name)
+}
+
+// isGRPC reports whether the client speaks gRPC to the target.
+func (t *Target) isGRPC() bool { return t.Scheme == grpcNode || t.Scheme == grpcCluster }
+
+// isNode reports whether the target is a single node, and not a cluster.
+func (t *Target) isNode() bool { return t.Scheme == "tcp" || t.Scheme == grpcNode }
+
+// setHosts checks the hosts of a target and sets its scheme and its address.
+func (t *Target) setHosts(s scheme, hosts []string) error {
+	t.Scheme, t.TLS = s.name, t.TLS || s.tls
+	if t.Scheme == grpcNode && len(hosts) > 1 { // official clients then use gossip
+		t.Scheme = grpcCluster
+	}
+	for _, host := range hosts {
+		if err := t.address(host, s.port); err != nil {
+			return err
+		}
+	}
+	return nil
+}
