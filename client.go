@@ -80,6 +80,9 @@ func ConnectTarget(ctx context.Context, t Target, opts ...Option) (*Client, erro
 
 func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 	o, err := configure(t, opts)
+	if err == nil {
+		err = o.CheckLogin()
+	}
 	if err != nil {
 		return nil, &OpError{Op: "connect", Err: err}
 	}

@@ -1,5 +1,6 @@
 // Package eventstore is a client for EventStoreDB, which is now called KurrentDB. It speaks the TCP protocol of the servers
-// from 3.9 to 23.10, and not gRPC. Later servers have TCP only with a licensed plugin, and were never tested.
+// from 3.9 to 23.10, and gRPC with those from 22.10 on. The target chooses the protocol: tcp://host:1113, or a connection
+// string of the official clients such as kurrentdb://host:2113. See ParseTarget.
 //
 // A Client has one connection for all calls. When the connection is lost, the client connects again:
 //

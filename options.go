@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
@@ -58,6 +60,35 @@ func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err
 				}
 			}()
 			return f(ctx)
+		}
+	})
+}
+
+// WithTokenFunc sets a function that returns a bearer token, such as one of OAuth. The token replaces WithCredentials,
+// WithCredentialsFunc and the credentials of the target. The option As replaces it for one call. The client calls the
+// function for each request to the server, also from several goroutines at the same time. So the function should keep a
+// token until it expires. If the function returns an error or panics, the request fails.
+//
+// Tokens work only with gRPC and with package admin. Without TLS they are sent only to a loopback address.
+func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option {
+	return option(func(o *options) {
+		o.Token = func(ctx context.Context) (token string, err error) {
+			if f == nil {
+				return "", errors.New("WithTokenFunc: the function is nil")
+			}
+			defer func() {
+				if v := recover(); v != nil {
+					err = &PanicError{Value: v, Stack: debug.Stack()}
+				}
+			}()
+			if token, err = f(ctx); err != nil {
+				return "", fmt.Errorf("WithTokenFunc: %w", err)
+			}
+			token = strings.TrimSpace(token) // a file often ends with a line end
+			if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
+				return "", errors.New("WithTokenFunc: want a token of visible ASCII characters, without the word Bearer")
+			}
+			return token, nil
 		}
 	})
 }
@@ -180,9 +211,9 @@ func WithAddressTranslation(f func(advertised string) (addr string, err error)) 
 	})
 }
 
-// WithLookup sets the functions that resolve the name of a discover:// target: host returns its addresses, and srv its
-// SRV records. If srv is nil, the client does not look for SRV records. The names of nodes are resolved by the dialer.
-// Default: net.DefaultResolver.
+// WithLookup sets the functions that resolve the name in discover:// and kurrentdb+discover://: host returns its
+// addresses, and srv its SRV records. If srv is nil, the client does not look for SRV records. The names of nodes are
+// resolved by the dialer. Default: net.DefaultResolver.
 func WithLookup(
 	host func(ctx context.Context, host string) (addrs []string, err error),
 	srv func(ctx context.Context, name string) ([]*net.SRV, error),
@@ -239,6 +270,9 @@ func configure(t Target, opts []Option) (*options, error) {
 	}
 	if err := o.check(); err != nil {
 		return nil, err
+	}
+	if o.Token != nil {
+		o.User, o.Password, o.Supply = "", "", nil
 	}
 	o.Logger = o.Workers.Logger(o.Logger)
 	var err error

@@ -16,7 +16,7 @@
 // Gossip never picks a member that:
 //
 //   - is dead, shutting down, or a manager node
-//   - does not accept the wanted kind of connection, plain or TLS
+//   - does not accept the wanted kind of connection: plain TCP, TCP with TLS, or gRPC
 //   - is refused by Config.Translate
 //
 // It understands the state names and JSON keys of all server versions, such as Master before 20.6 and Leader from 20.6

@@ -25,7 +25,9 @@ type Config struct {
 	DNS string
 	// Preference is the kind of node to pick. The default is Leader.
 	Preference Preference
-	// Secure picks the TLS port of a node instead of the plain one.
+	// GRPC picks the HTTP address of a node, where it serves gRPC, instead of a TCP port.
+	GRPC bool
+	// Secure picks the TLS port of a node instead of the plain one. It has no effect with GRPC.
 	Secure bool
 	// TLS makes Gossip use HTTPS instead of HTTP. The certificate must be for the host of the seed, for the advertised
 	// host of the member or for the name in DNS, unless the configuration has a ServerName.
@@ -186,8 +188,9 @@ func (g *Gossip) Failed(addr string, connected bool) {
 }
 
 // TCPNeedsOption reports whether the nodes accept TCP connections only with an option. That is so from 20.6 on, and
-// some of these versions advertise the TCP port even when it is closed. It is false before a node has replied.
-func (g *Gossip) TCPNeedsOption() bool { return g.tcpNeedsOption.Load() }
+// some of these versions advertise the TCP port even when it is closed. It is false before a node has replied, and
+// with Config.GRPC.
+func (g *Gossip) TCPNeedsOption() bool { return !g.cfg.GRPC && g.tcpNeedsOption.Load() }
 
 // WriteGuarantees reports how the cluster handles writes, according to the last gossip. whole says that a request is
 // stored completely or not at all, also when the leader fails. That is so from 23.10 on. ordered says that the requests

@@ -20,7 +20,7 @@ type Member struct {
 	Alive  bool   // a dead node keeps the last state that was seen
 	TCP    string // host:port for plain connections, "" when the node does not accept them
 	Secure string // host:port for TLS, "" when the node does not accept it
-	HTTP   string // host:port, "" when it is not known
+	HTTP   string // host:port for HTTP and gRPC, "" when it is not known
 }
 
 // Limits of a document. A cluster has a few members, with some 600 bytes each.

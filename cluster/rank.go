@@ -62,21 +62,27 @@ func (p Preference) unknownRank() int { return len(rankings[p]) + 1 }
 // notServing has the states of nodes that do not serve clients.
 var notServing = map[string]bool{"Manager": true, "ShuttingDown": true, "Shutdown": true}
 
-// whyUnusable returns why a client cannot connect to a member, and "" if it can.
-func (m Member) whyUnusable(secure bool) string {
-	switch {
+// addressOf returns the address of a member to which the client connects, or why it cannot connect.
+func (g *Gossip) addressOf(m Member) (addr, why string) {
+	switch secure := g.cfg.Secure; {
 	case !m.Alive:
-		return "dead"
+		return "", "dead"
 	case notServing[m.State]:
-		return "serves no clients"
-	case secure && m.Secure == "" && m.TCP != "":
-		return "offers no TLS over TCP, only plain at " + m.TCP
-	case !secure && m.TCP == "" && m.Secure != "":
-		return "offers no plain TCP, only TLS at " + m.Secure
-	case m.TCP == "" && m.Secure == "":
-		return "offers no TCP: set its option EnableExternalTcp (24.x: EventStore:TcpPlugin:EnableExternalTcp)"
+		return "", "serves no clients"
+	case g.cfg.GRPC && m.HTTP == "":
+		return "", "has no valid HTTP address"
+	case g.cfg.GRPC:
+		return m.HTTP, ""
+	case secure && m.Secure != "":
+		return m.Secure, ""
+	case !secure && m.TCP != "":
+		return m.TCP, ""
+	case m.TCP != "":
+		return "", "offers no TLS over TCP, only plain at " + m.TCP
+	case m.Secure != "":
+		return "", "offers no plain TCP, only TLS at " + m.Secure
 	}
-	return ""
+	return "", "offers no TCP: set its option EnableExternalTcp (24.x: EventStore:TcpPlugin:EnableExternalTcp), or use gRPC with kurrentdb://"
 }
 
 // choice is the best member of a gossip document.
@@ -113,11 +119,7 @@ func (g *Gossip) chooseMember(members []Member, p Preference, exclude func(m Mem
 	shuffled := slices.Clone(members)
 	rand.Shuffle(len(shuffled), func(i, j int) { shuffled[i], shuffled[j] = shuffled[j], shuffled[i] })
 	for _, m := range shuffled {
-		why := m.whyUnusable(g.cfg.Secure)
-		addr := m.TCP
-		if g.cfg.Secure {
-			addr = m.Secure
-		}
+		addr, why := g.addressOf(m)
 		if why == "" && exclude != nil {
 			why = exclude(m, addr)
 		}

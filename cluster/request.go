@@ -68,6 +68,9 @@ func (g *Gossip) fetchMembers(ctx context.Context, s seed, address string) ([]Me
 	if err != nil {
 		return nil, err
 	}
+	if g.cfg.GRPC && s.name != "" { // a proxy in front of the nodes may choose them by the name
+		req.Host = net.JoinHostPort(s.name, req.URL.Port())
+	}
 	req.Header.Set("Accept", "application/json")
 	resp, err := g.newClient(ctx, s).Do(req)
 	if err != nil {
@@ -130,6 +133,8 @@ func (g *Gossip) explainError(err error) error {
 		return dialError{op}
 	}
 	switch {
+	case errors.Is(err, http.ErrSchemeMismatch) && g.cfg.GRPC:
+		return &refusedError{"the node speaks plain HTTP on this port; add tls=false to the target", err}
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return &refusedError{"the node speaks plain HTTP on this port (up to 5.x it always does); add gossip=http to the target", err}
 	case errors.As(err, &certificate):
@@ -138,6 +143,8 @@ func (g *Gossip) explainError(err error) error {
 			names = fmt.Sprintf(" (it is for %s)", strings.Join(certificateNames(certificate.UnverifiedCertificates[0]), ", "))
 		}
 		return &refusedError{fmt.Sprintf("the node's certificate is not accepted%s: %v", names, err), err}
+	case g.cfg.TLS == nil && speaksTLS(err) && g.cfg.GRPC:
+		return &refusedError{"the node speaks HTTPS on this port; remove tls=false from the target", err}
 	case g.cfg.TLS == nil && speaksTLS(err):
 		return &refusedError{"the node speaks HTTPS on this port; add tls=true to the target", err}
 	case strings.Contains(err.Error(), "malformed HTTP"):

@@ -8,8 +8,8 @@ import (
 )
 
 // Resolver returns the node to which a client connects. The client calls it before each attempt, from one goroutine at
-// a time. addr is the host:port of a TCP port of EventStore. With TLS, the certificate must be for this host, unless
-// the TLS configuration has a ServerName.
+// a time. addr is the host:port of a TCP port of EventStore, or of the HTTP port for a gRPC target. With TLS, the
+// certificate must be for this host, unless the TLS configuration has a ServerName.
 type Resolver interface {
 	// Resolve returns the address for the next attempt to connect. It must return when ctx ends.
 	Resolve(ctx context.Context) (addr string, err error)

@@ -134,7 +134,7 @@ func TestBadEnvironment(t *testing.T) {
 	require.NoError(t, l.Close())
 	nobody := l.Addr().String()
 	for _, c := range []struct{ name, target, want string }{
-		{"scheme", "http://admin:secret@127.0.0.1:2113", "speaks the TCP protocol"},
+		{"scheme", "http://admin:secret@127.0.0.1:2113", "for the TCP protocol"},
 		{"no URL", "tcp://admin:secret@127.0.0.1:port", "not a valid URL"},
 		{"cluster", "gossip://admin:secret@127.0.0.1:2113", "want the target of one node"},
 		{"certificate", "tls://admin:secret@" + nobody + "?tlsCA=missing.pem", "missing.pem"},

@@ -54,7 +54,7 @@ func main() {
 }
 
 // likeTarget matches what people give as a target: URLs for one of the clients, and a connection string.
-var likeTarget = regexp.MustCompile(`(?i)^\s*["']?(?:(?:tcp|tls|ssl|discover|gossip|esdb|kurrentdb|https?)(?:\+discover)?://|ConnectTo\s*=)`)
+var likeTarget = regexp.MustCompile(`(?i)^\s*["']?(?:(?:tcp|tls|ssl|discover|gossip|esdb|kdb|kurrent|kurrentdb|https?)(?:\+discover)?://|ConnectTo\s*=)`)
 
 // checkArguments returns an error if an argument is a target. Otherwise it would be the name of a stream or file. The
 // error does not quote the target, which may have a password. parsed may be nil.

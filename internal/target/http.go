@@ -25,6 +25,8 @@ type HTTPSide struct {
 	LoadTLS func() *tls.Config
 	// Credentials returns the login and password for requests. Two empty strings make requests anonymous.
 	Credentials func(ctx context.Context) (user, password string, err error)
+	// Token returns a bearer token for requests, which replaces Credentials. It is nil without one.
+	Token func(ctx context.Context) (string, error)
 	// Dial opens network connections.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Timeout is how long one request may take.
@@ -45,14 +47,14 @@ func FromHTTP(s string) (string, bool) {
 }
 
 // NewHTTPSide returns how to reach the HTTP API for a target and its options. text is what the target was parsed from.
-// For a single node the port is DefaultHTTPPort, unless text is an http:// or https:// URL with another port. The
-// target of a cluster already has the HTTP port, because its nodes reply to gossip requests there.
+// For a single TCP node the port is DefaultHTTPPort, unless text is an http:// or https:// URL with another port. The
+// targets for a cluster and for gRPC already have the HTTP port.
 func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
 	_, isHTTP := FromHTTP(text)
 	if strings.HasPrefix(text, "http://") && o.TLS != nil {
 		return HTTPSide{}, transport.Argument("WithTLS needs an https:// URL, got http://")
 	}
-	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply}
+	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply, Token: o.Token}
 	if side.Credentials == nil {
 		side.Credentials = func(context.Context) (user, password string, err error) { return o.User, o.Password, nil }
 	}
@@ -72,7 +74,11 @@ func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
 		side.TLS.MinVersion = max(side.TLS.MinVersion, tls.VersionTLS12)
 		side.LoadTLS = o.LoadTLS
 	}
-	return side, nil
+	var err error
+	if side.Token != nil && side.TLS == nil {
+		side.Dial, err = loopbackOnly(side.Addrs, side.Dial)
+	}
+	return side, err
 }
 
 // hasPort reports whether a valid URL has a port.

@@ -64,6 +64,8 @@ var keys = []key{
 	{"tlsCA", func(o *Options, v string) error { o.TargetTLS.CA = v; return nil }},
 	{"tlsServerName", func(o *Options, v string) error { o.TargetTLS.ServerName = v; return nil }},
 	{"tlsInsecureSkipVerify", boolean(func(o *Options) *bool { return &o.TargetTLS.SkipVerify })},
+	{"userCertFile", func(o *Options, v string) error { o.TargetTLS.UserCert = v; return nil }},
+	{"userKeyFile", func(o *Options, v string) error { o.TargetTLS.UserKey = v; return nil }},
 }
 
 func keyNamed(name string) *key {

@@ -14,8 +14,8 @@ func (t *Target) NewResolver(o *Options) (cluster.Resolver, error) {
 		return cluster.Static(t.Addr), nil
 	}
 	cfg := cluster.Config{
-		Preference: o.Preference, Secure: o.TLS != nil, Timeout: o.GossipTimeout, Translate: o.Translate, Dial: o.Dial,
-		Lookup: o.Lookup, LookupSRV: o.LookupSRV, Logger: o.Logger,
+		Preference: o.Preference, GRPC: o.GRPC, Secure: o.TLS != nil, Timeout: o.GossipTimeout, Translate: o.Translate,
+		Dial: o.Dial, Lookup: o.Lookup, LookupSRV: o.LookupSRV, Logger: o.Logger,
 	}
 	if t.Scheme == "gossip" || strings.Contains(t.Addr, ",") {
 		cfg.Seeds = strings.Split(t.Addr, ",")

@@ -34,8 +34,14 @@ func schemeNamed(name string) (scheme, error) {
 	return scheme{}, fmt.Errorf("unknown scheme %q, want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover", name)
 }
 
+// isOfficial reports whether a scheme is one of the official gRPC clients.
+func isOfficial(name string) bool {
+	s, _ := schemeNamed(name) // an unknown scheme has no name
+	return s.name == grpcNode || s.name == grpcCluster
+}
+
 // isGRPC reports whether the client speaks gRPC to the target.
-func (t *Target) isGRPC() bool { return t.Scheme == grpcNode || t.Scheme == grpcCluster }
+func (t *Target) isGRPC() bool { return isOfficial(t.Scheme) }
 
 // isNode reports whether the target is a single node, and not a cluster.
 func (t *Target) isNode() bool { return t.Scheme == "tcp" || t.Scheme == grpcNode }

@@ -19,7 +19,7 @@ import (
 // The default ports of a target.
 const (
 	DefaultPort       = 1113 // for clients: tcp:// and tls://
-	DefaultGossipPort = 2113 // for HTTP: discover:// and gossip://
+	DefaultGossipPort = 2113 // for HTTP: discover://, gossip:// and kurrentdb://
 )
 
 // Target is a parsed target. The root package documents the fields.
@@ -31,9 +31,10 @@ type Target struct {
 	Settings       map[string]string
 }
 
-// Parse parses a target: a URL, or a connection string of the .NET client. Its errors never contain the password.
+// Parse parses a target: a URL, or a connection string of the official gRPC clients or of the .NET client for TCP. Its
+// errors never contain the password.
 func Parse(s string) (Target, error) {
-	s = trim(s)
+	s = officialToURL(trim(s))
 	t, err := parse(s)
 	if err != nil {
 		return Target{}, hide(s, err)
@@ -58,7 +59,7 @@ func parse(s string) (Target, error) {
 		if wrapped := new(url.Error); errors.As(err, &wrapped) {
 			cause = wrapped.Err // err contains the whole target, and so the password
 		}
-		return Target{}, transport.Argument("the target is not a valid URL: %w; want tcp://user:password@host:%d", cause, DefaultPort)
+		return Target{}, transport.Argument("the target is not a valid URL: %w; want %s", cause, exampleFor(s))
 	}
 	scheme, unknown := schemeNamed(u.Scheme)
 	seeds := u.Host
@@ -71,7 +72,8 @@ func parse(s string) (Target, error) {
 	}
 	switch {
 	case u.Scheme == "http" || u.Scheme == "https":
-		return Target{}, transport.Argument("target %s: this client speaks the TCP protocol, want tcp://%s:%d", shown, u.Hostname(), DefaultPort)
+		return Target{}, transport.Argument("target %s: want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
+			shown, net.JoinHostPort(u.Hostname(), strconv.Itoa(DefaultPort)), u.Host, u.Scheme == "https")
 	case u.Scheme == "":
 		return Target{}, transport.Argument("target %s: want tcp://host:%d", shown, DefaultPort)
 	case unknown != nil:
@@ -119,10 +121,12 @@ func (t Target) Validate() (Target, error) {
 	if err := valid.setHosts(scheme, hosts); err != nil {
 		return Target{}, transport.Argument("target: %w", err)
 	}
+	var settings []setting
 	for _, name := range slices.Sorted(maps.Keys(t.Settings)) {
-		if err := valid.setNamed(name, t.Settings[name]); err != nil {
-			return Target{}, transport.Argument("target: %w", err)
-		}
+		settings = append(settings, setting{name, t.Settings[name]})
+	}
+	if err := valid.setAll(settings); err != nil {
+		return Target{}, transport.Argument("target: %w", err)
 	}
 	if err := valid.check(); err != nil {
 		return Target{}, transport.Argument("target: %w", err)
@@ -147,7 +151,7 @@ func withFirstSeed(s string) string {
 		return s
 	}
 	first, _, _ := strings.Cut(s[start:end], ",")
-	return s[:start] + first + s[end:]
+	return s[:start] + strings.TrimSpace(first) + s[end:]
 }
 
 // seedsOf returns the list of hosts of a URL.
@@ -165,14 +169,20 @@ func hostRange(s string) (start, end int) {
 	if i < 0 {
 		return -1, -1
 	}
-	start, end = i+3, len(s)
-	if n := strings.IndexAny(s[start:], "/?#"); n >= 0 {
-		end = start + n
-	}
+	start = i + 3
+	end = start + endOfHosts(s[start:])
 	if n := strings.LastIndexByte(s[start:end], '@'); n >= 0 {
 		start += n + 1
 	}
 	return start, end
+}
+
+// endOfHosts returns where the path, the query or the fragment begins, or else the length of s.
+func endOfHosts(s string) int {
+	if n := strings.IndexAny(s, "/?#"); n >= 0 {
+		return n
+	}
+	return len(s)
 }
 
 func (t *Target) add(addr string) {
@@ -219,92 +229,6 @@ func isInvalidInHost(r rune) bool {
 func isAddress(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
-}
-
-// parseQuery reads the settings of a URL.
-func (t *Target) parseQuery(raw string) error {
-	for pair := range strings.SplitSeq(raw, "&") {
-		if pair == "" {
-			continue
-		}
-		name, value, _ := strings.Cut(pair, "=")
-		name, err := url.QueryUnescape(name)
-		if err == nil {
-			value, err = url.QueryUnescape(value)
-		}
-		if err != nil {
-			return errors.New("invalid escape sequence in the query")
-		}
-		if err := t.setNamed(name, value); err != nil {
-			return err
-		}
-	}
-	if _, given := t.Settings["tls"]; !given && t.isGRPC() {
-		t.TLS = true
-	}
-	return t.check()
-}
-
-func (t *Target) setNamed(name, value string) error {
-	k := keyNamed(name)
-	if k == nil {
-		return fmt.Errorf("unknown key %q, did you mean %q? (docs/settings.md lists all keys)", name, nearest(name, keyNames()))
-	}
-	return t.set(k, value)
-}
-
-// set adds a setting, after it has checked the value. A second value for the same key is an error.
-func (t *Target) set(k *key, value string) error {
-	if _, twice := t.Settings[k.name]; twice {
-		return fmt.Errorf("key %s is given twice", k.name)
-	}
-	var scratch Options
-	if err := k.set(&scratch, value); err != nil {
-		return fmt.Errorf("key %s=%s: %w", k.name, value, err)
-	}
-	if t.Settings == nil {
-		t.Settings = make(map[string]string)
-	}
-	t.Settings[k.name] = value
-	return nil
-}
-
-// check rejects settings that contradict each other or have no effect.
-func (t *Target) check() error {
-	var o Options
-	t.Apply(&o)
-	if value, given := t.Settings["tls"]; given {
-		if t.TLS && !o.TargetTLS.On {
-			return fmt.Errorf("tls=%s contradicts tls://", value)
-		}
-		t.TLS = o.TargetTLS.On
-		delete(t.Settings, "tls") // String adds tls:// or the key
-	}
-	for _, name := range []string{"tlsCA", "tlsServerName", "tlsInsecureSkipVerify"} {
-		if _, given := t.Settings[name]; given && !t.TLS && o.GossipScheme != "https" {
-			return fmt.Errorf("key %s has no effect without TLS: add tls=true", name)
-		}
-	}
-	for _, name := range []string{"gossip", "gossipTimeout"} {
-		if _, given := t.Settings[name]; given && t.Scheme == "tcp" {
-			return fmt.Errorf("key %s applies only to discover:// and gossip:// targets", name)
-		}
-	}
-	return nil
-}
-
-// Apply writes the settings of the target to the options. It ignores errors, because the values of a parsed or
-// validated target are valid.
-func (t *Target) Apply(o *Options) {
-	o.GRPC, o.TargetTLS.On = t.isGRPC(), t.TLS
-	if t.User != "" || t.Password != "" {
-		o.User, o.Password = t.User, t.Password
-	}
-	for i := range keys {
-		if value, given := t.Settings[keys[i].name]; given {
-			_ = keys[i].set(o, value)
-		}
-	}
 }
 
 // String returns the target without its password, in a form that Parse accepts.

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
@@ -16,15 +17,17 @@ type TLS struct {
 	CA         string // a file with the certificates that are trusted instead of those of the system
 	ServerName string
 	SkipVerify bool
+	UserCert   string // a file with the certificate of the client
+	UserKey    string // a file with its private key
 }
 
-// maxCASize is how many bytes of this file are read.
-const maxCASize = 1 << 20
+// maxFileSize is how many bytes a file with certificates or with a key may have.
+const maxFileSize = 1 << 20
 
-// Loader returns a function that reads the file with the certificates again, for clients that run when it changes. If
-// that fails, the function returns the last configuration. Without a file, Loader returns nil.
+// Loader returns a function that reads the files with the certificates again, for clients that run when they change.
+// If that fails, the function returns the last configuration. Without a file, Loader returns nil.
 func (t *TLS) Loader(last *tls.Config) func() *tls.Config {
-	if t.CA == "" {
+	if t.CA == "" && t.UserCert == "" {
 		return nil
 	}
 	var mu sync.Mutex
@@ -45,21 +48,65 @@ func (t *TLS) Config() (*tls.Config, error) {
 		ServerName:         t.ServerName,
 		InsecureSkipVerify: t.SkipVerify, // #nosec G402 -- the key tlsInsecureSkipVerify asks for it
 	}
-	if t.CA == "" {
-		return c, nil
+	var err error
+	if t.CA != "" {
+		c.RootCAs, err = t.trusted()
 	}
-	f, err := os.Open(t.CA)
+	if err == nil && t.UserCert != "" {
+		c.Certificates, err = t.userCertificate()
+	}
 	if err != nil {
-		return nil, transport.Argument("key tlsCA: %w", err)
-	}
-	defer f.Close() //nolint:errcheck // it was only read
-	b, err := io.ReadAll(io.LimitReader(f, maxCASize))
-	if err != nil {
-		return nil, transport.Argument("key tlsCA: %w", err)
-	}
-	c.RootCAs = x509.NewCertPool()
-	if !c.RootCAs.AppendCertsFromPEM(b) {
-		return nil, transport.Argument("key tlsCA: %s contains no certificate in PEM format", t.CA)
+		return nil, err
 	}
 	return c, nil
+}
+
+func (t *TLS) trusted() (*x509.CertPool, error) {
+	b, err := readFile("tlsCA", t.CA)
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if c, err := x509.ParseCertificate(b); err == nil { // the official .NET client also reads DER
+		pool.AddCert(c)
+	} else if !pool.AppendCertsFromPEM(b) {
+		return nil, transport.Argument("key tlsCA: %s contains no certificate in PEM format", t.CA)
+	}
+	return pool, nil
+}
+
+func (t *TLS) userCertificate() ([]tls.Certificate, error) {
+	certificate, err := readFile("userCertFile", t.UserCert)
+	if err != nil {
+		return nil, err
+	}
+	key, err := readFile("userKeyFile", t.UserKey)
+	if err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(certificate, key)
+	if err != nil {
+		return nil, transport.Argument("keys userCertFile and userKeyFile: want a certificate and its key in PEM format in %s and %s: %w",
+			t.UserCert, t.UserKey, err)
+	}
+	return []tls.Certificate{pair}, nil
+}
+
+// readFile returns the file that a key of the target names, without a byte-order mark.
+func readFile(key, name string) ([]byte, error) {
+	f, err := os.Open(name) // #nosec G304 -- the target names it
+	if err != nil {
+		return nil, transport.Argument("key %s: %w", key, err)
+	}
+	defer f.Close() //nolint:errcheck // it was only read
+	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	switch {
+	case err != nil:
+		return nil, transport.Argument("key %s: %w", key, err)
+	case len(b) > maxFileSize:
+		return nil, transport.Argument("key %s: %s has more than %d bytes", key, name, maxFileSize)
+	case bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")):
+		return nil, transport.Argument("key %s: %s is in UTF-16: save it in UTF-8", key, name)
+	}
+	return bytes.TrimPrefix(b, []byte("\uFEFF")), nil
 }

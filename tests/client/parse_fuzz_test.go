@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -35,6 +36,8 @@ func FuzzParseTarget(f *testing.F) {
 		"tcp://h?name=a%20b&timeout=1s", "discover://u:secretpassword@h?tls=true&tlsServerName=x", "gossip://u:p@a:1,[::1],c:2113/?gossip=http",
 		"gossip://a,,b", "gossip://a:1,u:p@b", "ConnectTo=tcp://admin:secretpassword@h:1; Heartbeat Timeout=5",
 		"GossipSeeds=a:1,b:2;NodePreference=Slave;UseSslConnection=true", "ClusterDns=h;GossipPort=1;DefaultUserCredentials=a:secretpassword",
+		"kurrentdb://u:secret/pass#word%@a:1, [::1],/?tls=0&tlsVerifyCert=false", "esdb+discover://u:secret?password@h?gossipTimeout=5&connectionName=a@b",
+		"kdb://h?userCertFile=c&userKeyFile=k&keepAliveInterval=-1&node_preference=random&dnsDiscover=true",
 	} {
 		f.Add(s)
 	}
@@ -62,5 +65,6 @@ func FuzzParseTarget(f *testing.F) {
 		require.Equal(t, target.Scheme, again.Scheme)
 		require.Equal(t, target.TLS, again.TLS)
 		require.Equal(t, target.String(), again.String())
+		require.True(t, maps.Equal(target.Settings, again.Settings))
 	})
 }

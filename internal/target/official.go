@@ -1,0 +1,183 @@
+package target
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// This file has what the connection strings of the official gRPC clients have and other targets do not.
+
+// hostsAndKey matches hosts with the first key after them. An @ after this is in a value, and ends no password.
+var hostsAndKey = regexp.MustCompile(`^(?:(?:[\w.-]+|\[[^]]+])(?::\d+)?[, ]*)+/?\?[\w-]+=`)
+
+// officialToURL rewrites a connection string of the official clients as a valid URL, and returns other targets as they
+// are. Some of these clients accept any character but @ in a password, and a comma or a slash at the end.
+func officialToURL(s string) string {
+	name, rest, found := strings.Cut(s, "://")
+	if !found || !isOfficial(name) {
+		return s
+	}
+	prefix := name + "://"
+	if first := strings.IndexByte(rest, '@'); first >= 0 && strings.Contains(rest[:first], ":") && !hostsAndKey.MatchString(rest[:first]) {
+		last := strings.LastIndexByte(rest[:first+endOfHosts(rest[first:])], '@')
+		user, password, _ := strings.Cut(rest[:last], ":")
+		prefix, rest = prefix+escapeOnce(user)+":"+escapeOnce(password)+"@", rest[last+1:]
+	}
+	end := endOfHosts(rest)
+	return prefix + strings.TrimRight(rest[:end], ", ") + strings.TrimRight(rest[end:], "/")
+}
+
+// escapeOnce escapes a login or a password. A text that is not validly escaped, such as 100%, stands for itself.
+func escapeOnce(s string) string {
+	if plain, err := url.PathUnescape(s); err == nil {
+		s = plain
+	}
+	return strings.ReplaceAll(url.QueryEscape(s), "+", "%20")
+}
+
+// officialKey is a key of the official clients. docs/settings.md lists all of them, which a test compares.
+type officialKey struct {
+	name     string
+	key      string                         // of this client; "" if there is none
+	value    func(v string) (string, error) // checks and translates the value. "" means the default of this client
+	needsTLS bool                           // official clients ignore it without TLS
+}
+
+var officialKeys = []officialKey{
+	{name: "tls", key: "tls", value: officialBool},
+	{name: "tlsVerifyCert", key: "tlsInsecureSkipVerify", value: officialNot, needsTLS: true},
+	{name: "tlsCAFile", key: "tlsCA", value: asIs, needsTLS: true},
+	{name: "userCertFile", key: "userCertFile", value: asIs, needsTLS: true},
+	{name: "userKeyFile", key: "userKeyFile", value: asIs, needsTLS: true},
+	{name: "connectionName", key: "name", value: asIs},
+	{name: "nodePreference", key: "preference", value: func(v string) (string, error) { return preference(flatten(v)) }},
+	{name: "defaultDeadline", key: "timeout", value: officialTime},
+	{name: "keepAliveInterval", key: "heartbeatInterval", value: officialTime},
+	{name: "keepAliveTimeout", key: "heartbeatTimeout", value: officialTime},
+	{name: "gossipTimeout", key: "gossipTimeout", value: officialGossipTimeout},
+	{name: "discoveryInterval", key: "reconnectDelay", value: officialPause},
+	{name: "dnsDiscover", value: officialBool},
+	{name: "maxDiscoverAttempts", value: func(v string) (string, error) { return "", isNumber(v) }},
+	{name: "throwOnAppendFailure", value: officialBool},
+	{name: "feature", value: asIs},
+}
+
+// flatten removes what the Node client ignores in keys and preferences, as in read_only_replica.
+var flatten = strings.NewReplacer("_", "", "-", "", " ", "").Replace
+
+func officialKeyNamed(name string) *officialKey {
+	name = flatten(name)
+	for i := range officialKeys {
+		if strings.EqualFold(officialKeys[i].name, name) {
+			return &officialKeys[i]
+		}
+	}
+	return nil
+}
+
+func officialKeyNames() []string {
+	names := make([]string, len(officialKeys))
+	for i := range officialKeys {
+		names[i] = officialKeys[i].name
+	}
+	return names
+}
+
+// setOfficial adds the settings of a gRPC target. Each has a key of the official clients, or one of this client.
+func (t *Target) setOfficial(settings []setting) error {
+	var needTLS []string
+	for _, s := range settings {
+		k := officialKeyNamed(s.name)
+		if k == nil {
+			if err := t.setNamed(s.name, s.value); err != nil {
+				return err
+			}
+			continue
+		}
+		if s.value = strings.TrimSpace(s.value); s.value == "" { // as from a template whose variable is not set
+			continue
+		}
+		value, err := k.value(s.value)
+		switch {
+		case err != nil:
+			return fmt.Errorf("key %s=%s: %w", k.name, s.value, err)
+		case k.name == "dnsDiscover" && value == "true":
+			t.Scheme = grpcCluster
+		case k.key != "" && value != "":
+			if err := t.set(keyNamed(k.key), value); err != nil {
+				return err
+			}
+			if k.needsTLS {
+				needTLS = append(needTLS, k.key)
+			}
+		}
+	}
+	if t.Settings["tls"] == "false" {
+		for _, name := range needTLS {
+			delete(t.Settings, name)
+		}
+	}
+	if t.isNode() { // official clients accept the key for one node too
+		delete(t.Settings, "gossipTimeout")
+	}
+	return nil
+}
+
+// officialBool also accepts 1 and 0, as the official Go client does.
+func officialBool(v string) (string, error) {
+	b, err := strconv.ParseBool(strings.ToLower(v))
+	if err != nil {
+		return "", errors.New("want true or false")
+	}
+	return strconv.FormatBool(b), nil
+}
+
+func officialNot(v string) (string, error) {
+	v, err := officialBool(v)
+	return strconv.FormatBool(v == "false"), err
+}
+
+const (
+	// leastMilliseconds is the smallest number that officialTime takes as milliseconds. Some official clients read
+	// seconds where the others read milliseconds, and a shorter timeout would be useless.
+	leastMilliseconds = 100
+	// longestTime stands for -1, which means "never" in the official clients, and for all longer times.
+	longestTime = 24 * time.Hour
+)
+
+// officialTime translates a timeout or the interval of heartbeats.
+func officialTime(v string) (string, error) {
+	n, err := strconv.ParseInt(v, 10, 64)
+	switch {
+	case err != nil || n < -1:
+		return "", errors.New("want milliseconds, or -1 for no limit")
+	case n == 0:
+		return "", nil
+	case n == -1 || n > longestTime.Milliseconds():
+		return longestTime.String(), nil
+	case n < leastMilliseconds:
+		return (time.Duration(n) * time.Second).String(), nil
+	}
+	return milliseconds(v)
+}
+
+// officialGossipTimeout also accepts a duration such as 750ms, because this client has a key with the same name.
+func officialGossipTimeout(v string) (string, error) {
+	if d, err := time.ParseDuration(v); err == nil && d > 0 {
+		return v, nil
+	}
+	return officialTime(v)
+}
+
+// officialPause translates a time that all official clients read as milliseconds.
+func officialPause(v string) (string, error) {
+	if v == "0" {
+		return "", nil
+	}
+	return milliseconds(v)
+}

@@ -1,0 +1,121 @@
+package target
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+)
+
+// setting is a key with its value, as a target has them.
+type setting struct{ name, value string }
+
+// parseQuery reads the settings of a URL.
+func (t *Target) parseQuery(raw string) error {
+	var settings []setting
+	for pair := range strings.SplitSeq(raw, "&") {
+		if pair == "" {
+			continue
+		}
+		name, value, _ := strings.Cut(pair, "=")
+		name, err := url.QueryUnescape(name)
+		if err == nil {
+			value, err = url.QueryUnescape(value)
+		}
+		if err != nil {
+			return errors.New("invalid escape sequence in the query")
+		}
+		settings = append(settings, setting{name, value})
+	}
+	if err := t.setAll(settings); err != nil {
+		return err
+	}
+	if _, given := t.Settings["tls"]; !given && t.isGRPC() {
+		t.TLS = true
+	}
+	return t.check()
+}
+
+func (t *Target) setAll(settings []setting) error {
+	if t.isGRPC() {
+		return t.setOfficial(settings)
+	}
+	for _, s := range settings {
+		if err := t.setNamed(s.name, s.value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *Target) setNamed(name, value string) error {
+	k := keyNamed(name)
+	if k == nil {
+		names := keyNames()
+		if t.isGRPC() {
+			names = append(names, officialKeyNames()...)
+		}
+		return fmt.Errorf("unknown key %q, did you mean %q? (docs/settings.md lists all keys)", name, nearest(name, names))
+	}
+	return t.set(k, value)
+}
+
+// set adds a setting, after it has checked the value. A second value for the same key is an error.
+func (t *Target) set(k *key, value string) error {
+	if _, twice := t.Settings[k.name]; twice {
+		return fmt.Errorf("key %s is given twice", k.name)
+	}
+	var scratch Options
+	if err := k.set(&scratch, value); err != nil {
+		return fmt.Errorf("key %s=%s: %w", k.name, value, err)
+	}
+	if t.Settings == nil {
+		t.Settings = make(map[string]string)
+	}
+	t.Settings[k.name] = value
+	return nil
+}
+
+// check rejects settings that contradict each other or have no effect.
+func (t *Target) check() error {
+	var o Options
+	t.Apply(&o)
+	if value, given := t.Settings["tls"]; given {
+		if t.TLS && !o.TargetTLS.On {
+			return fmt.Errorf("tls=%s contradicts tls:// or Target.TLS", value)
+		}
+		t.TLS = o.TargetTLS.On
+		delete(t.Settings, "tls") // String adds tls:// or the key
+	}
+	for _, name := range []string{"tlsCA", "tlsServerName", "tlsInsecureSkipVerify", "userCertFile"} {
+		if _, given := t.Settings[name]; given && !t.TLS && o.GossipScheme != "https" {
+			return fmt.Errorf("key %s has no effect without TLS: add tls=true", name)
+		}
+	}
+	if (o.TargetTLS.UserCert == "") != (o.TargetTLS.UserKey == "") {
+		return errors.New("a user certificate needs both keys, userCertFile and userKeyFile")
+	}
+	if o.GossipScheme != "" && t.isGRPC() {
+		return errors.New("key gossip does not apply to gRPC, which uses the same port as gossip: use the key tls")
+	}
+	for _, name := range []string{"gossip", "gossipTimeout"} {
+		if _, given := t.Settings[name]; given && t.Scheme == "tcp" {
+			return fmt.Errorf("key %s applies only to discover:// and gossip:// targets", name)
+		}
+	}
+	return nil
+}
+
+// Apply writes the settings of the target to the options. It ignores errors, because the values of a parsed or
+// validated target are valid.
+func (t *Target) Apply(o *Options) {
+	o.GRPC, o.TargetTLS.On = t.isGRPC(), t.TLS
+	if t.User != "" || t.Password != "" {
+		o.User, o.Password = t.User, t.Password
+	}
+	for i := range keys {
+		if value, given := t.Settings[keys[i].name]; given {
+			_ = keys[i].set(o, value)
+		}
+	}
+}
