@@ -3,6 +3,7 @@ package admin
 import (
 	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -148,11 +149,11 @@ func (a *Admin) failed(op, stream string, err error) error {
 func (a *Admin) attempt(ctx context.Context, r *request) error {
 	limited, cancel := context.WithTimeout(ctx, a.side.Timeout)
 	defer cancel()
-	user, password, err := a.side.Credentials(limited)
+	authorization, err := a.authorization(limited)
 	if err != nil {
 		return err
 	}
-	status, reason, body, err := a.exchange(limited, r, user, password)
+	status, reason, body, err := a.exchange(limited, r, authorization)
 	switch {
 	case err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w after %v", eventstore.ErrTimeout, a.side.Timeout)
@@ -166,9 +167,22 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 		failure.Reason += " (real servers cannot manage names with a slash over HTTP)"
 	}
 	if status == http.StatusUnauthorized {
-		failure.is = a.unauthorizedError(limited, r, user, password)
+		failure.is = a.unauthorizedError(limited, r, authorization)
 	}
 	return failure
+}
+
+// authorization returns the value of the header Authorization, or "" without a token and a password.
+func (a *Admin) authorization(ctx context.Context) (string, error) {
+	if a.side.Token != nil {
+		token, err := a.side.Token(ctx)
+		return "Bearer " + token, err
+	}
+	user, password, err := a.side.Credentials(ctx)
+	if user == "" && password == "" {
+		return "", err
+	}
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(user+":"+password)), err
 }
 
 // statusErrors has the errors that statuses stand for.
@@ -182,13 +196,16 @@ var statusErrors = map[int]error{
 
 // unauthorizedError returns the meaning of the status 401. Servers send it for wrong credentials, and also when a user
 // has no right to do something. A user who can read his own account has the right credentials.
-func (a *Admin) unauthorizedError(ctx context.Context, r *request, user, password string) error {
-	if user == "" && password == "" {
+func (a *Admin) unauthorizedError(ctx context.Context, r *request, authorization string) error {
+	if authorization == "" && (a.side.TLS == nil || len(a.side.TLS.Certificates) == 0) {
 		return eventstore.ErrAccessDenied
 	}
-	const self = "/users/%24current"
+	self := "/users/%24current"
+	if a.side.Token != nil { // a server that accepts tokens has no accounts, and lists its groups for each user
+		self = "/subscriptions?count=1"
+	}
 	if r.path != self {
-		status, _, _, err := a.exchange(ctx, &request{method: http.MethodGet, path: self}, user, password)
+		status, _, _, err := a.exchange(ctx, &request{method: http.MethodGet, path: self}, authorization)
 		if err == nil && status == http.StatusOK {
 			return eventstore.ErrAccessDenied
 		}
@@ -197,9 +214,9 @@ func (a *Admin) unauthorizedError(ctx context.Context, r *request, user, passwor
 }
 
 // exchange sends a request to the first node that can be reached, and reads the reply.
-func (a *Admin) exchange(ctx context.Context, r *request, user, password string) (status int, reason string, body []byte, err error) {
+func (a *Admin) exchange(ctx context.Context, r *request, authorization string) (status int, reason string, body []byte, err error) {
 	for _, addr := range a.side.Addrs {
-		status, reason, body, err = a.send(ctx, a.scheme+addr, r, user, password)
+		status, reason, body, err = a.send(ctx, a.scheme+addr, r, authorization)
 		if unreached := (*dialError)(nil); !errors.As(err, &unreached) {
 			break
 		}
@@ -208,7 +225,7 @@ func (a *Admin) exchange(ctx context.Context, r *request, user, password string)
 }
 
 // send sends a request to one node and reads the reply.
-func (a *Admin) send(ctx context.Context, base string, r *request, user, password string) (status int, reason string, body []byte, err error) {
+func (a *Admin) send(ctx context.Context, base string, r *request, authorization string) (status int, reason string, body []byte, err error) {
 	var content io.Reader = http.NoBody
 	if r.body != nil {
 		b, err := json.Marshal(r.body)
@@ -228,8 +245,8 @@ func (a *Admin) send(ctx context.Context, base string, r *request, user, passwor
 	if r.body != nil {
 		q.Header.Set("Content-Type", "application/json")
 	}
-	if user != "" || password != "" {
-		q.SetBasicAuth(user, password)
+	if authorization != "" {
+		q.Header.Set("Authorization", authorization)
 	}
 	reply, err := a.client().Do(q)
 	if err != nil {

@@ -59,6 +59,8 @@ func TestTargets(t *testing.T) {
 		"gossip://a,b:99":                 "http://a:2113",
 		"gossip://a?tls=true":             "https://a:2113",
 		"discover://me:secret@name:30778": "http://name:30778",
+		"kurrentdb://me:secret@node:99":   "https://node:99",
+		"esdb+discover://a,b?tls=false":   "http://a:2113",
 		"tcp://node?tls=true":             "https://node:2113",
 	} {
 		a, err := admin.New(target)

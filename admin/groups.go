@@ -1,9 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"net/http"
 	"slices"
@@ -29,6 +31,10 @@ type Group struct {
 	InFlight      int // sent to consumers and not acknowledged yet
 	Connections   int
 	Consumers     []Consumer // not in a list
+
+	// A group on $all has these positions instead of LastProcessed and LastKnown, which are 0. A position is zero
+	// before the first checkpoint or event, and for other groups.
+	LastProcessedPosition, LastKnownPosition eventstore.Position
 }
 
 // Lag returns the number of messages that are neither acknowledged nor parked. While the Status is "Live", the server has
@@ -51,7 +57,8 @@ func (g *Group) isLive() bool { return strings.Contains(g.Status, "Live") }
 // persistent.Settings, which ForCreate returns.
 type GroupSettings struct {
 	ResolveLinks    bool
-	StartFrom       int64
+	StartFrom       int64               // -1 for the end, also on $all
+	StartPosition   eventstore.Position // where a group on $all begins; zero for the start and the end
 	MessageTimeout  time.Duration
 	ExtraStatistics bool
 	MaxRetries      int
@@ -69,7 +76,7 @@ type GroupSettings struct {
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
 // ForCreate returns the settings as persistent.Create and persistent.Update take them, so that a group can be created
-// again, on another server or under another name.
+// again, on another server or under another name. Servers do not report the filter of a group on $all, so set it again.
 func (s GroupSettings) ForCreate() persistent.Settings {
 	from := eventstore.Start
 	switch {
@@ -77,6 +84,8 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 		from = eventstore.End
 	case s.StartFrom > 0:
 		from = eventstore.At(s.StartFrom)
+	case s.StartPosition != eventstore.Position{}:
+		from = eventstore.AtPosition(s.StartPosition)
 	}
 	timeout, checkpointAfter := s.MessageTimeout, s.CheckpointAfter
 	if timeout == 0 || timeout == longestTimeout {
@@ -131,6 +140,7 @@ type group struct {
 type settings struct {
 	ResolveLinks    bool   `json:"resolveLinktos"`
 	StartFrom       int64  `json:"startFrom"`
+	StartPosition   string `json:"startPosition"` // from 21.6 on
 	MessageTimeout  int64  `json:"messageTimeoutMilliseconds"`
 	ExtraStatistics bool   `json:"extraStatistics"`
 	MaxRetries      int    `json:"maxRetryCount"`
@@ -154,9 +164,22 @@ func (g *group) eventNumber(number int64, texts ...json.RawMessage) int64 {
 	return number
 }
 
+// positionIn returns the position in a text such as C:12/P:12, and zero if the text has an event number or nothing.
+func positionIn(text string) eventstore.Position {
+	var p eventstore.Position
+	if _, err := fmt.Sscanf(strings.Trim(text, `"`), "C:%d/P:%d", &p.Commit, &p.Prepare); err != nil {
+		return eventstore.Position{}
+	}
+	return p
+}
+
 // toGroup converts the JSON of a server to a Group.
 func (g *group) toGroup() Group {
 	c := &g.Config
+	from, start := c.StartFrom, positionIn(c.StartPosition)
+	if start.Commit < 0 {
+		from, start = -1, eventstore.Position{}
+	}
 	return Group{
 		Stream: g.Stream, Name: g.Name, Status: g.Status, PerSecond: g.PerSecond, Processed: g.Processed,
 		LastProcessed: g.eventNumber(g.LastProcessed, g.LastProcessedText, g.LastProcessedText6),
@@ -164,8 +187,11 @@ func (g *group) toGroup() Group {
 		ReadBuffer:    g.ReadBuffer, LiveBuffer: g.LiveBuffer,
 		RetryBuffer: g.RetryBuffer, InFlight: max(g.InFlight, g.Outstanding),
 		Connections: max(g.Connections, len(g.Consumers)), Consumers: g.Consumers,
+		LastProcessedPosition: positionIn(cmp.Or(string(g.LastProcessedText), string(g.LastProcessedText6))),
+		LastKnownPosition:     positionIn(string(g.LastKnownText)),
 		Settings: GroupSettings{
-			ResolveLinks: c.ResolveLinks, StartFrom: c.StartFrom, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
+			StartFrom: from, StartPosition: start,
+			ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
 			ExtraStatistics: c.ExtraStatistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
 			ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
 			MinCheckpoint: c.MinCheckpoint, MaxCheckpoint: c.MaxCheckpoint, MaxSubscribers: c.MaxSubscribers, Strategy: c.Strategy,

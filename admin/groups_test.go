@@ -133,3 +133,19 @@ func TestLagIsWhatIsNotAcknowledged(t *testing.T) {
 		requireLag("live", 0)
 	})
 }
+
+// Servers report the positions of a group on $all as texts, and 0 for its event numbers.
+func TestPositionsOfAGroupOnAll(t *testing.T) {
+	for start, want := range map[string]eventstore.Checkpoint{
+		"C:0/P:0": eventstore.Start, "C:-1/P:-1": eventstore.End, "C:9/P:7": eventstore.AtPosition(eventstore.Position{Commit: 9, Prepare: 7}),
+	} {
+		g, err := canned(t, func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, `{"eventStreamId": "$all", "config": {"startFrom": 0, "startPosition": "`+start+`"},
+				"lastCheckpointedEventPosition": "C:30/P:20", "lastKnownEventPosition": "C:1512/P:1512"}`)
+		}).Group(t.Context(), eventstore.AllStreams, "g")
+		require.NoError(t, err)
+		require.Equal(t, want, g.Settings.ForCreate().From)
+		require.Equal(t, eventstore.Position{Commit: 30, Prepare: 20}, g.LastProcessedPosition)
+		require.Equal(t, eventstore.Position{Commit: 1512, Prepare: 1512}, g.LastKnownPosition)
+	}
+}
