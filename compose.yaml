@@ -1,5 +1,5 @@
 # Real servers for the conformance suite. Start one at a time. Each server has its own profile, and all of them use the
-# ports 1113 (TCP) and 2113 (HTTP) on 127.0.0.1. Their databases are in memory.
+# ports 1113 (TCP) and 2113 (HTTP) on 127.0.0.1. Their databases end with their containers.
 #
 #   docker compose --profile 4.1.4 up --detach
 #   GOEVENTSTORE_TEST_TCP=tcp://admin:changeit@127.0.0.1:1113 GOEVENTSTORE_TEST_HTTP=http://127.0.0.1:2113 \
@@ -9,14 +9,16 @@
 # Servers from 20.10 on have HTTPS, with a certificate that the service "certificates" makes. There:
 #   GOEVENTSTORE_TEST_HTTP='https://127.0.0.1:2113?tlsInsecureSkipVerify=true'
 #
-# Do not use the tag "latest": from 24.2 on, servers support TCP only with a licensed plugin. A server does not start when
-# it finds a variable EVENTSTORE_... that it does not know.
+# From 24.2 on, servers support TCP only with a licensed plugin. So 24.10 and 26.1 are tested over gRPC:
+#   GOEVENTSTORE_TEST_TCP='kurrentdb://admin:changeit@127.0.0.1:2113?tlsVerifyCert=false'
+#
+# A server does not start when it finds a variable EVENTSTORE_... or KURRENTDB_... that it does not know.
 #
 # NOT TESTED: this file was written without a Docker engine. The tags and variables are from the sources of the images
 # (EventStore/eventstore-docker, tags 3.9.3 and 4.1.4), from the documentation of the servers, and from the files of
 # other projects.
 
-# Variables for all servers. Servers up to 5.0 need no others: they accept TCP and have users and rights.
+# Variables for all servers with TCP. Servers up to 5.0 need no others: they accept TCP and have users and rights.
 x-environment: &environment
   EVENTSTORE_MEM_DB: "true"
   EVENTSTORE_RUN_PROJECTIONS: All
@@ -44,6 +46,29 @@ x-environment-anonymous: &anonymous
   <<: *secure
   EVENTSTORE_ALLOW_ANONYMOUS_STREAM_ACCESS: "true"
   EVENTSTORE_ALLOW_ANONYMOUS_ENDPOINT_ACCESS: "true"
+
+# 24.10 has no options for TCP. Its database is on disk, because a scavenge in memory gets no reply over gRPC. Streams
+# over HTTP are off, as they are by default.
+x-environment-grpc: &grpc
+  EVENTSTORE_RUN_PROJECTIONS: All
+  EVENTSTORE_START_STANDARD_PROJECTIONS: "true"
+  EVENTSTORE_CERTIFICATE_FILE: /certificates/node/node.crt
+  EVENTSTORE_CERTIFICATE_PRIVATE_KEY_FILE: /certificates/node/node.key
+  EVENTSTORE_TRUSTED_ROOT_CERTIFICATES_PATH: /certificates/ca
+  EVENTSTORE_ADVERTISE_HOST_TO_CLIENT_AS: 127.0.0.1
+  EVENTSTORE_ALLOW_ANONYMOUS_STREAM_ACCESS: "true"
+  EVENTSTORE_ALLOW_ANONYMOUS_ENDPOINT_ACCESS: "true"
+
+# The same settings with the prefix of KurrentDB.
+x-environment-kurrentdb: &kurrentdb
+  KURRENTDB_RUN_PROJECTIONS: All
+  KURRENTDB_START_STANDARD_PROJECTIONS: "true"
+  KURRENTDB_CERTIFICATE_FILE: /certificates/node/node.crt
+  KURRENTDB_CERTIFICATE_PRIVATE_KEY_FILE: /certificates/node/node.key
+  KURRENTDB_TRUSTED_ROOT_CERTIFICATES_PATH: /certificates/ca
+  KURRENTDB_ADVERTISE_HOST_TO_CLIENT_AS: 127.0.0.1
+  KURRENTDB_ALLOW_ANONYMOUS_STREAM_ACCESS: "true"
+  KURRENTDB_ALLOW_ANONYMOUS_ENDPOINT_ACCESS: "true"
 
 x-server: &server
   ports:
@@ -106,8 +131,20 @@ services:
     image: eventstore/eventstore:23.10.1-bookworm-slim
     environment: *anonymous
 
+  eventstore-24.10:
+    <<: *server-secure
+    profiles: ["24.10"]
+    image: eventstore/eventstore:24.10.4-jammy
+    environment: *grpc
+
+  eventstore-26.1:
+    <<: *server-secure
+    profiles: ["26.1"]
+    image: kurrentplatform/kurrentdb:26.1.0
+    environment: *kurrentdb
+
   certificates: # makes a certificate that is valid for 127.0.0.1, unless the volume has one
-    profiles: ["20.10", "21.10", "22.10", "23.10"]
+    profiles: ["20.10", "21.10", "22.10", "23.10", "24.10", "26.1"]
     image: eventstore/es-gencert-cli:1.0.2
     user: root
     entrypoint: bash

@@ -57,8 +57,8 @@ func (g *Group) isLive() bool { return strings.Contains(g.Status, "Live") }
 // persistent.Settings, which ForCreate returns.
 type GroupSettings struct {
 	ResolveLinks    bool
-	StartFrom       int64               // -1 for the end, also on $all
-	StartPosition   eventstore.Position // where a group on $all begins; zero for the start and the end
+	StartFrom       int64               // -1 for the end; 0 for a group on $all
+	StartPosition   eventstore.Position // where a group on $all begins; -1 in both fields for the end
 	MessageTimeout  time.Duration
 	ExtraStatistics bool
 	MaxRetries      int
@@ -80,7 +80,7 @@ const longestTimeout = math.MaxInt32 * time.Millisecond
 func (s GroupSettings) ForCreate() persistent.Settings {
 	from := eventstore.Start
 	switch {
-	case s.StartFrom < 0:
+	case s.StartFrom < 0 || s.StartPosition.Commit < 0:
 		from = eventstore.End
 	case s.StartFrom > 0:
 		from = eventstore.At(s.StartFrom)
@@ -176,10 +176,6 @@ func positionIn(text string) eventstore.Position {
 // toGroup converts the JSON of a server to a Group.
 func (g *group) toGroup() Group {
 	c := &g.Config
-	from, start := c.StartFrom, positionIn(c.StartPosition)
-	if start.Commit < 0 {
-		from, start = -1, eventstore.Position{}
-	}
 	return Group{
 		Stream: g.Stream, Name: g.Name, Status: g.Status, PerSecond: g.PerSecond, Processed: g.Processed,
 		LastProcessed: g.eventNumber(g.LastProcessed, g.LastProcessedText, g.LastProcessedText6),
@@ -190,7 +186,7 @@ func (g *group) toGroup() Group {
 		LastProcessedPosition: positionIn(cmp.Or(string(g.LastProcessedText), string(g.LastProcessedText6))),
 		LastKnownPosition:     positionIn(string(g.LastKnownText)),
 		Settings: GroupSettings{
-			StartFrom: from, StartPosition: start,
+			StartFrom: c.StartFrom, StartPosition: positionIn(c.StartPosition),
 			ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
 			ExtraStatistics: c.ExtraStatistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
 			ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,

@@ -36,12 +36,12 @@ func TestComposeIsWhatContributingSays(t *testing.T) {
 	require.Equal(t, []string{`"` + strings.Join(profiles, `", "`) + `"`}, nightly, "the workflow tests each server")
 
 	require.Equal(t, profiles, all(compose, `(?m)^  eventstore-(\S+):$`))
-	images := all(compose, `(?m)^    image: eventstore/eventstore:(\S+)$`)
+	images := all(compose, `(?m)^    image: (?:eventstore/eventstore|kurrentplatform/kurrentdb):(\S+)$`)
 	require.Len(t, images, len(profiles))
 	for i, image := range images {
 		require.Regexp(t, `^(release-)?`+regexp.QuoteMeta(profiles[i])+`(\.\d+)?(-|$)`, image)
 	}
-	require.Len(t, all(compose, `(?m)^    (environment: \*(?:old|secure|anonymous))$`), len(profiles))
+	require.Len(t, all(compose, `(?m)^    (environment: \*(?:old|secure|anonymous|grpc|kurrentdb))$`), len(profiles))
 
 	ports := all(compose, `(?m)^    - "([0-9.:]+)"$`)
 	require.Equal(t, []string{"127.0.0.1:1113:1113", "127.0.0.1:2113:2113"}, ports)
