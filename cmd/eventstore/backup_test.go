@@ -22,6 +22,9 @@ func TestBackupAndRestore(t *testing.T) {
 	restored := t.TempDir()
 	file := filepath.Join(restored, "eventstore.db")
 	args := []string{"backup", file, "--connect", connect(p.http)}
+	code, _, stderr = runProgram(t, "backup", filepath.Join(t.TempDir(), "second.db"),
+		"--connect", strings.Replace(connect(p.http), "http", "kurrentdb", 1)+"?tls=false")
+	require.Zero(t, code, stderr)
 	code, stdout, stderr := runProgram(t, args...)
 	require.Zero(t, code, stderr)
 	info, err := os.Stat(file)

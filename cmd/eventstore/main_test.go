@@ -208,6 +208,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"append tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
 		{"append TLS://admin:s3cret@node account-1", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
 		{"read ConnectTo=tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
+		{"tail kdb+discover://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
 		{"tail esdb://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
 		{"backup http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
 		{"backup file http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
