@@ -66,8 +66,8 @@ func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err
 
 // WithTokenFunc sets a function that returns a bearer token, such as one of OAuth. The token replaces WithCredentials,
 // WithCredentialsFunc and the credentials of the target. The option As replaces it for one call. The client calls the
-// function for each request to the server, also from several goroutines at the same time. So the function should keep a
-// token until it expires. If the function returns an error or panics, the request fails.
+// function for nearly every request, also from several goroutines at the same time. So the function should keep a token
+// until it expires. If the function returns an error or panics, the request fails.
 //
 // Tokens work only with gRPC and with package admin. Without TLS they are sent only to a loopback address.
 func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option {
@@ -309,7 +309,7 @@ func (o *options) check() error {
 		return argument("WithPreference: unknown preference %d", o.Preference)
 	case o.Resolver == noResolver{}:
 		return argument("WithResolver: the resolver is nil")
-	case o.Authenticate && o.Supply == nil && o.User == "" && o.Password == "":
+	case o.Authenticate && o.Supply == nil && o.Token == nil && o.User == "" && o.Password == "":
 		return argument("WithAuthenticate needs credentials: use WithCredentials, or write them into the target")
 	case o.hooks.err != nil:
 		return o.hooks.err
