@@ -9,8 +9,8 @@
 //
 // By default this is the embedded server of package server. It runs in the process of the test, and ends with the
 // test. If the environment variable GOEVENTSTORE_TEST_TCP has the target of a real server, the test uses that one
-// instead. With GOEVENTSTORE_TEST_DISK=1 the embedded server stores its events in a temporary folder instead of in
-// memory.
+// instead. With a kurrentdb:// target the clients use gRPC, and Server.Intercept fails the test. With
+// GOEVENTSTORE_TEST_DISK=1 the embedded server stores its events in a temporary folder instead of in memory.
 //
 // # Faults
 //

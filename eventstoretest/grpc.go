@@ -10,6 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
+// grpcScheme is the scheme of a parsed target for one node over gRPC.
+const grpcScheme = "kurrentdb"
+
 // NoAuth switches the rights of the embedded server off; see server.Config.NoAuth. Official clients need it without the
 // option TLS, because they send no login then. It does not change a real server.
 func NoAuth() Option { return option(func(c *config) { c.noAuth = true }) }
@@ -28,6 +31,17 @@ func (s *Server) GRPCURL() string {
 		s.tb.Fatalf("eventstoretest: %v", err)
 	}
 	return target
+}
+
+// realGRPCURL returns the gRPC target of a real server with the address of the proxy. The certificate must still be for
+// the host of the server.
+func (s *Server) realGRPCURL() string {
+	u, query := *s.direct, s.direct.Query()
+	if query.Get("tls") != "false" && !query.Has("tlsServerName") {
+		query.Set("tlsServerName", u.Hostname())
+	}
+	u.Host, u.RawQuery = s.tcp.addr, query.Encode()
+	return u.String()
 }
 
 // openGRPC opens a port of the proxy that leads to the HTTP port of the server, and returns its target.
@@ -58,7 +72,7 @@ func (s *ClusterServer) GRPCURL() string {
 
 // grpcTarget returns a connection string. ca is the file with the certificate to trust, if there is one.
 func grpcTarget(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
-	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: fmt.Sprint("tls=", useTLS)}
+	u := url.URL{Scheme: grpcScheme, User: user, Host: hosts, RawQuery: fmt.Sprint("tls=", useTLS)}
 	if useTLS && ca != "" {
 		// Not all clients read + as a space.
 		u.RawQuery += "&tlsCAFile=" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(ca))

@@ -3,6 +3,7 @@ package eventstoretest_test
 import (
 	"net"
 	"net/url"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -126,6 +127,22 @@ func TestServerOfTheEnvironmentEnds(t *testing.T) {
 		require.ErrorIs(t, err, syscall.ECONNRESET)
 	})
 	require.Contains(t, fake.log(), "connection refused")
+}
+
+func TestARealServerOverGRPC(t *testing.T) {
+	for _, opts := range [][]eventstoretest.Option{{eventstoretest.ForceEmbedded()}, {eventstoretest.ForceEmbedded(), eventstoretest.TLS()}} {
+		t.Setenv(environment, strings.Replace(eventstoretest.Run(t, opts...).GRPCURL(), "kurrentdb", "esdb", 1))
+		srv := eventstoretest.Run(t)
+		require.False(t, srv.Embedded())
+		c := srv.Client(t)
+		srv.Cut()
+		_, err := c.Append(t.Context(), "$only-for-admins", eventstore.NoStream, []eventstore.EventData{{Type: "t"}})
+		require.NoError(t, err)
+		require.NotContains(t, srv.DirectURL(), c.State().Addr)
+	}
+	fake := &tb{TB: t}
+	fake.run(func() { eventstoretest.Run(fake).Intercept(nil) })
+	require.Contains(t, strings.Join(fake.errors, ""), "Intercept needs the TCP protocol")
 }
 
 func TestBadEnvironment(t *testing.T) {

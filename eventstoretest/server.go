@@ -69,6 +69,9 @@ func Run(tb testing.TB, opts ...Option) *Server {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
 	s.proxy, s.tcp, s.grpc = newProxy(cfg.network), &port{server: to, identity: s.identity}, sync.OnceValues(s.openGRPC)
+	if s.direct.Scheme == grpcScheme { // the client makes TLS with the server itself
+		s.tcp = &port{server: upstream{addr: to.addr}, raw: true}
+	}
 	tb.Cleanup(func() {
 		s.proxy.close()
 		if tb.Failed() {
@@ -141,13 +144,20 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 	if err != nil {
 		return nil, to, fmt.Errorf("%s: %w", testenv.TCP, err)
 	}
-	if parsed.Scheme != "tcp" {
-		return nil, to, fmt.Errorf("%s=%s: want the target of one node, which begins with tcp:// or tls://", testenv.TCP, parsed)
+	switch parsed.Scheme {
+	case "tcp":
+	case grpcScheme:
+		text = parsed.String() // a connection string need not be a valid URL
+	default:
+		return nil, to, fmt.Errorf("%s=%s: want the target of one node, which begins with tcp://, tls:// or kurrentdb://", testenv.TCP, parsed)
 	}
 	if direct, err = url.Parse(text); err != nil {
 		return nil, to, fmt.Errorf("%s=%s is not a valid URL", testenv.TCP, parsed)
 	}
 	direct.Host, to.addr = parsed.Addr, parsed.Addr
+	if parsed.User != "" {
+		direct.User = url.UserPassword(parsed.User, parsed.Password)
+	}
 	var settings target.Options
 	if parsed.Apply(&settings); settings.TargetTLS.On {
 		if to.tls, err = settings.TargetTLS.Config(); err != nil {
@@ -169,6 +179,9 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 // URL returns the target for clients. It leads through the proxy, and has the credentials of the administrator, or
 // those in GOEVENTSTORE_TEST_TCP.
 func (s *Server) URL() string {
+	if s.tcp.raw {
+		return s.realGRPCURL()
+	}
 	return s.target(s.direct.User, s.tcp.addr).String()
 }
 
@@ -247,7 +260,12 @@ func (s *Server) Embedded() bool { return s.embedded }
 // begun can still be running.
 //
 // f does not see the connections to GRPCURL.
-func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) { return s.proxy.intercept(f) }
+func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) {
+	if s.tcp.raw {
+		s.tb.Errorf("eventstoretest: Intercept needs the TCP protocol, and %s is a target for gRPC; use the option ForceEmbedded", testenv.TCP)
+	}
+	return s.proxy.intercept(f)
+}
 
 // Cut resets every connection at once. Data that was not received yet is lost. New connections are accepted as
 // before.
