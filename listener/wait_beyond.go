@@ -32,7 +32,7 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 	if len(doubtful) == 0 {
 		return nil
 	}
-	end, err := l.lastValidCheckpoint(ctx)
+	end, err := l.lastValidCheckpoint(ctx, at)
 	if err != nil {
 		return fmt.Errorf("find the end of the stream: %w", err)
 	}
@@ -47,9 +47,9 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 
 // lastValidCheckpoint returns the last checkpoint that a listener can have now. Unlike endOfStream, it counts events that were
 // deleted, and the records that $all hides.
-func (l *Listener) lastValidCheckpoint(ctx context.Context) (eventstore.Checkpoint, error) {
+func (l *Listener) lastValidCheckpoint(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 	if l.cfg.Stream == eventstore.AllStreams {
-		return consumer.EndOfLog(ctx, l.client, l.cfg.CallOptions)
+		return consumer.EndOfLog(ctx, l.client, doubted, l.cfg.CallOptions)
 	}
 	page, err := l.client.ReadPage(ctx, l.cfg.Stream, eventstore.End, 1,
 		eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward())

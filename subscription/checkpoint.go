@@ -120,12 +120,12 @@ func (s *Subscription) isPastEnd(ctx context.Context) (bool, error) {
 	switch {
 	case !before(s.confirmed, s.from):
 		return false, nil
-	case s.from.Exclusive():
+	case s.from.Exclusive() && !(s.all && s.client.Transport().GRPC()): // there the confirmation misses records that $all hides
 		return true, nil
 	case !s.all:
 		return false, nil
 	}
 	// The end of the log is a valid checkpoint, and it is after the confirmed position.
-	end, err := consumer.EndOfLog(ctx, s.client, s.cfg.CallOptions)
+	end, err := consumer.EndOfLog(ctx, s.client, s.from, s.cfg.CallOptions)
 	return err == nil && before(end, s.from), err
 }

@@ -217,15 +217,20 @@ func (c *batchCall) closeIfIdle() (idle bool, refusal error) {
 // run makes the call, and gives each append its reply.
 func (c *batchCall) run(ctx context.Context) {
 	err := c.checkNode(ctx)
-	sent := err == nil
-	if sent {
-		err = c.receive(ctx)
+	refused := err != nil // the node has stored none of the pending appends
+	if err == nil {
+		var replies *call
+		if replies, err = c.b.openTwoWay(ctx, c.sender, methodBatch, c.requests); err == nil {
+			err = c.receive(replies)
+		} else if kind, _ := kindOf(err); kind == unauthenticated {
+			refused = true
+		}
 	}
 	kind, _ := kindOf(err)
 	c.mu.Lock()
 	pending := c.pending
 	// A node that ends the call may have stored the earlier appends, and does not say which one it has refused.
-	refused := !sent || kind == unauthenticated || kind == tooLarge && len(pending) == 1
+	refused = refused || kind == tooLarge && len(pending) == 1
 	if c.ended, c.pending, c.refusal = true, nil, nil; !refused && (kind == notLeader || kind == notReady || kind == busy) {
 		c.refusal = err
 	}
@@ -275,11 +280,7 @@ func (c *batchCall) signalRoom() {
 }
 
 // receive passes on the replies until the call ends.
-func (c *batchCall) receive(ctx context.Context) error {
-	replies, err := c.b.openTwoWay(ctx, c.sender, methodBatch, c.requests)
-	if err != nil {
-		return err
-	}
+func (c *batchCall) receive(replies *call) error {
 	defer replies.close()
 	var out []byte
 	defer func() { c.b.send(out) }()

@@ -103,7 +103,7 @@ func (n *node) secure(ctx context.Context, s *socket) (net.Conn, error) {
 		return s, nil
 	}
 	cfg := secure.AtLeast12(n.cfg.TLS)
-	cfg.NextProtos = []string{"h2", "http/1.1"} // with the second one, a server without HTTP/2 completes the handshake
+	cfg.NextProtos = []string{"h2"}
 	if cfg.ServerName == "" {
 		cfg.ServerName, _, _ = net.SplitHostPort(n.cfg.Addr)
 	}
@@ -115,6 +115,8 @@ func (n *node) secure(ctx context.Context, s *socket) (net.Conn, error) {
 		err = &refusedError{text, err}
 	case errors.As(err, &record):
 		err = &refusedError{"the server does not use TLS on this port; add tls=false to the connection string", err}
+	case err != nil && strings.Contains(err.Error(), "no application protocol"): // the alert of a peer has no exported type
+		err = &refusedError{textNoHTTP2, err}
 	case err != nil:
 		err = fmt.Errorf("TLS handshake (does the server speak TLS on this port?): %w", err)
 	case tc.ConnectionState().NegotiatedProtocol != "h2":

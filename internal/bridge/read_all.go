@@ -208,7 +208,7 @@ func (r *request) eventAfter(ctx context.Context, p Position) (start Position, e
 			return true
 		}
 		at := r.position()
-		if needed = needed || at == p || at.Marker() == p; at.Commit > event.Commit {
+		if needed = needed || at == p; at.Commit > event.Commit {
 			start = Position{at.Commit, at.Commit}
 		}
 		return needed && start == endOfAll

@@ -10,17 +10,33 @@ import (
 
 // EndOfLog returns the last valid checkpoint of $all, or End if the server does not say it. It can be after the last event
 // that a read returns. A forward read from (-1, -1) returns it, which ReadPage does not send.
-func EndOfLog(ctx context.Context, c *eventstore.Client, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
-	r, err := c.Call(ctx, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts...)
-	if err != nil {
+//
+// gRPC reports only the last event that a read returns. So there the result is doubted, if that is later and the log
+// reaches it: a server refuses to read backward from beyond its log.
+func EndOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
+	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
+	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.End, err
 	}
-	var page messages.AllPage
+	end := eventstore.AfterPosition(eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit})
+	at, _ := doubted.Position()
+	if !c.Transport().GRPC() || at.Commit <= page.NextCommit {
+		return end, nil
+	}
+	page, err = readOne(ctx, c, &messages.AllRead{Commit: at.Commit, Prepare: at.Commit, Count: 1, Backward: true}, opts)
+	if err == nil && page.Result == messages.ReadAllSuccess {
+		return doubted, nil
+	}
+	return end, err
+}
+
+func readOne(ctx context.Context, c *eventstore.Client, read *messages.AllRead, opts []eventstore.CallOption) (page messages.AllPage, err error) {
+	r, err := c.Call(ctx, read, opts...)
+	if err != nil {
+		return page, err
+	}
 	if err := page.Decode(r.Body); err != nil {
-		return eventstore.End, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
+		return page, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}
-	if page.Result != messages.ReadAllSuccess {
-		return eventstore.End, nil
-	}
-	return eventstore.AfterPosition(eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}), nil
+	return page, nil
 }
