@@ -191,7 +191,7 @@ func (b *Bridge) connect(ctx context.Context) error {
 	case b.ctx.Err() == nil:
 		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
 	}
-	if err = context.Cause(b.ctx); errors.Is(err, errNotGRPC) {
+	if err = context.Cause(b.ctx); errors.Is(err, errNotGRPC) { //nolint:contextcheck // only the cause is read
 		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
 	}
 	return n.explain(ctx, s, err)

@@ -369,3 +369,22 @@ func TestFurtherConnectionsReachTheSameNode(t *testing.T) {
 		})
 	}
 }
+
+func TestAllIsSubscribedAfterItsLastEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPeer(t, startScripted(t, "22.10.5", script{"Read": func(c scriptedCall) *rpc.Status {
+			switch o := c.readOptions(); {
+			case o.GetSubscribe() == nil:
+				c.send(event(0, ""))
+			case o.GetAll().GetPosition().GetCommit() == 100: // the next event was written between the two calls
+				c.send(confirmation, event(1, ""))
+			default:
+				c.send(confirmation)
+			}
+			return nil
+		}}).Dial, scriptedAddr)
+		p.send(1, subscribeTo(""))
+		p.next(messages.SubscriptionConfirmation)
+		p.next(messages.StreamEventAppeared)
+	})
+}

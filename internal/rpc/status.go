@@ -95,7 +95,7 @@ func escape(text string, percent bool) string {
 func ReadStatus(h http.Header) *Status {
 	code, err := strconv.ParseInt(h.Get("Grpc-Status"), 10, 32)
 	if err != nil {
-		return nil
+		return nil //nolint:nilerr // a header without a number is no status
 	}
 	s := &Status{Code: Code(code), Message: h.Get("Grpc-Message")}
 	if s.Code == OK {

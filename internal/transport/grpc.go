@@ -28,7 +28,7 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 			t.mayCut.Store(true)
 		}
 		client, served := b.Pipe()
-		t.Workers.Go(func() { _ = b.Serve(served) }) // the client reads the error from its end of the pipe
+		t.Workers.Go(func() { _ = b.Serve(served) }) //nolint:contextcheck // it outlives the dial; the client reads the error from its end of the pipe
 		return client, nil
 	}
 }
