@@ -3,16 +3,13 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/newfile"
 )
 
 // backup is the command backup.
@@ -30,34 +27,21 @@ func (b *backup) Validate() error {
 }
 
 // Run writes a backup of a running server to a file. The file gets its name when it is complete and on disk.
-func (b *backup) Run(ctx context.Context, std streams) (err error) {
-	if _, err := os.Lstat(b.File); err == nil {
-		return fmt.Errorf("%s exists: choose another name", b.File)
-	}
-	body, err := b.request(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = body.Close() }()
-	part, err := os.CreateTemp(filepath.Dir(b.File), filepath.Base(b.File)+".incomplete-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(part.Name()) }()
-	size, err := io.Copy(part, body)
-	if err == nil {
-		err = part.Sync()
-	}
-	if err = errors.Join(err, part.Close()); err != nil {
-		return fmt.Errorf("the backup is not complete and was removed: %w", err)
-	}
-	switch err := os.Link(part.Name(), b.File); {
-	case errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("%s exists: choose another name", b.File)
-	case err != nil: // the file system has no hard links
-		if err := os.Rename(part.Name(), b.File); err != nil {
+func (b *backup) Run(ctx context.Context, std streams) error {
+	var size int64
+	err := newfile.Write(b.File, func(w io.Writer) error {
+		body, err := b.request(ctx)
+		if err != nil {
 			return err
 		}
+		defer func() { _ = body.Close() }()
+		if size, err = io.Copy(w, body); err != nil {
+			return fmt.Errorf("the backup is not complete and was removed: %w", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	return json.NewEncoder(std.out).Encode(struct {
 		File  string `json:"file"`

@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -19,6 +16,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/unary"
+	"github.com/goeventstore/eventstore/internal/newfile"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -78,25 +76,7 @@ func (b *backupCommand) Run(ctx context.Context, p process) error {
 	if b.File == "-" {
 		return b.receive(ctx, p.out)
 	}
-	exists := fmt.Errorf("%s exists: choose another name", b.File)
-	if _, err := os.Lstat(b.File); err == nil {
-		return exists
-	}
-	part, err := os.CreateTemp(filepath.Dir(b.File), filepath.Base(b.File)+".incomplete-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(part.Name()) }()
-	if err := errors.Join(b.receive(ctx, part), part.Sync(), part.Close()); err != nil {
-		return err
-	}
-	switch err := os.Link(part.Name(), b.File); {
-	case errors.Is(err, fs.ErrExist):
-		return exists
-	case err != nil: // the file system has no hard links
-		return os.Rename(part.Name(), b.File)
-	}
-	return nil
+	return newfile.Write(b.File, func(w io.Writer) error { return b.receive(ctx, w) })
 }
 
 // receive returns nil only if w has the whole backup.

@@ -39,6 +39,7 @@ var table = []row{
 	{pkg: "internal/appendqueue"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
+	{pkg: "internal/newfile"},
 	{pkg: "internal/gossipdoc"},
 	{pkg: "internal/wire"},
 	// protocol

@@ -1,0 +1,38 @@
+// Package newfile writes a file that must not exist yet, such as a backup.
+package newfile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// Write calls fill with a temporary file in the folder of name. The file gets the name when it is complete and on disk.
+// After an error nothing is left.
+func Write(name string, fill func(io.Writer) error) error {
+	exists := fmt.Errorf("%s exists: choose another name", name)
+	if _, err := os.Lstat(name); err == nil {
+		return exists
+	}
+	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".incomplete-*")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(part.Name()) }()
+	if err = fill(part); err == nil {
+		err = part.Sync()
+	}
+	if err := errors.Join(err, part.Close()); err != nil {
+		return err
+	}
+	switch err := os.Link(part.Name(), name); {
+	case errors.Is(err, fs.ErrExist):
+		return exists
+	case err != nil: // the file system has no hard links
+		return os.Rename(part.Name(), name)
+	}
+	return nil
+}
