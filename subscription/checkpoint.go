@@ -76,12 +76,12 @@ func (s *Subscription) confirmedEnd(m *pb.SubscriptionConfirmation, numbers32 bo
 // requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
 func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
 	if s.shared == nil {
-		return s.requestOwnPage(ctx)
+		return s.requestOwnPage(ctx, eventstore.MaxPageSize)
 	}
-	return s.shared(ctx, s.next, func() (eventstore.Page, error) { return s.requestOwnPage(ctx) })
+	return s.shared(ctx, s.next, s.requestOwnPage)
 }
 
-func (s *Subscription) requestOwnPage(ctx context.Context) (eventstore.Page, error) {
+func (s *Subscription) requestOwnPage(ctx context.Context, most int) (eventstore.Page, error) {
 	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
 	if s.cfg.RawLinks {
 		opts = append(opts, eventstore.RawLinks())
@@ -89,7 +89,7 @@ func (s *Subscription) requestOwnPage(ctx context.Context) (eventstore.Page, err
 	if s.all && s.filter != nil {
 		opts = append(opts, *s.filter)
 	}
-	p, err := s.client.ReadPage(ctx, s.cfg.Stream, s.next, min(s.cfg.PageSize, s.maxCount), opts...)
+	p, err := s.client.ReadPage(ctx, s.cfg.Stream, s.next, min(s.cfg.PageSize, s.maxCount, most), opts...)
 	if next, isNumber := p.Next.Number(); err == nil && isNumber && next > p.Last+1 {
 		// The stream is truncated before an event that does not exist yet. New events have lower numbers than that, and
 		// must be delivered.

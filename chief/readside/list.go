@@ -78,8 +78,11 @@ func offsetOf(at eventstore.Checkpoint) uint64 {
 	return uint64(max(p.Commit, 0))
 }
 
-// longestSearch is how many events addWaiting reads at most.
-const longestSearch = 20_000
+// addWaiting ends its search after so many events or bytes.
+const (
+	searchedEvents = 20_000
+	searchedBytes  = 64 << 20
+)
 
 // addWaiting adds the date of the first event after each checkpoint. It reads the log once for all shards.
 func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, checkpoints map[shard]eventstore.Checkpoint) error {
@@ -90,25 +93,39 @@ func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, check
 	if first.IsEnd() {
 		return nil // no read side has started
 	}
-	missing := len(checkpoints)
-	for e, err := range r.client.ReadStream(ctx, eventstore.AllStreams, first, eventstore.StreamPrefix(r.cfg.Service+"-"), eventstore.Limit(longestSearch)) {
-		if errors.Is(err, eventstore.ErrAccessDenied) || missing == 0 {
+	missing, events, bytes := len(checkpoints), 0, 0
+	for from := first; missing > 0 && events < searchedEvents && bytes < searchedBytes; {
+		page, err := r.pages.get(ctx, from, func(ctx context.Context, most int) (eventstore.Page, error) {
+			count := min(most, 500, r.client.Transport().FirstPage(eventstore.AllStreams))
+			return r.client.ReadPage(ctx, eventstore.AllStreams, from, count, eventstore.StreamPrefix(r.cfg.Service+"-"))
+		})
+		if errors.Is(err, eventstore.ErrAccessDenied) {
 			break // the shards have the error too
 		}
 		if err != nil {
 			return err
 		}
-		number := r.numberOf(e)
-		for _, d := range list {
-			at, ok := checkpoints[shard{d.GetReadSideId(), int(d.GetNumber())}]
-			if !ok || int(d.GetNumber()) != number || d.GetWaitingSince() != nil {
-				continue
-			}
-			if c, err := e.Checkpoint().Compare(at); err == nil && c > 0 {
-				d.WaitingSince = timestamppb.New(e.Original().Created)
-				missing--
-			}
+		for _, e := range page.Events {
+			events, bytes = events+1, bytes+len(e.Original().Data)
+			missing -= r.noteWaiting(list, checkpoints, e)
 		}
+		if page.End || !isBefore(from, page.Next) {
+			break
+		}
+		from = page.Next
 	}
 	return nil
+}
+
+// noteWaiting adds the date of an event to the shards for which it is the first one that waits. It returns their number.
+func (r *ReadSides) noteWaiting(list []*chiefpb.Shard, checkpoints map[shard]eventstore.Checkpoint, e eventstore.ResolvedEvent) (n int) {
+	number := r.numberOf(e)
+	for _, d := range list {
+		at, ok := checkpoints[shard{d.GetReadSideId(), int(d.GetNumber())}]
+		if ok && int(d.GetNumber()) == number && d.GetWaitingSince() == nil && isBefore(at, e.Checkpoint()) {
+			d.WaitingSince = timestamppb.New(e.Original().Created)
+			n++
+		}
+	}
+	return n
 }

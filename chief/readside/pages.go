@@ -2,22 +2,30 @@ package readside
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 )
 
 // pages keeps the last pages of stored events that a shard of this process has read, so that the other shards need not read
 // them too. No shard waits for the handler of another one: a shard whose page is not kept any more reads it again.
+//
+// A server ends the connection if more than 10 MiB wait to be sent, and three events can have so much. So the shards read one
+// after the other, and they read short pages for some time after a page has ended with the connection.
 type pages struct {
 	client *eventstore.Client
 
-	mu      sync.Mutex                              // guards the fields below
-	kept    []*page                                 // the one that was used last is at the end
-	bytes   int                                     // of kept
-	reading map[eventstore.Checkpoint]chan struct{} // the reads in progress; each closes its channel when it ends
+	turn    chan struct{} // has a value while a shard reads events, and guards the next two fields
+	lost    time.Time     // when the last page has ended with the connection
+	largest int           // the bytes of the largest event that was read since then
+
+	mu    sync.Mutex // guards the fields below
+	kept  []*page    // the one that was used last is at the end
+	bytes int        // of kept
 }
 
 // page has all events of the service from a checkpoint up to Next.
@@ -32,6 +40,7 @@ type page struct {
 const (
 	keptBytes = 32 << 20
 	keptTime  = time.Minute // after the last use
+	pageBytes = 4 << 20     // of a page after a lost connection
 
 	// These are added to the data, so that small events and empty pages are limited too.
 	bytesPerEvent = 300
@@ -39,43 +48,74 @@ const (
 )
 
 // get is a consumer.Pages.
-func (p *pages) get(ctx context.Context, from eventstore.Checkpoint, read func() (eventstore.Page, error)) (eventstore.Page, error) {
-	for waitedOn := int64(-1); ; {
-		connection := connectionOf(p.client)
-		p.mu.Lock()
-		found, ok := p.find(from)
-		other, isRead := p.reading[from]
-		if !ok && !isRead {
-			p.reading[from] = make(chan struct{})
+func (p *pages) get(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage) (got eventstore.Page, err error) {
+	got, ok := p.find(from)
+	if ok {
+		return got, nil
+	}
+	err = p.inTurn(ctx, func() (err error) {
+		if got, ok = p.find(from); ok {
+			return nil
 		}
-		p.mu.Unlock()
-		switch {
-		case ok:
-			return found, nil
-		case !isRead:
-			defer p.endRead(from)
-			return p.readAndKeep(from, read)
-		case connection == waitedOn: // the other read has found nothing, as at the end of the log
-			return p.readAndKeep(from, read)
+		if got, err = p.readUntilLoss(ctx, from, read); errors.Is(err, errPageLost) {
+			got, err = p.readAndKeep(ctx, from, read, 1)
+			p.lost = time.Now()
 		}
-		waitedOn = connection
-		select {
-		case <-other:
-		case <-ctx.Done():
-			return eventstore.Page{}, ctx.Err()
-		}
+		return err
+	})
+	return got, err
+}
+
+// inTurn calls a function that reads events, as soon as no other shard does.
+func (p *pages) inTurn(ctx context.Context, read func() error) error {
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+		return read()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
-func (p *pages) endRead(from eventstore.Checkpoint) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	close(p.reading[from])
-	delete(p.reading, from)
+// most returns how many events the next page may have. The first pages after a loss find out how large the events are.
+func (p *pages) most() int {
+	switch since := time.Since(p.lost); {
+	case since < time.Second:
+		return 1
+	case since < time.Minute:
+		return max(pageBytes/(p.largest+bytesPerEvent), 1)
+	default:
+		p.largest = 0
+		return eventstore.MaxPageSize
+	}
 }
 
-// find returns the rest of a page that has the checkpoint. p.mu must be locked.
+var errPageLost = errors.New("the connection was lost before the page arrived")
+
+// readUntilLoss gives up when the connection is lost. The client would ask again for almost as many events, and lose the next
+// connections too.
+func (p *pages) readUntilLoss(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage) (eventstore.Page, error) {
+	attempt, cancel := context.WithCancel(ctx)
+	defer cancel()
+	connection := connectionOf(p.client)
+	go func() {
+		for range p.client.Watch(attempt) {
+			if connectionOf(p.client) != connection {
+				cancel()
+			}
+		}
+	}()
+	got, err := p.readAndKeep(attempt, from, read, p.most())
+	if err != nil && connectionOf(p.client) != connection {
+		err = errPageLost
+	}
+	return got, err
+}
+
+// find returns the rest of a page that has the checkpoint.
 func (p *pages) find(from eventstore.Checkpoint) (eventstore.Page, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	connection := connectionOf(p.client)
 	for i, k := range slices.Backward(p.kept) {
 		if k.connection != connection || isBefore(from, k.from) || !isBefore(from, k.Next) {
@@ -92,9 +132,9 @@ func (p *pages) find(from eventstore.Checkpoint) (eventstore.Page, bool) {
 	return eventstore.Page{}, false
 }
 
-func (p *pages) readAndKeep(from eventstore.Checkpoint, read func() (eventstore.Page, error)) (eventstore.Page, error) {
+func (p *pages) readAndKeep(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage, most int) (eventstore.Page, error) {
 	connection := connectionOf(p.client)
-	got, err := read()
+	got, err := read(ctx, most)
 	if err != nil || got.End && len(got.Events) == 0 {
 		return got, err
 	}
@@ -102,6 +142,7 @@ func (p *pages) readAndKeep(from eventstore.Checkpoint, read func() (eventstore.
 	for i, e := range got.Events {
 		got.Events[i] = e.Clone() // without the memory of events that the client has filtered out
 		o := e.Original()
+		p.largest = max(p.largest, len(o.Data))
 		k.bytes += bytesPerEvent + len(o.Stream) + len(o.Type) + len(o.Data) + len(o.Metadata)
 		if e.Link != nil && e.Event != nil {
 			k.bytes += len(e.Event.Data) + len(e.Event.Metadata)

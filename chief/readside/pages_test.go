@@ -21,7 +21,7 @@ func TestKeptPages(t *testing.T) {
 		data := make([]byte, keptBytes/8)
 		// get reads pages of two events, and returns whether it has needed the server.
 		get := func(from int64, size int) (p eventstore.Page, hasRead bool) {
-			p, err := r.pages.get(context.Background(), eventstore.AtPosition(position(from)), func() (eventstore.Page, error) {
+			p, err := r.pages.get(context.Background(), eventstore.AtPosition(position(from)), func(context.Context, int) (eventstore.Page, error) {
 				hasRead = true
 				return eventstore.Page{Next: eventstore.AtPosition(position(from + 2)), End: true, Events: []eventstore.ResolvedEvent{
 					{All: true, Position: position(from), Event: &eventstore.Event{Data: data[:size]}},

@@ -99,7 +99,7 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 		}
 	}
 	defer l.w.cancel()
-	if !l.w.handled.isStored(ctx, l.client) {
+	if !l.w.handled.isStored(ctx, l.w.pages) {
 		return nil
 	}
 	handled := eventstore.AfterPosition(l.w.handled.position) // so that a lost connection alone sends no event twice
@@ -127,10 +127,14 @@ type handledEvent struct {
 }
 
 // isStored reports whether the server still has the event at the same position.
-func (h handledEvent) isStored(ctx context.Context, c *eventstore.Client) bool {
+func (h handledEvent) isStored(ctx context.Context, p *pages) bool {
 	if h == (handledEvent{}) {
 		return false
 	}
-	e, err := c.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(h.position), eventstore.RawLinks(), eventstore.RequireLeader(true))
+	var e eventstore.ResolvedEvent
+	err := p.inTurn(ctx, func() (err error) {
+		e, err = p.client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(h.position), eventstore.RawLinks(), eventstore.RequireLeader(true))
+		return err
+	})
 	return err == nil && e.Original().ID == h.id
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,10 +14,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -162,6 +168,43 @@ func TestALargePageDoesNotHoldUpAShard(t *testing.T) {
 		start(t, client, readside.Config{Shards: 1, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
 		require.Len(t, got.upTo(t, "ann", 200), 200)
 	})
+}
+
+// A page with the usual number of such events is larger than a frame may be. Small events before them make the pages grow.
+func TestShardsCatchUpWithTheLargestStates(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	for name, dialect := range map[string]server.Dialect{"client filters": server.Dialect41(), "server filters": server.Dialect2310()} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.TLS(), eventstoretest.WithServer(server.Config{Dialect: dialect})).Client(t)
+				events(t, client, 100, "small")
+				large := &anypb.Any{TypeUrl: "large", Value: make([]byte, 3<<20)}
+				for _, id := range ids(30) {
+					data, err := proto.Marshal(&chiefpb.StoredEvent{Event: pack(t, wrapperspb.UInt32(1)), ResultingState: large, Format: 1})
+					require.NoError(t, err)
+					_, err = client.AppendOne(t.Context(), "bank-"+id, eventstore.Any, eventstore.EventData{Type: "large", Data: data})
+					require.NoError(t, err)
+				}
+				var handled sync.Map
+				p := start(t, client, readside.Config{LeaseTTL: 15 * time.Second, Sides: []readside.Side{
+					{ID: "paused", StartPaused: true, Handler: new(received).handle},
+					{ID: "accounts", Handler: func(_ context.Context, r *chiefpb.HandleReadSideRequest) error {
+						handled.Store(r.GetMeta().GetEntityId(), true)
+						return nil
+					}},
+				}})
+				time.Sleep(10 * time.Second)
+				for _, id := range ids(30) {
+					_, ok := handled.Load(id)
+					require.True(t, ok, id)
+				}
+				list, err := p.List(t.Context(), "paused")
+				require.NoError(t, err)
+				require.NotNil(t, list[readside.ShardOf(ids(1)[0], 16)].GetWaitingSince())
+				require.Less(t, client.Stats().Reconnects, int64(8), "halving the page until it fits needs more")
+			})
+		})
+	}
 }
 
 // written counts the events in the log whose streams begin with a prefix.

@@ -124,7 +124,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
-		pages:   &pages{client: client, reading: make(map[eventstore.Checkpoint]chan struct{})},
+		pages:   &pages{client: client, turn: make(chan struct{}, 1)},
 		control: &control{client: client, stream: cfg.Service + "~readsides"},
 		quiet:   &quiet{Handler: client.Transport().Logger().Handler(), logged: make(map[string]time.Time)},
 	}
