@@ -66,7 +66,7 @@ func (h *httpHandler) post(ctx context.Context, method string, in, out any) erro
 // httpReply is a response whose body is read and closed.
 type httpReply struct {
 	*http.Response
-	body []byte // without a byte-order mark, and without spaces around it
+	body []byte // as UTF-8 without a byte-order mark, and without spaces around it
 }
 
 // send sends a request with the headers that the context has for gRPC.
@@ -98,7 +98,7 @@ func (h *httpHandler) send(ctx context.Context, method string, in any) (*httpRep
 	if err != nil {
 		return nil, unreachable(err)
 	}
-	return &httpReply{response, bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\uFEFF")))}, nil
+	return &httpReply{response, bytes.TrimSpace(asUTF8(body))}, nil
 }
 
 // unreachable returns the error of a call without a response. It has the code that gRPC has then.

@@ -3,6 +3,7 @@ package chief_test
 import (
 	"io"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -20,7 +21,11 @@ func TestARedirectWithoutTheRequestIsNoReplyOfAWriteHandler(t *testing.T) {
 }
 
 func TestAWriteHandlerMayReplyWithAMarkOrNothing(t *testing.T) {
-	for body, want := range map[string]string{"\uFEFF" + `{"event":"CgFh"}`: "a", "": "", "\r\n": ""} {
+	const event = `{"event":"CgFh"}` + "\r\n"
+	wide := strings.Join(strings.Split(event, ""), "\x00") // UTF-16, without the first or the last zero
+	for body, want := range map[string]string{
+		"\uFEFF" + event: "a", "\xFF\xFE" + wide + "\x00": "a", "\xFE\xFF\x00" + wide: "a", wide + "\x00": "a", "": "", "\r\n": "", "\xFF\xFE": "",
+	} {
 		w := httpWriter(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) })
 		events, err := w.HandleCommand(t.Context(), nil, nil, nil)
 		require.NoError(t, err)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -19,9 +18,9 @@ import (
 // requests with JSON to /v1/readside/handle below the base URL. A nil client is http.DefaultClient.
 //
 // The handler has handled the event if it replies with 200 and {"successful": true}. The value may also be "true" or 1. It
-// has refused the event if it replies with 200 and {"successful": false} or {}, or with 400, 409, 412, 422 or 500 and a body
-// that is not HTML. Each other reply can be that of a proxy. Its error has the gRPC code UNAVAILABLE, so that no readside.Policy
-// applies.
+// has refused the event if it replies with 200 and {"successful": false} or {}, with 409, 412 or 422, or with 400 or 500 and a
+// text of its own. A text is not its own if it has the name of the code, such as "Internal Server Error". HTML is never a
+// refusal. Each other reply can be that of a proxy. Its error has the gRPC code UNAVAILABLE, so that no readside.Policy applies.
 func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chiefpb.HandleReadSideRequest) error, error) {
 	h, err := newHTTPHandler(baseURL, "v1/readside", client)
 	return func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
@@ -38,21 +37,33 @@ func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chi
 	}, err
 }
 
-// readRefusals are the HTTP codes with which a read handler can refuse an event.
-var readRefusals = []int{
-	http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity, http.StatusInternalServerError,
+// isReadRefusal reports whether a reply with an error code is from the read handler, and not from a proxy or a web server.
+func isReadRefusal(r *httpReply) bool {
+	isPage := bytes.HasPrefix(r.body, []byte("<")) || strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "html")
+	isRedirected := r.Request != nil && r.Request.Response != nil // perhaps to a login
+	if isPage || isRedirected {
+		return false
+	}
+	switch r.StatusCode {
+	case http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity:
+		return true
+	case http.StatusBadRequest, http.StatusInternalServerError: // proxies have these too
+		text := strings.ToLower(excerpt(r.body))
+		// A Go server that expects TLS replies with a text and without headers.
+		return text != "" && !strings.Contains(text, strings.ToLower(http.StatusText(r.StatusCode))) && len(r.Header) > 0
+	default:
+		return false
+	}
 }
 
 // readResult returns nil if a reply says that the read handler has handled the event.
 func readResult(r *httpReply) error {
-	isPage := bytes.HasPrefix(r.body, []byte("<")) || strings.Contains(strings.ToLower(r.Header.Get("Content-Type")), "html")
-	isRedirected := r.Request != nil && r.Request.Response != nil // perhaps to a login
 	switch successful, ok := parseSuccessful(r.body); {
 	case r.StatusCode == http.StatusOK && ok && successful:
 		return nil
 	case r.StatusCode == http.StatusOK && ok:
 		return errors.New("the read handler has replied successful=false")
-	case slices.Contains(readRefusals, r.StatusCode) && !isPage && !isRedirected:
+	case isReadRefusal(r):
 		return refusal(r)
 	default:
 		return status.Errorf(codes.Unavailable, "the reply %s neither confirms nor refuses the event: %s", r.Status, excerpt(r.body))

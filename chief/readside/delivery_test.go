@@ -134,6 +134,15 @@ func reply(code int, body string, headers ...string) http.HandlerFunc {
 	}
 }
 
+// expectsTLS replies as a Go server with TLS does to a request without it.
+func expectsTLS(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+		_, _ = io.WriteString(conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n")
+		_ = conn.Close()
+	}
+}
+
 // redirect sends a request on to another handler.
 func redirect(code int, to http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -181,6 +190,8 @@ func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 				reply(401, "no"), reply(403, "no"), reply(404, "no"), reply(408, ""), reply(413, "no"), reply(429, "no"),
 				reply(502, "no"), reply(503, ""), reply(504, "no"), reply(500, "\n<html>", "Content-Type", "text/plain"),
 				reply(400, "no", "Content-Type", "text/html"), redirect(302, reply(200, success)), redirect(307, reply(400, "no")),
+				reply(500, ""), reply(500, "Internal Server Error\n"), reply(500, `{"message": "Internal server error"}`),
+				reply(400, ""), reply(400, "400 Bad Request: missing required Host header"), expectsTLS,
 			},
 		} {
 			for i, h := range replies {
