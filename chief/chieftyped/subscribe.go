@@ -27,8 +27,9 @@ type Revision[S proto.Message] struct {
 // yet.
 //
 // When the code is UNAVAILABLE, as after a lost connection, Subscribe tries again until it succeeds, and continues
-// after the last revision. Every other error is the last element. The service must have chief.Config.Subscriptions, or
-// the code is UNIMPLEMENTED. Chief of State does not have this service.
+// after the last revision. It does the same when the service has no memory for the subscription at the moment. Every
+// other error is the last element. The service must have chief.Config.Subscriptions, or the code is UNIMPLEMENTED.
+// Chief of State does not have this service.
 func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts ...grpc.CallOption) iter.Seq2[Revision[S], error] {
 	return func(yield func(Revision[S], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -43,16 +44,17 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				if r, err = stream.Recv(); err != nil {
 					break
 				}
-				pauses.Reset()
 				if from = r.GetNextRevision(); r.GetRevision() == nil {
 					continue // it only says where the subscription has begun
 				}
+				pauses.Reset()
 				next := Revision[S]{Event: r.GetRevision().GetEvent(), Meta: r.GetRevision().GetMeta()}
 				if next.State, err = unpack[S]("state", r.GetRevision().GetState()); err == nil && !yield(next, nil) {
 					return nil
 				}
 			}
-			if status.Code(err) == codes.Unavailable {
+			// Without details, gRPC itself has refused a message that is too large. It would do so again.
+			if s := status.Convert(err); s.Code() == codes.Unavailable || s.Code() == codes.ResourceExhausted && len(s.Details()) > 0 {
 				return err
 			}
 			return backoff.Permanent(err)

@@ -1,11 +1,14 @@
 package chieftyped_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -43,7 +46,8 @@ func printChanges(ctx context.Context, addr, id string) error {
 	return nil
 }
 
-// unstable is a connection whose streams end after a number of messages. Each second call fails at once.
+// unstable is a connection whose streams end after a number of messages. Each second call fails at once, because
+// the service has no memory for it.
 type unstable struct {
 	*grpc.ClientConn
 	calls int
@@ -53,7 +57,9 @@ var errLost = status.Error(codes.Unavailable, "the connection is lost")
 
 func (u *unstable) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if u.calls++; u.calls%2 == 0 {
-		return nil, errLost
+		full, err := status.New(codes.ResourceExhausted, "try again later").WithDetails(
+			&errdetails.ErrorInfo{Domain: chief.ErrorDomain, Reason: chief.ReasonNotStored})
+		return nil, cmp.Or(err, full.Err())
 	}
 	stream, err := u.ClientConn.NewStream(ctx, desc, method, opts...)
 	return &unstableStream{stream, 3}, err
@@ -112,11 +118,14 @@ func TestSubscriptionsThatFail(t *testing.T) {
 	require.NoError(t, err)
 	texts := chieftyped.NewClient[*wrapperspb.StringValue](conn)
 	for id, code := range map[string]codes.Code{"": codes.InvalidArgument, "7": codes.Internal} {
-		elements := 0
-		for _, err := range texts.Subscribe(t.Context(), id, 0) {
-			require.Equal(t, code, status.Code(err), err)
-			elements++
-		}
-		require.Equal(t, 1, elements)
+		require.Equal(t, []codes.Code{code}, codesOf(texts.Subscribe(t.Context(), id, 0)))
 	}
+	require.Equal(t, []codes.Code{codes.ResourceExhausted}, codesOf(texts.Subscribe(t.Context(), "7", 0, grpc.MaxCallRecvMsgSize(20))))
+}
+
+func codesOf[T any](elements iter.Seq2[T, error]) (all []codes.Code) {
+	for _, err := range elements {
+		all = append(all, status.Code(err))
+	}
+	return all
 }
