@@ -75,7 +75,8 @@ func (s *Service) HTTPHandler() http.Handler {
 	})
 }
 
-// replyTime is how long a client has at least to take a large reply. Meanwhile the state counts for the limit of all states.
+// replyTime is how long a client has at least to take a large reply, or to send the rest of a command that is refused. A large
+// reply counts for the limit of all states meanwhile.
 const replyTime = 30 * time.Second
 
 // result is a response of ProcessCommand or GetState.
@@ -152,7 +153,9 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 	body, err := io.ReadAll(source)
 	if source.refusal != nil {
 		source.release()
-		_, _ = io.Copy(io.Discard, source.Reader) // or the server would close the connection, and the client could miss the reply
+		// Without the rest of the body the server would close the connection, and the client could miss the reply.
+		_ = connection.SetReadDeadline(time.Now().Add(max(s.cfg.Timeout, replyTime)))
+		_, _ = io.Copy(io.Discard, source.Reader)
 		return nil, source.refusal
 	}
 	if err == nil {

@@ -1,17 +1,22 @@
 package chief_test
 
 import (
+	"bufio"
 	"context"
+	"fmt"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -111,6 +116,41 @@ func TestWaitingCommandsHaveALimitInBytes(t *testing.T) {
 
 	require.Equal(t, http.StatusOK, call(http.MethodPost, "/v1/commands/7/process", commandJSON(t, wrapperspb.String(large))).status)
 	require.Equal(t, int64(2), balanceOf(n.ok("7", "1").GetState()), "all bytes are free again")
+}
+
+// A server closes the connection if it has not read the whole body, and the client then sees only a broken pipe.
+func TestASlowClientCanFinishARefusedCommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := held{bank{}, make(chan struct{}), make(chan struct{})}
+		es := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		service, err := chief.New(es, chief.Config{Service: "bank", Writer: w, MaxWaitingBytes: 1})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, service.Close()) }()
+		l := bufconn.Listen(1 << 10)
+		web := &http.Server{Handler: service.HTTPHandler(), ReadHeaderTimeout: time.Minute}
+		go func() { _ = web.Serve(l) }()
+		defer func() { require.NoError(t, web.Close()) }()
+		begin := func(id, body string, size int) net.Conn {
+			conn, err := l.DialContext(t.Context())
+			require.NoError(t, err)
+			_, err = fmt.Fprintf(conn, "POST /v1/commands/%s/process HTTP/1.1\r\nHost: chief\r\nContent-Type: application/json\r\n"+
+				"Content-Length: %d\r\n\r\n%s", id, size, body)
+			require.NoError(t, err)
+			return conn
+		}
+		body := commandJSON(t, wrapperspb.String("1"))
+		begin("held", body, len(body))
+		<-w.arrived
+		slow := begin("7", "{", 1+5000)
+		synctest.Wait()
+		close(w.release)
+		time.Sleep(10 * time.Second) // longer than a request may take
+		_, err = slow.Write(make([]byte, 5000))
+		require.NoError(t, err)
+		line, err := bufio.NewReader(slow).ReadString('\n')
+		require.NoError(t, err)
+		require.Contains(t, line, "429")
+	})
 }
 
 func TestStatesAndSubscribersHaveALimitInBytes(t *testing.T) {
