@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -167,9 +168,13 @@ func TestTheLimitsOfBytes(t *testing.T) {
 	close(slow.proceed)
 	require.NoError(t, <-first)
 
+	n = start(t, environ)
+	_, err = n.process(t.Context(), "7", strings.Repeat("a", importMaxStateBytes))
+	require.ErrorContains(t, err, "the limit is "+strconv.Itoa(importMaxStateBytes), "chief import must know the default")
+
 	// gRPC passes a command of more than 4 MiB on to the service only if states may be that large.
 	large := strings.Repeat("a", maxCommand)
-	_, err = start(t, environ).process(t.Context(), "", large)
+	_, err = n.process(t.Context(), "", large)
 	require.Equal(t, codes.ResourceExhausted, status.Code(err), err)
 	_, err = start(t, append(environ, "CHIEF_MAX_STATE_BYTES=5000000")).process(t.Context(), "", large)
 	require.Equal(t, codes.InvalidArgument, status.Code(err), err)
