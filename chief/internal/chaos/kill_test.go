@@ -66,7 +66,7 @@ func serve(ctx context.Context, target string) error {
 		return err
 	}
 	server := grpc.NewServer()
-	service.Register(server)
+	service.Register(server) //nolint:contextcheck // each request has its own context
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
