@@ -193,10 +193,12 @@ func TestShardsCatchUpWithTheLargestStates(t *testing.T) {
 						return nil
 					}},
 				}})
-				time.Sleep(10 * time.Second)
+				deadline := time.Now().Add(5 * time.Minute) // in virtual time. Some requests time out first
 				for _, id := range ids(30) {
-					_, ok := handled.Load(id)
-					require.True(t, ok, id)
+					for _, ok := handled.Load(id); !ok; _, ok = handled.Load(id) {
+						require.True(t, time.Now().Before(deadline), "%s is missing after %d new connections", id, client.Stats().Reconnects)
+						time.Sleep(100 * time.Millisecond)
+					}
 				}
 				list, err := p.List(t.Context(), "paused")
 				require.NoError(t, err)
