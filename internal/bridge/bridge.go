@@ -32,6 +32,8 @@ type Config struct {
 	MaxCalls int
 	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
 	CallBuffer int
+	// Interrupted is optional. The bridge calls it instead of dropping a subscription that the client should begin again.
+	Interrupted func(cause error)
 }
 
 // Bridge serves one client. After Dial, the caller must call Serve once.

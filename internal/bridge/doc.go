@@ -20,6 +20,7 @@
 //	filter.go     filtered pages
 //	subscribe.go  subscriptions
 //	group.go      persistent subscriptions
+//	foreign.go    what only the gateway needs
 //
 // # Goroutines
 //

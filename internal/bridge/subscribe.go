@@ -37,6 +37,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.mu.Unlock()
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
+		r.holdSubscription(ctx, err)
 		cancel()
 		close(s.done)
 		r.mu.Lock()

@@ -55,6 +55,10 @@ var table = []row{
 	},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
+	{
+		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
+		tests: []string{".", "server"},
+	},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strconv"
+
+	"github.com/goeventstore/eventstore/internal/gateway"
+)
+
+// gatewayCommand is the command gateway.
+type gatewayCommand struct {
+	Listen           string `default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
+	Connect          string `required:"" placeholder:"TARGET" help:"Server or cluster with gRPC, without a login, such as kurrentdb://host:2113."`
+	TLSCert          string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the gateway, as a PEM file. Clients must then use TLS."`
+	TLSKey           string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
+	MaxConnections   int    `default:"256" placeholder:"N" help:"Most clients at a time (default: ${default})."`
+	MaxSubscriptions int    `default:"1000" placeholder:"N" help:"Most subscriptions of one client (default: ${default})."`
+	Log              string `enum:"text,json,off" default:"text" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	Insecure         bool   `help:"Allow connections from other machines without TLS."`
+}
+
+// Help is called by kong. It is the text below the summary.
+func (*gatewayCommand) Help() string {
+	return "The gateway prints its address when it is ready. Give it to the clients as that of a single node. Each client " +
+		"sends its own login. Transactions do not work."
+}
+
+// Validate is called by kong. An error says that the command line is wrong.
+func (c *gatewayCommand) Validate() error {
+	host, port, err := net.SplitHostPort(c.Listen)
+	if err == nil {
+		_, err = strconv.ParseUint(port, 10, 16)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("--listen: %q is not HOST:PORT, such as 127.0.0.1:1113", c.Listen)
+	case (c.TLSCert == "") != (c.TLSKey == ""):
+		return errors.New("--tls-cert and --tls-key must be used together")
+	case c.TLSCert == "" && !c.Insecure && !isLocal(host):
+		return fmt.Errorf("--listen: other machines can connect to %q, and this gateway has no TLS: set --tls-cert and --tls-key, "+
+			"use an address such as 127.0.0.1:%s, or allow it with --insecure", c.Listen, port)
+	case c.MaxConnections < 1 || c.MaxSubscriptions < 1:
+		return fmt.Errorf("--max-connections and --max-subscriptions must be at least 1, got %d and %d", c.MaxConnections, c.MaxSubscriptions)
+	case c.Connect == "": // kong reports that later
+		return nil
+	}
+	if _, err := gateway.New(gateway.Config{Target: c.Connect}); err != nil {
+		return fmt.Errorf("--connect: %w", err)
+	}
+	return nil
+}
+
+// Run runs the gateway until ctx ends.
+func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
+	scheme, cfg := "tcp", gateway.Config{
+		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, Logger: logger(c.Log, std.err, slog.LevelInfo),
+	}
+	if c.TLSCert != "" {
+		pair, err := tls.LoadX509KeyPair(c.TLSCert, c.TLSKey)
+		if err != nil {
+			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", c.TLSCert, c.TLSKey, err)
+		}
+		scheme, cfg.TLS = "tls", &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	}
+	g, err := gateway.New(cfg)
+	if err == nil {
+		err = g.Check(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("--connect: %w", err)
+	}
+	l, err := new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", c.Listen)
+	if err != nil {
+		return fmt.Errorf("--listen: %w", err)
+	}
+	if _, err := fmt.Fprintf(std.out, "%s://%s\n", scheme, l.Addr()); err != nil {
+		return errors.Join(err, l.Close())
+	}
+	return g.Serve(ctx, l)
+}

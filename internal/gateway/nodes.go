@@ -1,0 +1,100 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/target"
+)
+
+const (
+	// maxCalls is how many requests of a client the bridge serves at a time, beside appends and subscriptions.
+	maxCalls = 16
+	// callBuffer is how many bytes the node may send for one read or subscription before the client takes them.
+	callBuffer = 256 << 10
+)
+
+// nodes finds the node for each new client.
+type nodes struct {
+	options target.Options
+	gossip  *cluster.Gossip        // nil if the target is a single node
+	leader  atomic.Pointer[string] // the leader that a single node has named, or nil
+}
+
+func newNodes(cfg *Config) (*nodes, error) {
+	t, err := target.Parse(cfg.Target)
+	if err != nil {
+		return nil, err
+	}
+	n := new(nodes)
+	o := &n.options
+	o.Target, o.Dial, o.Logger = t.String(), cfg.Dial, cfg.Logger
+	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, 2*time.Second, 3*time.Second
+	switch t.Apply(o); {
+	case !o.GRPC:
+		return nil, errors.New("the gateway needs a server with gRPC, such as kurrentdb://host:2113")
+	case o.User != "" || o.Password != "":
+		return nil, errors.New("remove the login: each client sends its own, and the gateway adds no rights")
+	case o.TargetTLS.UserCert != "":
+		return nil, errors.New("remove userCertFile and userKeyFile: every client would get the rights of this user")
+	case o.Preference != cluster.Leader:
+		return nil, errors.New("remove the node preference: the gateway always connects to the leader")
+	case o.ReadOnly:
+		return nil, errors.New("remove readOnly: the gateway passes on writes, and only the server can refuse them")
+	}
+	if o.TargetTLS.On {
+		if o.TLS, err = o.TargetTLS.Config(); err != nil {
+			return nil, err
+		}
+		o.LoadTLS = o.TargetTLS.Loader(o.TLS)
+	}
+	if o.Resolver, err = t.NewResolver(o); err != nil {
+		return nil, err
+	}
+	n.gossip, _ = o.Resolver.(*cluster.Gossip)
+	return n, nil
+}
+
+// dial connects to the leader, as far as it is known, and returns its address. interrupted is for the bridge.
+func (n *nodes) dial(ctx context.Context, interrupted func(error)) (b *bridge.Bridge, addr string, err error) {
+	o, named := &n.options, n.leader.Load()
+	if named != nil {
+		addr = *named
+	} else if addr, err = o.Resolver.Resolve(ctx); err != nil {
+		return nil, "", err
+	}
+	cfg := bridge.Config{
+		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
+		MaxCalls: maxCalls, CallBuffer: callBuffer, Interrupted: interrupted,
+	}
+	if o.LoadTLS != nil {
+		cfg.TLS = o.LoadTLS()
+	}
+	if b, err = bridge.Dial(ctx, cfg); err == nil {
+		return b, addr, nil
+	}
+	if ctx.Err() == nil {
+		n.leader.CompareAndSwap(named, nil)
+		if n.gossip != nil {
+			n.gossip.Failed(addr, false)
+		}
+	}
+	return nil, addr, fmt.Errorf("connect to %s: %w", addr, err)
+}
+
+// notLeader records that a node does not lead. leader is the one that it has named, or "".
+func (n *nodes) notLeader(addr, leader string) {
+	switch {
+	case n.gossip != nil:
+		n.gossip.Failed(addr, true)
+	case leader == "":
+		n.leader.Store(nil)
+	default:
+		n.leader.Store(&leader)
+	}
+}
