@@ -241,11 +241,11 @@ async function main() {
       password: { type: 'string', default: 'changeit' },
     },
   });
-  const { scenarios, selftests } = require('./scenarios.js');
+  const { scenarios, gatewayScenarios, selftests } = require('./scenarios.js');
   let plan = scenarios;
   if (positionals.length) {
     plan = positionals.map((name) => {
-      const found = [...scenarios, ...selftests].find((x) => x.name === name);
+      const found = [...scenarios, ...gatewayScenarios, ...selftests].find((x) => x.name === name);
       if (!found) throw new Error(`no scenario is called ${name}`);
       return found;
     });

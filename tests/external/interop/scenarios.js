@@ -668,6 +668,61 @@ scenario('idle', async (s) => {
   await live.waitFor(2);
 });
 
+// restarts appends and follows while the caller restarts both sides. Each event must be stored and delivered once.
+async function restarts(s) {
+  const c = await s.connect({ maxReconnections: -1, maxRetries: -1, failOnNoServerResponse: false });
+  const streams = range(0, 4).map(() => s.stream());
+  const got = s.received();
+  // It subscribes again by itself, because of the first defect at the top of this file.
+  const follow = () => {
+    let dropped = false;
+    const appeared = (_, e) => void (dropped || got.push(e));
+    const sub = c.subscribeToStreamFrom(streams[0], got.items.at(-1)?.originalEventNumber ?? null, false, appeared, null, (_, reason) => {
+      if (dropped || finished) return;
+      dropped = true;
+      if (reason === 'userInitiated') s.fail(new Error('an application would not subscribe again after userInitiated'));
+      sub.stop();
+      follow();
+    });
+  };
+  let [stopping, finished, progress] = [false, false, s.received()];
+  follow();
+  const writers = streams.map(async (stream, w) => {
+    let n = 0;
+    for (; !stopping; n++) {
+      wrote(await c.appendToStream(stream, w % 2 ? n - 1 : expected.any, s.json(n)), n);
+      progress.push(n);
+    }
+    return n;
+  });
+  for (const what of ['restart the server', 'restart the gateway', 'cut all connections', 'restart the server']) {
+    await (progress = s.received()).waitFor(20);
+    await s.ask(what);
+  }
+  await (progress = s.received()).waitFor(20);
+  stopping = true;
+  const counts = await Promise.all(writers);
+  for (const [w, stream] of streams.entries()) {
+    assert.equal(num((await c.readEvent(stream, -1)).event.originalEventNumber), counts[w] - 1);
+  }
+  await got.waitFor(counts[0]);
+  finished = true;
+  assert.deepEqual(got.items.map((e) => JSON.parse(e.event.data).n), range(0, counts[0]));
+  c.log.problems.length = 0; // the package logs each lost connection
+  s.details = { counts, connections: c.emitted.filter((name) => name === 'connected').length };
+}
+
+async function noTransactions(s) {
+  const c = await s.connect();
+  await assert.rejects(c.startTransaction(s.stream(), expected.noStream), /invalid ?transaction|Unexpected OperationResult/i);
+}
+
+// These scenarios are only for the gateway.
+const gatewayScenarios = [
+  { name: 'restarts', seconds: 120, body: restarts },
+  { name: 'no transactions', seconds: 60, body: noTransactions },
+];
+
 // These scenarios show that the test of the script finds errors.
 const selftests = [
   { name: 'selftest-ok', seconds: 30, body: async () => {} },
@@ -679,4 +734,4 @@ const selftests = [
   { name: 'selftest-stuck', seconds: 1, body: () => { for (;;); } },
 ];
 
-module.exports = { scenarios, selftests };
+module.exports = { scenarios, gatewayScenarios, selftests };

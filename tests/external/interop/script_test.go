@@ -24,8 +24,9 @@ import (
 
 const scriptTime = 5 * time.Minute // catches a hang; the scenarios take about ten seconds
 
-// script is client.js with its packages, ready to run.
+// script is client.js with its packages, or another program with the same flags and output. It is ready to run.
 type script struct {
+	command []string
 	modules string // the folder with the packages
 }
 
@@ -75,7 +76,7 @@ func newScript(t *testing.T) *script {
 		_, err := os.ReadFile(name)
 		require.NoError(t, err)
 	}
-	return &script{modules: npm.Modules(t, ".")}
+	return &script{command: []string{"node", "client.js"}, modules: npm.Modules(t, ".")}
 }
 
 // run runs the script with the server at target, and with the given scenarios or all of them. It kills the script
@@ -90,13 +91,13 @@ func (s *script) run(ctx context.Context, limit time.Duration, target string, se
 		return nil, err
 	}
 	password, _ := u.User.Password()
-	args := []string{"client.js", "--host", host, "--port", port, "--login", u.User.Username(), "--password", password}
+	args := slices.Concat(s.command, []string{"--host", host, "--port", port, "--login", u.User.Username(), "--password", password}, scenarios)
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(time.Minute, cancel) // for the start of node
 	defer timer.Stop()
-	cmd := exec.CommandContext(ctx, "node", append(args, scenarios...)...) // kills the processes that node has started too
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...) // kills the processes that node has started too
 	cmd.Env = append(os.Environ(), "NODE_PATH="+s.modules)
 	cmd.WaitDelay = 5 * time.Second
 	var stderr bytes.Buffer
