@@ -32,6 +32,9 @@ type Config struct {
 	MaxCalls int
 	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
 	CallBuffer int
+	// ExactPages is optional. A page of a stream then has only the event numbers that were requested, as over TCP. Without
+	// it, later events take the place of missing ones, which saves requests.
+	ExactPages bool
 	// Interrupted is optional. The bridge calls it instead of dropping a subscription that the client should begin again.
 	Interrupted func(cause error)
 }

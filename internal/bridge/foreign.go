@@ -38,3 +38,11 @@ func (r *request) holdSubscription(ctx context.Context, err error) {
 	}
 	<-ctx.Done()
 }
+
+// isAfterPage reports whether an event number is beyond those that a read asks for.
+func isAfterPage(m *messages.StreamRead, number int64) bool {
+	if m.Backward {
+		return m.From >= 0 && m.From-number >= int64(m.Count)
+	}
+	return number-m.From >= int64(m.Count)
+}

@@ -182,9 +182,14 @@ func (r *request) streamPage(ctx context.Context, m *messages.StreamRead) (page 
 func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	r.beginReply(r.command + 1)
 	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
+	following := int64(-1) // the number of the first event after the page, if that has ended the call
 	ended, err := r.read(ctx, inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), func() bool {
 		switch r.got.Content {
 		case rpc.HasEvent:
+			if n := r.got.Event.Original().Number; r.cfg.ExactPages && isAfterPage(m, n) {
+				following = n
+				return false
+			}
 			event, link := r.records()
 			r.out = messages.AppendIndexed(r.out, 1, event, link)
 			count, number = count+1, r.got.Event.Original().Number
@@ -208,6 +213,8 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 		page.Last = r.got.Number
 	}
 	switch {
+	case following >= 0:
+		page.Next = following
 	case m.Backward && (number <= 0 || ended && count < m.Count): // the node leaves out hidden events, and reads on
 		page.Next, page.EndOfStream = -1, true
 	case m.Backward:

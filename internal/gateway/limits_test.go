@@ -94,7 +94,8 @@ func TestRequestsThatAreTooLargeAreRefused(t *testing.T) {
 
 func TestOtherBytesCloseTheConnection(t *testing.T) {
 	inWorld(t, Config{}, func(w *world) {
-		trusted, cut := w.dial("").frame(messages.ID{1}, appendOf("a", 1)), w.dial("").frame(messages.ID{1}, messages.Raw(messages.Ping, nil))
+		anonymous := client{w: w}
+		trusted, cut := anonymous.frame(messages.ID{1}, appendOf("a", 1)), anonymous.frame(messages.ID{1}, messages.Raw(messages.Ping, nil))
 		trusted[prefixSize+1], cut[prefixSize+1] = 2, flagCredentials
 		for want, b := range map[string][]byte{
 			"sends HTTP requests":   []byte("GET / HTTP/1.1\r\n\r\n"),
@@ -108,7 +109,6 @@ func TestOtherBytesCloseTheConnection(t *testing.T) {
 			c.expectEnd()
 			w.logged(want)
 			time.Sleep(warnInterval)
-			clear(w.gateway.warned) // the two clients above were silent
 		}
 	})
 }

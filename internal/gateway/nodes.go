@@ -70,7 +70,7 @@ func (n *nodes) dial(ctx context.Context, interrupted func(error)) (b *bridge.Br
 	}
 	cfg := bridge.Config{
 		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
-		MaxCalls: maxCalls, CallBuffer: callBuffer, Interrupted: interrupted,
+		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, Interrupted: interrupted,
 	}
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()

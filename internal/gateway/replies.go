@@ -28,13 +28,16 @@ func (s *session) Write(b []byte) (int, error) {
 			return 0, err
 		}
 		changed := !s.wide.Load() && narrow(&f)
+		if f.Command == messages.NotAuthenticated { // some clients have no type for this error, so programs compare the text
+			f.Body, changed = []byte("Not Authenticated"), true
+		}
 		if id, ok := s.appends.clientID(f.ID); ok {
 			answered, f.ID, changed = append(answered, f.ID), id, true
 		}
 		if s.endIfNotLeader(&f) {
 			out, done = append(out, b[done:start]...), end
 		} else if changed {
-			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body)) // it is no larger than before
+			out, _ = messages.AppendFrame(append(out, b[done:start]...), f.ID, nil, messages.Raw(f.Command, f.Body)) // it is small, or no larger than before
 			done = end
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -166,9 +167,7 @@ func (s *session) write(frames []byte) error {
 	for part := range slices.Chunk(frames, writeSize) {
 		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Write
 		if _, err := s.Conn.Write(part); err != nil {
-			if errors.Is(err, os.ErrDeadlineExceeded) {
-				err = errNotReading
-			}
+			err = explain(err, errNotReading)
 			s.shut = true // the client may have a part of a frame
 			s.end(err)
 			_ = s.Conn.Close()
@@ -184,8 +183,16 @@ type timedReader struct{ nc net.Conn }
 func (r timedReader) Read(b []byte) (int, error) {
 	_ = r.nc.SetReadDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Read
 	n, err := r.nc.Read(b)
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = errSilent
+	return n, explain(err, errSilent)
+}
+
+// explain returns the reason to log for an error of the socket. late is the one for a deadline.
+func explain(err, late error) error {
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return late
+	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // the client has ended with an unread heartbeat
+		return io.EOF
 	}
-	return n, err
+	return err
 }

@@ -107,7 +107,8 @@ func followAll(c client.Connection) error {
 	}
 	for n := range total {
 		if n == old {
-			started := func(client.CatchUpSubscription) error { close(live); return nil }
+			isLive := sync.OnceFunc(func() { close(live) }) // the subscription begins again after a lost connection
+			started := func(client.CatchUpSubscription) error { isLive(); return nil }
 			dropped := func(client.CatchUpSubscription, client.SubscriptionDropReason, error) error { return nil }
 			if _, err := c.SubscribeToAllFrom(nil, client.NewCatchUpSubscriptionSettings(100, 2, false, false), appeared, started, dropped, nil); err != nil {
 				return err

@@ -19,15 +19,16 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// TestNodeClientThroughTheGateway runs the scenarios that do not depend on the version 4.1.
+// TestNodeClientThroughTheGateway leaves out four scenarios. "transaction" cannot work. The others expect a 4.1 server:
+// newer ones refuse "delete a missing stream", and send a position for the repeats in "idempotent writes" and "reconnect".
 func TestNodeClientThroughTheGateway(t *testing.T) {
 	t.Parallel()
 	scenarios := []string{
-		"connect", "write", "event fields", "read one event", "hard delete", "live subscription", "catch-up subscription",
+		"connect", "write", "event fields", "read one event", "read pages", "soft delete", "hard delete", "metadata",
 		"persistent subscription", "read all", "wrong password", "no transactions",
-		"idempotent writes", "read pages", "soft delete", "metadata",
 	}
-	scenarios = append(scenarios, testenv.ByLane(nil, []string{"pipelined writes", "large event", "idle", "restarts"})...)
+	slow := []string{"live subscription", "catch-up subscription", "pipelined writes", "large event", "idle", "restarts"}
+	scenarios = append(scenarios, testenv.ByLane(nil, slow)...)
 	runThroughGateway(t, newScript(t), scenarios...)
 }
 

@@ -266,9 +266,13 @@ scenario('soft delete', async (s) => {
   assert.equal((await c.readEvent(stream, 2)).status, 'notFound');
   assert.equal((await c.readEvent(stream, 3)).status, 'success');
 
-  // This also works with Any, and for a stream that never existed.
+  // This also works with Any.
   await c.deleteStream(stream, 4);
   appended(await c.appendToStream(stream, expected.any, s.many(2, 5)), 6);
+});
+
+scenario('delete a missing stream', async (s) => {
+  const c = await s.connect();
   await c.deleteStream(s.stream('never'), expected.any);
 });
 
