@@ -63,7 +63,7 @@ func (g *Gateway) Check(ctx context.Context) error {
 	case err == nil:
 		client, served := b.Pipe()
 		_ = client.Close()
-		_ = b.Serve(served) // it only closes the connections
+		_ = b.Serve(served) //nolint:contextcheck // it only closes the connections
 	case errors.Is(err, conn.ErrRefused), errors.Is(err, cluster.ErrRefused):
 		return err
 	case ctx.Err() == nil:
@@ -137,6 +137,6 @@ func (g *Gateway) warn(ctx context.Context, message string, attributes ...slog.A
 	}
 	g.mu.Unlock()
 	if due {
-		g.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, message, attributes...)
+		g.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, message, attributes...) //nolint:sloglint // the callers pass constants
 	}
 }

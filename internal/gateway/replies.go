@@ -20,8 +20,8 @@ var errNotLeader = errors.New("the node is not the leader")
 func (s *session) Write(b []byte) (int, error) {
 	var out []byte // what the client gets for b[:done]
 	var answered []messages.ID
-	done := 0
-	for start, end := 0, 0; start < len(b); start = end {
+	var done, end int
+	for start := 0; start < len(b); start = end {
 		end = start + prefixSize + int(binary.LittleEndian.Uint32(b[start:]))
 		f, err := messages.ParseFrame(b[start+prefixSize : end])
 		if err != nil {

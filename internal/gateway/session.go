@@ -93,9 +93,9 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "client connected", client, node)
 	served := make(chan struct{}) // closed when the bridge has ended
 	goroutines.Go(func() { s.drain(served) })
-	err = s.bridge.Serve(s)
+	err = s.bridge.Serve(s) //nolint:contextcheck // drain ends it
 	close(served)
-	if cause := context.Cause(s.ctx); !errors.Is(cause, errClosed) {
+	if cause := context.Cause(s.ctx); !errors.Is(cause, errClosed) { //nolint:contextcheck // s.ctx is made from ctx
 		err = cause
 	}
 	level, reason := slog.LevelWarn, err.Error()

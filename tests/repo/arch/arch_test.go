@@ -57,7 +57,7 @@ var table = []row{
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
 	{
 		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
-		tests: []string{".", "server"},
+		tests: []string{".", "server", "internal/rpc", "internal/rpc/rpcpb"},
 	},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
@@ -188,6 +188,7 @@ var table = []row{
 	}},
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
+	{pkg: "bench/gesclient/scenarios"},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
