@@ -231,7 +231,7 @@ var table = []row{
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
-	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient"},
+	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
 }
 
 // forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.
