@@ -56,6 +56,10 @@ var table = []row{
 	},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
+	{
+		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
+		tests: []string{".", "server", "internal/rpc", "internal/rpc/rpcpb"},
+	},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
@@ -185,6 +189,7 @@ var table = []row{
 	}},
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
+	{pkg: "bench/gesclient/scenarios"},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
@@ -227,7 +232,7 @@ var table = []row{
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
-	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient"},
+	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
 }
 
 // forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.
