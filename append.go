@@ -6,6 +6,7 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"github.com/goeventstore/eventstore/internal/appendqueue"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -71,7 +72,7 @@ func (c *Client) newAppend(stream string, expected ExpectedVersion, events []Eve
 	}
 	call := c.transport.BeginAppend(o.credentials)
 	call.Append.RequireLeader = !o.anyNode
-	if err := fillAppend(call, stream, expected, events); err != nil {
+	if call.IDs, err = fillAppend(&call.Append, stream, expected, events); err != nil {
 		call.Recycle()
 		return nil, &OpError{Op: "append", Stream: stream, Err: err}
 	}
@@ -107,23 +108,23 @@ func wrongVersion(stream string, expected ExpectedVersion, known bool, actual in
 	return e
 }
 
-func fillAppend(call *transport.Write, stream string, expected ExpectedVersion, events []EventData) error {
+// fillAppend checks an append and puts it into m. It returns where the ids of the events come from.
+func fillAppend(m *messages.Append, stream string, expected ExpectedVersion, events []EventData) (ids appendqueue.IDs, err error) {
 	if err := checkStream(stream); err != nil {
-		return err
+		return ids, err
 	}
 	if err := expected.check(); err != nil {
-		return err
+		return ids, err
 	}
-	m := &call.Append
 	m.Stream = stream
 	m.Expected = int64(expected)
 	for i := range events {
 		e := &events[i]
 		if err := e.check(); err != nil {
-			return fmt.Errorf("events[%d]: %w", i, err)
+			return ids, fmt.Errorf("events[%d]: %w", i, err)
 		}
 		id, kind := e.useID()
-		call.IDs = max(call.IDs, kind)
+		ids = max(ids, kind)
 		contentType := int32(0)
 		if e.JSON {
 			contentType = 1
@@ -132,7 +133,7 @@ func fillAppend(call *transport.Write, stream string, expected ExpectedVersion, 
 			ID: id, Type: e.Type, ContentType: contentType, Data: e.Data, Metadata: e.Metadata,
 		})
 	}
-	return nil
+	return ids, nil
 }
 
 func checkStream(stream string) error {

@@ -17,7 +17,7 @@ import (
 // only syntax that means the same in both.
 type Filter struct {
 	byType   bool
-	prefixes []string
+	prefixes *[]string // a pointer, so that programs can compare persistent.Settings with ==
 	pattern  *regexp.Regexp
 	err      error
 }
@@ -40,7 +40,7 @@ func EventTypeRegexp(pattern string) Filter { return regexpFilter(true, pattern)
 func ExcludeSystemEvents() Filter { return EventTypeRegexp(`^[^\$]`) }
 
 func prefixFilter(byType bool, prefixes []string) Filter {
-	f := Filter{byType: byType, prefixes: prefixes}
+	f := Filter{byType: byType, prefixes: &prefixes}
 	if len(prefixes) == 0 {
 		f.err = argument("the filter has no prefix; to read all events, leave the filter out")
 	}
@@ -82,12 +82,19 @@ func (f Filter) Match(e *Event) bool {
 	if f.pattern != nil {
 		return f.pattern.MatchString(name)
 	}
-	for _, prefix := range f.prefixes {
+	for _, prefix := range f.prefixList() {
 		if strings.HasPrefix(name, prefix) {
 			return true
 		}
 	}
 	return false
+}
+
+func (f *Filter) prefixList() []string {
+	if f.prefixes == nil {
+		return nil
+	}
+	return *f.prefixes
 }
 
 // Message returns the filter in the form that servers expect, or an error if the filter is not valid.
@@ -99,7 +106,7 @@ func (f *Filter) Message() (*pb.Filter, error) {
 }
 
 func (f *Filter) message() *pb.Filter {
-	m := &pb.Filter{Context: pb.Filter_StreamId.Enum(), Type: pb.Filter_Prefix.Enum(), Data: f.prefixes}
+	m := &pb.Filter{Context: pb.Filter_StreamId.Enum(), Type: pb.Filter_Prefix.Enum(), Data: f.prefixList()}
 	if f.byType {
 		m.Context = pb.Filter_EventType.Enum()
 	}

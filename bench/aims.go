@@ -6,7 +6,7 @@ import (
 	"text/tabwriter"
 )
 
-// aim is a target for the library, with the canned server.
+// aim is a target for the library, with the canned server or over gRPC.
 type aim struct {
 	of     string // name of the case
 	what   string
@@ -36,6 +36,11 @@ var aims = []aim{
 	{of: "read1kowned", what: "rate, library / peer", figure: rate, over: peer, least: 4},
 	{of: "persistent", what: "rate, library / peer", figure: rate, over: peer, least: 20},
 	{of: "persistent", what: "allocations", figure: allocs, least: 0.1},
+	{of: "grpc/long", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
+	{of: "grpc/short", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 1},
+	{of: "grpc/catchup", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
+	{of: "grpc/append1", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
+	{of: "grpc/append64", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 5},
 }
 
 // nothing is the largest number of allocations per operation that counts as none. The Go runtime and timers allocate a
@@ -48,7 +53,7 @@ func (r *results) aims(out io.Writer) error {
 	_, _ = fmt.Fprintln(w, "\naim\t\twanted\tis\trange\t\t")
 	for _, a := range aims {
 		e, ran := r.bench[a.of]
-		if !ran || e[library].err != nil {
+		if !ran || e[library].err != nil || r.server != cannedServer && a.over != official {
 			continue
 		}
 		var s spread

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/goeventstore/eventstore/bench/contend"
@@ -8,10 +9,11 @@ import (
 
 // The contenders.
 const (
-	library = "eventstore"
-	peer    = "gesclient"
-	frames  = "l0" // counts the frames of replies
-	decoded = "l1" // also encodes requests and decodes replies
+	library  = "eventstore"
+	peer     = "gesclient"
+	official = "official"
+	frames   = "l0" // counts the frames of replies
+	decoded  = "l1" // also encodes requests and decodes replies
 )
 
 var contenders = []string{library, peer, frames, decoded}
@@ -28,6 +30,14 @@ const (
 	pageEvents   = 500
 	storedEvents = 200_000 // for a group on a server that delivers each event once
 )
+
+// contenders returns who runs the case. The second one is the other client.
+func (c *benchCase) contenders() []string {
+	if c.task.GRPC {
+		return []string{library, official}
+	}
+	return contenders
+}
 
 func appends(inFlight int) contend.Task { return contend.Task{InFlight: inFlight, Size: 256} }
 
@@ -63,9 +73,9 @@ var cases = []benchCase{
 }
 
 func caseNames() string {
-	names := make([]string, len(cases))
-	for i, c := range cases {
-		names[i] = c.name
+	var names []string
+	for _, c := range slices.Concat(cases, grpcCases) {
+		names = append(names, c.name)
 	}
 	return strings.Join(names, ", ")
 }

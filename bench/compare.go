@@ -47,18 +47,19 @@ func compare(o *options, chosen []benchCase, progress io.Writer) (*results, erro
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	peerProgram, peerErr := buildPeer(dir)
 	r := &results{cases: chosen, bench: make(map[string]map[string]*entry), server: o.server}
 	r.loads[0] = loadAverage()
 	for i := range chosen {
 		c := &chosen[i]
 		_, _ = fmt.Fprintln(progress, c.name)
+		contenders := c.contenders()
+		peerProgram, peerErr := buildPeer(dir, contenders[1])
 		entries := make(map[string]*entry)
 		r.bench[c.name] = entries
 		for _, name := range contenders {
 			e := new(entry)
 			entries[name] = e
-			if name == peer && peerErr != nil {
+			if name == contenders[1] && peerErr != nil {
 				e.err = peerErr
 				continue
 			}
@@ -76,7 +77,7 @@ func compare(o *options, chosen []benchCase, progress io.Writer) (*results, erro
 				t := c.task
 				t.Contender, t.Run, t.Warm = name, o.run, o.run/4
 				if o.profile != "" && name == library {
-					t.Profile = filepath.Join(o.profile, fmt.Sprintf("%s-%d.prof", c.name, round))
+					t.Profile = filepath.Join(o.profile, fmt.Sprintf("%s-%d.prof", strings.ReplaceAll(c.name, "/", "-"), round))
 				}
 				one, err := runOnce(o.server, t, peerProgram, nil)
 				e.rounds, e.err = append(e.rounds, one), err
@@ -87,9 +88,12 @@ func compare(o *options, chosen []benchCase, progress io.Writer) (*results, erro
 	return r, nil
 }
 
-// buildPeer builds the other client, which is a separate module.
-func buildPeer(dir string) (program string, err error) {
+// buildPeer builds another client, which is a separate module, unless dir has it.
+func buildPeer(dir, peer string) (program string, err error) {
 	program = filepath.Join(dir, peer)
+	if _, err := os.Stat(program); err == nil {
+		return program, nil
+	}
 	if _, err := os.Stat(filepath.Join(peer, "go.mod")); err != nil {
 		return "", fmt.Errorf("%w: run this with go run -C bench . (%w)", errNotBuilt, err)
 	}
@@ -157,6 +161,9 @@ func runOnce(server string, t contend.Task, peerProgram string, inspect func(con
 	if t.Group != "" && t.Count == 0 && server != cannedServer {
 		t.Events, t.Most = storedEvents, storedEvents
 	}
+	if t.GRPC {
+		server = embeddedServer
+	}
 	b, err := start(ctx, server, &t)
 	if err != nil {
 		return r, fmt.Errorf("start the server: %w", err)
@@ -182,7 +189,7 @@ func runContender(ctx context.Context, t *contend.Task, peerProgram string) (r c
 		return r, err
 	}
 	cmd := exec.CommandContext(ctx, exe, roleContender) //nolint:gosec // it starts itself
-	if t.Contender == peer {
+	if t.Contender == peer || t.Contender == official {
 		cmd = exec.CommandContext(ctx, peerProgram)
 	}
 	var out, failure strings.Builder

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -27,7 +26,7 @@ type libraryLoad struct {
 
 func newLibrary(t *contend.Task) (contend.Load, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	c, err := eventstore.Connect(ctx, "tcp://"+t.Addr, eventstore.WithCredentials(t.User, t.Password))
+	c, err := connectLibrary(ctx, t.GRPC, t.Addr, t.User, t.Password)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -42,6 +41,14 @@ func newLibrary(t *contend.Task) (contend.Load, error) {
 	return l, nil
 }
 
+// connectLibrary sends no login over gRPC, because the official client sends none without TLS.
+func connectLibrary(ctx context.Context, grpc bool, addr, user, password string) (*eventstore.Client, error) {
+	if grpc {
+		return eventstore.Connect(ctx, contend.GRPCTarget(addr))
+	}
+	return eventstore.Connect(ctx, "tcp://"+addr, eventstore.WithCredentials(user, password))
+}
+
 func (l *libraryLoad) Close() (err error) {
 	defer l.cancel()
 	if l.group != nil {
@@ -50,16 +57,24 @@ func (l *libraryLoad) Close() (err error) {
 	return errors.Join(err, l.client.Close())
 }
 
-func (l *libraryLoad) Run(turn *contend.Turn) (int64, error) {
+func (l *libraryLoad) Run(turn *contend.Turn) (ops int64, err error) {
 	switch {
 	case l.group != nil:
 		return l.consume(turn)
+	case l.CatchUp:
+		for ; err == nil && turn.Next(); ops += int64(l.Events) {
+			err = l.catchUp()
+		}
+		return ops, err
 	case l.Read:
 		return l.read(turn)
 	case l.Async:
 		return l.appendAsync(turn)
 	}
-	return l.append(turn)
+	return turn.Callers(l.InFlight, func() error {
+		_, err := l.client.AppendOne(l.ctx, l.Stream, eventstore.Any, l.event())
+		return err
+	})
 }
 
 func (l *libraryLoad) event() eventstore.EventData {
@@ -67,39 +82,6 @@ func (l *libraryLoad) event() eventstore.EventData {
 		return eventstore.JSONEvent(contend.EventType, l.value)
 	}
 	return eventstore.EventData{Type: contend.EventType, JSON: true, Data: l.data}
-}
-
-// append runs InFlight callers. Each waits for the reply to its append.
-func (l *libraryLoad) append(turn *contend.Turn) (int64, error) {
-	done := make([]int64, l.InFlight)
-	failed := make([]error, l.InFlight)
-	var group sync.WaitGroup
-	for i := range l.InFlight {
-		group.Go(func() { done[i], failed[i] = l.caller(turn) })
-	}
-	group.Wait()
-	var ops int64
-	for _, n := range done {
-		ops += n
-	}
-	return ops, errors.Join(failed...)
-}
-
-func (l *libraryLoad) caller(turn *contend.Turn) (ops int64, err error) {
-	for turn.Next() {
-		var start time.Time
-		if l.InFlight == 1 {
-			start = time.Now()
-		}
-		if _, err := l.client.AppendOne(l.ctx, l.Stream, eventstore.Any, l.event()); err != nil {
-			return ops, err
-		}
-		if l.InFlight == 1 {
-			turn.Took(time.Since(start))
-		}
-		ops++
-	}
-	return ops, nil
 }
 
 // appendAsync is a single caller with InFlight pending appends.
@@ -127,7 +109,10 @@ func (l *libraryLoad) appendAsync(turn *contend.Turn) (ops int64, err error) {
 }
 
 func (l *libraryLoad) read(turn *contend.Turn) (ops int64, err error) {
-	options := []eventstore.ReadOption{eventstore.PageSize(l.Page)}
+	var options []eventstore.ReadOption
+	if l.Page > 0 {
+		options = append(options, eventstore.PageSize(l.Page))
+	}
 	if !l.Owned {
 		options = append(options, eventstore.Borrowed())
 	}

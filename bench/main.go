@@ -5,6 +5,7 @@
 //	go run -C bench . -json                         # as JSON
 //	go run -C bench . -server embedded              # against the embedded server, or tcp://user:password@host:port
 //	go run -C bench . -case append1 -profile DIR    # with CPU profiles of the library
+//	go run -C bench . -case grpc                    # over gRPC, against the official client
 //	go run -C bench . -case growth                  # costs at a small and a large size
 //
 // README.md explains the cases, the contenders and the result.
@@ -71,7 +72,7 @@ func run(args []string, out, progress io.Writer) error {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(progress)
-	only := f.String("case", "", "cases to run, separated by commas (default: all but growth, which runs alone)")
+	only := f.String("case", "", "cases to run, separated by commas (default: all over TCP; grpc is all over gRPC; growth runs alone)")
 	f.IntVar(&o.rounds, "rounds", 5, "how often each contender runs each case; growth has 3 without this flag")
 	f.DurationVar(&o.run, "time", 600*time.Millisecond, "how long each run takes, after a quarter of this time to warm up")
 	f.StringVar(&o.server, "server", cannedServer, "canned, embedded, or tcp://user:password@host:port of a real server")
@@ -119,13 +120,17 @@ func choose(names string) ([]benchCase, error) {
 	if names == "" {
 		return cases, nil
 	}
+	if names == grpcCase {
+		return grpcCases, nil
+	}
+	all := slices.Concat(cases, grpcCases)
 	var chosen []benchCase
 	for name := range strings.SplitSeq(names, ",") {
-		i := slices.IndexFunc(cases, func(c benchCase) bool { return c.name == name })
+		i := slices.IndexFunc(all, func(c benchCase) bool { return c.name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("unknown case %q; the cases are %s, or %s alone", name, caseNames(), growthCase)
 		}
-		chosen = append(chosen, cases[i])
+		chosen = append(chosen, all[i])
 	}
 	return chosen, nil
 }

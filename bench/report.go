@@ -43,7 +43,7 @@ func (e *entry) spread(f figure) spread {
 // failed.
 func (r *results) ratio(c, contender, other string, f figure) (spread, bool) {
 	a, b := r.bench[c][contender], r.bench[c][other]
-	if a.err != nil || b.err != nil {
+	if b == nil || a.err != nil || b.err != nil {
 		return spread{}, false
 	}
 	v := make([]float64, len(a.rounds))
@@ -74,15 +74,15 @@ type row struct {
 func (r *results) json(out io.Writer) error {
 	var rows []row
 	for _, c := range r.cases {
-		for _, name := range contenders {
+		for _, name := range c.contenders() {
 			e := r.bench[c.name][name]
-			w := row{Case: c.name, Contender: name, Server: r.server, Load: r.loads, Rounds: len(e.rounds)}
+			w := row{Case: c.name, Contender: name, Server: r.serverOf(&c), Load: r.loads, Rounds: len(e.rounds)}
 			if e.err != nil {
 				w.Error = e.err.Error()
 			} else {
 				w.OpsPerS, w.AllocsPerOp, w.CPUPerOp = e.spread(rate).median, e.spread(allocs).median, e.spread(cpu).median
 				w.P50 = e.spread(p50).median
-				w.RatioToPeer, w.PeerRange = r.jsonRatio(c.name, name, peer)
+				w.RatioToPeer, w.PeerRange = r.jsonRatio(c.name, name, c.contenders()[1])
 				w.RatioToL1, w.L1Range = r.jsonRatio(c.name, name, decoded)
 			}
 			rows = append(rows, w)
@@ -91,6 +91,13 @@ func (r *results) json(out io.Writer) error {
 	e := json.NewEncoder(out)
 	e.SetIndent("", "  ")
 	return e.Encode(rows)
+}
+
+func (r *results) serverOf(c *benchCase) string {
+	if c.task.GRPC {
+		return embeddedServer
+	}
+	return r.server
 }
 
 func (r *results) jsonRatio(c, contender, other string) (median *float64, limits *[2]float64) {
@@ -103,17 +110,17 @@ func (r *results) jsonRatio(c, contender, other string) (median *float64, limits
 
 func (r *results) table(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprintf(w, "server: %s; load average: %s before, %s after\n\n", r.server, r.loads[0], r.loads[1])
+	_, _ = fmt.Fprintf(w, "server: %s; load average: %s before, %s after\n\n", r.serverOf(&r.cases[0]), r.loads[0], r.loads[1])
 	_, _ = fmt.Fprintln(w, "case\tcontender\tops/s\tx peer\trange\tx l1\trange\tCPU us/op\tallocs/op\tp50 us\t")
 	for _, c := range r.cases {
-		for _, name := range contenders {
+		for _, name := range c.contenders() {
 			e := r.bench[c.name][name]
 			if e.err != nil {
 				_, _ = fmt.Fprintf(w, "%s\t%s\tFAILS\t\t\t\t\t\t\t\t  %v\n", c.name, name, e.err)
 				continue
 			}
 			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t", c.name, name, e.spread(rate).median)
-			for _, other := range []string{peer, decoded} {
+			for _, other := range []string{c.contenders()[1], decoded} {
 				if s, ok := r.ratio(c.name, name, other, rate); ok {
 					_, _ = fmt.Fprintf(w, "%.2f\t%.2f..%.2f\t", s.median, s.low, s.high)
 				} else {
@@ -130,9 +137,6 @@ func (r *results) table(out io.Writer) error {
 	if err := w.Flush(); err != nil {
 		return err
 	}
-	if r.server != cannedServer {
-		return nil
-	}
 	return r.aims(out)
 }
 
@@ -140,7 +144,7 @@ func (r *results) table(out io.Writer) error {
 func (r *results) failures() error {
 	var all []error
 	for _, c := range r.cases {
-		for _, name := range contenders {
+		for _, name := range c.contenders() {
 			if err := r.bench[c.name][name].err; err != nil && !errors.Is(err, errNotBuilt) {
 				all = append(all, fmt.Errorf("%s in %s: %w", name, c.name, err))
 			}

@@ -32,6 +32,15 @@ const (
 type serverTask struct {
 	Kind         string
 	Events, Size int // of the stream of the canned server
+	GRPC         bool
+	RoundTrip    time.Duration
+}
+
+func (t *serverTask) dialect() (d server.Dialect) {
+	if t.GRPC {
+		d = server.Dialect261()
+	}
+	return d
 }
 
 // served has the numbers of requests that the canned server has received.
@@ -46,11 +55,18 @@ func serve() (err error) {
 		return err
 	}
 	if t.Kind == embeddedServer {
-		s, err := server.Start(server.Config{})
+		s, err := server.Start(server.Config{NoAuth: t.GRPC, Dialect: t.dialect()})
 		if err != nil {
 			return err
 		}
-		err = out.Encode(strings.TrimPrefix(s.URL(), "tcp://"))
+		addr := strings.TrimPrefix(s.URL(), "tcp://")
+		if t.GRPC {
+			addr = strings.TrimPrefix(s.HTTPURL(), "http://")
+		}
+		if t.RoundTrip > 0 {
+			addr, err = openLine(addr, t.RoundTrip)
+		}
+		err = errors.Join(err, out.Encode(addr))
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		return errors.Join(err, s.Close(), out.Encode(served{}))
 	}
@@ -87,13 +103,13 @@ func start(ctx context.Context, kind string, t *contend.Task) (b *backend, err e
 		if err := b.parse(kind); err != nil {
 			return nil, err
 		}
-	} else if err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size}); err != nil {
+	} else if err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size, GRPC: t.GRPC, RoundTrip: t.RoundTrip}); err != nil {
 		return nil, err
 	}
 	if kind == cannedServer {
 		return b, nil
 	}
-	b.client, err = eventstore.Connect(ctx, "tcp://"+b.addr, eventstore.WithCredentials(b.user, b.password))
+	b.client, err = connectLibrary(ctx, t.GRPC, b.addr, b.user, b.password)
 	if err == nil && (t.Read || t.Group != "") {
 		err = b.seed(ctx, t)
 	}

@@ -69,6 +69,9 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
+// appendStreams is not part of the protocol. Hooks see it for eventstore.Client.AppendStreams, which needs gRPC.
+const appendStreams Command = 0xE0
+
 var commandNames = [256]string{
 	HeartbeatRequest:                          "HeartbeatRequest",
 	HeartbeatResponse:                         "HeartbeatResponse",
@@ -131,6 +134,9 @@ var commandNames = [256]string{
 func (c Command) String() string {
 	if s := commandNames[c]; s != "" {
 		return s
+	}
+	if c == appendStreams {
+		return "AppendStreams"
 	}
 	return "command 0x" + strconv.FormatUint(uint64(c), 16)
 }

@@ -287,6 +287,7 @@ func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waitin
 		m.id = r.Link.ID
 	}
 	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
+	m.All = s.cfg.Stream == eventstore.AllStreams
 	s.cloner.Clone(&m.ResolvedEvent, waiting)
 	m.membership, m.received = s.membership, now
 	return nil

@@ -2,6 +2,7 @@ package persistent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -14,14 +15,16 @@ import (
 // Create creates a group on a stream, which need not exist yet. It returns ErrGroupExists when the stream has a group
 // with this name, whatever its settings are. Create, Update and Delete need the rights of an administrator. They are
 // not sent again when the reply is lost; see eventstore.MaybeApplied.
+//
+// Over gRPC the stream may be eventstore.AllStreams, and Settings.Where can pick its events.
 func Create(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
-	err := checkNames(stream, group)
+	err := checkNames(c, stream, group)
 	if err == nil {
-		err = s.check()
+		err = s.check(stream)
 	}
 	if err == nil {
 		var m pb.CreatePersistentSubscriptionCompleted
-		err = call(ctx, c, messages.Of(messages.CreatePersistentSubscription, s.message(stream, group)), &m, opts)
+		err = call(ctx, c, s.request(messages.CreatePersistentSubscription, stream, s.message(stream, group)), &m, opts)
 		if err == nil {
 			err = resultError(messages.CreatePersistentSubscription, int32(m.GetResult()), m.GetReason(), ErrGroupExists)
 		}
@@ -30,11 +33,15 @@ func Create(ctx context.Context, c *eventstore.Client, stream, group string, s S
 }
 
 // Update replaces all settings of a group. The server drops all clients of the group, which then join again. The group
-// continues after its stored checkpoint, and delivers later events again.
+// continues after its stored checkpoint, and delivers later events again. A group on eventstore.AllStreams keeps its
+// filter. Over gRPC, Update cannot set StrategyPinnedByCorrelation.
 func Update(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
-	err := checkNames(stream, group)
+	err := checkNames(c, stream, group)
 	if err == nil {
-		err = s.check()
+		err = s.check(stream)
+	}
+	if err == nil && !s.Where.IsZero() {
+		err = argument("Update cannot change the filter: leave Where empty to keep it, or delete the group and create it again")
 	}
 	if err == nil {
 		m := s.message(stream, group)
@@ -46,7 +53,7 @@ func Update(ctx context.Context, c *eventstore.Client, stream, group string, s S
 			CheckpointMinCount: m.CheckpointMinCount, SubscriberMaxCount: m.SubscriberMaxCount, NamedConsumerStrategy: m.NamedConsumerStrategy,
 		}
 		var reply pb.UpdatePersistentSubscriptionCompleted
-		err = call(ctx, c, messages.Of(messages.UpdatePersistentSubscription, request), &reply, opts)
+		err = call(ctx, c, s.request(messages.UpdatePersistentSubscription, stream, request), &reply, opts)
 		if err == nil {
 			err = resultError(messages.UpdatePersistentSubscription, int32(reply.GetResult()), reply.GetReason(), ErrGroupNotFound)
 		}
@@ -57,7 +64,7 @@ func Update(ctx context.Context, c *eventstore.Client, stream, group string, s S
 // Delete deletes a group with its checkpoint and its parked messages. The subscriptions of its clients end with
 // ErrGroupNotFound.
 func Delete(ctx context.Context, c *eventstore.Client, stream, group string, opts ...eventstore.CallOption) error {
-	err := checkNames(stream, group)
+	err := checkNames(c, stream, group)
 	if err == nil {
 		request := &pb.DeletePersistentSubscription{SubscriptionGroupName: &group, EventStreamId: &stream}
 		var m pb.DeletePersistentSubscriptionCompleted
@@ -76,12 +83,13 @@ func managed(op, stream, group string, err error) error {
 	return wrap(op, stream, group, err)
 }
 
-func checkNames(stream, group string) error {
+func checkNames(c *eventstore.Client, stream, group string) error {
 	switch {
 	case stream == "":
 		return argument("the name of the stream is empty")
-	case stream == eventstore.AllStreams:
-		return argument("a group follows a single stream, not %s", eventstore.AllStreams)
+	case stream == eventstore.AllStreams && !c.Transport().GRPC():
+		return fmt.Errorf("%w: %w: over TCP a group follows a single stream, not %s; connect with kurrentdb:// to a server from 22.10 on",
+			eventstore.ErrArgument, errors.ErrUnsupported, stream)
 	case group == "":
 		return argument("the name of the group is empty: a server creates such a group, but no client can join it")
 	}

@@ -8,7 +8,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
@@ -63,6 +65,9 @@ const longestTimeout = math.MaxInt32 * time.Millisecond
 type Settings struct {
 	// From is the first event that the group delivers: Start, End (only new events), or At or After an event number.
 	// Default: Start.
+	//
+	// For eventstore.AllStreams it is AtPosition instead of an event number. Servers cannot begin after a position, so
+	// with AfterPosition the group delivers the event at the position too.
 	From eventstore.Checkpoint
 	// RawLinks delivers links as they are. Default: a link is delivered with the event that it points to.
 	RawLinks bool
@@ -102,6 +107,9 @@ type Settings struct {
 	Strategy Strategy
 	// ExtraStatistics makes the server measure how long messages take.
 	ExtraStatistics bool
+	// Where picks the events of a group on eventstore.AllStreams. Only Create takes it: the filter of a group cannot
+	// change. Default: all events, also those that the server writes for the group itself.
+	Where eventstore.Filter
 }
 
 // DefaultSettings returns the default of each setting.
@@ -116,16 +124,23 @@ func DefaultSettings() Settings {
 
 // check refuses settings with which a group would not work. Most servers accept them, reply Success, and then deliver
 // nothing.
-func (s *Settings) check() error {
+func (s *Settings) check(stream string) error {
 	var all []error
 	refuse := func(when bool, format string, args ...any) {
 		if when {
 			all = append(all, argument(format, args...))
 		}
 	}
-	_, isPosition := s.From.Position()
+	onAll := stream == eventstore.AllStreams
+	position, isPosition := s.From.Position()
 	number, isNumber := s.From.Number()
-	refuse(isPosition, "From must be an event number, got the position %q", s.From)
+	refuse(isPosition && !onAll, "From must be an event number, got the position %q", s.From)
+	refuse(isNumber && onAll, "From must be a position in %s, got the event number %q", stream, s.From)
+	refuse(position.Commit < 0 || position.Prepare < 0, "From must not be negative, got %q", s.From)
+	refuse(!onAll && !s.Where.IsZero(), "Where needs a group on %s: servers filter no other stream", eventstore.AllStreams)
+	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
+		all = append(all, err)
+	}
 	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)
 	refuse(isNumber && s.From.Exclusive() && number == math.MaxInt64, "From must be less than the largest event number, got %q", s.From)
 	for _, d := range []struct {
@@ -166,7 +181,20 @@ func (s *Settings) check() error {
 	return errors.Join(all...)
 }
 
-// message returns the request of Create. The request of Update has the same fields.
+// request returns the request of Create or Update with the message m.
+func (s *Settings) request(c messages.Command, stream string, m proto.Message) messages.Request {
+	if stream == eventstore.AllStreams {
+		from, _ := s.From.Position()
+		if s.From.IsEnd() {
+			from = eventstore.Position{Commit: -1, Prepare: -1}
+		}
+		filter, _ := s.Where.Message() // nil without a filter; check has refused other errors
+		bridge.AddStartAndFilter(m, bridge.Position(from), filter)
+	}
+	return messages.Of(c, m)
+}
+
+// message returns the message of Create. That of Update has the same fields.
 func (s *Settings) message(stream, group string) *pb.CreatePersistentSubscription {
 	from := consumer.NextNumber(s.From)
 	if s.From.IsEnd() {

@@ -65,7 +65,7 @@ const (
 	closeTime             = 2 * time.Second // for the server to receive the last acknowledgements
 )
 
-func (c *Config) check() error {
+func (c *Config) check(client *eventstore.Client) error {
 	c.CallOptions = slices.Concat(c.Call, c.CallOptions)
 	if c.Window == 0 {
 		c.Window = defaultWindow
@@ -80,7 +80,7 @@ func (c *Config) check() error {
 			*d = value
 		}
 	}
-	if err := checkNames(c.Stream, c.Group); err != nil {
+	if err := checkNames(client, c.Stream, c.Group); err != nil {
 		return err
 	}
 	switch {
@@ -184,7 +184,7 @@ func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		client: c, cfg: cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
 		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1),
 	}
-	if err := s.cfg.check(); err != nil {
+	if err := s.cfg.check(c); err != nil {
 		return nil, s.wrap("join", err)
 	}
 	for s.currentExchange() == nil {

@@ -5,7 +5,9 @@ package contend
 
 import (
 	"encoding/binary"
+	"errors"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -27,7 +29,11 @@ type Task struct {
 	InFlight int  // for a group: the window
 	Size     int  // bytes of data in each event
 	Events   int  // number of events in the stream, which are read or delivered again and again
-	Page     int  // events in a page
+	Page     int  // events in a page, or 0 for the default
+
+	GRPC      bool          // Addr is the HTTP port of a server that needs no login
+	CatchUp   bool          // for reads: with a subscription from the start
+	RoundTrip time.Duration // of the line to the server
 
 	Warm, Run time.Duration // the time to warm up, and the time to measure
 	Count     int64         // if not 0: the number of appends, messages or reads of the stream, instead of a time
@@ -96,6 +102,39 @@ func (t *Turn) Took(d time.Duration) {
 		t.times = append(t.times, d)
 	}
 }
+
+// Callers runs n callers that make one append after the other. It returns the number of appends.
+func (t *Turn) Callers(n int, appendOne func() error) (ops int64, err error) {
+	done, failed := make([]int64, n), make([]error, n)
+	var group sync.WaitGroup
+	for i := range n {
+		group.Go(func() { done[i], failed[i] = t.caller(n == 1, appendOne) })
+	}
+	group.Wait()
+	for _, count := range done {
+		ops += count
+	}
+	return ops, errors.Join(failed...)
+}
+
+func (t *Turn) caller(timed bool, appendOne func() error) (ops int64, err error) {
+	for ; t.Next(); ops++ {
+		var start time.Time
+		if timed {
+			start = time.Now()
+		}
+		if err := appendOne(); err != nil {
+			return ops, err
+		}
+		if timed {
+			t.Took(time.Since(start))
+		}
+	}
+	return ops, nil
+}
+
+// GRPCTarget returns the connection string for the address of a task with GRPC.
+func GRPCTarget(addr string) string { return "kurrentdb://" + addr + "?tls=false" }
 
 // Payload returns what a contender appends, as a value and as JSON of this size.
 func Payload(size int) (value any, data []byte) {

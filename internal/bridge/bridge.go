@@ -32,6 +32,9 @@ type Config struct {
 	MaxCalls int
 	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
 	CallBuffer int
+
+	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, and AppendStreams.
+	OwnClient bool
 }
 
 // Bridge serves one client. After Dial, the caller must call Serve once.
@@ -50,7 +53,8 @@ type Bridge struct {
 	login atomic.Pointer[string] // the authorization for frames without credentials, set by Authenticate
 	name  atomic.Pointer[string] // of the client, set by IdentifyClient
 
-	loop readLoop
+	loop  readLoop
+	leads leadership
 
 	mu            sync.Mutex // guards subscriptions
 	subscriptions map[messages.ID]*subscription

@@ -34,6 +34,7 @@ var commands = [256]command{
 	messages.ScavengeDatabase:  {once: (*request).scavenge},
 
 	messages.WriteEvents:       {inOrder: (*Bridge).appendEvents},
+	AppendStreams:              {once: (*request).appendStreams},
 	messages.DeleteStream:      {once: (*request).deleteStream},
 	messages.TransactionStart:  {inOrder: (*Bridge).refuseTransaction},
 	messages.TransactionWrite:  {inOrder: (*Bridge).refuseTransaction},

@@ -20,6 +20,8 @@
 //	filter.go     filtered pages
 //	subscribe.go  subscriptions
 //	group.go      persistent subscriptions
+//	group_all.go  those on $all
+//	several*.go   appends to several streams
 //
 // # Goroutines
 //

@@ -31,6 +31,13 @@ func (r *request) changeGroup(ctx context.Context) error {
 	change := &rpcpb.GroupChange{Options: &rpcpb.GroupChange_Options{
 		OldStream: stream, Group: m.GetSubscriptionGroupName(), Settings: settings, Source: &rpcpb.GroupChange_Options_Stream{Stream: source},
 	}}
+	if r.isAll(m.GetEventStreamId()) {
+		all, err := r.startAndFilter(&m)
+		if err != nil {
+			return err
+		}
+		change.Options.OldStream, change.Options.Source = nil, &rpcpb.GroupChange_Options_All{All: all}
+	}
 	if r.command == messages.CreatePersistentSubscription {
 		return r.answerChange(r.unary(ctx, r.sender, serviceGroups+"Create", change, &rpcpb.Empty{}))
 	}
@@ -65,6 +72,9 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	options := &rpcpb.GroupDelete_Options{
 		Group: m.GetSubscriptionGroupName(), Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
 	}
+	if r.isAll(m.GetEventStreamId()) {
+		options.Source = &rpcpb.GroupDelete_Options_All{}
+	}
 	return r.answerChange(r.unary(ctx, r.sender, serviceGroups+"Delete", &rpcpb.GroupDelete{Options: options}, &rpcpb.Empty{}))
 }
 
@@ -94,6 +104,9 @@ func (r *request) joinGroup(ctx context.Context) error {
 		return err
 	}
 	stream, group := m.GetEventStreamId(), m.GetSubscriptionId()
+	if r.isAll(stream) {
+		return r.joinAll(ctx, group, m.GetAllowedInFlightMessages())
+	}
 	c, err := r.openGroup(ctx, &rpcpb.GroupRead_Options{
 		Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: m.GetAllowedInFlightMessages(),
 	})

@@ -63,6 +63,10 @@ type Call struct {
 	// Untimed removes the timeout of an attempt.
 	Untimed bool
 
+	// OnlyOn is optional. With a result of Session.Connection, the call fails with conn.ErrLost instead of using a later
+	// connection.
+	OnlyOn int64
+
 	// Stream is the stream of a request that does not name it, such as a commit. It is optional.
 	Stream string
 
@@ -90,6 +94,9 @@ type Call struct {
 	done chan struct{} // has room for the one value, so that the read loop never waits
 	err  error
 }
+
+// AnyConnection is the value of Call.OnlyOn that allows every connection.
+const AnyConnection int64 = 0
 
 // history says what has happened to the attempts of a call.
 type history struct {
@@ -139,6 +146,7 @@ func (c *Call) reset() bool {
 	}
 	c.request, c.credentials, c.sentWith, c.waits, c.err = nil, nil, nil, nil, nil
 	c.Answer, c.page, c.Untimed, c.Stream, c.history, c.ticket = messages.Reply{}, page{}, false, "", history{}, 0
+	c.OnlyOn = AnyConnection
 	c.async.reset()
 	return true
 }
@@ -248,6 +256,10 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.abandoned {
+		return true
+	}
+	if c.OnlyOn != AnyConnection && c.OnlyOn != c.t.connection.Load() {
+		c.finishLater(conn.ErrLost)
 		return true
 	}
 	credentials := c.t.credentialsFor(c.credentials)

@@ -16,6 +16,7 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
 			Addr: addr, Dial: dial, TLS: secure, Timeout: t.Timeout, PingInterval: t.HeartbeatInterval, PingTimeout: t.HeartbeatTimeout,
+			OwnClient: true,
 		}
 		if t.Token != nil {
 			cfg.Token = t.token

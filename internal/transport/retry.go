@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -36,7 +37,7 @@ func replyTo(c messages.Command) (reply messages.Command, repeatable bool) {
 		return 0, true // the request of an exchange, which starts again on another connection
 	case messages.TransactionStart, messages.TransactionWrite, messages.TransactionCommit, messages.DeleteStream,
 		messages.CreatePersistentSubscription, messages.DeletePersistentSubscription, messages.UpdatePersistentSubscription,
-		messages.ScavengeDatabase:
+		messages.ScavengeDatabase, bridge.AppendStreams:
 		return c + 1, false
 	}
 	return 0, false

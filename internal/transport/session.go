@@ -46,5 +46,8 @@ func (s Session) Connection() int64 { return s.t.connection.Load() }
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }
 
+// GRPC reports whether the client speaks gRPC.
+func (s Session) GRPC() bool { return s.t.GRPC }
+
 // Logger returns the logger of the client.
 func (s Session) Logger() *slog.Logger { return s.t.Logger }

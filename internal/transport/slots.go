@@ -35,6 +35,12 @@ func (t *Transport) Leave(nested bool) {
 // EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
 // not occupy a slot that a read could use.
 func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
+	w.size = int64(w.countBytes())
+	return t.EnterWrite(ctx, w.credentials, w.size)
+}
+
+// EnterWrite is EnterAppend for any request with n bytes of events.
+func (t *Transport) EnterWrite(ctx context.Context, credentials []byte, n int64) error {
 	switch {
 	case t.ReadOnly:
 		return ErrReadOnly
@@ -43,10 +49,9 @@ func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
 	case t.draining.Load():
 		return ErrClosed
 	}
-	if err := t.checkCallCredentials(ctx, t.credentialsFor(w.credentials)); err != nil {
+	if err := t.checkCallCredentials(ctx, t.credentialsFor(credentials)); err != nil {
 		return err
 	}
-	n := int64(w.countBytes())
 	if err := t.bytes.acquire(ctx, n); err != nil {
 		return slotError(ctx, err)
 	}
@@ -54,14 +59,16 @@ func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
 		t.bytes.release(n)
 		return err
 	}
-	w.size = n
 	return nil
 }
 
 // LeaveAppend gives back what EnterAppend has taken.
-func (t *Transport) LeaveAppend(w *Write) {
+func (t *Transport) LeaveAppend(w *Write) { t.LeaveWrite(w.size) }
+
+// LeaveWrite gives back what EnterWrite has taken.
+func (t *Transport) LeaveWrite(n int64) {
 	t.inFlight.release(1)
-	t.bytes.release(w.size)
+	t.bytes.release(n)
 }
 
 // slotError returns the error of an operation that got no slot.

@@ -64,7 +64,7 @@ var table = []row{
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
@@ -175,7 +175,7 @@ var table = []row{
 	{pkg: "examples/...", imports: []string{"..."}},
 	// nested modules
 	{pkg: "internal/tools/..."},
-	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend"}},
+	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend", "internal/testkit/faultnet"}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
@@ -184,6 +184,7 @@ var table = []row{
 	}},
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
+	{pkg: "bench/official", imports: []string{"bench/contend"}},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},

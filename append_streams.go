@@ -1,0 +1,268 @@
+package eventstore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// StreamAppend is what AppendStreams does with one stream. Without events, it only checks the expected version.
+type StreamAppend struct {
+	Stream   string
+	Expected ExpectedVersion
+	Events   []EventData
+}
+
+// AppendStreams writes events to several streams, either all or none. It needs gRPC and a server from 26.1 on.
+// Otherwise the error matches errors.ErrUnsupported, and nothing was sent. At least one stream must get an event.
+//
+// The results are in the order of the appends. For a stream without events, First and Last are its expected version.
+// If streams are not in the expected state, the Err of the *OpError joins an *OpError for each of them, which wraps a
+// *WrongExpectedVersionError or ErrStreamDeleted.
+//
+// The server stores metadata as a JSON object, and adds the keys $schema.name and $schema.format. Metadata that would
+// change in another way are an ErrArgument. So are links, and names of streams that differ only in case.
+// docs/appending.md lists the rules.
+//
+// AppendStreams first waits for the results of the earlier appends of this client to these streams. When there is no
+// reply, it looks for the events in the streams before it sends them again. If it cannot tell whether they are stored,
+// and a repeat could store them twice, it fails, and MaybeApplied is true.
+func (c *Client) AppendStreams(ctx context.Context, appends []StreamAppend, opts ...CallOption) ([]WriteResult, error) {
+	a := &streamsAppend{c: c, failed: OpError{Op: "append to streams"}}
+	err := a.prepare(appends, opts)
+	if err == nil {
+		err = c.transport.EnterWrite(ctx, a.credentials, a.size)
+	}
+	if err != nil {
+		return nil, a.fail(err)
+	}
+	defer c.transport.LeaveWrite(a.size)
+	for _, p := range a.parts {
+		if err := c.transport.WaitForAppends(ctx, p.Stream); err != nil {
+			return nil, a.fail(err)
+		}
+	}
+	return a.run(ctx)
+}
+
+// streamsAppend is one call of AppendStreams.
+type streamsAppend struct {
+	c           *Client
+	credentials []byte
+	parts       []messages.Append
+	request     messages.Request
+	size        int64   // for WithMaxInFlightBytes
+	guarded     bool    // a stream that gets events has an expected version that fails after the append
+	overtaken   bool    // the last attempt has found a stream beyond its expected version, so no attempt can succeed later
+	failed      OpError // of all attempts so far
+}
+
+// schemaKeysSize is at least what the keys need that the server adds to the metadata, apart from the type.
+const schemaKeysSize = 64
+
+func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error {
+	o, err := a.c.callOptions(opts)
+	if err != nil {
+		return err
+	}
+	if !a.c.transport.GRPC {
+		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 26.1 on, or append to each stream", errors.ErrUnsupported)
+	}
+	a.credentials, a.parts = o.credentials, make([]messages.Append, len(appends))
+	for i, s := range appends {
+		if _, err := fillAppend(&a.parts[i], s.Stream, s.Expected, s.Events); err != nil {
+			return fmt.Errorf("stream %q: %w", shortened(s.Stream), err)
+		}
+		for j := range s.Events {
+			e := &s.Events[j]
+			// The server writes the metadata again, with up to 6 bytes for each of theirs.
+			if size := len(e.Data) + 6*len(e.Metadata) + 3*len(e.Type) + schemaKeysSize; size > maxEventSize {
+				return fmt.Errorf("stream %q: events[%d]: %w: it may need %d bytes, at most %d are allowed", shortened(s.Stream), j, ErrTooLarge, size, maxEventSize)
+			}
+			a.size += int64(len(e.Type) + len(e.Data) + len(e.Metadata))
+		}
+		a.guarded = a.guarded || len(s.Events) > 0 && s.Expected >= NoStream
+	}
+	if a.request, err = bridge.SeveralRequest(a.parts); err != nil {
+		return argument("%w", err)
+	}
+	return nil
+}
+
+func (a *streamsAppend) fail(err error) error {
+	a.failed.Err = err
+	return &a.failed
+}
+
+// run makes the attempts. A new leader does not recognize a repeated append with Any. So run searches the streams after
+// each attempt that leaves a doubt, and repeats the append only on the connection of that search.
+func (a *streamsAppend) run(ctx context.Context) ([]WriteResult, error) {
+	t, since := a.c.transport, time.Now().Add(-clockDifference)
+	waits := t.Backoff()
+	for connection := transport.AnyConnection; ; {
+		results, err := a.attempt(ctx, connection)
+		if err == nil {
+			return results, nil
+		}
+		if !a.failed.Unknown || ctx.Err() != nil || errors.Is(err, ErrClosed) {
+			return nil, a.fail(err)
+		}
+		again := Retryable(err) && (t.MaxAttempts <= 0 || a.failed.Attempts < t.MaxAttempts)
+		if again && errors.Is(err, ErrTimeout) { // a lost connection has its own pauses
+			again = transport.Sleep(ctx, waits) == nil
+		}
+		connection = a.c.Transport().Connection()
+		results, searchErr := a.search(ctx, since)
+		switch {
+		case results != nil:
+			return results, nil
+		case searchErr != nil && (!again || !a.guarded || ctx.Err() != nil || errors.Is(searchErr, ErrDisconnected)):
+			return nil, a.fail(fmt.Errorf("%w (reading the stored events: %w)", err, searchErr))
+		case !again && Retryable(err) && !errors.Is(err, ErrRetriesExhausted):
+			return nil, a.fail(fmt.Errorf("%w: %w", ErrRetriesExhausted, err))
+		case !again:
+			a.failed.Unknown = !a.overtaken
+			return nil, a.fail(err)
+		}
+	}
+}
+
+// attempt sends the request, and adds what has happened to a.failed.
+func (a *streamsAppend) attempt(ctx context.Context, connection int64) ([]WriteResult, error) {
+	call := a.c.transport.Begin(a.request, a.credentials)
+	defer call.Recycle()
+	call.OnlyOn = connection
+	var results []WriteResult
+	err := call.Do(ctx)
+	if err == nil {
+		if results, err = a.decode(call.Answer.Body); err == nil {
+			return results, nil
+		}
+		a.failed.Unknown = a.failed.Unknown || errors.Is(err, ErrTimeout) || errors.Is(err, ErrProtocol)
+	}
+	f := call.Failure(err)
+	a.failed.Addr, a.failed.Attempts, a.failed.Unknown = cmp.Or(f.Addr, a.failed.Addr), a.failed.Attempts+f.Attempts, a.failed.Unknown || f.Unknown
+	return nil, f.Err
+}
+
+func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
+	var m bridge.SeveralResult
+	if err := m.Decode(body); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	switch m.Result {
+	case messages.Success:
+		return a.results(Position{Commit: m.Position, Prepare: m.Position}, func(p *messages.Append) (int64, error) {
+			last, ok := m.Last[p.Stream]
+			if !ok {
+				return 0, fmt.Errorf("%w: it lacks the stream %q", ErrProtocol, shortened(p.Stream))
+			}
+			return last, nil
+		})
+	case messages.WrongExpectedVersion:
+		return nil, cmp.Or(a.conflicts(m.Failed), ErrWrongExpectedVersion)
+	}
+	return nil, fmt.Errorf("%w: the server says %q", resultError(m.Result, ""), m.Message)
+}
+
+// results returns the results of a stored append. lastOf returns the number of the last event of a part that has some.
+func (a *streamsAppend) results(at Position, lastOf func(*messages.Append) (int64, error)) ([]WriteResult, error) {
+	results := make([]WriteResult, len(a.parts))
+	for i := range a.parts {
+		p := &a.parts[i]
+		first, last := p.Expected, p.Expected
+		if len(p.Events) > 0 {
+			var err error
+			if last, err = lastOf(p); err != nil {
+				return nil, err
+			}
+			first = last - int64(len(p.Events)) + 1
+		}
+		results[i] = WriteResult{First: ExpectedVersion(first), Last: ExpectedVersion(last), Position: at}
+	}
+	return results, nil
+}
+
+func (a *streamsAppend) conflicts(failed []bridge.FailedStream) error {
+	all := make([]error, len(failed))
+	for i, f := range failed {
+		expected, actual := ExpectedVersion(f.Expected), ExpectedVersion(f.Actual)
+		err := wrongVersion(f.Stream, expected, true, f.Actual)
+		switch {
+		case actual < NoStream:
+			err = ErrStreamDeleted
+		case expected < NoStream && actual >= 0:
+			err = fmt.Errorf("%w: the server knows the ids of only some events; repeat an append whole, or use new ids", err)
+		}
+		a.overtaken = a.overtaken || expected >= NoStream && actual > expected
+		all[i] = &OpError{Op: "check", Stream: f.Stream, Err: err}
+	}
+	return errors.Join(all...)
+}
+
+// search returns the results if an earlier attempt is stored, and nil if none is. One stream that shows it is enough,
+// because the server stores all or nothing.
+func (a *streamsAppend) search(ctx context.Context, since time.Time) (_ []WriteResult, err error) {
+	for i := range a.parts {
+		witness := &a.parts[i]
+		if len(witness.Events) == 0 {
+			continue
+		}
+		var last int64
+		if last, err = a.find(ctx, witness, since); err != nil {
+			continue
+		}
+		if last < 0 {
+			return nil, nil
+		}
+		return a.results(Position{Commit: -1, Prepare: -1}, func(p *messages.Append) (int64, error) {
+			switch {
+			case p == witness:
+				return last, nil
+			case p.Expected >= 0:
+				return p.Expected + int64(len(p.Events)), nil
+			}
+			last, err := a.find(ctx, p, since)
+			if err != nil || last < 0 {
+				return 0, fmt.Errorf("the events are stored, but their numbers in %q are unknown: %w", shortened(p.Stream), cmp.Or(err, ErrEventNotFound))
+			}
+			return last, nil
+		})
+	}
+	return nil, err
+}
+
+// find returns the number of the last event of a part, or -1 if the leader has not stored it. It reads backward to the
+// expected version. If that is far, it ends after readBackLimit events at the first one that is older than since.
+func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time.Time) (int64, error) {
+	atLeader := callOption(func(o *callOptions) { o.nested, o.credentials, o.anyNode = true, a.credentials, false })
+	id, read := p.Events[len(p.Events)-1].ID, 0
+	truncated := true // the event may be among those that cannot be read
+	for r, err := range a.c.ReadStream(ctx, p.Stream, End, atLeader, RawLinks(), Backward()) {
+		if errors.Is(err, ErrStreamNotFound) {
+			return -1, nil
+		}
+		if err != nil {
+			return 0, err
+		}
+		e := r.Original()
+		if e.ID == id {
+			return e.Number, nil
+		}
+		isOld := e.Created.Before(since)
+		if read++; e.Number <= max(p.Expected+1, 0) || isOld && read >= readBackLimit {
+			return -1, nil
+		}
+		truncated = !isOld
+	}
+	if truncated {
+		return 0, errUndecided
+	}
+	return -1, nil
+}

@@ -1,0 +1,95 @@
+package bridge
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// Our client uses the usual commands for a group on $all. The requests that create or update it have these further
+// fields, and its events have their positions.
+const (
+	fieldCommit = 1 + iota
+	fieldPrepare
+	fieldFilter
+)
+
+// fieldOfAll is the number of the field that holds the three above. No version of the TCP protocol has it.
+const fieldOfAll = 1000
+
+// AddStartAndFilter completes a request that creates or updates a group on $all. from is -1/-1 for the end, and filter
+// may be nil.
+func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
+	fields := wire.AppendInt(wire.AppendInt(nil, fieldCommit, from.Commit), fieldPrepare, from.Prepare)
+	if filter != nil {
+		encoded, _ := proto.Marshal(filter) // eventstore.Filter sets all required fields
+		fields = wire.AppendBytes(fields, fieldFilter, encoded)
+	}
+	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldOfAll, protowire.BytesType), fields))
+}
+
+// isAll reports whether a request is for a group on $all. Other clients name a stream, as they do over TCP.
+func (b *Bridge) isAll(stream string) bool { return b.cfg.OwnClient && stream == "$all" }
+
+// startAndFilter is the opposite of AddStartAndFilter.
+func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, error) {
+	unknown := m.ProtoReflect().GetUnknown()
+	number, _, n := protowire.ConsumeTag(unknown)
+	if number != fieldOfAll {
+		return nil, fmt.Errorf("%w: a group on $all has no start; use package persistent", messages.ErrMalformed)
+	}
+	var from Position
+	all := &rpcpb.GroupChange_OnAll{Selection: &rpcpb.GroupChange_OnAll_NoFilter{}}
+	var f wire.Fields
+	for f.Rest, _ = protowire.ConsumeBytes(unknown[n:]); f.Next(); {
+		switch {
+		case f.Is(fieldCommit, wire.Varint):
+			from.Commit = int64(f.Number)
+		case f.Is(fieldPrepare, wire.Varint):
+			from.Prepare = int64(f.Number)
+		case f.Is(fieldFilter, wire.Text):
+			var filter pb.Filter
+			f.Err = proto.Unmarshal(f.Bytes, &filter)
+			all.Selection = &rpcpb.GroupChange_OnAll_Filter{Filter: b.filterOf(&filter, serverPage)}
+		}
+	}
+	switch from {
+	case Position{}:
+		all.From = &rpcpb.GroupChange_OnAll_Start{}
+	case endOfAll:
+		all.From = &rpcpb.GroupChange_OnAll_End{}
+	default:
+		all.From = &rpcpb.GroupChange_OnAll_Position{Position: &rpcpb.Position{Commit: uint64(from.Commit), Prepare: uint64(from.Prepare)}}
+	}
+	return all, f.Err
+}
+
+// joinAll is joinGroup for a group on $all.
+func (r *request) joinAll(ctx context.Context, group string, window int32) error {
+	c, err := r.openGroup(ctx, &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_All{}, Group: group, Window: window})
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	r.confirm(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
+		LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String("$all::" + group),
+	})
+	return r.forward(c, func() bool {
+		if r.got.Content == rpc.HasEvent {
+			at := r.position()
+			event, link := r.records()
+			r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
+				return wire.AppendInt(messages.AppendAppeared(b, event, link, at.Commit, at.Prepare), 2, int64(r.got.Event.Retries))
+			})
+		}
+		return true
+	})
+}

@@ -1,0 +1,153 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The commands for an append to several streams. Only our client and its bridge know them. The body of the request is
+// an rpcpb.SeveralRequest. That of the reply has one byte with a messages.OperationResult, and then an
+// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else a text.
+const (
+	AppendStreams          messages.Command = 0xE0
+	AppendStreamsCompleted messages.Command = 0xE1
+)
+
+const methodSeveral = "/kurrentdb.protocol.v2.streams.StreamsService/AppendRecords"
+
+// SeveralResult is the reply AppendStreamsCompleted.
+type SeveralResult struct {
+	Result   messages.OperationResult
+	Message  string
+	Last     map[string]int64 // for Success: the last number of each stream that has got events
+	Position int64            // for Success: of the last event
+	Failed   []FailedStream   // for WrongExpectedVersion
+}
+
+// FailedStream is a stream that is not in the expected state. Actual is less than -1 for a deleted one.
+type FailedStream struct {
+	Stream           string
+	Expected, Actual int64
+}
+
+// Decode decodes a reply into m.
+func (m *SeveralResult) Decode(body []byte) (err error) {
+	if len(body) == 0 {
+		return messages.ErrMalformed
+	}
+	switch *m = (SeveralResult{Result: messages.OperationResult(body[0])}); m.Result {
+	case messages.Success:
+		var reply rpcpb.SeveralReply
+		err = proto.Unmarshal(body[1:], &reply)
+		m.Position, m.Last = reply.GetPosition(), make(map[string]int64)
+		for _, s := range reply.GetStreams() {
+			m.Last[s.GetStream()] = s.GetState()
+		}
+	case messages.WrongExpectedVersion:
+		var failed rpcpb.FailedChecks
+		err = proto.Unmarshal(body[1:], &failed)
+		for _, check := range failed.GetChecks() {
+			c := check.GetConflict()
+			m.Failed = append(m.Failed, FailedStream{c.GetStream(), c.GetExpected(), c.GetActual()})
+		}
+	default:
+		m.Message = string(body[1:])
+	}
+	return err
+}
+
+// leadership is what the appends to several streams have learned about the node.
+type leadership struct {
+	checked atomic.Bool                // it has led when it was last asked
+	refusal atomic.Pointer[rpc.Status] // why it has not taken the last append, if the client has not been told yet
+}
+
+// appendStreams serves AppendStreams. A leader that resigns refuses appends that it may have stored. So such a refusal
+// becomes a timeout, and only the question before the next append gets NotHandled.
+func (r *request) appendStreams(ctx context.Context) error {
+	switch {
+	case !r.cfg.OwnClient:
+		return fmt.Errorf("%s%s", Unsupported, r.command)
+	case !r.Since(26, 1, 0):
+		return errors.New(Unsupported + "appends to several streams on servers before 26.1; update the server, or append to each stream")
+	}
+	if r.needsLeader = true; !r.leads.checked.Load() {
+		question := batchCall{b: r.Bridge, sender: r.sender}
+		if s := r.leads.refusal.Swap(nil); s != nil {
+			question.refusal = s
+		}
+		if err := question.checkNode(ctx); err != nil {
+			return err
+		}
+		r.leads.checked.Store(true)
+	}
+	c, err := r.openWith(ctx, r.sender, methodSeveral, bytes.NewReader(rpc.EndMessage(append(rpc.BeginMessage(nil), r.body...), 0)))
+	if err != nil {
+		return r.answerFailed(err)
+	}
+	defer c.close()
+	reply, err := c.next()
+	if errors.Is(err, io.EOF) {
+		return c.lost(fmt.Errorf("%w: a call has ended without a reply", messages.ErrMalformed))
+	}
+	if err != nil {
+		return r.answerFailed(err)
+	}
+	return r.answerSeveral(messages.Success, reply)
+}
+
+func (r *request) answerSeveral(result messages.OperationResult, rest []byte) error {
+	r.reply(r.id, messages.Raw(AppendStreamsCompleted, append([]byte{byte(result)}, rest...)))
+	return nil
+}
+
+// answerFailed replies to an append to several streams whose call has failed.
+func (r *request) answerFailed(err error) error {
+	kind, s := kindOf(err)
+	if kind == noStatus || kind == unauthenticated || kind == tooLarge {
+		return err
+	}
+	var reason rpcpb.ErrorReason
+	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // without a reason, the code decides
+	switch name := reason.GetReason(); {
+	case name == "APPEND_CONSISTENCY_VIOLATION":
+		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
+	case strings.HasSuffix(name, "_SIZE_EXCEEDED"):
+		return errors.New(TooLarge + s.Message)
+	case kind == denied:
+		return r.answerSeveral(messages.AccessDenied, []byte(s.Message))
+	case s.Code == rpc.InvalidArgument:
+		return err
+	case s.Code == rpc.Unimplemented:
+		return errors.New(Unsupported + "appends to several streams on this server; append to each stream")
+	case name == "NOT_LEADER_NODE":
+		var other rpcpb.OtherLeader
+		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other) // without an address, the client asks for gossip
+		r.leads.refusal.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
+			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
+	}
+	r.leads.checked.Store(false)
+	return r.answerSeveral(messages.CommitTimeout, []byte(s.Message))
+}
+
+// detailOf returns the encoded detail of a status whose type has this name, or nil.
+func detailOf(s *rpc.Status, name string) []byte {
+	for _, d := range s.Details {
+		if strings.HasSuffix(d.GetTypeUrl(), "."+name) {
+			return d.GetValue()
+		}
+	}
+	return nil
+}
