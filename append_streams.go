@@ -165,6 +165,9 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 			}
 			return last, nil
 		})
+	case bridge.Malfunction:
+		a.failed.Unknown = true
+		return nil, &ServerError{Command: bridge.AppendStreams, Message: m.Message}
 	case messages.WrongExpectedVersion:
 		return nil, cmp.Or(a.conflicts(m.Failed), ErrWrongExpectedVersion)
 	}
@@ -246,7 +249,7 @@ func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time
 	truncated := true // the event may be among those that cannot be read
 	for r, err := range a.c.ReadStream(ctx, p.Stream, End, atLeader, RawLinks(), Backward()) {
 		if errors.Is(err, ErrStreamNotFound) {
-			return -1, nil
+			return -1, a.checkNotDeleted(ctx, p.Stream, since, atLeader)
 		}
 		if err != nil {
 			return 0, err
@@ -265,4 +268,15 @@ func (a *streamsAppend) find(ctx context.Context, p *messages.Append, since time
 		return 0, errUndecided
 	}
 	return -1, nil
+}
+
+// checkNotDeleted returns an error if a stream that is not found may have been soft-deleted after since. A soft delete
+// changes the metadata.
+func (a *streamsAppend) checkNotDeleted(ctx context.Context, stream string, since time.Time, o ReadOption) error {
+	switch r, err := a.c.ReadEvent(ctx, transport.MetadataPrefix+stream, End, o); {
+	case errors.Is(err, ErrStreamNotFound), err == nil && r.Original().Created.Before(since):
+		return nil
+	default:
+		return cmp.Or(err, errUndecided)
+	}
 }

@@ -39,6 +39,7 @@ type serverTask struct {
 func (t *serverTask) dialect() (d server.Dialect) {
 	if t.GRPC {
 		d = server.Dialect261()
+		d.TLS = false
 	}
 	return d
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -287,7 +288,9 @@ func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waitin
 		m.id = r.Link.ID
 	}
 	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
-	m.All = s.cfg.Stream == eventstore.AllStreams
+	if s.cfg.Stream == eventstore.AllStreams {
+		m.All, m.Position = true, eventstore.Position(bridge.PositionIn(body))
+	}
 	s.cloner.Clone(&m.ResolvedEvent, waiting)
 	m.membership, m.received = s.membership, now
 	return nil

@@ -72,3 +72,9 @@ func _(ctx context.Context) error {
 	}
 	return a.ReplayParked(ctx, "orders", "billing")
 }
+
+func _(ctx context.Context, client *eventstore.Client) error {
+	settings := persistent.DefaultSettings()
+	settings.Where = eventstore.StreamPrefix("order-", "invoice-")
+	return persistent.Create(ctx, client, eventstore.AllStreams, "billing", settings)
+}

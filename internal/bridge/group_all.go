@@ -15,25 +15,42 @@ import (
 )
 
 // Our client uses the usual commands for a group on $all. The requests that create or update it have these further
-// fields, and its events have their positions.
+// fields, and its events have the first two.
 const (
-	fieldCommit = 1 + iota
+	fieldCommit = 3 + iota
 	fieldPrepare
 	fieldFilter
 )
 
-// fieldOfAll is the number of the field that holds the three above. No version of the TCP protocol has it.
+// fieldOfAll is the number of the field that holds the three above in a request. No version of the TCP protocol has it.
 const fieldOfAll = 1000
 
 // AddStartAndFilter completes a request that creates or updates a group on $all. from is -1/-1 for the end, and filter
 // may be nil.
 func AddStartAndFilter(m proto.Message, from Position, filter *pb.Filter) {
-	fields := wire.AppendInt(wire.AppendInt(nil, fieldCommit, from.Commit), fieldPrepare, from.Prepare)
+	fields := appendPosition(nil, from)
 	if filter != nil {
 		encoded, _ := proto.Marshal(filter) // eventstore.Filter sets all required fields
 		fields = wire.AppendBytes(fields, fieldFilter, encoded)
 	}
 	m.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, fieldOfAll, protowire.BytesType), fields))
+}
+
+func appendPosition(b []byte, p Position) []byte {
+	return wire.AppendInt(wire.AppendInt(b, fieldCommit, p.Commit), fieldPrepare, p.Prepare)
+}
+
+// PositionIn returns the position in an event of a group on $all, or in the further fields of a request.
+func PositionIn(body []byte) (p Position) {
+	for f := (wire.Fields{Rest: body}); f.Next(); {
+		switch {
+		case f.Is(fieldCommit, wire.Varint):
+			p.Commit = int64(f.Number)
+		case f.Is(fieldPrepare, wire.Varint):
+			p.Prepare = int64(f.Number)
+		}
+	}
+	return p
 }
 
 // isAll reports whether a request is for a group on $all. Other clients name a stream, as they do over TCP.
@@ -46,22 +63,17 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 	if number != fieldOfAll {
 		return nil, fmt.Errorf("%w: a group on $all has no start; use package persistent", messages.ErrMalformed)
 	}
-	var from Position
+	fields, _ := protowire.ConsumeBytes(unknown[n:])
 	all := &rpcpb.GroupChange_OnAll{Selection: &rpcpb.GroupChange_OnAll_NoFilter{}}
-	var f wire.Fields
-	for f.Rest, _ = protowire.ConsumeBytes(unknown[n:]); f.Next(); {
-		switch {
-		case f.Is(fieldCommit, wire.Varint):
-			from.Commit = int64(f.Number)
-		case f.Is(fieldPrepare, wire.Varint):
-			from.Prepare = int64(f.Number)
-		case f.Is(fieldFilter, wire.Text):
+	f := wire.Fields{Rest: fields}
+	for f.Next() {
+		if f.Is(fieldFilter, wire.Text) {
 			var filter pb.Filter
 			f.Err = proto.Unmarshal(f.Bytes, &filter)
 			all.Selection = &rpcpb.GroupChange_OnAll_Filter{Filter: b.filterOf(&filter, serverPage)}
 		}
 	}
-	switch from {
+	switch from := PositionIn(fields); from {
 	case Position{}:
 		all.From = &rpcpb.GroupChange_OnAll_Start{}
 	case endOfAll:
@@ -87,7 +99,7 @@ func (r *request) joinAll(ctx context.Context, group string, window int32) error
 			at := r.position()
 			event, link := r.records()
 			r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-				return wire.AppendInt(messages.AppendAppeared(b, event, link, at.Commit, at.Prepare), 2, int64(r.got.Event.Retries))
+				return appendPosition(messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries), at)
 			})
 		}
 		return true

@@ -25,6 +25,9 @@ const (
 	AppendStreamsCompleted messages.Command = 0xE1
 )
 
+// Malfunction is the result of an append to several streams after an unexpected error of the node. It may be stored.
+const Malfunction messages.OperationResult = 100
+
 const methodSeveral = "/kurrentdb.protocol.v2.streams.StreamsService/AppendRecords"
 
 // SeveralResult is the reply AppendStreamsCompleted.
@@ -137,6 +140,8 @@ func (r *request) answerFailed(err error) error {
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other) // without an address, the client asks for gossip
 		r.leads.refusal.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
+	case kind == failed, s.Message == textException: // a repeat would fail again, perhaps for ever
+		return r.answerSeveral(Malfunction, []byte(s.Message))
 	}
 	r.leads.checked.Store(false)
 	return r.answerSeveral(messages.CommitTimeout, []byte(s.Message))
