@@ -2,8 +2,14 @@ package examples_test
 
 import (
 	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // The code of appending.md.
@@ -15,4 +21,29 @@ func _(ctx context.Context, client *eventstore.Client, withdrawn, deposited even
 		{Stream: "limits", Expected: 3}, // is only checked
 	})
 	return results, err
+}
+
+func TestTypedEventsInSeveralStreams(t *testing.T) {
+	type paid struct{ Cents int }
+	registry := typed.NewRegistry[paid](typed.JSON[paid]("order-paid"))
+	dialect := server.Dialect261()
+	dialect.TLS = false
+	s := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.WithServer(server.Config{Dialect: dialect}))
+	client, err := eventstore.Connect(t.Context(), s.GRPCURL(), eventstore.WithDialer(s.Dial))
+	require.NoError(t, err)
+	defer client.Close()
+	events := registry.Encode(paid{5}).With("user", "ann")
+	_, err = client.AppendStreams(t.Context(), []eventstore.StreamAppend{{Stream: "order-1", Expected: eventstore.NoStream, Events: events}})
+	require.NoError(t, err)
+	stored, err := client.LastEvent(t.Context(), "order-1")
+	require.NoError(t, err)
+	decoded, err := registry.Decode(stored)
+	require.NoError(t, err)
+	require.Equal(t, paid{5}, decoded.Value)
+	for key, want := range map[string]string{"user": "ann", "$schema.name": "order-paid", "$schema.format": "Json"} {
+		var got string
+		_, err := typed.Metadata(stored, key, &got)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+	}
 }

@@ -184,14 +184,14 @@ func throughProxy(t *testing.T, w *world, fault func(n int64, store func()) *rpc
 	upstream.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(upstream.CloseIdleConnections)
 	serveHTTP(t, n, true, func(out http.ResponseWriter, r *http.Request) {
+		passed := r.Clone(r.Context())
 		pass := func(to io.Writer) *rpc.Status {
-			passed := r.Clone(r.Context())
 			passed.RequestURI, passed.URL.Scheme, passed.URL.Host = "", "http", hostOf(w.server.HTTPURL())
 			reply, err := upstream.RoundTrip(passed)
 			if err != nil {
 				panic(http.ErrAbortHandler)
 			}
-			defer reply.Body.Close()
+			defer func() { _ = reply.Body.Close() }()
 			_, _ = io.Copy(to, reply.Body)
 			reply.Header.Del("Content-Length") // a trailer cannot have these
 			reply.Header.Del("Content-Type")
@@ -204,7 +204,7 @@ func throughProxy(t *testing.T, w *world, fault func(n int64, store func()) *rpc
 			<-r.Context().Done()
 			return
 		case "AppendRecords":
-			status = fault(calls.Add(1), func() { pass(io.Discard) })
+			status = fault(calls.Add(1), func() { _ = pass(io.Discard) })
 		}
 		if status == nil {
 			status = pass(flushing{out})
