@@ -37,6 +37,9 @@ type Config struct {
 	ExactPages bool
 	// Interrupted is optional. The bridge calls it instead of dropping a subscription that the client should begin again.
 	Interrupted func(cause error)
+
+	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, and AppendStreams.
+	OwnClient bool
 }
 
 // Bridge serves one client. After Dial, the caller must call Serve once.
@@ -55,7 +58,8 @@ type Bridge struct {
 	login atomic.Pointer[string] // the authorization for frames without credentials, set by Authenticate
 	name  atomic.Pointer[string] // of the client, set by IdentifyClient
 
-	loop readLoop
+	loop  readLoop
+	leads leadership
 
 	mu            sync.Mutex // guards subscriptions
 	subscriptions map[messages.ID]*subscription

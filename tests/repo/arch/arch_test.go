@@ -52,7 +52,7 @@ var table = []row{
 	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
 	{
 		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause"},
-		tests: []string{".", "subscription", "persistent"},
+		tests: []string{".", "subscription", "persistent", "admin"},
 	},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
@@ -69,7 +69,7 @@ var table = []row{
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
@@ -180,7 +180,7 @@ var table = []row{
 	{pkg: "examples/...", imports: []string{"..."}},
 	// nested modules
 	{pkg: "internal/tools/..."},
-	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend"}},
+	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend", "internal/testkit/faultnet"}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
@@ -190,6 +190,7 @@ var table = []row{
 	// Must not depend on packages of this repository that have dependencies.
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
 	{pkg: "bench/gesclient/scenarios"},
+	{pkg: "bench/official", imports: []string{"bench/contend"}},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
