@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -19,7 +20,8 @@ type ClusterServer struct {
 	tb        testing.TB
 	network   Network
 	identity  *identity // nil without TLS
-	gossipTLS bool      // also over HTTP
+	overGRPC  bool
+	gossipTLS bool // also over HTTP
 }
 
 // readyTime is how long Ready and Leader wait.
@@ -36,9 +38,11 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	for _, o := range opts {
 		o.apply(&cfg)
 	}
-	s := &ClusterServer{tb: tb, network: cfg.network}
-	cfg.configureServer()
-	var err error
+	s := &ClusterServer{tb: tb, network: cfg.network, overGRPC: overgrpc.Embedded()}
+	err := cfg.configureServer()
+	if err != nil {
+		tb.Fatalf("eventstoretest: %v", err)
+	}
 	if cfg.useTLS || cfg.server.Dialect.TLS {
 		if s.identity, err = newIdentity(tb); err != nil {
 			tb.Fatalf("eventstoretest: %v", err)
@@ -122,6 +126,9 @@ func (s *ClusterServer) reportError(err error) {
 // the administrator.
 func (s *ClusterServer) URL() string {
 	_, seeds, _ := strings.Cut(s.Cluster.URL(), "://")
+	if s.overGRPC {
+		return embeddedOverGRPC(grpcScheme+"+discover", seeds, s.identity).String()
+	}
 	return s.target("gossip", seeds)
 }
 
@@ -134,6 +141,10 @@ func (s *ClusterServer) NodeURL(id int) string {
 	s.tb.Helper()
 	if n := s.Nodes(); id < 0 || id >= n {
 		s.tb.Fatalf("eventstoretest: %v: %d, in a cluster with nodes 0 to %d", server.ErrNoNode, id, n-1)
+	}
+	if s.overGRPC {
+		_, host, _ := strings.Cut(s.HTTPURL(id), "://")
+		return embeddedOverGRPC(grpcScheme, host, s.identity).String()
 	}
 	address := s.Cluster.NodeURL(id)
 	if s.identity != nil && !s.gossipTLS {

@@ -140,7 +140,7 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 	for {
 		client, err := listener.Accept()
 		if err == nil {
-			p.serve(ctx, at, client)
+			p.serve(client, at.raw, func() (net.Conn, error) { return at.server.dial(ctx, p.network) })
 			continue
 		}
 		if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
@@ -157,14 +157,14 @@ func (p *proxy) accept(ctx context.Context, at *port, listener net.Listener) {
 	}
 }
 
-// serve connects to the server and starts a link.
-func (p *proxy) serve(ctx context.Context, at *port, client net.Conn) {
-	l := &link{proxy: p, raw: at.raw, client: client, severed: make(chan struct{})}
+// serve connects to the server and starts a link. It returns false if the proxy is closed.
+func (p *proxy) serve(client net.Conn, raw bool, dial func() (net.Conn, error)) bool {
+	l := &link{proxy: p, raw: raw, client: client, severed: make(chan struct{})}
 	p.mu.Lock()
 	if p.closed {
 		p.mu.Unlock()
 		reset(client)
-		return
+		return false
 	}
 	p.count++
 	l.number = p.count
@@ -173,7 +173,7 @@ func (p *proxy) serve(ctx context.Context, at *port, client net.Conn) {
 	p.trace.note(l.number, "accepted")
 	p.running.Go(func() {
 		defer p.removeLink(l)
-		server, err := at.server.dial(ctx, p.network)
+		server, err := dial()
 		if err != nil {
 			p.trace.note(l.number, "connect to the server: "+err.Error())
 			l.sever()
@@ -181,6 +181,7 @@ func (p *proxy) serve(ctx context.Context, at *port, client net.Conn) {
 		}
 		l.run(server)
 	})
+	return true
 }
 
 func (p *proxy) removeLink(l *link) {

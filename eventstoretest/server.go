@@ -17,8 +17,10 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -35,7 +37,8 @@ type Server struct {
 	identity *identity // nil: clients connect to the proxy without TLS
 	http     string
 	proxy    *proxy
-	tcp      *port
+	front    *port                  // the port of URL; it is raw if the clients use gRPC
+	frames   *proxy                 // has the interceptors: proxy, or with gRPC one between each client and its bridge
 	grpc     func() (string, error) // opens the port for gRPC at its first call, and returns the target
 }
 
@@ -68,21 +71,31 @@ func Run(tb testing.TB, opts ...Option) *Server {
 	if err != nil {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
-	s.proxy, s.tcp, s.grpc = newProxy(cfg.network), &port{server: to, identity: s.identity}, sync.OnceValues(s.openGRPC)
-	tb.Cleanup(func() {
-		s.proxy.close()
-		if tb.Failed() {
-			tb.Log(s.proxy.trace.String())
-		}
-	})
-	if err := s.proxy.open(s.tcp); err != nil {
+	s.proxy, s.grpc = s.newProxy(), sync.OnceValues(s.openGRPC)
+	s.front, s.frames = &port{server: to, identity: s.identity}, s.proxy
+	if s.direct.Scheme == grpcScheme {
+		s.front, s.frames = &port{server: to, raw: true}, s.newProxy()
+	}
+	if err := s.proxy.open(s.front); err != nil {
 		tb.Fatalf("eventstoretest: start the proxy: %v", err)
 	}
 	return s
 }
 
+// newProxy returns a proxy that ends with the test.
+func (s *Server) newProxy() *proxy {
+	p := newProxy(s.network)
+	s.tb.Cleanup(func() {
+		p.close()
+		if s.tb.Failed() {
+			s.tb.Log(p.trace.String())
+		}
+	})
+	return p
+}
+
 // configureServer copies the options that have their own functions into the configuration of the embedded server.
-func (cfg *config) configureServer() {
+func (cfg *config) configureServer() error {
 	cfg.server.Listen = cfg.network.Listen
 	if cfg.now != nil {
 		cfg.server.Now = cfg.now
@@ -92,13 +105,19 @@ func (cfg *config) configureServer() {
 	}
 	cfg.server.Projections = cfg.server.Projections || cfg.projections
 	cfg.server.NoAuth = cfg.server.NoAuth || cfg.noAuth
+	if overgrpc.Embedded() {
+		return overgrpc.Configure(&cfg.server)
+	}
+	return nil
 }
 
 // startEmbedded starts the embedded server. It returns how the proxy connects to it: without TLS if the dialect has a
 // port without TLS.
 func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 	s.tb.Helper()
-	cfg.configureServer()
+	if err := cfg.configureServer(); err != nil {
+		return to, err
+	}
 	cfg.useIdentity(s.identity)
 	if cfg.server.DB == "" && testenv.Disk.Get() != "" {
 		cfg.server.DB = s.tb.TempDir()
@@ -113,6 +132,11 @@ func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 		}
 	})
 	s.http = srv.HTTPURL()
+	if overgrpc.Embedded() {
+		_, to.addr, _ = strings.Cut(s.http, "://")
+		s.direct = embeddedOverGRPC(grpcScheme, to.addr, s.identity)
+		return to, nil
+	}
 	_, to.addr, _ = strings.Cut(srv.URL(), "://")
 	addr := to.addr
 	switch {
@@ -141,15 +165,17 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 	if err != nil {
 		return nil, to, fmt.Errorf("%s: %w", testenv.TCP, err)
 	}
-	if parsed.Scheme != "tcp" {
-		return nil, to, fmt.Errorf("%s=%s: want the target of one node, which begins with tcp:// or tls://", testenv.TCP, parsed)
+	if parsed.Scheme != "tcp" && parsed.Scheme != grpcScheme {
+		return nil, to, fmt.Errorf("%s=%s: want the target of one node, which begins with tcp://, tls:// or kurrentdb://", testenv.TCP, parsed)
 	}
-	if direct, err = url.Parse(text); err != nil {
+	if parsed.Scheme == grpcScheme {
+		direct = realOverGRPC(&parsed)
+	} else if direct, err = url.Parse(text); err != nil {
 		return nil, to, fmt.Errorf("%s=%s is not a valid URL", testenv.TCP, parsed)
 	}
 	direct.Host, to.addr = parsed.Addr, parsed.Addr
 	var settings target.Options
-	if parsed.Apply(&settings); settings.TargetTLS.On {
+	if parsed.Apply(&settings); settings.TargetTLS.On && !settings.GRPC { // for gRPC the proxy does not decrypt
 		if to.tls, err = settings.TargetTLS.Config(); err != nil {
 			return nil, to, fmt.Errorf("%s=%s: %w", testenv.TCP, parsed, err)
 		}
@@ -169,7 +195,12 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 // URL returns the target for clients. It leads through the proxy, and has the credentials of the administrator, or
 // those in GOEVENTSTORE_TEST_TCP.
 func (s *Server) URL() string {
-	return s.target(s.direct.User, s.tcp.addr).String()
+	if s.front.raw {
+		u := *s.direct
+		u.Host = s.front.addr
+		return u.String()
+	}
+	return s.target(s.direct.User, s.front.addr).String()
 }
 
 // DirectURL returns the target of the server without the proxy, with the same credentials as URL. Use it for a client
@@ -204,6 +235,9 @@ func (s *Server) Admin(tb testing.TB, opts ...eventstore.Option) *admin.Admin {
 // Dial connects to an address over the network of the server. Pass it to eventstore.WithDialer, or use it for raw
 // connections.
 func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if s.front.raw && addr == s.front.addr {
+		bridge.Relay(ctx, s.frames.relay)
+	}
 	return s.network.Dial(ctx, network, addr)
 }
 
@@ -246,8 +280,9 @@ func (s *Server) Embedded() bool { return s.embedded }
 // server, and remove functions, also itself. After remove has returned, f is not called again, but a call that has
 // begun can still be running.
 //
-// f does not see the connections to GRPCURL.
-func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) { return s.proxy.intercept(f) }
+// f does not see the connections to GRPCURL. If URL is a target for gRPC, f sees the frames that a client translates to
+// gRPC calls and back, if that client connects with Dial.
+func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) { return s.frames.intercept(f) }
 
 // Cut resets every connection at once. Data that was not received yet is lost. New connections are accepted as
 // before.

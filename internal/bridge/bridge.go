@@ -40,6 +40,8 @@ type Bridge struct {
 	node *node
 	nc   net.Conn
 
+	relay func(net.Conn) net.Conn // nil except in tests; see Relay
+
 	ctx        context.Context //nolint:containedctx // the life of the bridge; its cause says why it has ended
 	fail       context.CancelCauseFunc
 	goroutines sync.WaitGroup
@@ -77,7 +79,7 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
 	b.node = newNode(b.ctx, &b.cfg) //nolint:contextcheck // later connections outlive ctx
-	if err := b.connect(ctx); err != nil {
+	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {
 		b.fail(err)
 		b.node.close()
 		return nil, err
@@ -158,6 +160,9 @@ func (b *Bridge) reply(id messages.ID, m messages.Request) {
 // cause. Closing the end of the client ends the bridge.
 func (b *Bridge) Pipe() (client, served net.Conn) {
 	client, served = net.Pipe()
+	if b.relay != nil {
+		served = b.relay(served)
+	}
 	return pipeEnd{client, b}, served
 }
 

@@ -9,6 +9,7 @@
 //	bridge.go     Bridge: its settings, its read loop and its end
 //	commands.go   the table of commands, and the small ones
 //	dial.go       the connections to the node, its version, and what a wrong port speaks
+//	relay.go      how tests see the frames of a client
 //	call.go       one gRPC call
 //	queue.go      the requests of a two-way call
 //	status.go     what a gRPC status means

@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -17,7 +18,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	var err error
-	if suiteDialect, err = chooseDialect(testenv.Dialect.Get(), realHTTP.Get()); err != nil {
+	if suiteDialect, err = chooseDialect(cmp.Or(testenv.Dialect.Get(), testenv.GRPC.Get()), realHTTP.Get()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

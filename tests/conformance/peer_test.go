@@ -86,8 +86,13 @@ func dial(tb testing.TB, srv dialer, mute bool, begin <-chan struct{}) *peer {
 	require.NoError(tb, err)
 	ctx, cancel := context.WithTimeout(tb.Context(), testTimeout)
 	defer cancel()
-	conn, err := srv.Dial(ctx, "tcp", u.Host)
-	require.NoError(tb, err)
+	var conn net.Conn
+	if u.Scheme == "kurrentdb" {
+		conn = dialBridge(ctx, tb, srv)
+	} else {
+		conn, err = srv.Dial(ctx, "tcp", u.Host)
+		require.NoError(tb, err)
+	}
 	if tcp, ok := conn.(*net.TCPConn); ok && begin != nil {
 		require.NoError(tb, tcp.SetReadBuffer(64<<10)) // otherwise the kernel reads too much
 	}

@@ -17,6 +17,7 @@ type Conn struct {
 	number  int
 	inner   net.Conn
 	in, out direction
+	buffer  SendBuffer
 
 	mu      sync.Mutex    // guards the fields below, and the last fields of both directions
 	changed chan struct{} // closed by notify, so that waiting calls check everything again; nil while no call waits
@@ -88,11 +89,15 @@ func (c *Conn) read(d *direction, b []byte) (int, error) {
 }
 
 // Write sends b to the server, unless a fault holds it back. It waits while a fault delays or stalls the direction.
-// With an error it returns how many bytes were sent.
+// With an error it returns how many bytes were sent. With HTTP/2 it never waits, and a later Write returns the error.
 func (c *Conn) Write(b []byte) (int, error) {
 	if len(b) == 0 {
 		return c.inner.Write(b)
 	}
+	return c.buffer.Write(b, c.send)
+}
+
+func (c *Conn) send(b []byte) (int, error) {
 	d := &c.out
 	if err := c.takeTurn(d); err != nil {
 		return 0, c.opError("write", err)

@@ -4,10 +4,12 @@ import (
 	"context"
 	"net"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -37,12 +39,20 @@ func (r *Run) startServer(n network) {
 			r.host.cfg.DB = r.T.TempDir()
 		}
 	}
+	if overgrpc.Embedded() {
+		r.host.cfg.Dialect = server.Dialect{}
+		require.NoError(r.T, overgrpc.Configure(&r.host.cfg))
+	}
 	var err error
 	r.host.srv, err = server.Start(r.host.cfg)
 	require.NoError(r.T, err)
 	at, err := url.Parse(r.host.srv.URL())
 	require.NoError(r.T, err)
 	r.host.cfg.TCP = at.Host
+	if overgrpc.Embedded() {
+		r.host.cfg.HTTP = strings.TrimPrefix(r.host.srv.HTTPURL(), "http://")
+		at = &url.URL{Scheme: "kurrentdb", Host: r.host.cfg.HTTP, RawQuery: "tls=false"}
+	}
 	at.User = url.UserPassword("admin", "changeit")
 	r.host.url = at.String()
 }

@@ -178,13 +178,14 @@ func (l *Life) dial(ctx context.Context, network, addr string) (net.Conn, error)
 		_ = conn.Close()
 		return nil, errDead
 	}
-	return &pausableConn{conn, l}, nil
+	return &pausableConn{Conn: conn, life: l}, nil
 }
 
 // pausableConn is a connection that waits while its process is paused.
 type pausableConn struct {
 	*faultnet.Conn
-	life *Life
+	life   *Life
+	buffer faultnet.SendBuffer
 }
 
 func (c *pausableConn) Read(b []byte) (int, error) {
@@ -194,7 +195,9 @@ func (c *pausableConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *pausableConn) Write(b []byte) (int, error) {
+func (c *pausableConn) Write(b []byte) (int, error) { return c.buffer.Write(b, c.send) }
+
+func (c *pausableConn) send(b []byte) (int, error) {
 	c.life.waitWhilePaused()
 	c.life.linePause.waitWhilePaused()
 	return c.Conn.Write(b)
