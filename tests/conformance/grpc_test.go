@@ -9,17 +9,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/bridge"
-	"github.com/goeventstore/eventstore/internal/target"
+	targets "github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
 // dialBridge returns a connection for TCP frames to a server that is reached over gRPC.
 func dialBridge(ctx context.Context, tb testing.TB, srv dialer) net.Conn {
 	tb.Helper()
-	parsed, err := target.Parse(srv.DirectURL())
+	parsed, err := targets.Parse(srv.DirectURL())
 	require.NoError(tb, err)
 	cfg := bridge.Config{Addr: parsed.Addr, Dial: srv.Dial, Timeout: testTimeout, PingInterval: testTimeout, PingTimeout: testTimeout}
-	var settings target.Options
+	var settings targets.Options
 	if parsed.Apply(&settings); settings.TargetTLS.On {
 		cfg.TLS, err = settings.TargetTLS.Config()
 		require.NoError(tb, err)
