@@ -380,6 +380,7 @@ func failureOf(encoded []byte) (messages.Request, error) {
 
 func failedAppend(result messages.OperationResult, text string) *messages.AppendCompleted {
 	return &messages.AppendCompleted{
-		Result: result, Message: text, First: messages.FailedNumber, Last: messages.FailedNumber, HasPosition: true, Commit: -1, Prepare: -1,
+		Result: result, Message: text, First: messages.FailedNumber, Last: messages.FailedNumber, HasPosition: true,
+		Prepare: messages.FailedNumber, // as servers send it
 	}
 }

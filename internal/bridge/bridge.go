@@ -49,8 +49,7 @@ type Bridge struct {
 	turn  chan struct{} // has a value while a goroutine writes to nc. Unlike a mutex, it is fair and works in virtual time
 	slots chan struct{} // has a value for each request that counts in Config.MaxCalls; nil without a limit
 
-	login atomic.Pointer[string] // the authorization for frames without credentials, set by Authenticate
-	name  atomic.Pointer[string] // of the client, set by IdentifyClient
+	name atomic.Pointer[string] // of the client, set by IdentifyClient
 
 	loop readLoop
 
@@ -67,6 +66,7 @@ type readLoop struct {
 	unannounced *queue // has new requests, and has not been told yet
 
 	credentials, authorization string // of the last frame that had some
+	login                      string // the authorization for frames without credentials, set by Authenticate
 }
 
 // Dial connects to the node and asks for its version. If dialling again is useless, the error matches conn.ErrRefused.

@@ -165,24 +165,32 @@ func (r *request) answer(c messages.Command, m proto.Message) error {
 }
 
 // authorizationOf returns the header for the credentials of a frame, or else for those of Authenticate. It returns ""
-// if there are none.
+// if there are none. As on a server, those of Authenticate apply from the next frame on, even if they are wrong.
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
-	if !f.HasCredentials {
-		if login := b.login.Load(); login != nil {
-			return *login, nil
-		}
+	l, isLogin := &b.loop, f.Command == messages.Authenticate
+	switch {
+	case !f.HasCredentials && isLogin:
 		return "", nil
-	}
-	if bytes.IndexByte(f.Login, ':') >= 0 { // the server would take the part before it for the login
+	case !f.HasCredentials:
+		return l.login, nil
+	case bytes.IndexByte(f.Login, ':') >= 0: // the server would take the part before it for the login
+		if isLogin {
+			l.login = nobody
+		}
 		return "", rpc.NewStatus(rpc.Unauthenticated, "a login cannot have a colon over gRPC")
 	}
-	l := &b.loop
 	if login, password, ok := strings.Cut(l.credentials, ":"); !ok || login != string(f.Login) || password != string(f.Password) {
 		l.credentials = string(f.Login) + ":" + string(f.Password)
 		l.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(l.credentials))
 	}
+	if isLogin {
+		l.login = l.authorization
+	}
 	return l.authorization, nil
 }
+
+// nobody is the authorization with an empty login and password, which servers refuse.
+const nobody = "Basic Og=="
 
 func (b *Bridge) heartbeat(f *messages.Frame) error {
 	b.reply(f.ID, messages.Raw(messages.HeartbeatResponse, nil))
@@ -224,16 +232,14 @@ func (r *request) ping(ctx context.Context) error {
 	return nil
 }
 
-// authenticate checks the credentials of the frame. Later frames without credentials have these.
+// authenticate checks the credentials of the frame.
 func (r *request) authenticate(ctx context.Context) error {
-	login := r.authorization
-	if login == "" && r.cfg.Token == nil {
+	if r.authorization == "" && r.cfg.Token == nil {
 		return rpc.NewStatus(rpc.Unauthenticated, "Not Authenticated")
 	}
 	if err := r.unary(ctx, r.sender, methodFeatures, &rpcpb.Empty{}, &rpcpb.Empty{}); err != nil {
 		return err
 	}
-	r.login.Store(&login)
 	r.reply(r.id, messages.Raw(messages.Authenticated, nil))
 	return nil
 }
