@@ -324,7 +324,7 @@ func (c *batchCall) appendReply(out []byte, m *rpc.BatchResult, failure messages
 	}
 	w := &m.Written
 	done := messages.AppendCompleted{
-		First: w.Last - a.events + 1, Last: w.Last, HasPosition: true, Commit: w.Commit, Prepare: w.Prepare, HasCurrent: true,
+		First: max(w.Last-a.events+1, 0), Last: w.Last, HasPosition: true, Commit: w.Commit, Prepare: w.Prepare, HasCurrent: true,
 	}
 	start := len(out)
 	out, _ = done.AppendTo(messages.AppendFrameStart(out, messages.WriteEventsCompleted, a.id, nil))
@@ -344,16 +344,16 @@ func failureOf(encoded []byte) (messages.Request, error) {
 	switch name = name[strings.LastIndexByte(name, '.')+1:]; name {
 	case "WrongExpectedVersion":
 		var conflict rpcpb.BatchReply_Conflict
-		m := failedAppend(messages.WrongExpectedVersion, "Wrong expected version.")
+		m := failedAppend(messages.WrongExpectedVersion, textWrongVersion)
 		m.HasCurrent, m.CurrentVersion = proto.Unmarshal(detail, &conflict) == nil && conflict.GetCurrent() != nil, -1
 		if current, ok := conflict.GetCurrent().(*rpcpb.BatchReply_Conflict_CurrentNumber); ok {
 			m.CurrentVersion = int64(current.CurrentNumber)
 		}
 		return m, nil
 	case "StreamDeleted":
-		return failedAppend(messages.StreamDeleted, "Stream is deleted."), nil
+		return failedAppend(messages.StreamDeleted, textDeleted), nil
 	case "AccessDenied":
-		return failedAppend(messages.AccessDenied, "Access denied."), nil
+		return failedAppend(messages.AccessDenied, textDenied), nil
 	case "MaximumAppendSizeExceeded":
 		var size rpcpb.BatchReply_TooLarge
 		_ = proto.Unmarshal(detail, &size)
@@ -377,6 +377,13 @@ func failureOf(encoded []byte) (messages.Request, error) {
 	}
 	return failedAppend(messages.CommitTimeout, s.GetMessage()), nil
 }
+
+// What servers say over TCP when they refuse an append or a delete.
+const (
+	textWrongVersion = "Wrong expected version."
+	textDeleted      = "Stream is deleted."
+	textDenied       = "Access Denied"
+)
 
 func failedAppend(result messages.OperationResult, text string) *messages.AppendCompleted {
 	return &messages.AppendCompleted{

@@ -28,28 +28,28 @@ func (r *request) deleteStream(ctx context.Context) error {
 	var reply rpcpb.DeletionReply
 	err = r.unary(ctx, r.sender, method, options, &reply)
 	done := &pb.DeleteStreamCompleted{Result: messages.Success.Enum(), CommitPosition: proto.Int64(-1), PreparePosition: proto.Int64(-1)}
-	kind, status := kindOf(err)
-	switch {
+	var text string
+	switch kind, status := kindOf(err); {
 	case err == nil:
 		if at := reply.GetPosition(); at != nil {
 			done.CommitPosition, done.PreparePosition = proto.Int64(int64(at.GetCommit())), proto.Int64(int64(at.GetPrepare()))
 		}
 		return r.answer(messages.DeleteStreamCompleted, done)
 	case kind == denied:
-		done.Result = messages.AccessDenied.Enum()
+		done.Result, text = messages.AccessDenied.Enum(), textDenied
 	case kind == deleted:
-		done.Result = messages.StreamDeleted.Enum()
+		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
 	case kind == undecided:
-		done.Result = messages.CommitTimeout.Enum()
+		done.Result, text = messages.CommitTimeout.Enum(), status.Message
 	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
-		done.Result = messages.WrongExpectedVersion.Enum()
+		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion
 		if current, err := strconv.ParseInt(status.Trailer("actual-version"), 10, 64); err == nil {
 			done.CurrentVersion = &current
 		}
 	default:
 		return err
 	}
-	done.Message = &status.Message
+	done.Message = &text
 	return r.answer(messages.DeleteStreamCompleted, done)
 }
 

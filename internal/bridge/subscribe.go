@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -38,6 +39,9 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
 		cancel()
+		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
+			_ = waitForNode(r.ctx, time.Now())
+		}
 		close(s.done)
 		r.mu.Lock()
 		current := r.subscriptions[r.id] == s
@@ -67,7 +71,11 @@ func (r *request) endSubscription(err error) {
 		r.refuse(r.id, err)
 		return
 	}
-	_ = r.answer(messages.SubscriptionDropped, &pb.SubscriptionDropped{Reason: &reason})
+	var m pb.SubscriptionDropped
+	if reason != m.GetReason() { // servers leave out the default
+		m.Reason = &reason
+	}
+	_ = r.answer(messages.SubscriptionDropped, &m)
 }
 
 func (b *Bridge) findSubscription(id messages.ID) *subscription {

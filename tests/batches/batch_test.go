@@ -484,9 +484,13 @@ func TestCallsStayBehindAppends(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			record(t, server.Dialect2310(), func(t *testing.T, r *recorder) {
-				tx, err := r.c.StartTransaction(t.Context(), "s", 2)
-				require.NoError(t, err)
-				require.NoError(t, tx.Write(t.Context(), words("x")))
+				var tx *eventstore.Transaction
+				var err error
+				if strings.HasSuffix(name, "commit") {
+					tx, err = r.c.StartTransaction(t.Context(), "s", 2)
+					require.NoError(t, err)
+					require.NoError(t, tx.Write(t.Context(), words("x")))
+				}
 				r.fail(1, eventstoretest.TooBusy())
 				for _, word := range []string{"a", "b", "c"} {
 					r.start(eventstore.Any, words(word))

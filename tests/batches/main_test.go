@@ -4,6 +4,11 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	overgrpc.LeaveOut("tests/batches")
+	goleak.VerifyTestMain(m)
+}

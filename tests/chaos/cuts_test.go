@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
@@ -33,6 +34,9 @@ const stream = "cut"
 
 func scenarios() []scenario {
 	all := []scenario{reading, readingAll, following, projecting, truncating, undeleting, transacting}
+	if overgrpc.Embedded() { // gRPC has no transactions, and TestGroupsUnderFire does not break its connections
+		all[len(all)-1] = consuming
+	}
 	for _, expected := range []eventstore.ExpectedVersion{eventstore.Any, eventstore.StreamExists, eventstore.NoStream, 1} {
 		all = append(all, appending(expected))
 	}

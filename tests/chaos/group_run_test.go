@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -129,7 +130,12 @@ func (r *groupRun) checkpointStream(group string) string {
 func (p *groupPlan) start(t *testing.T, network eventstoretest.Network, frameFilter frameFilter, join joiner, opts ...eventstoretest.Option) *groupRun {
 	t.Helper()
 	w := newWire(network, frameFilter)
-	srv := eventstoretest.Run(t, append(opts, eventstoretest.OnNetwork(w))...)
+	var srv *eventstoretest.Server
+	if overgrpc.Embedded() {
+		srv = runBridged(t, w, opts)
+	} else {
+		srv = eventstoretest.Run(t, append(opts, eventstoretest.OnNetwork(w))...)
+	}
 	direct, err := url.Parse(srv.DirectURL())
 	require.NoError(t, err)
 	w.recordServer(direct.Host)
@@ -230,16 +236,22 @@ func (r *groupRun) update(ctx context.Context, i int, s persistent.Settings) {
 	e, err := r.direct.ReadEvent(ctx, r.checkpointStream(n.group), eventstore.End)
 	if !errors.Is(err, eventstore.ErrStreamNotFound) {
 		require.NoError(r.t, err)
-		n.checkpoint, err = strconv.ParseInt(string(e.Event.Data), 10, 64)
+		n.checkpoint, err = checkpointIn(e)
 		require.NoError(r.t, err)
 	}
 	err = persistent.Update(ctx, r.direct, r.main, n.group, s)
-	if refused := new(eventstore.ServerError); r.real && errors.As(err, &refused) && s.Strategy == persistent.StrategyPinnedByCorrelation {
+	_, bridged := r.wire.Network.(*bridgedNetwork) // gRPC cannot change a group to PinnedByCorrelation
+	if (r.real || bridged) && err != nil && s.Strategy == persistent.StrategyPinnedByCorrelation {
 		n.settings.Strategy = persistent.StrategyPinned
 		err = persistent.Update(ctx, r.direct, r.main, n.group, n.settings)
 	}
 	require.NoError(r.t, err)
 	r.addPeriod(n)
+}
+
+// checkpointIn returns the number in the checkpoint of a group. Newer servers put it in quotes.
+func checkpointIn(e eventstore.ResolvedEvent) (int64, error) {
+	return strconv.ParseInt(strings.Trim(string(e.Event.Data), `"`), 10, 64)
 }
 
 func (r *groupRun) addPeriod(n periodStart) {
@@ -371,7 +383,7 @@ func (r *groupRun) recordParked(group string, e eventstore.ResolvedEvent) {
 }
 
 func (r *groupRun) recordCheckpoint(group string, e eventstore.ResolvedEvent) {
-	number, err := strconv.ParseInt(string(e.Event.Data), 10, 64)
+	number, err := checkpointIn(e)
 	if err != nil {
 		r.problem("the checkpoint of the group %s is %q, expected a number", group, e.Event.Data)
 		return

@@ -272,6 +272,11 @@ func TestLargeEvents(t *testing.T) {
 	}
 	p := dialPeer(t, srv)
 	data := bytes.Repeat([]byte{'x'}, maxEvent+1)
+	if p.bridged { // gRPC has a smaller limit, and by default servers before 25.1 allow only 1 MiB
+		_, err = client.Append(ctx, stream, 0, []eventstore.EventData{{Type: "four", Data: data[:maxEvent-8]}})
+		require.ErrorIs(t, err, eventstore.ErrTooLarge)
+		return
+	}
 	sized := func(size int) []messages.NewEvent {
 		return []messages.NewEvent{{ID: uuid.New(), Type: "four", Data: data[:size-8-10], Metadata: data[:10]}}
 	}

@@ -25,7 +25,9 @@ func (p *peer) is(who string) {
 	case "refused":
 		p.notAuthenticated(a, "Not Authenticated")
 		p.notAuthenticated(p.call(ping("")), "Not Authenticated")
-		p.notAuthenticated(p.call(messages.Raw(0x7F, nil)), "Not Authenticated")
+		if !p.bridged { // a bridge refuses an unknown command without asking the server
+			p.notAuthenticated(p.call(messages.Raw(0x7F, nil)), "Not Authenticated")
+		}
 	case "admin":
 		require.Equal(p.t, messages.ReadEventSuccess, readEventResult(p.t, a))
 	default:
@@ -44,7 +46,9 @@ func readEventResult(tb testing.TB, a serverFrame) messages.ReadEventResult {
 func (p *peer) notAuthenticated(a serverFrame, text string) {
 	p.t.Helper()
 	require.Equal(p.t, messages.NotAuthenticated, a.command, "%s", a)
-	require.Equal(p.t, text, string(a.body))
+	if !p.bridged {
+		require.Equal(p.t, text, string(a.body))
+	}
 }
 
 // The credentials of Authenticate become the default of the connection, even if they are wrong.
@@ -73,7 +77,7 @@ func TestAuthenticate(t *testing.T) {
 		{strings.Repeat("l", 255), strings.Repeat("p", 255)},
 		{"üser", "✓"},
 	} {
-		if since(t, "20.10") && (len(wrong[0]) > 127 || wrong[0] == "üser") { // the server cannot decode them
+		if since(t, "20.10") && !p.bridged && (len(wrong[0]) > 127 || wrong[0] == "üser") { // the server cannot decode them
 			other := dialPeer(t, srv)
 			other.write(other.frame(other.id(), ping(""), wrong...))
 			other.ended()

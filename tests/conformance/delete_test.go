@@ -206,7 +206,7 @@ func TestWhatUndeletes(t *testing.T) {
 		stream := p.in(softDeleted)
 		requireWritten(t, p.append(stream, expected), 3, 2)
 		p.waitUntilUndeleted(stream)
-		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2}, p.forward(stream, 0, 3))
+		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2, end: p.bridged}, p.forward(stream, 0, 3))
 		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2, end: true}, p.forward(stream, 3, 3))
 		json, version := p.metadataOf(stream)
 		require.Equal(t, []any{`{"$tb":3}`, int64(1)}, []any{json, version})

@@ -72,10 +72,11 @@ func TestTheSuiteTakesTheDialectOfTheServer(t *testing.T) {
 	require.ErrorContains(t, err, "set GOEVENTSTORE_TEST_DIALECT to the version")
 }
 
-// dialectOf returns the name of the dialect in which a test runs: that of the suite, or of a subtest of TestDialects.
+// dialectOf returns the name of the dialect in which a test runs: that of the suite, or of a subtest of TestDialects or
+// TestOverGRPC.
 func dialectOf(tb testing.TB) string {
 	tb.Helper()
-	if parts := strings.Split(tb.Name(), "/"); parts[0] == "TestDialects" && len(parts) > 1 {
+	if parts := strings.Split(tb.Name(), "/"); (parts[0] == "TestDialects" || parts[0] == "TestOverGRPC") && len(parts) > 1 {
 		return parts[1]
 	}
 	return suiteDialect

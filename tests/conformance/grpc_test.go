@@ -1,34 +1,26 @@
 package conformance_test
 
 import (
-	"context"
-	"net"
-	"sync"
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
-	"github.com/goeventstore/eventstore/internal/bridge"
-	targets "github.com/goeventstore/eventstore/internal/target"
-	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// dialBridge returns a connection for TCP frames to a server that is reached over gRPC.
-func dialBridge(ctx context.Context, tb testing.TB, srv dialer) net.Conn {
-	tb.Helper()
-	parsed, err := targets.Parse(srv.DirectURL())
-	require.NoError(tb, err)
-	cfg := bridge.Config{Addr: parsed.Addr, Dial: srv.Dial, Timeout: testTimeout, PingInterval: testTimeout, PingTimeout: testTimeout}
-	var settings targets.Options
-	if parsed.Apply(&settings); settings.TargetTLS.On {
-		cfg.TLS, err = settings.TargetTLS.Config()
-		require.NoError(tb, err)
+// This test runs some tests over gRPC. The step grpc of .ci/run runs all that can.
+func TestOverGRPC(t *testing.T) {
+	if testenv.TCP.Get() != "" {
+		skipUntested(t, "the test uses embedded servers")
 	}
-	b, err := bridge.Dial(ctx, cfg)
-	require.NoError(tb, err)
-	client, served := memnet.Pipe()
-	var serving sync.WaitGroup
-	serving.Go(func() { _ = b.Serve(served) }) // the peer notices the end
-	tb.Cleanup(serving.Wait)
-	return client
+	overgrpc.Run(t, 1, func(t *testing.T) {
+		t.Helper()
+		for name, run := range map[string]func(*testing.T){
+			"TestContent": TestContent, "TestSoftDelete": TestSoftDelete, "TestHardDelete": TestHardDelete,
+			"TestExpectedVersions": TestExpectedVersions, "TestAuthenticatePipelined": TestAuthenticatePipelined,
+			"TestClientReadAll": TestClientReadAll, "TestStreamMetadata": TestStreamMetadata,
+			"TestDeletesUnderASubscription": TestDeletesUnderASubscription, "TestPersistentHardDelete": TestPersistentHardDelete,
+		} {
+			t.Run(name, run)
+		}
+	})
 }

@@ -183,7 +183,7 @@ func (p *peer) copyTimesOut(expected int64) bool {
 	p.reply(two).into(p.t, messages.WriteEventsCompleted, &m)
 	timedOut := m.GetResult() == messages.CommitTimeout
 	if timedOut {
-		requireFailed(p.t, &m, "Commit phase timeout.", -1)
+		requireFailed(p.t, &m, map[bool]string{false: "Commit phase timeout.", true: "Timeout"}[p.bridged], -1)
 		require.Greater(p.t, time.Since(began), 1900*time.Millisecond)
 	} else {
 		requireRecognized(p.t, &m, 0, 1)

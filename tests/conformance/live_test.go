@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/subscription"
 )
 

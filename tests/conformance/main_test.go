@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -35,6 +36,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)
 		os.Exit(1)
 	}
+	overgrpc.LeaveOut("tests/conformance")
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		if wanted {
 			if err := writeResults(&info, code); err != nil {

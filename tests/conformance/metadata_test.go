@@ -52,11 +52,16 @@ func TestMaxCount(t *testing.T) {
 	good := func(last, next int64, end bool, numbers ...int64) page {
 		return page{result: messages.ReadStreamSuccess, numbers: numbers, next: next, last: last, end: end}
 	}
-	require.Equal(t, good(9, 7, false), p.forward(stream, 0, 7))
-	require.Equal(t, good(9, 8, false, 7), p.forward(stream, 0, 8))
+	if p.bridged { // hidden events do not count
+		require.Equal(t, good(9, 8, false, 7), p.forward(stream, 0, 1))
+		require.Equal(t, good(9, 6, false, 9, 8, 7), p.backward(stream, -1, 3))
+	} else {
+		require.Equal(t, good(9, 7, false), p.forward(stream, 0, 7))
+		require.Equal(t, good(9, 8, false, 7), p.forward(stream, 0, 8))
+		require.Equal(t, good(9, -1, true, 9, 8, 7), p.backward(stream, -1, 3))
+	}
 	require.Equal(t, good(9, 10, true, 7, 8, 9), p.forward(stream, 0, 100))
 	require.Equal(t, good(9, 9, false, 8), p.forward(stream, 8, 1))
-	require.Equal(t, good(9, -1, true, 9, 8, 7), p.backward(stream, -1, 3))
 	require.Equal(t, good(9, 7, false, 9, 8), p.backward(stream, 9, 2))
 	require.Equal(t, good(9, -1, true), p.backward(stream, 6, 5))
 	require.Equal(t, good(9, -1, true, 8, 7), p.backward(stream, 8, 5))
@@ -241,7 +246,7 @@ func TestMetadataUndelete(t *testing.T) {
 		json, version := p.metadataOf(stream)
 		require.Equal(t, c.want, json) //nolint:testifylint // compares the exact bytes
 		require.EqualValues(t, 2, version, "the server must write the metadata a second time")
-		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2}, p.forward(stream, 0, 2))
+		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2, end: p.bridged}, p.forward(stream, 0, 2))
 		require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2, end: true}, p.forward(stream, 3, 2))
 		requireWritten(t, p.append(stream, 2, uuid.NewString()), 3, 3)
 		require.Equal(t, []int64{3}, p.forward(stream, 0, 10).numbers)
@@ -269,5 +274,9 @@ func TestMetadataUndelete(t *testing.T) {
 	require.Equal(t, `{"$tb":3,"a":1}`, json) //nolint:testifylint // compares the exact bytes
 	// The next lower value does not.
 	p.setMetadata(stream, fmt.Sprintf(`{"$tb":%d}`, largest-1))
-	require.Equal(t, page{result: messages.ReadStreamSuccess, next: largest - 1, last: 3}, p.forward(stream, 0, 10))
+	empty := page{result: messages.ReadStreamSuccess, next: largest - 1, last: 3}
+	if p.bridged {
+		empty.next, empty.end = 4, true
+	}
+	require.Equal(t, empty, p.forward(stream, 0, 10))
 }

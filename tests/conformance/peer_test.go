@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -44,6 +45,7 @@ type peer struct {
 	last uint64        // the last correlation id, which is a number
 	own  uint64        // the first half of the correlation ids, so that they differ between peers
 	eventIDs
+	bridged bool // a bridge translates the frames to gRPC, and has its own texts for refusals
 
 	mu      sync.Mutex
 	arrived []timedFrame
@@ -88,17 +90,18 @@ func dial(tb testing.TB, srv dialer, mute bool, begin <-chan struct{}) *peer {
 	defer cancel()
 	var conn net.Conn
 	if u.Scheme == "kurrentdb" {
-		conn = dialBridge(ctx, tb, srv)
+		conn, err = overgrpc.Bridge(ctx, tb, srv.DirectURL(), srv.Dial)
 	} else {
 		conn, err = srv.Dial(ctx, "tcp", u.Host)
-		require.NoError(tb, err)
 	}
+	require.NoError(tb, err)
 	if tcp, ok := conn.(*net.TCPConn); ok && begin != nil {
 		require.NoError(tb, tcp.SetReadBuffer(64<<10)) // otherwise the kernel reads too much
 	}
 	ids := newEventIDs()
 	p := &peer{
 		t: tb, conn: conn, mute: mute, user: u.User, own: binary.BigEndian.Uint64(ids[:]), eventIDs: ids, changed: make(chan struct{}),
+		bridged: u.Scheme == "kurrentdb",
 	}
 	var reading sync.WaitGroup
 	reading.Go(func() {
@@ -299,7 +302,9 @@ func (p *peer) rest() []timedFrame {
 func (p *peer) refused(a serverFrame, command string) {
 	p.t.Helper()
 	require.Equal(p.t, messages.BadRequest, a.command, "%s", a)
-	require.Contains(p.t, string(a.body), "Could not unwrap network package for command "+command+".\n")
+	if !p.bridged {
+		require.Contains(p.t, string(a.body), "Could not unwrap network package for command "+command+".\n")
+	}
 	p.alive()
 }
 

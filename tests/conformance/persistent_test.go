@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -159,6 +160,12 @@ func TestPersistentJoinRefusals(t *testing.T) {
 	_, err = persistent.Join(ctx, srv.Client(t), persistent.Config{Stream: stream, Group: group})
 	require.ErrorIs(t, err, persistent.ErrTooManySubscribers)
 	require.NoError(t, g.Close())
+	if strings.HasPrefix(srv.URL(), "kurrentdb:") { // Close waits only a moment for the server, which confirms nothing
+		waitUntil(t, "the consumer has not left", func(ctx context.Context) bool {
+			info, err := srv.Admin(t).Group(ctx, stream, group)
+			return err == nil && len(info.Connections) == 0
+		})
+	}
 	g = joinGroup(t, client, persistent.Config{Stream: stream, Group: group})
 	receiveNumbers(t, g, 0)
 

@@ -156,7 +156,7 @@ func (p *peer) deniedPage(r *messages.StreamRead, credentials []string) bool {
 	}
 	require.Empty(p.t, m.GetEvents())
 	last, text := int64(-1), ""
-	if since(p.t, "20.10") {
+	if since(p.t, "20.10") && !p.bridged {
 		last, text = 0, textDenied(p.t)
 	}
 	require.Equal(p.t, []int64{-1, last}, []int64{m.GetNextEventNumber(), m.GetLastEventNumber()})

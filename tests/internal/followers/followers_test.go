@@ -5,10 +5,13 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 )
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the warnings about faults would hide a failure
+	overgrpc.LeaveOut("tests/internal/followers")
 	goleak.VerifyTestMain(m)
 }
 
@@ -17,3 +20,6 @@ func TestMain(m *testing.M) {
 func TestFollowersUnderFire(t *testing.T) {
 	Test(t, Kinds(), 3)
 }
+
+// This test runs a few seeds over gRPC. The step grpc of .ci/run runs many.
+func TestOverGRPC(t *testing.T) { overgrpc.Run(t, 3, TestFollowersUnderFire) }
