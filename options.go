@@ -310,7 +310,7 @@ func (o *options) check() error {
 		return argument("WithPreference: unknown preference %d", o.Preference)
 	case o.Resolver == noResolver{}:
 		return argument("WithResolver: the resolver is nil")
-	case o.Authenticate && o.Supply == nil && o.User == "" && o.Password == "":
+	case o.Authenticate && o.Supply == nil && o.Token == nil && o.User == "" && o.Password == "":
 		return argument("WithAuthenticate needs credentials: use WithCredentials, or write them into the target")
 	case o.hooks.err != nil:
 		return o.hooks.err

@@ -58,7 +58,7 @@ func (s *ClusterServer) GRPCURL() string {
 
 // grpcTarget returns a connection string. ca is the file with the certificate to trust, if there is one.
 func grpcTarget(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
-	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: fmt.Sprint("tls=", useTLS)}
+	u := url.URL{Scheme: grpcScheme, User: user, Host: hosts, RawQuery: fmt.Sprint("tls=", useTLS)}
 	if useTLS && ca != "" {
 		// Not all clients read + as a space.
 		u.RawQuery += "&tlsCAFile=" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(ca))

@@ -3,6 +3,8 @@ package eventstoretest_test
 import (
 	"net"
 	"net/url"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -15,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -126,6 +129,27 @@ func TestServerOfTheEnvironmentEnds(t *testing.T) {
 		require.ErrorIs(t, err, syscall.ECONNRESET)
 	})
 	require.Contains(t, fake.log(), "connection refused")
+}
+
+func TestARealServerOverGRPC(t *testing.T) {
+	for _, opts := range [][]eventstoretest.Option{{eventstoretest.ForceEmbedded()}, {eventstoretest.ForceEmbedded(), eventstoretest.TLS()}} {
+		t.Setenv(environment, strings.Replace(eventstoretest.Run(t, opts...).GRPCURL(), "kurrentdb", "esdb", 1))
+		srv := eventstoretest.Run(t)
+		require.False(t, srv.Embedded())
+		c := srv.Client(t)
+		srv.Cut()
+		var appends atomic.Int32
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEventsCompleted && appends.Add(1) == 1 {
+				return eventstoretest.Cut
+			}
+			return eventstoretest.Pass
+		})
+		_, err := c.Append(t.Context(), "$only-for-admins", eventstore.NoStream, []eventstore.EventData{{Type: "t"}})
+		require.NoError(t, err)
+		require.NotContains(t, srv.DirectURL(), c.State().Addr)
+		require.EqualValues(t, 2, appends.Load(), "the first reply is lost")
+	}
 }
 
 func TestBadEnvironment(t *testing.T) {

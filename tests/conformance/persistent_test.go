@@ -163,7 +163,7 @@ func TestPersistentJoinRefusals(t *testing.T) {
 	if strings.HasPrefix(srv.URL(), "kurrentdb:") { // Close waits only a moment for the server, which confirms nothing
 		waitUntil(t, "the consumer has not left", func(ctx context.Context) bool {
 			info, err := srv.Admin(t).Group(ctx, stream, group)
-			return err == nil && len(info.Connections) == 0
+			return err == nil && info.Connections == 0
 		})
 	}
 	g = joinGroup(t, client, persistent.Config{Stream: stream, Group: group})
