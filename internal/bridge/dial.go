@@ -223,6 +223,7 @@ func (n *node) explain(ctx context.Context, s *socket, err error) error {
 	switch {
 	case ctx.Err() != nil, errors.As(err, new(*tls.CertificateVerificationError)):
 	case plain && len(greeting) > 0 && greeting[0] == 0 && (len(greeting) < 4 || greeting[3] == settings):
+	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && n.speaksHTTP2(ctx): // the node got only a part of the preface
 	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && !n.speaksTLS(ctx):
 		return &refusedError{textNoHTTP2, err}
 	case n.speaksTCP(ctx, nil) || !plain && n.speaksTCP(ctx, n.cfg.TLS):
@@ -248,6 +249,22 @@ func (n *node) speaksTCP(ctx context.Context, cfg *tls.Config) bool {
 		c.Close()
 	}
 	return err == nil
+}
+
+// speaksHTTP2 sends the preface again. It returns false only for a reply that is not HTTP/2.
+func (n *node) speaksHTTP2(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return true
+	}
+	defer func() { _ = s.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
+	_, _ = s.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")) // if it fails, no reply comes
+	var first [1]byte
+	_, _ = s.Read(first[:])
+	return first[0] == 0
 }
 
 func (n *node) speaksTLS(ctx context.Context) bool {

@@ -119,6 +119,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, o *rpcpb.GroupRead_Options) (*call, error) {
+	r.waitForLeavers(ctx)
 	o.Ids = idsAsNumbers
 	first, err := rpc.AppendMessage(nil, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Options_{Options: o}})
 	if err != nil {
@@ -135,6 +136,22 @@ func (r *request) openGroup(ctx context.Context, o *rpcpb.GroupRead_Options) (*c
 	}
 	r.subscription.joined.Store(true)
 	return c, nil
+}
+
+// waitForLeavers waits for the end of the consumers that the client has closed, because a group may have no room for
+// another one before.
+func (r *request) waitForLeavers(ctx context.Context) {
+	r.mu.Lock()
+	all := slices.Collect(maps.Values(r.subscriptions))
+	r.mu.Unlock()
+	for _, s := range all {
+		if s.joined.Load() && s.leaving.Load() {
+			select {
+			case <-s.done:
+			case <-ctx.Done():
+			}
+		}
+	}
 }
 
 // ackCount is how many ids one request has at most, so that it stays below the limits of servers.

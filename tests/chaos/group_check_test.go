@@ -286,7 +286,11 @@ func (l *period) checkCause(p *messageState, s logEntry) {
 		may = append(may, last.retries+1)
 	}
 	if last.m.endedAt <= s.at+l.r.clockTolerance() || len(may) > 0 && l.consumerEnded(last.at, s.at) {
-		may = append(may, 1)
+		if l.r.bridged() { // over gRPC the count goes on, also if the consumer has left before it got the message
+			may = append(may, last.retries+1, last.retries+2)
+		} else {
+			may = append(may, 1)
+		}
 	}
 	if len(may) == 0 {
 		l.fail(p, "delivered again without a reason; the previous delivery was: %v", last)

@@ -240,8 +240,7 @@ func (r *groupRun) update(ctx context.Context, i int, s persistent.Settings) {
 		require.NoError(r.t, err)
 	}
 	err = persistent.Update(ctx, r.direct, r.main, n.group, s)
-	_, bridged := r.wire.Network.(*bridgedNetwork) // gRPC cannot change a group to PinnedByCorrelation
-	if (r.real || bridged) && err != nil && s.Strategy == persistent.StrategyPinnedByCorrelation {
+	if (r.real || r.bridged()) && err != nil && s.Strategy == persistent.StrategyPinnedByCorrelation { // gRPC cannot set it
 		n.settings.Strategy = persistent.StrategyPinned
 		err = persistent.Update(ctx, r.direct, r.main, n.group, n.settings)
 	}

@@ -36,7 +36,7 @@ type bridgedNetwork struct {
 }
 
 // runBridged starts a server whose connections a wire records before they reach a bridge. It keeps the default
-// dialect, because the checker knows how that one counts retries.
+// dialect, which is 23.10 over gRPC.
 func runBridged(t *testing.T, w *wire, opts []eventstoretest.Option) *eventstoretest.Server {
 	t.Helper()
 	t.Setenv(string(testenv.GRPC), "")
@@ -46,6 +46,11 @@ func runBridged(t *testing.T, w *wire, opts []eventstoretest.Option) *eventstore
 	_, n.tcp, _ = strings.Cut(srv.DirectURL(), "@")
 	n.grpc = strings.Replace(srv.HTTPURL(), "http", "kurrentdb", 1) + "?tls=false"
 	return srv
+}
+
+func (r *groupRun) bridged() bool {
+	_, is := r.wire.Network.(*bridgedNetwork)
+	return is
 }
 
 // Dial implements eventstoretest.Network.
@@ -82,7 +87,7 @@ var consuming = scenario{
 	},
 }
 
-// A server removes a consumer some time after its call was cancelled. Close must wait for that.
+// A server removes a consumer some time after its call was cancelled. The next Join of the client must wait for that.
 func TestAClosedConsumerMakesRoomOverGRPC(t *testing.T) {
 	t.Setenv(string(testenv.GRPC), "26.1")
 	synctest.Test(t, func(t *testing.T) {

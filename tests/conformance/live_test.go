@@ -10,7 +10,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/subscription"
 )
 

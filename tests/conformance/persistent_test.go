@@ -160,7 +160,7 @@ func TestPersistentJoinRefusals(t *testing.T) {
 	_, err = persistent.Join(ctx, srv.Client(t), persistent.Config{Stream: stream, Group: group})
 	require.ErrorIs(t, err, persistent.ErrTooManySubscribers)
 	require.NoError(t, g.Close())
-	if strings.HasPrefix(srv.URL(), "kurrentdb:") { // Close waits only a moment for the server, which confirms nothing
+	if strings.HasPrefix(srv.URL(), "kurrentdb:") { // Join waits only a moment for the server, which confirms nothing
 		waitUntil(t, "the consumer has not left", func(ctx context.Context) bool {
 			info, err := srv.Admin(t).Group(ctx, stream, group)
 			return err == nil && info.Connections == 0

@@ -7,6 +7,8 @@
 // pass, and not directly after the byte before it. For example, a cut before the first frame from the server happens
 // when the server has sent its reply, so that the reply is lost.
 //
+// The frames of HTTP/2 without TLS are found too. They are not duplicated, and Write never waits; see [SendBuffer].
+//
 // This is what the two ends notice, for a place with k bytes before it:
 //
 //	           the receiver                          the sender                         the other direction
@@ -19,8 +21,8 @@
 //	Duplicate  reads the frame twice                 notices nothing                    continues
 //	Drip       reads one byte at a time              (client) Write waits               continues
 //
-// The faults happen in the calls of the client. The package starts no goroutines, and uses timers only in calls that
-// wait. The connection of the server is not wrapped. After a cut, the server reads the end of the stream at once. Its
+// The faults happen in the calls of the client. The package starts goroutines only for HTTP/2, and uses timers only in calls
+// that wait. The connection of the server is not wrapped. After a cut, the server reads the end of the stream at once. Its
 // writes fail when the client has closed its connection. While the direction to the server is stalled, the client's
 // Write waits, as it does when the buffers of the peer are full. Swallow is a dead connection whose buffers still
 // have room. Deadlines and Close end every wait.

@@ -111,7 +111,8 @@ func New(cfg *Config) *Server {
 		Protocols: new(http.Protocols),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxCalls, MaxReceiveBufferPerStream: callWindow, MaxReceiveBufferPerConnection: connectionWindow,
-			SendPingTimeout: pingAfter, PingTimeout: pingAfter, WriteByteTimeout: answerDeadline,
+			MaxReadFrameSize: 16 << 10, // as on a real server. Clients in Go keep a buffer of this size for each two-way call
+			SendPingTimeout:  pingAfter, PingTimeout: pingAfter, WriteByteTimeout: answerDeadline,
 		},
 		ReadHeaderTimeout: headerDeadline,
 		ReadTimeout:       idleDeadline,
