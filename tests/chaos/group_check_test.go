@@ -436,9 +436,13 @@ func (r *groupRun) checkClients() string {
 		default:
 		}
 	}
+	lineDelay := maxLineDelay
+	if r.bridged() { // a bridge sends no heartbeats, so only the client notices a line that loses its bytes
+		lineDelay *= 3
+	}
 	for _, left := range given {
 		for _, a := range left {
-			if strict := a.m.unsubscribed && !r.lost[a.m]; strict || a.m.endedAt > a.at+a.delay+maxLineDelay {
+			if strict := a.m.unsubscribed && !r.lost[a.m]; strict || a.m.endedAt > a.at+a.delay+lineDelay {
 				return fmt.Sprintf("%v: the %s for the message %.8s at %v was never sent; the consumer ended at %v, unsubscribed %t", a.m, a.response, a.id, a.at, a.m.endedAt, a.m.unsubscribed)
 			}
 		}

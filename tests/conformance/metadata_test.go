@@ -84,7 +84,11 @@ func TestMaxCount(t *testing.T) {
 	p.setMetadata(stream, `{"$maxCount":100}`)
 	require.Len(t, p.forward(stream, 0, 100).numbers, 11)
 	p.setMetadata(stream, `{"$maxCount":1}`)
-	require.Equal(t, good(10, -1, true, 10), p.backward(stream, -1, 1))
+	size := int32(1)
+	if p.bridged { // only a page that is not full shows the end
+		size++
+	}
+	require.Equal(t, good(10, -1, true, 10), p.backward(stream, -1, size))
 }
 
 // This test waits until events are too old.
