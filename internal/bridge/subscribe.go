@@ -38,6 +38,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.mu.Unlock()
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
+		r.holdSubscription(ctx, err)
 		cancel()
 		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
 			_ = waitForNode(r.ctx, time.Now())
