@@ -265,8 +265,10 @@ func TestGroupConnections(t *testing.T) {
 	p.metadata(stream, `{"$acl":{"$r":"$admins"}}`)
 	require.Equal(t, pb.SubscriptionDropped_AccessDenied, reason(connectTo(stream, "g", 1)))
 	p.connect(stream, 1, p.admin()...).leave()
-	p.refused(p.call(connectTo(stream, "", 1)), "ConnectToPersistentSubscription")
-	p.refused(p.call(connectTo(stream, "g", -1)), "ConnectToPersistentSubscription")
+	if !p.bridged { // over gRPC the server checks the rights first
+		p.refused(p.call(connectTo(stream, "", 1)), "ConnectToPersistentSubscription")
+		p.refused(p.call(connectTo(stream, "g", -1)), "ConnectToPersistentSubscription")
+	}
 	p.write(p.frame(p.id(), messages.Raw(messages.UnsubscribeFromStream, nil)))
 	p.alive()
 }

@@ -309,6 +309,9 @@ func TestRightsAreCheckedFirst(t *testing.T) {
 	}
 	requireFailed(t, p.append(stream, -2), textDenied(t), -1)
 	requireFailed(t, p.append(stream, -4, "a"), textDenied(t), -1)
+	if p.bridged { // a bridge refuses invalid pages without asking the server
+		return
+	}
 	tooLarge := messages.ReadStreamError
 	if since(t, "20.10") {
 		tooLarge = messages.ReadStreamAccessDenied
