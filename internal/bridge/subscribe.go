@@ -41,7 +41,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 		r.holdSubscription(ctx, err)
 		cancel()
 		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
-			_ = waitForNode(r.ctx, time.Now())
+			_ = waitForNode(r.ctx, time.Now()) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
 		r.mu.Lock()

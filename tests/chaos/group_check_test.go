@@ -286,8 +286,13 @@ func (l *period) checkCause(p *messageState, s logEntry) {
 		may = append(may, last.retries+1)
 	}
 	if last.m.endedAt <= s.at+l.r.clockTolerance() || len(may) > 0 && l.consumerEnded(last.at, s.at) {
-		if l.r.bridged() { // over gRPC the count goes on, also if the consumer has left before it got the message
-			may = append(may, last.retries+1, last.retries+2)
+		if l.r.bridged() { // over gRPC the count goes on, and each consumer that leaves before it gets the message adds one
+			may = append(may, last.retries+1)
+			for _, e := range l.log {
+				if e.kind == entryEnd && e.at >= last.at && e.at <= s.at {
+					may = append(may, slices.Max(may)+1)
+				}
+			}
 		} else {
 			may = append(may, 1)
 		}

@@ -35,7 +35,7 @@ func Bridge(
 	}
 	client, served := memnet.Pipe()
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = b.Serve(served) }) // the caller notices the end
+	serving.Go(func() { _ = b.Serve(served) }) //nolint:contextcheck // it ends with its connection
 	tb.Cleanup(func() {
 		_ = client.Close()
 		serving.Wait()

@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"flag"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -48,7 +49,7 @@ func LeaveOut(pkg string) {
 			_ = skip.Set(strings.TrimPrefix(skip.String()+"|"+pattern, "|")) // the flag takes any text
 		}
 		if testing.Verbose() {
-			fmt.Printf("NOT TESTED over gRPC: %s: %s\n", strings.Join(o.tests, " "), o.reason)
+			fmt.Fprintf(os.Stderr, "NOT TESTED over gRPC: %s: %s\n", strings.Join(o.tests, " "), o.reason)
 		}
 	}
 }
