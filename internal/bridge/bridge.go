@@ -48,6 +48,8 @@ type Bridge struct {
 	node *node
 	nc   net.Conn
 
+	relay func(net.Conn) net.Conn // nil except in tests; see Relay
+
 	ctx        context.Context //nolint:containedctx // the life of the bridge; its cause says why it has ended
 	fail       context.CancelCauseFunc
 	goroutines sync.WaitGroup
@@ -55,8 +57,7 @@ type Bridge struct {
 	turn  chan struct{} // has a value while a goroutine writes to nc. Unlike a mutex, it is fair and works in virtual time
 	slots chan struct{} // has a value for each request that counts in Config.MaxCalls; nil without a limit
 
-	login atomic.Pointer[string] // the authorization for frames without credentials, set by Authenticate
-	name  atomic.Pointer[string] // of the client, set by IdentifyClient
+	name atomic.Pointer[string] // of the client, set by IdentifyClient
 
 	loop  readLoop
 	leads leadership
@@ -74,6 +75,7 @@ type readLoop struct {
 	unannounced *queue // has new requests, and has not been told yet
 
 	credentials, authorization string // of the last frame that had some
+	login                      string // the authorization for frames without credentials, set by Authenticate
 }
 
 // Dial connects to the node and asks for its version. If dialling again is useless, the error matches conn.ErrRefused.
@@ -86,7 +88,7 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
 	b.node = newNode(b.ctx, &b.cfg) //nolint:contextcheck // later connections outlive ctx
-	if err := b.connect(ctx); err != nil {
+	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {
 		b.fail(err)
 		b.node.close()
 		return nil, err
@@ -167,6 +169,9 @@ func (b *Bridge) reply(id messages.ID, m messages.Request) {
 // cause. Closing the end of the client ends the bridge.
 func (b *Bridge) Pipe() (client, served net.Conn) {
 	client, served = net.Pipe()
+	if b.relay != nil {
+		served = b.relay(served)
+	}
 	return pipeEnd{client, b}, served
 }
 

@@ -265,8 +265,10 @@ func TestGroupConnections(t *testing.T) {
 	p.metadata(stream, `{"$acl":{"$r":"$admins"}}`)
 	require.Equal(t, pb.SubscriptionDropped_AccessDenied, reason(connectTo(stream, "g", 1)))
 	p.connect(stream, 1, p.admin()...).leave()
-	p.refused(p.call(connectTo(stream, "", 1)), "ConnectToPersistentSubscription")
-	p.refused(p.call(connectTo(stream, "g", -1)), "ConnectToPersistentSubscription")
+	if !p.bridged { // over gRPC the server checks the rights first
+		p.refused(p.call(connectTo(stream, "", 1)), "ConnectToPersistentSubscription")
+		p.refused(p.call(connectTo(stream, "g", -1)), "ConnectToPersistentSubscription")
+	}
 	p.write(p.frame(p.id(), messages.Raw(messages.UnsubscribeFromStream, nil)))
 	p.alive()
 }
@@ -293,7 +295,7 @@ func TestGroupWindow(t *testing.T) {
 	// An ack with the id of another subscription finishes the message. Up to 4.1 it does not free the slot in the
 	// window.
 	c.ackAs(messages.ID{1, 2, 3}, got[0])
-	if !since(t, "5.0") {
+	if !since(t, "5.0") || p.bridged { // a bridge has no call for that id
 		c.silent()
 		c.ack(got[0])
 	}

@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -8,6 +9,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -17,7 +19,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	var err error
-	if suiteDialect, err = chooseDialect(testenv.Dialect.Get(), realHTTP.Get()); err != nil {
+	if suiteDialect, err = chooseDialect(cmp.Or(testenv.Dialect.Get(), testenv.GRPC.Get()), realHTTP.Get()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -34,6 +36,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)
 		os.Exit(1)
 	}
+	overgrpc.LeaveOut("tests/conformance")
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		if wanted {
 			if err := writeResults(&info, code); err != nil {

@@ -156,7 +156,7 @@ func (p *peer) deniedPage(r *messages.StreamRead, credentials []string) bool {
 	}
 	require.Empty(p.t, m.GetEvents())
 	last, text := int64(-1), ""
-	if since(p.t, "20.10") {
+	if since(p.t, "20.10") && !p.bridged {
 		last, text = 0, textDenied(p.t)
 	}
 	require.Equal(p.t, []int64{-1, last}, []int64{m.GetNextEventNumber(), m.GetLastEventNumber()})
@@ -309,6 +309,9 @@ func TestRightsAreCheckedFirst(t *testing.T) {
 	}
 	requireFailed(t, p.append(stream, -2), textDenied(t), -1)
 	requireFailed(t, p.append(stream, -4, "a"), textDenied(t), -1)
+	if p.bridged { // a bridge refuses invalid pages without asking the server
+		return
+	}
 	tooLarge := messages.ReadStreamError
 	if since(t, "20.10") {
 		tooLarge = messages.ReadStreamAccessDenied
