@@ -20,6 +20,7 @@ type appendEvents struct {
 	Stream   string `arg:"" help:"Stream to write to."`
 	Type     string `default:"event" placeholder:"T" help:"Type of the events (default: ${default})."`
 	Expected string `default:"any" placeholder:"VERSION" help:"Write only if the stream is in this state: any, none (no events), exists, or the number of its last event (default: ${default})."`
+	Events   bool   `help:"Each line is a whole event as read prints it, with its id, type, data and metadata."`
 
 	expected eventstore.ExpectedVersion
 }
@@ -47,8 +48,8 @@ func (a *appendEvents) Validate() error {
 
 // Run writes an event for each line of the standard input, and prints its event number.
 func (a *appendEvents) Run(ctx context.Context, std streams) error {
-	return a.withClient(ctx, func(c *eventstore.Client) error {
-		out := json.NewEncoder(std.out)
+	return a.withClient(ctx, std, func(c *eventstore.Client) error {
+		out := newEncoder(std.out)
 		lines, failed := readLines(ctx, std.in)
 		for n := 1; ; n++ {
 			var line []byte
@@ -73,9 +74,11 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			if !json.Valid(line) {
 				return fmt.Errorf("line %d is not valid JSON: write each event on one line; earlier lines are stored", n)
 			}
-			written, err := c.Append(ctx, a.Stream, a.expected, []eventstore.EventData{
-				{ID: uuid.New(), Type: a.Type, JSON: true, Data: line},
-			})
+			event, err := a.event(line)
+			if err != nil {
+				return fmt.Errorf("line %d: %w; earlier lines are stored", n, err)
+			}
+			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
 			if err != nil {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
@@ -87,4 +90,16 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			}
 		}
 	})
+}
+
+// event returns the event for a line of valid JSON.
+func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
+	if !a.Events {
+		return eventstore.EventData{ID: uuid.New(), Type: a.Type, JSON: true, Data: line}, nil
+	}
+	var e eventLine
+	if err := decodeStrictly(line, &e); err != nil {
+		return eventstore.EventData{}, fmt.Errorf("not an event as read prints it: %w", err)
+	}
+	return e.eventData()
 }

@@ -117,7 +117,7 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 		"1\n" + strings.Repeat("x", 64<<20): "line 2 is longer than 64 MiB: write each event on one line; earlier lines are stored",
 	} {
 		var stderr bytes.Buffer // in this process, because a long line takes seconds through a pipe
-		code := run(t.Context(), []string{"append", "wrong", to}, streams{strings.NewReader(input), io.Discard, &stderr})
+		code := run(t.Context(), []string{"append", "wrong", to}, streams{in: strings.NewReader(input), out: io.Discard, err: &stderr})
 		require.Equal(t, exitFailed, code)
 		require.Contains(t, stderr.String(), want)
 	}
@@ -180,7 +180,7 @@ func TestControlCharactersAreEscaped(t *testing.T) {
 	})
 	require.NoError(t, err)
 	lines := succeed(t, "", "read", "s", "--connect", to)
-	require.Equal(t, 2, strings.Count(lines[0], `\u0080 \u009b2J \u009f \u007f ü`), lines[0])
+	require.Equal(t, 3, strings.Count(lines[0], `\u0080 \u009b2J \u009f \u007f ü`), "type, data and dataText: %s", lines[0])
 	events := parseEvents(t, lines)
 	require.Equal(t, text, events[0].Type)
 	require.Equal(t, "\"\x9b2J\"", string(events[1].DataBase64))
@@ -330,10 +330,11 @@ func TestAppendFromATerminal(t *testing.T) {
 
 func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
 	to := connection{Connect: target(t)}
+	require.NoError(t, to.check())
 	var log strings.Builder
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	require.NoError(t, to.withClient(t.Context(), func(c *eventstore.Client) error {
+	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
 		c.Transport().Logger().Warn("a warning")
 		return nil
 	}))

@@ -16,21 +16,23 @@ type copyStreams struct {
 
 	Category string `arg:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
 	To       string `required:"" placeholder:"TARGET" help:"Server to copy the streams to."`
+
+	to remote
 }
 
 // Validate is called by kong.
 func (c *copyStreams) Validate() error {
-	if _, err := eventstore.ParseTarget(c.To); err != nil {
-		return fmt.Errorf("--to: %w", err)
+	if err := c.to.resolve("--to", c.To, ""); err != nil {
+		return err
 	}
+	c.to.wait = c.Timeout
 	return c.check()
 }
 
 // Run copies the streams, and prints how many there are. It reports each stream that cannot be copied.
 func (c *copyStreams) Run(ctx context.Context, std streams) error {
-	return c.withClient(ctx, func(from *eventstore.Client) error {
-		to := connection{Connect: c.To}
-		return to.withClient(ctx, func(to *eventstore.Client) error {
+	return c.withClient(ctx, std, func(from *eventstore.Client) error {
+		return c.to.withClient(ctx, std, func(to *eventstore.Client) error {
 			copied, failed := 0, 0
 			for stream, err := range eventsrc.CopyStreams(ctx, eventsrc.On(to), eventsrc.On(from).(eventsrc.Lister), c.Category) {
 				switch {

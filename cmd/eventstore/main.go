@@ -18,6 +18,7 @@ import (
 const (
 	exitFailed = 1
 	exitUsage  = 2
+	exitPipe   = 141 // what shells report for a program that SIGPIPE has ended
 )
 
 // commandLine has the commands of the program.
@@ -28,6 +29,7 @@ type commandLine struct {
 	Tail    tail         `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
 	Ping    ping         `cmd:"" help:"Check whether a server replies, and how fast."`
 	Copy    copyStreams  `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
+	Context contexts     `cmd:"" help:"Give servers names, and store their logins."`
 	Backup  backup       `cmd:"" help:"Store a copy of the log of a running server in a file."`
 	Salvage salvage      `cmd:"" help:"Save the events of a damaged log."`
 }
@@ -36,6 +38,8 @@ type commandLine struct {
 type streams struct {
 	in       io.Reader
 	out, err io.Writer
+
+	inTerminal, outTerminal, errTerminal bool // which of them are terminals
 }
 
 const description = `An EventStore server for tests and first steps, with a small client.
@@ -48,7 +52,7 @@ Start a server, then write and read an event in another terminal:
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := run(ctx, os.Args[1:], streams{os.Stdin, os.Stdout, os.Stderr})
+	code := run(ctx, os.Args[1:], standardStreams())
 	stop()
 	os.Exit(code)
 }
@@ -64,7 +68,7 @@ func checkArguments(parsed *kong.Context, err error) error {
 		return err
 	}
 	for _, p := range parsed.Path {
-		misplaced = misplaced || (p.Positional != nil && likeTarget.MatchString(parsed.Value(p).String()))
+		misplaced = misplaced || (p.Positional != nil && p.Positional.Name != "target" && likeTarget.MatchString(parsed.Value(p).String()))
 	}
 	switch {
 	case !misplaced:
@@ -100,8 +104,12 @@ func run(ctx context.Context, args []string, std streams) int {
 		return exitUsage
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
+	std.out = pipeWriter{std.out}
 	parsed.Bind(std)
-	if err := parsed.Run(); err != nil {
+	switch err := parsed.Run(); {
+	case errors.Is(err, errClosedPipe):
+		return exitPipe
+	case err != nil:
 		printError(std.err, err)
 		return exitFailed
 	}
@@ -118,5 +126,5 @@ func printError(stderr io.Writer, err error) {
 		}
 		return password.ReplaceAllString(found, "$1...@")
 	})
-	_, _ = fmt.Fprintf(stderr, "eventstore: %s\n", text)
+	_, _ = fmt.Fprintf(stderr, "eventstore: %s\n", printable(strings.ReplaceAll(text, "\n", "; ")))
 }

@@ -18,7 +18,7 @@ func (p *ping) Validate() error { return p.check() }
 
 // Run prints the address of the server and the time until its reply.
 func (p *ping) Run(ctx context.Context, std streams) error {
-	return p.withClient(ctx, func(c *eventstore.Client) error {
+	return p.withClient(ctx, std, func(c *eventstore.Client) error {
 		began := time.Now()
 		if err := c.Ping(ctx); err != nil {
 			return err

@@ -42,7 +42,7 @@ func (r *read) Validate() error {
 
 // Run prints the events.
 func (r *read) Run(ctx context.Context, std streams) error {
-	return r.withClient(ctx, func(c *eventstore.Client) (err error) {
+	return r.withClient(ctx, std, func(c *eventstore.Client) (err error) {
 		p := newPrinter(std.out)
 		defer func() { err = errors.Join(err, p.to.Flush()) }()
 		var opts []eventstore.ReadOption

@@ -49,7 +49,7 @@ func (l *tail) filter() (f eventstore.Filter, filtered bool) {
 
 // Run prints the events. With -f an interrupt is the normal end, and not an error.
 func (l *tail) Run(ctx context.Context, std streams) error {
-	err := l.withClient(ctx, func(c *eventstore.Client) error { return l.print(ctx, c, newPrinter(std.out)) })
+	err := l.withClient(ctx, std, func(c *eventstore.Client) error { return l.print(ctx, c, newPrinter(std.out)) })
 	if l.Follow && ctx.Err() != nil {
 		return nil //nolint:nilerr // it was interrupted
 	}

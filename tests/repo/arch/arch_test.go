@@ -227,6 +227,7 @@ var table = []row{
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
 	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient"},
+	"golang.org/x/term":                     {"cmd/eventstore"},
 }
 
 // forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.

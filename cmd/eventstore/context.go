@@ -1,0 +1,171 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
+type contexts struct {
+	Add    addContext    `cmd:"" help:"Store a server under a name, for --connect NAME. Asks for the password."`
+	List   listContexts  `cmd:"" help:"Print the contexts, without passwords."`
+	Delete deleteContext `cmd:"" help:"Remove a context."`
+}
+
+// contextName matches the names of contexts. No target matches it.
+var contextName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$`)
+
+// savedContext is the file of a context.
+type savedContext struct {
+	Target   string `json:"target"` // without the password
+	Password string `json:"password,omitempty"`
+	HTTP     string `json:"http,omitempty"`
+}
+
+// contextFolder returns the folder with the files of the contexts.
+func contextFolder() (string, error) {
+	base, err := os.UserConfigDir()
+	if set := os.Getenv("XDG_CONFIG_HOME"); set != "" { // UserConfigDir ignores it on macOS and Windows
+		base, err = set, nil
+	}
+	return filepath.Join(base, "eventstore", "contexts"), err
+}
+
+func contextPath(name string) (string, error) {
+	if !contextName.MatchString(name) {
+		return "", fmt.Errorf("the name of a context has 1 to 64 letters, digits, - and _, got %q", name)
+	}
+	folder, err := contextFolder()
+	return filepath.Join(folder, name+".json"), err
+}
+
+func findContext(name string) (saved savedContext, err error) {
+	path, err := contextPath(name)
+	var info fs.FileInfo
+	if err == nil {
+		info, err = os.Stat(path)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return saved, fmt.Errorf("no context is called %q: see eventstore context list, or give a target such as tcp://%s:1113", name, name)
+	case err != nil:
+		return saved, err
+	case info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
+		return saved, fmt.Errorf("other users have access to %s: run chmod 600 on it", path)
+	}
+	b, err := os.ReadFile(path) //nolint:gosec // the name is checked
+	if err == nil && json.Unmarshal(bytes.TrimPrefix(b, []byte("\uFEFF")), &saved) != nil {
+		err = fmt.Errorf("%s is not JSON in UTF-8: delete the context and add it again", path) // the cause may quote the password
+	}
+	return saved, err
+}
+
+type addContext struct {
+	Name   string `arg:"" help:"Name of the context."`
+	Target string `arg:"" help:"Server, such as tcp://admin@host:1113."`
+	HTTP   string `name:"http" placeholder:"URL" help:"Address of the HTTP API, for a TCP target whose port is not 1113."`
+
+	target eventstore.Target
+}
+
+// Validate is called by kong.
+func (a *addContext) Validate() (err error) {
+	if a.Target == "" {
+		return nil // kong reports it
+	}
+	if _, err = contextPath(a.Name); err == nil {
+		a.target, err = eventstore.ParseTarget(a.Target)
+	}
+	return cmp.Or(err, checkHTTPURL(a.HTTP))
+}
+
+// Run stores the context in a file that only its owner can read.
+func (a *addContext) Run(ctx context.Context, std streams) error {
+	path, err := contextPath(a.Name)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Lstat(path); err == nil {
+		return fmt.Errorf("the context %s exists: remove it with eventstore context delete %[1]s", a.Name)
+	}
+	saved := savedContext{Target: withoutPassword(a.target), Password: a.target.Password, HTTP: a.HTTP}
+	if a.target.User != "" && saved.Password == "" {
+		// It asks although GOEVENTSTORE_PASSWORD is set, which is often the password of another server.
+		if saved.Password, err = askPassword(ctx, std, fmt.Sprintf("Password of %s at %s", a.target.User, a.target.Addr)); err != nil {
+			return err
+		}
+		if saved.Password == "" {
+			_, _ = fmt.Fprintf(std.err, "The context has no password. Commands will use %s, or ask.\n", passwordVariable)
+		}
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return createFile(path, func(f *os.File) error { return newEncoder(f).Encode(saved) })
+}
+
+type listContexts struct {
+	output `embed:""`
+}
+
+// Run prints the contexts.
+func (l *listContexts) Run(std streams) error {
+	type row struct {
+		Name   string `json:"name"`
+		Target string `json:"target"`
+		HTTP   string `json:"http,omitempty"`
+	}
+	folder, err := contextFolder()
+	if err != nil {
+		return err
+	}
+	files, failed := os.ReadDir(folder)
+	if errors.Is(failed, fs.ErrNotExist) {
+		return nil
+	}
+	var rows []row
+	for _, f := range files {
+		if name, found := strings.CutSuffix(f.Name(), ".json"); found {
+			saved, err := findContext(name)
+			target, invalid := eventstore.ParseTarget(saved.Target)
+			if err = cmp.Or(err, invalid); err == nil {
+				rows = append(rows, row{name, withoutPassword(target), saved.HTTP})
+			}
+			failed = errors.Join(failed, err)
+		}
+	}
+	return errors.Join(printRows(l.output, std, rows...), failed)
+}
+
+type deleteContext struct {
+	Name string `arg:"" help:"Name of the context."`
+}
+
+// Run removes the file of the context.
+func (d *deleteContext) Run() error {
+	path, err := contextPath(d.Name)
+	if err == nil {
+		err = os.Remove(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("no context is called %q: see eventstore context list", d.Name)
+	}
+	return err
+}
+
+// withoutPassword returns the text of a target. That of Target.String has a replacement for the password.
+func withoutPassword(t eventstore.Target) string {
+	return strings.Replace(t.String(), ":xxxxx@", "@", 1)
+}
