@@ -29,6 +29,9 @@ func (s *serve) listeners() []listener {
 	if s.Secure != "" {
 		all = append(all, listener{"--secure", s.Secure, true})
 	}
+	if s.Page != "" && s.Page != "off" {
+		all = append(all, listener{"--page", s.Page, s.dialect.TLS})
+	}
 	return all
 }
 

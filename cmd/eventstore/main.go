@@ -28,6 +28,7 @@ type commandLine struct {
 	Read    read         `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
 	Tail    tail         `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
 	Ping    ping         `cmd:"" help:"Check whether a server replies, and how fast."`
+	Page    showPage     `cmd:"" help:"Serve a web page that shows the streams, events and groups of a server."`
 	Copy    copyStreams  `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
 	Context contexts     `cmd:"" help:"Give servers names, and store their logins."`
 	Backup  backup       `cmd:"" help:"Store a copy of the log of a running server in a file."`

@@ -18,6 +18,7 @@ type serve struct {
 	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for clients (default: ${default}). Port 0 is any free port."`
 	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
 	Secure      string `placeholder:"ADDR" help:"Address for clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
+	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1, which the log names)."`
 	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. Gossip has it."`
 	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
 	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
@@ -103,7 +104,11 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	s.logAccess(ctx, cfg.Logger, urls)
-	for _, url := range urls {
+	pageLine, stopPage, err := s.startPage(ctx, &cfg, srv, urls)
+	if err != nil {
+		return errors.Join(err, srv.Close())
+	}
+	for _, url := range append(urls, pageLine) {
 		if url != "" && err == nil {
 			_, err = fmt.Fprintln(std.out, url)
 		}
@@ -114,7 +119,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		case <-srv.Done():
 		}
 	}
-	return errors.Join(err, srv.Close())
+	return errors.Join(err, stopPage(), srv.Close())
 }
 
 // logAccess logs the target for official clients, and a warning if rights are off. The target has no password.

@@ -67,6 +67,7 @@ var table = []row{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
+	{pkg: "internal/page", imports: []string{".", "admin"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
 	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},

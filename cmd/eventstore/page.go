@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/page"
+)
+
+// showPage is the command page.
+type showPage struct {
+	connection
+	HTTP     string   `name:"http" placeholder:"URL" help:"Address of the HTTP API of the server, for groups. Needed if a tcp:// target has another port than 1113."`
+	Listen   string   `default:"127.0.0.1:2180" placeholder:"ADDR" help:"Address of the page (default: ${default}). Port 0 is any free port."`
+	Host     []string `placeholder:"NAME" help:"Host name that browsers use without TLS, besides localhost and IP addresses."`
+	TLSCert  string   `name:"tls-cert" placeholder:"FILE" help:"Certificate of the page, as a PEM file."`
+	TLSKey   string   `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
+	Insecure bool     `help:"Allow connections from other machines without TLS."`
+}
+
+// Help is called by kong. It is the text below the summary.
+func (*showPage) Help() string {
+	return "The command prints the address of the page, and runs until an interrupt or SIGTERM. People sign in on the " +
+		"page as users of the server. The page never uses the login of the target or the context."
+}
+
+// Validate is called by kong. An error says that the command line is wrong.
+func (p *showPage) Validate() error {
+	host, port, err := net.SplitHostPort(p.Listen)
+	if err == nil {
+		_, err = strconv.ParseUint(port, 10, 16)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("--listen: %q is not HOST:PORT, such as 127.0.0.1:2180", p.Listen)
+	case (p.TLSCert == "") != (p.TLSKey == ""):
+		return errors.New("--tls-cert and --tls-key must be used together")
+	case !isLocal(host) && p.TLSCert == "" && !p.Insecure:
+		return fmt.Errorf("--listen: other machines can connect to %q, and the network could read passwords and events: "+
+			"set --tls-cert and --tls-key, or allow it with --insecure", p.Listen)
+	}
+	p.Host = append(p.Host, host)
+	return p.checkWith(p.HTTP)
+}
+
+// Run serves the page until ctx ends.
+func (p *showPage) Run(ctx context.Context, std streams) error {
+	var secure *tls.Config
+	if p.TLSCert != "" {
+		pair, err := tls.LoadX509KeyPair(p.TLSCert, p.TLSKey)
+		if err != nil {
+			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", p.TLSCert, p.TLSKey, err)
+		}
+		secure = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	}
+	p.target = withoutLogin(p.target)
+	return p.withClient(ctx, std, func(client *eventstore.Client) error {
+		url, stop, err := startPage(ctx, p.Listen, secure, page.Config{
+			Server: p.target.Addr, Hosts: p.Host,
+			Client: func(context.Context) (*eventstore.Client, error) { return client, nil },
+			Admin: func(ctx context.Context, user, password string) (*admin.Admin, error) {
+				text, opts, err := p.httpTarget(ctx, std)
+				if err != nil {
+					return nil, err
+				}
+				return admin.New(text, append(opts, eventstore.WithCredentials(user, password))...)
+			},
+		})
+		if err != nil {
+			return fmt.Errorf("--listen: %w", err)
+		}
+		if _, err = fmt.Fprintln(std.out, url); err == nil {
+			<-ctx.Done()
+		}
+		return errors.Join(err, stop())
+	})
+}
+
+// withoutLogin returns a target whose requests are anonymous. The certificate of a user is a login too.
+func withoutLogin(t eventstore.Target) eventstore.Target {
+	t.User, t.Password = "", ""
+	for _, key := range []string{"userCertFile", "userKeyFile", "authenticate"} {
+		delete(t.Settings, key)
+	}
+	return t
+}
+
+// startPage serves the page on an address until stop is called. secure is nil for a page without TLS.
+func startPage(ctx context.Context, addr string, secure *tls.Config, cfg page.Config) (url string, stop func() error, err error) {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
+	if err != nil {
+		return "", nil, err
+	}
+	host, _, _ := net.SplitHostPort(addr)
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host = "localhost"
+	}
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	url = "http://"
+	if secure != nil {
+		url, l = "https://", tls.NewListener(l, secure)
+	}
+	web := &http.Server{
+		Handler: page.New(cfg), ReadTimeout: 30 * time.Second, WriteTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
+	}
+	ended := make(chan error, 1) // gets the result of Serve, which must not wait for stop
+	go func() { ended <- web.Serve(l) }()
+	return url + net.JoinHostPort(host, port) + "/", func() error {
+		err := web.Close()
+		if cause := <-ended; !errors.Is(cause, http.ErrServerClosed) {
+			return cause
+		}
+		return err
+	}, nil
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// pageAddress returns where serve offers the page, or "" for nowhere. Without --page only the log has the address,
+// because scripts read the standard output. With --log off nobody would learn it, so there is no page then.
+func (s *serve) pageAddress() string {
+	if s.Page == "off" || s.Page == "" && s.Log == "off" {
+		return ""
+	}
+	return cmp.Or(s.Page, "127.0.0.1:0")
+}
+
+// startPage serves the page for the server that has these URLs. It returns the line for the standard output, which is
+// empty without --page.
+func (s *serve) startPage(ctx context.Context, cfg *server.Config, srv running, urls []string) (line string, stop func() error, err error) {
+	if s.pageAddress() == "" {
+		return "", func() error { return nil }, nil
+	}
+	own := ownServer{target: urls[0], httpURL: func() string { return urls[1] }}
+	first, err := url.Parse(urls[0])
+	if err != nil {
+		return "", nil, err
+	}
+	own.opts = []eventstore.Option{eventstore.WithLogger(slog.New(slog.DiscardHandler))}
+	if cluster, ok := srv.(*server.Cluster); ok {
+		own.target = cluster.URL()
+		own.httpURL = func() string {
+			leader, _ := cluster.Leader() // only it has the groups. Without a leader, the request fails on any node
+			return cluster.HTTPURL(max(leader, 0))
+		}
+		own.opts = append(own.opts, eventstore.WithAddressTranslation(func(advertised string) (string, error) {
+			_, port, err := net.SplitHostPort(advertised)
+			return net.JoinHostPort(first.Hostname(), port), err
+		}))
+	}
+	var secure *tls.Config
+	if s.dialect.TLS {
+		own.opts = append(own.opts, eventstore.WithTLS(trustOnly(cfg.TLS.Certificates[0])))
+		if s.Page != "" { // the certificate may not be valid for the default address
+			secure = cfg.TLS
+		}
+	}
+	address, stopPage, err := startPage(ctx, s.pageAddress(), secure, page.Config{
+		Server: first.Host, Hosts: []string{s.Advertise}, Client: own.connect, Admin: own.admin,
+	})
+	if err != nil {
+		return "", nil, fmt.Errorf("--page: %w", err)
+	}
+	if cfg.Logger != nil {
+		cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "a page shows the events", slog.String("url", address))
+	}
+	if s.Page != "" {
+		line = address
+	}
+	return line, func() error { return errors.Join(stopPage(), own.close()) }, nil
+}
+
+// trustOnly returns the TLS settings of a client that accepts one certificate, whatever names it has.
+func trustOnly(own tls.Certificate) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if !bytes.Equal(state.PeerCertificates[0].Raw, own.Certificate[0]) {
+				return errors.New("the server has another certificate than --tls-cert")
+			}
+			return nil
+		},
+	}
+}
+
+// ownServer connects the page to the server of this process. It connects when somebody opens the page, so that the
+// statistics and the log of the server have no connection that nobody has asked for.
+type ownServer struct {
+	target  string
+	httpURL func() string
+	opts    []eventstore.Option
+
+	mu     sync.Mutex
+	client *eventstore.Client
+	closed bool
+}
+
+func (o *ownServer) connect(ctx context.Context) (_ *eventstore.Client, err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed {
+		return nil, eventstore.ErrClosed
+	}
+	if o.client == nil {
+		o.client, err = eventstore.Connect(ctx, o.target, o.opts...)
+	}
+	return o.client, err
+}
+
+func (o *ownServer) admin(_ context.Context, user, password string) (*admin.Admin, error) {
+	return admin.New(o.httpURL(), append(slices.Clip(o.opts), eventstore.WithCredentials(user, password))...)
+}
+
+func (o *ownServer) close() error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed = true; o.client == nil {
+		return nil
+	}
+	return o.client.Close()
+}

@@ -1,0 +1,84 @@
+// Shows the view that the URL names after its #, and signs people in and out.
+import {get, post, Problem, reload} from './api.js';
+import {fill, h, heading, note} from './dom.js';
+import {group, groups} from './groups.js';
+import {all, correlation, event, stream, streams} from './streams.js';
+
+const views = new Map(Object.entries({streams, stream, all, event, correlation, groups, group}));
+const main = document.querySelector('main');
+let leaving = new AbortController();
+
+function signInForm(reason) {
+  const status = h('p.error', {role: 'alert'});
+  const submit = async event => {
+    event.preventDefault();
+    try {
+      localStorage.setItem('key', (await post('sign-in', Object.fromEntries(new FormData(event.target)))).key);
+      reload();
+    } catch (error) {
+      fill(status, error.kind === 'login' ? 'The user or the password is wrong.' : error.message);
+    }
+  };
+  return h('form.card.sign-in', {submit}, h('h1', null, 'Sign in'), h('p.muted', null, reason),
+    h('label', null, 'User', h('input', {name: 'user', required: true, autocomplete: 'username', autocapitalize: 'off'})),
+    h('label', null, 'Password', h('input', {name: 'password', type: 'password', autocomplete: 'current-password'})),
+    status, h('button.primary', null, 'Sign in'));
+}
+
+function showAccount(user) {
+  const signIn = () => {
+    leaving.abort();
+    show(signInForm('Use your login of the server.'));
+  };
+  const signOut = () => post('sign-out').catch(() => {}).then(() => { // without the key, the session is of no use
+    localStorage.removeItem('key');
+    reload();
+  });
+  fill(document.getElementById('account'), user && h('bdi', null, user),
+    h('button.plain', {click: user ? signOut : signIn}, user ? 'Sign out' : 'Sign in'));
+}
+
+function failure(error, user) {
+  if (!(error instanceof Problem)) console.error(error);
+  switch (error.kind) {
+    case 'login':
+      showAccount('');
+      return signInForm('Your session has ended.');
+    case 'denied':
+      return user ? [heading('', 'No access'), note(`The user ${user} may not see this.`)] : signInForm('Use your login of the server.');
+    case 'deleted':
+      return [heading('', 'Deleted'), note('This stream is deleted for ever.')];
+  }
+  return [heading('', error.kind === 'missing' ? 'Not found' : 'That did not work'), note(error.message), h('button', {click: reload}, 'Try again')];
+}
+
+function show(content) {
+  fill(main, content).ariaBusy = 'false';
+  document.title = `${main.querySelector('h1').textContent} – eventstore`;
+  scrollTo(0, 0);
+  main.querySelector('[name=user], h1[tabindex]').focus({preventScroll: true}); // so that Tab goes on in the new view
+}
+
+async function route() {
+  leaving.abort();
+  const {signal} = leaving = new AbortController();
+  const [, path, search] = location.hash.match(/^#?([^?]*)\??(.*)$/s);
+  const name = path || 'streams';
+  const section = {stream: 'streams', group: 'groups'}[name] ?? name;
+  for (const a of document.querySelectorAll('header nav a')) a.ariaCurrent = a.hash === '#' + section ? 'page' : null;
+  main.ariaBusy = 'true';
+  let user, content;
+  try {
+    const session = await get('session', {}, signal);
+    fill(document.getElementById('server'), session.server);
+    showAccount(user = session.user);
+    if (!views.has(name)) throw new Problem('missing', `The page has no view ${name}.`);
+    content = await views.get(name)(Object.fromEntries(new URLSearchParams(search)), signal, text => fill(main, note(text)));
+  } catch (error) {
+    if (!signal.aborted) content = failure(error, user);
+  }
+  if (!signal.aborted) show(content);
+}
+
+for (const type of ['hashchange', 'reload', 'storage']) addEventListener(type, route); // storage: another tab signs in or out
+route();

@@ -1,0 +1,62 @@
+// Builds elements. Each text becomes a text node here, so that no text from an event can become HTML.
+
+// Characters that are invisible or that change the direction of their neighbours.
+const hidden = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff]/g;
+
+export const visible = text => String(text).replace(hidden, c => '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
+
+const nodes = children => children.flat(Infinity).filter(c => c || c === 0).map(c => c instanceof Node ? c : visible(c));
+
+// fill replaces the children of an element. It leaves out false, undefined and empty texts.
+export function fill(element, ...children) {
+  element.replaceChildren();
+  for (const node of nodes(children)) element.append(node);
+  return element;
+}
+
+// h returns an element. name is a tag with classes, such as 'p.note'. An attribute that is a function is a listener.
+export function h(name, attributes, ...children) {
+  const [tag, ...classes] = name.split('.');
+  const isDrawing = ['svg', 'polyline', 'polygon'].includes(tag);
+  const element = isDrawing ? document.createElementNS('http://www.w3.org/2000/svg', tag) : document.createElement(tag);
+  element.classList.add(...classes);
+  for (const [key, value] of Object.entries(attributes ?? {})) {
+    if (typeof value === 'function') element.addEventListener(key, value);
+    else if (value !== false && value !== undefined) element.setAttribute(key, value);
+  }
+  return fill(element, children);
+}
+
+// query returns the parameters that have a value, escaped for a URL.
+export const query = params => new URLSearchParams(Object.entries(params).filter(([, value]) => value));
+
+export const url = (view, params = {}) => `#${view}?${query(params)}`.replace(/\?$/, '');
+export const link = (text, view, params) => h('a', {href: url(view, params)}, text);
+export const streamLink = name => link(name, 'stream', {name});
+export const note = (...children) => h('p.note', null, children);
+
+export const heading = (kind, title, ...tools) =>
+  h('div.heading', null, h('div', null, kind && h('p.kind', null, kind), h('h1', {tabindex: -1}, title)), h('div.tools', null, tools));
+
+// table returns a table. A title that begins with a space is that of a column of numbers.
+export function table(titles, rows) {
+  const cell = (tag, content, i) => h(titles[i].startsWith(' ') ? tag + '.number' : tag, null, content);
+  return h('table.card', null,
+    h('thead', null, h('tr', null, titles.map((title, i) => cell('th', title, i)))),
+    h('tbody', null, rows.map(row => h('tr', null, row.map((content, i) => cell('td', content, i))))));
+}
+
+export const number = n => BigInt(n).toLocaleString('en');
+export const count = (n, thing) => `${number(n)} ${thing}${String(n) === '1' ? '' : 's'}`;
+
+export function size(bytes) {
+  if (bytes < 1000) return count(bytes, 'byte');
+  return bytes < 1e6 ? `${(bytes / 1e3).toFixed(1)} kB` : `${(bytes / 1e6).toFixed(1)} MB`;
+}
+
+// time shows a time in the zone of the browser, with the date unless it is today.
+export function time(text) {
+  const date = new Date(text);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return h('time', {datetime: text, title: text}, isToday ? date.toLocaleTimeString('sv') : date.toLocaleString('sv')); // as ISO 8601
+}

@@ -1,0 +1,189 @@
+// Package page serves a web page that shows the streams, events and groups of a server. docs/page.md describes it.
+//
+// The folder files has the HTML, CSS and JavaScript. The JavaScript calls the routes below /api/. Each of them makes a
+// bounded number of requests to the server, with the login of its session. Live views ask again each second, so that the
+// handler keeps nothing between requests but the sessions.
+package page
+
+import (
+	"context"
+	"embed"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+)
+
+// Config says which server the page shows.
+type Config struct {
+	// Server is the name of the server that the page shows in its head. It must have no password.
+	Server string
+	// Client returns a client that has no login of its own. It is called for each request. The handler does not close it.
+	Client func(ctx context.Context) (*eventstore.Client, error)
+	// Admin returns a client for the HTTP API with this login, and with no other. user is empty without a login.
+	Admin func(ctx context.Context, user, password string) (*admin.Admin, error)
+	// Hosts has the names that browsers may use without TLS, besides localhost and IP addresses.
+	Hosts []string
+}
+
+const (
+	maxRequests = 4                // that use the server at the same time. Others wait
+	maxTime     = 20 * time.Second // of a request, with its wait
+	maxBody     = 8 << 10          // bytes of the body of a request
+)
+
+// policy lets the browser load only the files of the page, and forbids scripts to turn text into HTML.
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+//go:embed files
+var files embed.FS
+
+type handler struct {
+	cfg      Config
+	mux      *http.ServeMux
+	sessions sessions
+	running  chan struct{} // has an element for each request that uses the server. Nobody closes it
+}
+
+// New returns the handler of the page. It starts no goroutine.
+func New(cfg Config) http.Handler {
+	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests)}
+	static, _ := fs.Sub(files, "files") // the name is valid
+	h.mux.Handle("GET /", http.FileServerFS(static))
+	h.mux.HandleFunc("POST /api/sign-out", h.signOut)
+	for pattern, serve := range map[string]func(context.Context, *request) (any, error){
+		"GET /api/session":     h.session,
+		"POST /api/sign-in":    h.signIn,
+		"GET /api/streams":     streams,
+		"GET /api/events":      events,
+		"GET /api/event":       event,
+		"GET /api/download":    download,
+		"GET /api/position":    position,
+		"GET /api/correlation": correlation,
+		"GET /api/groups":      h.groups,
+		"GET /api/group":       h.group,
+		"POST /api/replay":     h.replay,
+	} {
+		h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { h.call(w, r, serve) })
+	}
+	return h
+}
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	header := w.Header()
+	header.Set("Content-Security-Policy", policy)
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Cross-Origin-Resource-Policy", "same-origin")
+	header.Set("Cross-Origin-Opener-Policy", "same-origin")
+	header.Set("Referrer-Policy", "same-origin")
+	header.Set("Cache-Control", "no-store")
+	switch {
+	case r.TLS == nil && !h.trustsHost(r.Host):
+		http.Error(w, "the page does not know this host name: use its IP address, or see --host of eventstore page", http.StatusMisdirectedRequest)
+	case strings.HasPrefix(r.URL.Path, "/api/") && !isFromPage(r):
+		http.Error(w, "only the page itself may send this request", http.StatusForbidden)
+	default:
+		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+		h.mux.ServeHTTP(w, r)
+	}
+}
+
+// trustsHost reports whether the header Host has a name that no other site can own. The owner of any other name could
+// have pointed it at this machine. With TLS the browser checks the name against the certificate.
+func (h *handler) trustsHost(host string) bool {
+	name := (&url.URL{Host: host}).Hostname()
+	same := func(trusted string) bool { return trusted != "" && strings.EqualFold(name, trusted) }
+	return same("localhost") || net.ParseIP(name) != nil || slices.ContainsFunc(h.cfg.Hosts, same)
+}
+
+// isFromPage reports whether a script of the page has sent a request. A browser lets another site set keyHeader only
+// after asking the handler, which never agrees.
+func isFromPage(r *http.Request) bool {
+	site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
+	_, originHost, _ := strings.Cut(origin, "://")
+	return r.Header.Get(keyHeader) != "" && (site == "same-origin" || site == "" && (origin == "" || originHost == r.Host))
+}
+
+// request is a request to a route below /api/.
+type request struct {
+	*http.Request
+	login
+	form   url.Values  // the query and the body
+	header http.Header // of the reply
+	client *eventstore.Client
+}
+
+// call runs a route and writes its result: bytes as a download, and anything else as JSON.
+func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(context.Context, *request) (any, error)) {
+	if err := r.ParseForm(); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), maxTime)
+	defer cancel()
+	select {
+	case h.running <- struct{}{}:
+		defer func() { <-h.running }()
+	case <-ctx.Done():
+		http.Error(w, "the page is busy: try again", http.StatusServiceUnavailable)
+		return
+	}
+	q := &request{Request: r, form: r.Form, header: w.Header()}
+	var result any
+	var err error
+	if q.login, err = h.sessions.find(r); err == nil {
+		q.client, err = h.cfg.Client(ctx)
+	}
+	if err == nil {
+		result, err = serve(ctx, q)
+	}
+	if errors.Is(err, eventstore.ErrNotAuthenticated) { // the password has changed, or the user is disabled
+		h.sessions.end(r)
+	}
+	if err != nil {
+		result = newProblem(err)
+	}
+	if data, ok := result.([]byte); ok {
+		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("Content-Disposition", "attachment")
+		_, _ = w.Write(data) //nolint:gosec // browsers do not show this media type
+		return
+	}
+	writeJSON(w, result)
+}
+
+func writeJSON(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(v) // it fails only if the browser has gone
+}
+
+// problem is the reply of a route that has failed. Its status is 200, because browsers log each other status as an
+// error, and a missing stream or right is a normal result here.
+type problem struct {
+	Kind    string `json:"problem"`
+	Message string `json:"message"`
+}
+
+func newProblem(err error) problem {
+	kind := "failed"
+	switch {
+	case errors.Is(err, eventstore.ErrNotAuthenticated):
+		kind = "login"
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		kind = "denied"
+	case errors.Is(err, eventstore.ErrStreamDeleted):
+		kind = "deleted"
+	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound), errors.Is(err, admin.ErrNotFound):
+		kind = "missing"
+	}
+	return problem{kind, cut(err.Error(), maxName)}
+}

@@ -1,0 +1,9 @@
+// Package browser tests the web page of internal/page in a browser. It has only tests.
+//
+// They need the programs chromium, node and npm. Without them they are skipped, or fail in CI. page.js has the steps. It
+// controls Chromium with the npm package playwright-core, which downloads no browser.
+//
+// To save a picture of each step, such as docs/page.png:
+//
+//	go test ./tests/external/browser -shots FOLDER
+package browser
