@@ -30,7 +30,7 @@ func (s *serve) listeners() []listener {
 		all = append(all, listener{"--secure", s.Secure, true})
 	}
 	if s.Page != "" && s.Page != "off" {
-		all = append(all, listener{"--page", s.Page, s.dialect.TLS})
+		all = append(all, listener{"--page", s.Page, s.TLSCert != ""})
 	}
 	return all
 }

@@ -51,12 +51,12 @@ func (s *serve) startPage(ctx context.Context, cfg *server.Config, srv running, 
 			return net.JoinHostPort(first.Hostname(), port), err
 		}))
 	}
-	var secure *tls.Config
 	if s.dialect.TLS {
 		own.opts = append(own.opts, eventstore.WithTLS(trustOnly(cfg.TLS.Certificates[0])))
-		if s.Page != "" { // the certificate may not be valid for the default address
-			secure = cfg.TLS
-		}
+	}
+	var secure *tls.Config
+	if s.Page != "" { // the certificate may not be valid for the default address
+		secure = cfg.TLS
 	}
 	address, stopPage, err := startPage(ctx, s.pageAddress(), secure, page.Config{
 		Server: first.Host, Hosts: []string{s.Advertise}, Client: own.connect, Admin: own.admin,

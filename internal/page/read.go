@@ -17,7 +17,8 @@ const (
 	pageEvents    = 50       // in one reply
 	maxCorrelated = 100      // in one reply, on each side of the event
 	maxSearched   = 10_000   // events that one request reads
-	maxReadBytes  = 64 << 20 // a request reads no further page after so many bytes
+	maxReadBytes  = 64 << 20 // a scan reads no further page after so many bytes
+	maxPages      = 32       // that one scan reads. Pages of expired events are empty
 	pageBytes     = 4 << 20  // that a page should have
 )
 
@@ -39,7 +40,8 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 	if s.backward {
 		opts = append(opts, eventstore.Backward())
 	}
-	for size, total := 4, 0; !s.end && s.count < s.limit && total < maxReadBytes; {
+	size, total := 4, 0
+	for pages := 0; !s.end && s.count < s.limit && total < maxReadBytes && pages < maxPages; pages++ {
 		page, err := q.client.ReadPage(ctx, s.stream, s.next, min(size, s.limit-s.count), opts...)
 		if err != nil {
 			return err

@@ -90,7 +90,7 @@ export async function group({stream, name}, signal) {
     const all = record(g);
     const tile = (title, value, key) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), chart(all, key));
     fill(facts, ` · ${g.status} · ${count(g.consumers, 'consumer')}`);
-    fill(tiles, tile('Lag', number(g.lag), 'lag'), tile('Messages per second', rateText(all.at(-1).rate), 'rate'));
+    fill(tiles, tile('Lag', number(g.lag), 'lag'), tile('Rate per second', rateText(all.at(-1).rate), 'rate'));
     button.hidden = !Number(g.parked);
     if (g.parked !== shown?.parked || g.processed !== shown.processed && !parked.querySelector('[open], :focus')) {
       fill(parked, await parkedList(g, signal));

@@ -15,14 +15,14 @@ export async function streams(params, signal) {
   });
   const search = textbox({'aria-label': 'Stream or category', placeholder: 'Search, or name a stream or category', value: params.search});
   const system = checkbox('System streams', {checked: !!params.system});
-  const result = h('div');
+  const result = h('div.streams');
   const show = () => {
     if (!recent) return fill(result, note('You may not read $all, so there is no list. Open a stream by its name.'));
     const text = search.value.toLowerCase();
     const withSystem = system.control.checked || text.startsWith('$');
     const found = recent.streams.filter(s => (withSystem || !s.stream.startsWith('$')) && s.stream.toLowerCase().includes(text));
     fill(result,
-      found.length > 0 && table(['Stream', 'Last event', ' Number', ' Written'],
+      found.length > 0 && table(['Stream', 'Last event', ' Last number', ' Written'],
         found.slice(0, maxStreams).map(s => [streamLink(s.stream), s.type, s.number, time(s.created)])),
       h('p.foot', {role: 'status'}, `${count(found.length, 'stream')} in the last ${count(recent.searched, 'event')}. `,
         found.length > maxStreams && `The first ${maxStreams} are shown. `, 'Any other stream opens by its name.'));

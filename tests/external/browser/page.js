@@ -19,7 +19,8 @@ async function visit(browser, device, options) {
   page.on('request', request => request.url().includes(site.Page) || problems.push(`a request to ${request.url()}`));
 
   const text = () => page.evaluate(() => document.querySelector('main').innerText);
-  const see = wanted => page.waitForFunction(t => document.querySelector('main[aria-busy=false]')?.innerText.includes(t), wanted);
+  const until = (condition, argument) => page.waitForFunction(condition, argument, {polling: 20});
+  const see = wanted => until(t => document.querySelector('main[aria-busy=false]')?.innerText.includes(t), wanted);
   // go does something that shows another view, and waits for a text in it.
   const go = async (action, wanted) => {
     await page.evaluate(() => document.querySelector('main').ariaBusy = 'true');
@@ -116,10 +117,11 @@ async function visit(browser, device, options) {
     await open('groups', 'billing');
     await look('groups');
     await go(() => press('billing'), 'the address has no <b>country</b>');
+    assert(await page.evaluate(() => document.querySelector('svg polyline').points.length) > 0, 'the chart has no line');
     await press('Replay…');
     await see('Replay 2 messages?');
     await page.keyboard.press('Escape');
-    await page.waitForFunction(() => !document.querySelector('dialog'));
+    await until(() => !document.querySelector('dialog'));
     await look('group');
     await press('Replay…');
     await see('Replay 2 messages?');
@@ -134,7 +136,10 @@ async function visit(browser, device, options) {
 }
 
 async function main() {
-  const browser = await chromium.launch({executablePath: settings.chromium});
+  const browser = await chromium.launch({
+    executablePath: settings.chromium,
+    args: ['--disable-gpu', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1'], // Chromium itself reaches no other host
+  });
   const problems = await Promise.all([
     visit(browser, 'desktop', {viewport: {width: 1200, height: 760}, colorScheme: 'light'}),
     visit(browser, 'phone', {viewport: {width: 375, height: 740}, colorScheme: 'dark', hasTouch: true}),
