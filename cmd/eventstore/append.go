@@ -29,6 +29,9 @@ var errInterrupted = errors.New("interrupted")
 
 // Validate is called by kong.
 func (a *appendEvents) Validate() error {
+	if a.Events && a.Type != "event" {
+		return errors.New("--type and --events cannot be used together: each line has its type")
+	}
 	switch a.Expected {
 	case "any":
 		a.expected = eventstore.Any

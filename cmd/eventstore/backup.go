@@ -1,102 +1,140 @@
 package main
 
 import (
+	"bufio"
 	"context"
-	"encoding/json"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 )
 
 // backup is the command backup.
 type backup struct {
-	File    string `arg:"" help:"File to write the backup to. It must not exist."`
-	Connect string `default:"http://admin:changeit@127.0.0.1:2113" placeholder:"URL" help:"HTTP address of the server, with an administrator or operator (default: ${default})."`
-}
+	httpConnection `embed:""`
 
-// Validate is called by kong.
-func (b *backup) Validate() error {
-	if _, err := eventstore.ParseHTTPSide(b.Connect); err != nil {
-		return fmt.Errorf("--connect: %w", err)
-	}
-	return nil
+	File string `arg:"" help:"File to write the backup to. It must not exist. With - the backup goes to the standard output."`
 }
 
 // Run writes a backup of a running server to a file. The file gets its name when it is complete and on disk.
-func (b *backup) Run(ctx context.Context, std streams) (err error) {
+func (b *backup) Run(ctx context.Context, std streams) error {
+	if b.File == "-" {
+		if std.outTerminal {
+			return errors.New("a backup is binary: give a file, or redirect the standard output")
+		}
+		_, err := b.download(ctx, std, std.out)
+		return err
+	}
 	if _, err := os.Lstat(b.File); err == nil {
 		return fmt.Errorf("%s exists: choose another name", b.File)
 	}
-	body, err := b.request(ctx)
+	var size int64
+	err := createFile(b.File, func(f *os.File) (err error) {
+		size, err = b.download(ctx, std, f)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	defer func() { _ = body.Close() }()
-	part, err := os.CreateTemp(filepath.Dir(b.File), filepath.Base(b.File)+".incomplete-*")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.Remove(part.Name()) }()
-	size, err := io.Copy(part, body)
-	if err == nil {
-		err = part.Sync()
-	}
-	if err = errors.Join(err, part.Close()); err != nil {
-		return fmt.Errorf("the backup is not complete and was removed: %w", err)
-	}
-	switch err := os.Link(part.Name(), b.File); {
-	case errors.Is(err, fs.ErrExist):
-		return fmt.Errorf("%s exists: choose another name", b.File)
-	case err != nil: // the file system has no hard links
-		if err := os.Rename(part.Name(), b.File); err != nil {
-			return err
-		}
-	}
-	return json.NewEncoder(std.out).Encode(struct {
+	return newEncoder(std.out).Encode(struct {
 		File  string `json:"file"`
 		Bytes int64  `json:"bytes"`
 	}{b.File, size})
 }
 
-// request asks the server for a backup. The body fails if the server does not send all of it.
-func (b *backup) request(ctx context.Context) (io.ReadCloser, error) {
-	side, err := eventstore.ParseHTTPSide(b.Connect)
+// download asks the server for a backup, and writes it. It fails if the server sends nothing for the time of one call.
+func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size int64, err error) {
+	text, opts, err := b.httpTarget(ctx, std)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	scheme := "http://"
+	side, err := eventstore.ParseHTTPSide(text, opts...)
+	if err != nil {
+		return 0, err
+	}
+	b.await(ctx, side.Addrs[:1])
+	url := "http://" + side.Addrs[0] + "/admin/backup"
 	if side.TLS != nil {
-		scheme = "https://"
+		url = strings.Replace(url, "http", "https", 1)
 	}
-	url := scheme + side.Addrs[0] + "/admin/backup"
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	body := &stallGuard{limit: max(side.Timeout, b.wait)}
+	body.timer = time.AfterFunc(body.limit, func() {
+		cancel(fmt.Errorf("the server has sent nothing for %v: wait longer with --timeout", body.limit))
+	})
+	defer body.timer.Stop()
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		if err != nil {
+			err = fmt.Errorf("back up %s: %w", url, err)
+		}
+	}()
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	user, password, err := side.Credentials(ctx)
+	r.SetBasicAuth(b.target.User, b.target.Password)
+	reply, err := (&http.Transport{DialContext: side.Dial, TLSClientConfig: side.TLS, DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	r.SetBasicAuth(user, password)
-	transport := &http.Transport{DialContext: side.Dial, TLSClientConfig: side.TLS, DisableKeepAlives: true, ResponseHeaderTimeout: side.Timeout}
-	reply, err := transport.RoundTrip(r)
-	switch {
-	case err != nil:
-		return nil, fmt.Errorf("back up %s: %w", url, err)
-	case reply.StatusCode == http.StatusOK:
-		return reply.Body, nil
+	defer func() { _ = reply.Body.Close() }()
+	body.from = reply.Body
+	switch reply.StatusCode {
+	case http.StatusOK:
+		return copyDatabase(to, body)
+	case http.StatusUnauthorized:
+		return 0, fmt.Errorf("the server refused the user %q: set --connect with an administrator or operator", b.target.User)
 	}
-	text, _ := io.ReadAll(io.LimitReader(reply.Body, 300))
-	_ = reply.Body.Close()
-	if reply.StatusCode == http.StatusUnauthorized {
-		return nil, fmt.Errorf("back up %s: the server refused the user %q: set --connect with an administrator or operator", url, user)
+	reason, _ := io.ReadAll(io.LimitReader(body, 300))
+	return 0, fmt.Errorf("the server replied %s: %s", reply.Status, strings.TrimSpace(string(reason)))
+}
+
+// stallGuard runs a timer during each read. So a slow writer of the backup does not count.
+type stallGuard struct {
+	from  io.Reader
+	timer *time.Timer
+	limit time.Duration
+}
+
+// Read implements io.Reader.
+func (g *stallGuard) Read(b []byte) (int, error) {
+	g.timer.Reset(g.limit)
+	defer g.timer.Stop()
+	return g.from.Read(b)
+}
+
+// copyDatabase copies a file of bbolt. It fails if from has something else, or not the size that its first page says.
+func copyDatabase(to io.Writer, from io.Reader) (int64, error) {
+	const magic, magicAt, pageSizeAt, pagesAt, headerSize = 0xED0CDAED, 16, 24, 56, 64
+	in := bufio.NewReader(from)
+	header, err := in.Peek(headerSize)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return 0, err
 	}
-	return nil, fmt.Errorf("back up %s: the server replied %s: %s", url, reply.Status, strings.TrimSpace(string(text)))
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} { // that of the server's machine
+		if len(header) < headerSize || order.Uint32(header[magicAt:]) != magic {
+			continue
+		}
+		want := int64(order.Uint32(header[pageSizeAt:])) * int64(order.Uint64(header[pagesAt:]))
+		size, err := io.Copy(to, io.LimitReader(in, want+1))
+		if err == nil && size != want {
+			err = fmt.Errorf("got %d bytes of a database of %d", size, want)
+		}
+		if err != nil {
+			return 0, fmt.Errorf("the backup is not complete: %w", err)
+		}
+		return size, nil
+	}
+	return 0, fmt.Errorf("the reply is not a database, but begins with %q: check that this is the address of eventstore serve, and not of a proxy", header)
 }

@@ -8,14 +8,10 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/pause"
-	targets "github.com/goeventstore/eventstore/internal/target"
 )
 
 // The environment variables of the client commands.
@@ -26,6 +22,9 @@ const (
 
 // refusedLimit is how long a server may refuse connections without --timeout. The program then ends within two seconds.
 const refusedLimit = 1500 * time.Millisecond
+
+// connectLimit is how long connecting may take without --timeout.
+const connectLimit = 10 * time.Second
 
 // connection has the flags that all client commands share.
 type connection struct {
@@ -83,20 +82,6 @@ func (r *remote) resolve(flag, value, httpURL string) (err error) {
 	return checkHTTPURL(r.httpURL)
 }
 
-// checkHTTPURL returns an error unless text is empty or the address of an HTTP API.
-func checkHTTPURL(text string) error {
-	if text == "" {
-		return nil
-	}
-	if _, isHTTP := targets.FromHTTP(text); !isHTTP || strings.Contains(text, "@") {
-		return errors.New("--http must be an address without a login, such as http://host:2113")
-	}
-	if _, err := eventstore.ParseHTTPSide(text); err != nil {
-		return fmt.Errorf("--http: %w", err)
-	}
-	return nil
-}
-
 // login asks for the password if the target has a user without one, and the standard input is a terminal.
 func (r *remote) login(ctx context.Context, std streams) (err error) {
 	if r.target.User != "" && r.target.Password == "" && std.inTerminal {
@@ -117,7 +102,7 @@ func (r *remote) connect(ctx context.Context, std streams, opts ...eventstore.Op
 	if err := r.login(ctx, std); err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.wait, 10*time.Second))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.wait, connectLimit))
 	defer cancel()
 
 	// A server that is only slow gets all the time. One whose last answer is a refusal does not.
@@ -155,51 +140,38 @@ func (r *remote) withClient(ctx context.Context, std streams, f func(*eventstore
 	return errors.Join(f(client), client.Close())
 }
 
-// errNoHTTP says that the address of the HTTP API is not known.
-var errNoHTTP = errors.New("the HTTP port is not known")
-
-// httpTarget returns the target and the options for the HTTP API. It does not guess the HTTP port for a TCP port other
-// than the default, because the login would then go to another server.
-func (r *remote) httpTarget(ctx context.Context, std streams) (string, []eventstore.Option, error) {
-	text := cmp.Or(r.httpURL, r.target.String())
-	if host, port, _ := net.SplitHostPort(r.target.Addr); r.httpURL == "" && r.target.Scheme == "tcp" && port != "1113" {
-		return "", nil, fmt.Errorf("%w for the server at %s: give its address, as in --http http://%s",
-			errNoHTTP, r.target.Addr, net.JoinHostPort(host, "PORT"))
-	}
-	if err := r.login(ctx, std); err != nil {
-		return "", nil, err
-	}
-	opts := []eventstore.Option{eventstore.WithDialer(r.dialOnce)}
-	if r.target.User != "" {
-		opts = append(opts, eventstore.WithCredentials(r.target.User, r.target.Password))
-	}
-	return text, opts, nil
-}
-
-// admin returns a client for the HTTP API. With --timeout it waits until the server accepts connections.
-func (r *remote) admin(ctx context.Context, std streams) (*admin.Admin, error) {
-	text, opts, err := r.httpTarget(ctx, std)
-	if err != nil {
-		return nil, err
-	}
-	side, err := eventstore.ParseHTTPSide(text, opts...)
-	if err != nil {
-		return nil, err
-	}
-	r.await(ctx, side.Addrs)
-	return admin.New(text, opts...)
-}
-
-// await waits until one of the addresses accepts connections, at most as long as --timeout says. If none does, the
-// next request reports why.
-func (r *remote) await(ctx context.Context, addrs []string) {
-	ctx, cancel := context.WithTimeout(ctx, r.wait)
-	defer cancel()
-	for i := 0; ctx.Err() == nil; i++ {
-		if c, err := r.dialOnce(ctx, "tcp", addrs[i%len(addrs)]); err == nil {
-			_ = c.Close()
-			return
+// manage is withClient for a command that does not wait for ever when it loses its server.
+func (r *remote) manage(ctx context.Context, std streams, f func(*eventstore.Client) error) error {
+	return r.withClient(ctx, std, func(c *eventstore.Client) error {
+		limit := cmp.Or(r.wait, connectLimit)
+		watching, stop := context.WithCancel(ctx)
+		lost := make(chan bool, 1)
+		go func() { lost <- closeWhenLost(watching, c, limit) }()
+		err := f(c)
+		stop()
+		if <-lost && err != nil {
+			return fmt.Errorf("the connection to %s was lost for %v: %w", r.target.Addr, limit, err)
 		}
-		_ = pause.For(ctx, 100*time.Millisecond)
+		return err
+	})
+}
+
+// closeWhenLost closes a client that has had no connection for some time, and reports whether it did.
+func closeWhenLost(ctx context.Context, c *eventstore.Client, limit time.Duration) bool {
+	var closed atomic.Bool
+	timer := time.AfterFunc(limit, func() {
+		closed.Store(true)
+		_ = c.Close()
+	})
+	defer timer.Stop()
+	connected := true
+	for state := range c.Watch(ctx) {
+		was := connected
+		if connected = state.Phase == eventstore.Connected; connected {
+			timer.Stop()
+		} else if was {
+			timer.Reset(limit)
+		}
 	}
+	return closed.Load()
 }

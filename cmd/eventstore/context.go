@@ -100,6 +100,13 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fmt.Errorf("the context %s exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
+	for key, value := range a.target.Settings {
+		if strings.HasSuffix(key, "File") { // the context is used from other folders too
+			if a.target.Settings[key], err = filepath.Abs(value); err != nil {
+				return err
+			}
+		}
+	}
 	saved := savedContext{Target: withoutPassword(a.target), Password: a.target.Password, HTTP: a.HTTP}
 	if a.target.User != "" && saved.Password == "" {
 		// It asks although GOEVENTSTORE_PASSWORD is set, which is often the password of another server.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -138,6 +139,18 @@ func printedEvent(e *eventstore.ResolvedEvent) *eventstore.Event {
 		return e.Link
 	}
 	return e.Event
+}
+
+func (p *printer) printAll(events iter.Seq2[eventstore.ResolvedEvent, error]) error {
+	for e, err := range events {
+		if err == nil {
+			err = p.print(&e)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *printer) print(e *eventstore.ResolvedEvent) error {

@@ -23,15 +23,24 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve   serve        `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
-	Append  appendEvents `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
-	Read    read         `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
-	Tail    tail         `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
-	Ping    ping         `cmd:"" help:"Check whether a server replies, and how fast."`
-	Copy    copyStreams  `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
-	Context contexts     `cmd:"" help:"Give servers names, and store their logins."`
-	Backup  backup       `cmd:"" help:"Store a copy of the log of a running server in a file."`
-	Salvage salvage      `cmd:"" help:"Save the events of a damaged log."`
+	Serve       serve              `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
+	Append      appendEvents       `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
+	Read        read               `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
+	Tail        tail               `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
+	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
+	Copy        copyStreams        `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
+	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and access lists."`
+	Groups      groupCommands      `cmd:"" help:"Manage persistent subscriptions, and see their lag and parked messages."`
+	Users       userCommands       `cmd:"" help:"Manage users."`
+	Projections projectionCommands `cmd:"" help:"List, start and stop projections."`
+	Scavenge    scavenge           `cmd:"" help:"Remove deleted, truncated and expired events for good."`
+	Cluster     clusterNodes       `cmd:"" help:"Print the nodes of a cluster."`
+	Bench       benchCommands      `cmd:"" help:"Measure how fast a server appends, reads and delivers events."`
+	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
+	Backup      backup             `cmd:"" help:"Store a copy of the log of a running server in a file."`
+	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log."`
+	Version     version            `cmd:"" help:"Print the version of this program."`
+	Completion  completion         `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
 }
 
 // streams has the standard input, output and error.
@@ -42,13 +51,17 @@ type streams struct {
 	inTerminal, outTerminal, errTerminal bool // which of them are terminals
 }
 
-const description = `An EventStore server for tests and first steps, with a small client.
+const description = `A client for EventStoreDB and KurrentDB, and a server for tests and first steps.
 
 Start a server, then write and read an event in another terminal:
 
   eventstore serve
   echo '{"owner": "ada"}' | eventstore append account-1 --type opened
-  eventstore read account-1`
+  eventstore read account-1
+
+For another server, give --connect, or set these. The HTTP port speaks gRPC, as in kurrentdb://admin@host:2113.
+
+  export GOEVENTSTORE_URL=tcp://admin@host:1113 GOEVENTSTORE_PASSWORD=...`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -86,11 +99,18 @@ func run(ctx context.Context, args []string, std streams) int {
 	parser, err := kong.New(&line,
 		kong.Name("eventstore"),
 		kong.Description(description),
+		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true}),
 		kong.Writers(std.out, std.err),
 		kong.Exit(func(int) { helped = true }), // only --help exits
 	)
 	if err != nil {
 		panic(err) // the tags of a command are not valid
+	}
+	if len(args) > 1 && args[0] == completeCommand {
+		for _, word := range complete(parser.Model.Node, args[1:]) {
+			_, _ = fmt.Fprintln(std.out, word)
+		}
+		return 0
 	}
 	parsed, err := parser.Parse(args)
 	if helped {

@@ -229,7 +229,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"serve --dialect 20.10 --tls-cert c --tls-key k --secure 127.0.0.1:0", "--tcp uses TLS already"},
 		{"serve --dialect 6", `--dialect: no dialect is called "6": there are 3.9.3, `},
 		{"read", "expected \"<stream>\""},
-		{"read s --from here", `--from must be an event number, a position such as C:1/P:1, start or end, got "here"`},
+		{"read s --from here", `an age such as 15m, start or end, got "here"`},
 		{"read s --from tcp://admin:s3c/r@t@node", `got "tcp://admin:...@node"`},
 		{"serve --tcp tls://admin:s3cret@node:1113", "tls://admin:...@node"},
 		{"serve --db d tcp://admin:s3cret@node", "eventstore: a target must follow --connect"},

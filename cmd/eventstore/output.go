@@ -48,15 +48,34 @@ func printRows[Row any](o output, std streams, rows ...Row) error {
 	return t.flush()
 }
 
-func (t *table) add(row any) error {
+// printRecord prints one row. As a table it has a line for each field.
+func printRecord(o output, std streams, row any) error {
+	t := o.table(std)
 	if t.json != nil {
-		return t.json.Encode(row)
+		return t.add(row)
 	}
-	var names, cells []string
+	names, cells := columns(row)
+	for i, name := range names {
+		if _, err := fmt.Fprintf(t.text, "%s\t%s\n", name, cells[i]); err != nil {
+			return err
+		}
+	}
+	return t.flush()
+}
+
+func columns(row any) (names, cells []string) {
 	v := reflect.ValueOf(row)
 	for i := range v.NumField() {
 		names, cells = append(names, heading(v.Type().Field(i).Tag.Get("json"))), append(cells, cell(v.Field(i)))
 	}
+	return names, cells
+}
+
+func (t *table) add(row any) error {
+	if t.json != nil {
+		return t.json.Encode(row)
+	}
+	names, cells := columns(row)
 	text := strings.Join(cells, "\t") + "\n"
 	if t.rows == 0 {
 		text = strings.Join(names, "\t") + "\n" + text
@@ -110,6 +129,14 @@ func cell(v reflect.Value) string {
 		return "-"
 	}
 	return printable(text)
+}
+
+// counted returns a text such as "1 event" or "2 events".
+func counted(n int64, thing string) string {
+	if n != 1 {
+		thing += "s"
+	}
+	return fmt.Sprint(n, " ", thing)
 }
 
 // printable returns text with escapes such as \x1b for all that a terminal may take for a command: control characters,

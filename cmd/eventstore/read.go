@@ -1,10 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 
 	"github.com/goeventstore/eventstore"
 )
@@ -14,60 +14,40 @@ type read struct {
 	connection `embed:""`
 
 	Stream   string `arg:"" help:"Stream to read, or '$$all' for all streams."`
-	From     string `placeholder:"EVENT" help:"First event to print: an event number, start or end. For $$all a position such as C:1/P:1. The default is start, and end with --backward."`
+	From     string `placeholder:"EVENT" help:"First event to print: an event number, a position such as C:1/P:1 for $$all, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end. The default is start, and end with --backward."`
 	Backward bool   `help:"Read from newer to older events."`
 	Count    int64  `placeholder:"N" help:"Print at most N events."`
 
-	from eventstore.Checkpoint
+	filters `embed:""`
+
+	from origin
 }
 
 // Validate is called by kong.
-func (r *read) Validate() error {
+func (r *read) Validate() (err error) {
 	switch {
 	case r.Count < 0:
 		return fmt.Errorf("--count must not be negative, got %d", r.Count)
-	case r.From == "" && r.Backward:
-		r.from = eventstore.End
-	case r.From == "", r.From == "start":
-		r.from = eventstore.Start
-	case r.From == "end":
-		r.from = eventstore.End
-	default:
-		if err := r.from.UnmarshalText([]byte("at " + r.From)); err != nil {
-			return fmt.Errorf("--from must be an event number, a position such as C:1/P:1, start or end, got %q", r.From)
-		}
+	case r.From != "":
+		r.from, err = parseOrigin(r.From)
+	case r.Backward:
+		r.from.checkpoint = eventstore.End
 	}
-	return r.check()
+	return cmp.Or(err, r.checkFilters(r.Stream), r.check())
 }
 
 // Run prints the events.
 func (r *read) Run(ctx context.Context, std streams) error {
-	return r.withClient(ctx, std, func(c *eventstore.Client) (err error) {
-		p := newPrinter(std.out)
-		defer func() { err = errors.Join(err, p.to.Flush()) }()
+	return r.withClient(ctx, std, func(c *eventstore.Client) error {
+		from, found, err := r.from.find(ctx, c, r.Stream, r.Backward)
+		if err != nil || !found {
+			return err
+		}
 		var opts []eventstore.ReadOption
 		if r.Backward {
 			opts = append(opts, eventstore.Backward())
 		}
-		if r.Count > 0 {
-			opts = append(opts, eventstore.Limit(r.Count))
-		}
-		for e, err := range events(ctx, c, r.Stream, r.from, opts...) {
-			if err != nil {
-				return err
-			}
-			if err := p.print(&e); err != nil {
-				return err
-			}
-		}
-		return nil
+		p := newPrinter(std.out)
+		return errors.Join(p.printAll(r.events(ctx, c, r.Stream, from, r.Count, opts...)), p.to.Flush())
 	})
-}
-
-// events reads one stream or all streams.
-func events(ctx context.Context, c *eventstore.Client, stream string, from eventstore.Checkpoint, opts ...eventstore.ReadOption) iter.Seq2[eventstore.ResolvedEvent, error] {
-	if stream == eventstore.AllStreams {
-		return c.ReadAll(ctx, from, opts...)
-	}
-	return c.ReadStream(ctx, stream, from, opts...)
 }

@@ -22,7 +22,7 @@ func (s *salvage) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	for _, damage := range result.Damage {
-		_, _ = fmt.Fprintln(std.err, "damaged:", damage)
+		_, _ = fmt.Fprintln(std.err, "damaged:", printable(fmt.Sprint(damage)))
 	}
 	out := json.NewEncoder(escapingWriter{std.out})
 	for _, lost := range result.Lost {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,33 +19,22 @@ type tail struct {
 	Count  int64  `short:"n" default:"10" placeholder:"N" help:"Print the last N events (default: ${default})."`
 	Follow bool   `short:"f" help:"Then print new events until an interrupt or SIGTERM."`
 
-	FilterType   []string `placeholder:"PREFIX" help:"Print only events whose type begins with PREFIX. Can be used several times."`
-	FilterStream []string `placeholder:"PREFIX" help:"Print only events whose stream begins with PREFIX. Needs '$$all'. Can be used several times."`
+	From string `placeholder:"EVENT" help:"Print all events from here on, instead of the last ones: an event number, a position such as C:1/P:1 for $$all, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
+
+	filters `embed:""`
+
+	from origin
 }
 
 // Validate is called by kong.
-func (l *tail) Validate() error {
+func (l *tail) Validate() (err error) {
 	if l.Count < 1 {
 		return fmt.Errorf("--count must be at least 1, got %d", l.Count)
 	}
-	switch {
-	case len(l.FilterType) > 0 && len(l.FilterStream) > 0:
-		return errors.New("--filter-type and --filter-stream cannot be used together")
-	case len(l.FilterStream) > 0 && l.Stream != eventstore.AllStreams:
-		return fmt.Errorf("--filter-stream needs the stream %s, got %s", eventstore.AllStreams, l.Stream)
+	if l.From != "" {
+		l.from, err = parseOrigin(l.From)
 	}
-	return l.check()
-}
-
-// filter returns the filter of the flags, and whether there is one.
-func (l *tail) filter() (f eventstore.Filter, filtered bool) {
-	switch {
-	case len(l.FilterType) > 0:
-		return eventstore.EventTypePrefix(l.FilterType...), true
-	case len(l.FilterStream) > 0:
-		return eventstore.StreamPrefix(l.FilterStream...), true
-	}
-	return f, false
+	return cmp.Or(err, l.checkFilters(l.Stream), l.check())
 }
 
 // Run prints the events. With -f an interrupt is the normal end, and not an error.
@@ -57,22 +47,14 @@ func (l *tail) Run(ctx context.Context, std streams) error {
 }
 
 func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) error {
-	last, err := l.last(ctx, c)
-	if err != nil {
+	from, err := l.begin(ctx, c, p)
+	if l.Follow && errors.Is(err, eventstore.ErrStreamNotFound) {
+		from, err = eventstore.Start, nil // wait for the first event
+	}
+	if err = errors.Join(err, p.to.Flush()); err != nil || !l.Follow {
 		return err
 	}
-	from := eventstore.Start
-	for _, e := range slices.Backward(last) {
-		if err := p.print(&e); err != nil {
-			return err
-		}
-		from = e.Checkpoint()
-	}
-	if err := p.to.Flush(); err != nil || !l.Follow {
-		return err
-	}
-	filter, _ := l.filter()
-	s, err := subscription.Open(ctx, c, subscription.Config{Stream: l.Stream, From: from, Where: filter, Borrowed: true})
+	s, err := subscription.Open(ctx, c, subscription.Config{Stream: l.Stream, From: from, Where: l.filter(), Borrowed: true})
 	if err != nil {
 		return err
 	}
@@ -87,29 +69,32 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 	return s.Close()
 }
 
-// last reads the last events that match the filter, the newest first.
-func (l *tail) last(ctx context.Context, c *eventstore.Client) (last []eventstore.ResolvedEvent, err error) {
-	opts := []eventstore.ReadOption{eventstore.Backward()}
-	filter, filtered := l.filter()
-	switch {
-	case filtered && l.Stream == eventstore.AllStreams:
-		opts = append(opts, filter, eventstore.Limit(l.Count))
-	case !filtered:
-		opts = append(opts, eventstore.Limit(l.Count))
-	}
-	for e, err := range events(ctx, c, l.Stream, eventstore.End, opts...) {
-		if l.Follow && errors.Is(err, eventstore.ErrStreamNotFound) {
-			break // wait for the first event
-		}
+// printLast prints the last events that match the filter, and returns where to go on.
+func (l *tail) printLast(ctx context.Context, c *eventstore.Client, p *printer) (next eventstore.Checkpoint, err error) {
+	var last []eventstore.ResolvedEvent
+	for e, err := range l.events(ctx, c, l.Stream, eventstore.End, l.Count, eventstore.Backward()) {
 		if err != nil {
-			return nil, err
+			return next, err
 		}
-		if filtered && l.Stream != eventstore.AllStreams && !filter.Match(printedEvent(&e)) {
-			continue
-		}
-		if last = append(last, e); int64(len(last)) == l.Count {
-			break
-		}
+		last = append(last, e.Clone())
 	}
-	return last, nil
+	for _, e := range slices.Backward(last) {
+		if err := p.print(&e); err != nil {
+			return next, err
+		}
+		next = e.Checkpoint()
+	}
+	return next, nil
+}
+
+// begin prints the events before those that a subscription delivers, and returns where that begins.
+func (l *tail) begin(ctx context.Context, c *eventstore.Client, p *printer) (eventstore.Checkpoint, error) {
+	if l.From == "" {
+		return l.printLast(ctx, c, p)
+	}
+	from, _, err := l.from.find(ctx, c, l.Stream, false)
+	if err != nil || l.Follow || from.IsEnd() {
+		return from, err
+	}
+	return from, p.printAll(l.events(ctx, c, l.Stream, from, 0))
 }

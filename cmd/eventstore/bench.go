@@ -1,0 +1,212 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// benchCommands is the command bench.
+type benchCommands struct {
+	Append benchAppend `cmd:"" help:"Measure how long an append takes."`
+	Read   benchRead   `cmd:"" help:"Append events, and then measure how long a read takes."`
+	Follow benchFollow `cmd:"" help:"Measure the time from the start of an append until a subscription has its events."`
+}
+
+// Help is called by kong. It is the text below the summary.
+func (*benchCommands) Help() string {
+	return "Each run appends to a new stream whose name begins with bench-, and deletes it at the end. " +
+		"The events stay in $all until a scavenge."
+}
+
+// bench has the flags of a measurement.
+type bench struct {
+	connection `embed:""`
+	output     `embed:""`
+
+	Count   int `default:"10000" placeholder:"N" help:"Make N calls (default: ${default})."`
+	Batch   int `default:"1" placeholder:"N" help:"Events in each call (default: ${default})."`
+	Size    int `default:"100" placeholder:"BYTES" help:"Size of the data of an event (default: ${default})."`
+	Workers int `default:"16" placeholder:"N" help:"Calls at the same time, over one connection (default: ${default})."`
+
+	client *eventstore.Client
+	stream string
+	data   []byte
+}
+
+// Validate is called by kong.
+func (b *bench) Validate() error {
+	for _, f := range []struct {
+		name    string
+		n, most int
+	}{
+		{"count", b.Count, 10_000_000},
+		{"batch", b.Batch, eventstore.MaxPageSize},
+		{"size", b.Size, 1 << 20 / max(b.Batch, 1)},
+		{"workers", b.Workers, 1000},
+	} {
+		if f.n < 1 || f.n > f.most {
+			return fmt.Errorf("--%s must be 1 to %d, got %d", f.name, f.most, f.n)
+		}
+	}
+	return b.check()
+}
+
+// measurement has how long each call took, and all of them together.
+type measurement struct {
+	calls []time.Duration
+	total time.Duration
+}
+
+// run calls measure with a new stream, prints the result, and deletes the stream.
+func (b *bench) run(ctx context.Context, std streams, name string, measure func(context.Context) (measurement, error)) error {
+	return b.manage(ctx, std, func(c *eventstore.Client) error {
+		b.client, b.stream, b.data = c, "bench-"+uuid.NewString(), bytes.Repeat([]byte("x"), b.Size)
+		m, err := measure(ctx)
+		if err == nil {
+			err = printRows(b.output, std, m.row(name, int64(b.Count)*int64(b.Batch)))
+		}
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectLimit) // also after an interrupt
+		defer cancel()
+		if _, failed := c.Delete(ctx, b.stream, eventstore.Any); err == nil {
+			return failed
+		}
+		return err
+	})
+}
+
+type benchRow struct {
+	Test      string  `json:"test"`
+	Events    int64   `json:"events"`
+	Seconds   float64 `json:"seconds"`
+	PerSecond float64 `json:"eventsPerSecond"`
+	P50       float64 `json:"p50Ms"`
+	P90       float64 `json:"p90Ms"`
+	P99       float64 `json:"p99Ms"`
+	Max       float64 `json:"maxMs"`
+}
+
+func (m measurement) row(name string, events int64) benchRow {
+	slices.Sort(m.calls)
+	percentile := func(p int) float64 { return float64(m.calls[(len(m.calls)*p+99)/100-1].Microseconds()) / 1000 }
+	seconds := max(m.total, 1).Seconds()
+	return benchRow{
+		name, events, math.Round(seconds*1000) / 1000, math.Round(float64(events) / seconds),
+		percentile(50), percentile(90), percentile(99), percentile(100),
+	}
+}
+
+// each makes the calls with the workers. The first error ends all of them.
+func (b *bench) each(ctx context.Context, call func(ctx context.Context, i int) error) (measurement, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	calls, begun := make([]time.Duration, b.Count), time.Now()
+	var next atomic.Int64
+	var workers sync.WaitGroup
+	for range b.Workers {
+		workers.Go(func() {
+			for i := int(next.Add(1)) - 1; i < b.Count && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
+				start := time.Now()
+				if err := call(ctx, i); err != nil {
+					cancel(err)
+				}
+				calls[i] = time.Since(start)
+			}
+		})
+	}
+	workers.Wait()
+	return measurement{calls, time.Since(begun)}, context.Cause(ctx)
+}
+
+// append appends one batch.
+func (b *bench) append(ctx context.Context, metadata []byte) error {
+	events := make([]eventstore.EventData, b.Batch)
+	for i := range events {
+		events[i] = eventstore.EventData{Type: "bench", Data: b.data}
+	}
+	events[b.Batch-1].Metadata = metadata
+	_, err := b.client.Append(ctx, b.stream, eventstore.Any, events)
+	return err
+}
+
+func (b *bench) appendAll(ctx context.Context) (measurement, error) {
+	return b.each(ctx, func(ctx context.Context, _ int) error { return b.append(ctx, nil) })
+}
+
+type benchAppend struct {
+	bench `embed:""`
+}
+
+// Run measures appends.
+func (b *benchAppend) Run(ctx context.Context, std streams) error {
+	return b.run(ctx, std, "append", b.appendAll)
+}
+
+type benchRead struct {
+	bench `embed:""`
+}
+
+// Run measures reads. It reads each event once.
+func (b *benchRead) Run(ctx context.Context, std streams) error {
+	return b.run(ctx, std, "read", func(ctx context.Context) (measurement, error) {
+		if m, err := b.appendAll(ctx); err != nil {
+			return m, err
+		}
+		return b.each(ctx, func(ctx context.Context, i int) error {
+			page, err := b.client.ReadPage(ctx, b.stream, eventstore.At(int64(i)*int64(b.Batch)), b.Batch)
+			if err == nil && len(page.Events) != b.Batch {
+				err = fmt.Errorf("a read of %s has returned %d events instead of %d", b.stream, len(page.Events), b.Batch)
+			}
+			return err
+		})
+	})
+}
+
+type benchFollow struct {
+	bench `embed:""`
+}
+
+// Run measures deliveries. The last event of each append has the time at which the append began.
+func (b *benchFollow) Run(ctx context.Context, std streams) error {
+	return b.run(ctx, std, "follow", func(ctx context.Context) (m measurement, err error) {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		s, err := subscription.Open(ctx, b.client, subscription.Config{Stream: b.stream, Borrowed: true})
+		if err != nil {
+			return m, err
+		}
+		defer func() { err = errors.Join(err, s.Close()) }()
+		begun := time.Now()
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		writer.Go(func() {
+			send := func(ctx context.Context, _ int) error { return b.append(ctx, []byte(time.Since(begun).String())) }
+			if _, err := b.each(ctx, send); err != nil {
+				cancel(err)
+			}
+		})
+		for len(m.calls) < b.Count {
+			e, err := s.Recv(ctx)
+			if err != nil {
+				cancel(err)
+				return m, context.Cause(ctx)
+			}
+			if sent, err := time.ParseDuration(string(e.Original().Metadata)); err == nil {
+				m.total = time.Since(begun)
+				m.calls = append(m.calls, m.total-sent)
+			}
+		}
+		return m, nil
+	})
+}

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+)
+
+// clusterNodes is the command cluster.
+type clusterNodes struct {
+	httpConnection `embed:""`
+	output         `embed:""`
+}
+
+type nodeRow struct {
+	HTTP     string `json:"http"`
+	TCP      string `json:"tcp,omitempty"`
+	State    string `json:"state"`
+	Alive    bool   `json:"alive"`
+	Position *int64 `json:"position,omitempty"` // of the last commit
+	Version  string `json:"version,omitempty"`  // known only for the node that replies
+}
+
+// Run prints the nodes that the gossip of the server has.
+func (c *clusterNodes) Run(ctx context.Context, std streams) error {
+	return c.withAdmin(ctx, std, func(a *admin.Admin) error {
+		info, err := a.Info(ctx)
+		if err != nil {
+			return err
+		}
+		gossip, err := a.Gossip(ctx)
+		if status := (*admin.StatusError)(nil); errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout {
+			_, _ = fmt.Fprintln(std.err, "The server sends no gossip, like each single node before version 21.2.")
+			_, addr, _ := strings.Cut(a.URL(), "://")
+			return printRows(c.output, std, nodeRow{HTTP: addr, State: info.State, Alive: true, Version: info.Version})
+		}
+		var rows []nodeRow
+		for _, m := range gossip.Members {
+			row := nodeRow{HTTP: hostPort(m.ExternalHTTPIP, m.ExternalHTTPPort), State: m.State, Alive: m.Alive, Position: &m.LastCommitPosition}
+			row.TCP = hostPort(m.ExternalTCPIP, cmp.Or(m.ExternalTCPPort, m.ExternalSecureTCPPort))
+			if row.HTTP == hostPort(gossip.ServerIP, gossip.ServerPort) {
+				row.Version = info.Version
+			}
+			rows = append(rows, row)
+		}
+		slices.SortFunc(rows, func(a, b nodeRow) int { return cmp.Compare(a.HTTP, b.HTTP) })
+		return errors.Join(err, printRows(c.output, std, rows...))
+	})
+}
+
+// hostPort returns an address, or "" for the port 0.
+func hostPort(host string, port int) string {
+	if port == 0 {
+		return ""
+	}
+	return net.JoinHostPort(host, strconv.Itoa(port))
+}

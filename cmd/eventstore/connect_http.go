@@ -1,0 +1,127 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/pause"
+	targets "github.com/goeventstore/eventstore/internal/target"
+)
+
+// httpConnection has the flags of the commands that use the HTTP API.
+type httpConnection struct {
+	connection `embed:""`
+
+	HTTP string `name:"http" placeholder:"URL" help:"Address of the HTTP API, such as http://host:2123, for a TCP target whose port is not 1113."`
+}
+
+// Validate is called by kong.
+func (c *httpConnection) Validate() error { return c.check() }
+
+// check resolves the flags. --connect can also be the URL of the HTTP API.
+func (c *httpConnection) check() error {
+	if tcp, isHTTP := targets.FromHTTP(c.Connect); isHTTP {
+		side, err := eventstore.ParseHTTPSide(c.Connect)
+		if err != nil {
+			return fmt.Errorf("--connect: %w", err)
+		}
+		scheme, _, _ := strings.Cut(c.Connect, "://")
+		c.Connect, c.HTTP = tcp, cmp.Or(c.HTTP, scheme+"://"+side.Addrs[0])
+	}
+	return c.checkWith(c.HTTP)
+}
+
+// checkHTTPURL returns an error unless text is empty or the address of an HTTP API.
+func checkHTTPURL(text string) error {
+	if text == "" {
+		return nil
+	}
+	if _, isHTTP := targets.FromHTTP(text); !isHTTP || strings.ContainsAny(text, "@?") {
+		return errors.New("--http must be an address without a login and settings, such as http://host:2113")
+	}
+	if _, err := eventstore.ParseHTTPSide(text); err != nil {
+		return fmt.Errorf("--http: %w", err)
+	}
+	return nil
+}
+
+// errNoHTTP says that the address of the HTTP API is not known.
+var errNoHTTP = errors.New("the HTTP port is not known")
+
+// httpTarget returns the target and the options for the HTTP API. It does not guess the HTTP port for a TCP port other
+// than the default, because the login would then go to another server.
+func (r *remote) httpTarget(ctx context.Context, std streams) (string, []eventstore.Option, error) {
+	text := r.target.String()
+	if r.httpURL != "" {
+		text = r.httpURL + r.httpSettings()
+	}
+	if host, port, _ := net.SplitHostPort(r.target.Addr); r.httpURL == "" && r.target.Scheme == "tcp" && port != "1113" {
+		return "", nil, fmt.Errorf("%w for the server at %s: give its address, as in --http http://%s",
+			errNoHTTP, r.target.Addr, net.JoinHostPort(host, "PORT"))
+	}
+	if err := r.login(ctx, std); err != nil {
+		return "", nil, err
+	}
+	opts := []eventstore.Option{eventstore.WithDialer(r.dialOnce)}
+	if r.target.User != "" {
+		opts = append(opts, eventstore.WithCredentials(r.target.User, r.target.Password))
+	}
+	return text, opts, nil
+}
+
+// httpSettings returns the settings of the target that also apply to its HTTP address, as a query.
+func (r *remote) httpSettings() string {
+	query := url.Values{}
+	for key, value := range r.target.Settings {
+		forTLS := key != "tls" && strings.HasPrefix(key, "tls") || strings.HasPrefix(key, "user")
+		if key == "timeout" || forTLS && strings.HasPrefix(r.httpURL, "https") {
+			query.Set(key, value)
+		}
+	}
+	return strings.TrimSuffix("?"+query.Encode(), "?")
+}
+
+// admin returns a client for the HTTP API. With --timeout it waits until the server accepts connections.
+func (r *remote) admin(ctx context.Context, std streams) (*admin.Admin, error) {
+	text, opts, err := r.httpTarget(ctx, std)
+	if err != nil {
+		return nil, err
+	}
+	side, err := eventstore.ParseHTTPSide(text, opts...)
+	if err != nil {
+		return nil, err
+	}
+	r.await(ctx, side.Addrs)
+	return admin.New(text, opts...)
+}
+
+// await waits until one of the addresses accepts connections, at most as long as --timeout says. If none does, the
+// next request reports why.
+func (r *remote) await(ctx context.Context, addrs []string) {
+	ctx, cancel := context.WithTimeout(ctx, r.wait)
+	defer cancel()
+	for i := 0; ctx.Err() == nil; i++ {
+		if c, err := r.dialOnce(ctx, "tcp", addrs[i%len(addrs)]); err == nil {
+			_ = c.Close()
+			return
+		}
+		_ = pause.For(ctx, 100*time.Millisecond)
+	}
+}
+
+// withAdmin calls f with a client for the HTTP API.
+func (r *remote) withAdmin(ctx context.Context, std streams, f func(*admin.Admin) error) error {
+	a, err := r.admin(ctx, std)
+	if err != nil {
+		return err
+	}
+	return f(a)
+}

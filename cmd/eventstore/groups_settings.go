@@ -1,0 +1,137 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/persistent"
+)
+
+// groupFlags has the settings of a group. A flag that is not given is nil.
+type groupFlags struct {
+	Strategy        *persistent.Strategy `placeholder:"NAME" enum:"RoundRobin,DispatchToSingle,Pinned,PinnedByCorrelation" help:"Which consumer gets a message: RoundRobin, DispatchToSingle, Pinned or PinnedByCorrelation (at first: RoundRobin)."`
+	MessageTimeout  *time.Duration       `placeholder:"DURATION" help:"Deliver a message again if it is not acknowledged in this time. 0 is never (at first: 30s)."`
+	MaxRetries      *int                 `placeholder:"N" help:"Park a message after N further deliveries (at first: 10)."`
+	MaxSubscribers  *int                 `placeholder:"N" help:"Let at most N consumers join. 0 is no limit (at first: 0)."`
+	RawLinks        *bool                `help:"Deliver links as they are, without their events. --raw-links=false undoes it."`
+	Buffer          *int                 `placeholder:"N" help:"Events that the server holds for the group (at first: 500)."`
+	LiveBuffer      *int                 `placeholder:"N" help:"New events that it holds while it reads older ones (at first: 500)."`
+	ReadBatch       *int                 `placeholder:"N" help:"Events that it reads at a time (at first: 20)."`
+	CheckpointAfter *time.Duration       `placeholder:"DURATION" help:"Store the checkpoint this often. 0 is never (at first: 2s)."`
+	CheckpointMin   *int                 `placeholder:"N" help:"But only after at least N messages (at first: 10)."`
+	CheckpointMax   *int                 `placeholder:"N" help:"And at once after N messages (at first: 1000)."`
+}
+
+func (f *groupFlags) apply(s persistent.Settings) persistent.Settings {
+	setIfGiven(&s.Strategy, f.Strategy)
+	setIfGiven(&s.MessageTimeout, f.MessageTimeout)
+	setIfGiven(&s.MaxRetries, f.MaxRetries)
+	setIfGiven(&s.MaxSubscribers, f.MaxSubscribers)
+	setIfGiven(&s.RawLinks, f.RawLinks)
+	setIfGiven(&s.Buffer, f.Buffer)
+	setIfGiven(&s.LiveBuffer, f.LiveBuffer)
+	setIfGiven(&s.ReadBatch, f.ReadBatch)
+	setIfGiven(&s.CheckpointAfter, f.CheckpointAfter)
+	setIfGiven(&s.CheckpointMin, f.CheckpointMin)
+	setIfGiven(&s.CheckpointMax, f.CheckpointMax)
+	s.MessageTimeout, s.CheckpointAfter = cmp.Or(s.MessageTimeout, persistent.Never), cmp.Or(s.CheckpointAfter, persistent.Never)
+	return s
+}
+
+type createGroup struct {
+	oneGroup `embed:""`
+
+	From string `default:"start" placeholder:"EVENT" help:"First event to deliver: an event number, a position for $$all, a time, an age such as 15m, start or end (default: ${default})."`
+
+	groupFlags `embed:""`
+
+	from origin
+}
+
+// Validate is called by kong.
+func (g *createGroup) Validate() (err error) {
+	g.from, err = parseOrigin(g.From)
+	return cmp.Or(err, g.checkWith(g.HTTP))
+}
+
+// Run creates the group. It needs no HTTP address.
+func (g *createGroup) Run(ctx context.Context, std streams) error {
+	return g.manage(ctx, std, func(c *eventstore.Client) (err error) {
+		s := g.apply(persistent.DefaultSettings())
+		s.From, _, err = g.from.find(ctx, c, g.Stream, false)
+		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
+			return err
+		}
+		return persistent.Create(ctx, c, g.Stream, g.Group, s)
+	})
+}
+
+type updateGroup struct {
+	oneGroup     `embed:""`
+	groupFlags   `embed:""`
+	confirmation `embed:""`
+}
+
+// Validate is called by kong.
+func (u *updateGroup) Validate() error {
+	if u.groupFlags == (groupFlags{}) {
+		return errors.New("nothing to change: give a setting, such as --max-retries 5")
+	}
+	return u.checkWith(u.HTTP)
+}
+
+// Run changes the settings. The server then starts the group again at its checkpoint.
+func (u *updateGroup) Run(ctx context.Context, std streams) error {
+	return u.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
+		if g.Processed > 0 || g.InFlight > 0 || g.Connections > 0 {
+			most := g.Processed + int64(g.InFlight)
+			if u.Stream != eventstore.AllStreams {
+				most = min(most, max(g.LastKnown-g.LastProcessed, 0))
+			}
+			err := u.confirm(ctx, std, "disconnect %s of %s, and deliver up to %s after its checkpoint again",
+				counted(int64(g.Connections), "consumer"), &u.oneGroup, counted(most, "message"))
+			if err != nil {
+				return err
+			}
+		}
+		return u.manage(ctx, std, func(c *eventstore.Client) error {
+			return persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate()))
+		})
+	})
+}
+
+type groupInfo struct {
+	oneGroup `embed:""`
+	output   `embed:""`
+}
+
+// Run prints the settings, with the names and values of their flags.
+func (i *groupInfo) Run(ctx context.Context, std streams) error {
+	return i.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
+		s := g.Settings.ForCreate()
+		return printRecord(i.output, std, struct {
+			Stream          string              `json:"stream"`
+			Group           string              `json:"group"`
+			From            string              `json:"from"`
+			Strategy        persistent.Strategy `json:"strategy"`
+			MessageTimeout  string              `json:"messageTimeout"`
+			MaxRetries      int                 `json:"maxRetries"`
+			MaxSubscribers  int                 `json:"maxSubscribers"`
+			RawLinks        bool                `json:"rawLinks"`
+			Buffer          int                 `json:"buffer"`
+			LiveBuffer      int                 `json:"liveBuffer"`
+			ReadBatch       int                 `json:"readBatch"`
+			CheckpointAfter string              `json:"checkpointAfter"`
+			CheckpointMin   int                 `json:"checkpointMin"`
+			CheckpointMax   int                 `json:"checkpointMax"`
+		}{
+			g.Stream, g.Name, strings.TrimPrefix(s.From.String(), "at "), s.Strategy, max(s.MessageTimeout, 0).String(), s.MaxRetries, s.MaxSubscribers, s.RawLinks,
+			s.Buffer, s.LiveBuffer, s.ReadBatch, max(s.CheckpointAfter, 0).String(), s.CheckpointMin, s.CheckpointMax,
+		})
+	})
+}

@@ -1,0 +1,104 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+type listStreams struct {
+	connection `embed:""`
+	output     `embed:""`
+
+	Prefix string `arg:"" optional:"" help:"Print only streams whose names begin with this, such as account-. The streams of the server begin with '$$', and are printed only with such a prefix."`
+}
+
+// Validate is called by kong.
+func (l *listStreams) Validate() error { return l.check() }
+
+// Run prints the streams that are not deleted.
+func (l *listStreams) Run(ctx context.Context, std streams) error {
+	type row struct {
+		Stream  string    `json:"stream"`
+		Last    int64     `json:"lastEvent"`
+		Updated time.Time `json:"updated"`
+	}
+	return l.manage(ctx, std, func(c *eventstore.Client) error {
+		found, err := scanStreams(ctx, c, l.Prefix, scanMemory)
+		if err != nil {
+			return err
+		}
+		t := l.table(std)
+		for _, name := range slices.Sorted(maps.Keys(found)) {
+			if s := found[name]; s.stored > 0 && !s.deleted {
+				if err := t.add(row{name, s.last, s.updated}); err != nil {
+					return err
+				}
+			}
+		}
+		return t.flush()
+	})
+}
+
+// scanMemory limits the memory for the streams that scanStreams has found. It is enough for about two million.
+const scanMemory = 256 << 20
+
+var errTooManyStreams = errors.New("too many streams")
+
+// scannedStream is what $all says about a stream.
+type scannedStream struct {
+	stored, last int64 // how many events are in the log, and the number of the last one
+	updated      time.Time
+	deleted      bool
+	hasMetadata  bool
+}
+
+// scanStreams reads $all, and returns the streams with a prefix. Without one it leaves out those of the server.
+func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memory int) (map[string]*scannedStream, error) {
+	const bytesPerStream = 110
+	opts := []eventstore.ReadOption{eventstore.RawLinks(), eventstore.Borrowed()}
+	if prefix != "" {
+		opts = append(opts, eventstore.StreamPrefix(prefix, "$$"+prefix))
+	}
+	found := map[string]*scannedStream{}
+	for resolved, err := range c.ReadAll(ctx, eventstore.Start, opts...) {
+		if errors.Is(err, eventstore.ErrAccessDenied) {
+			return nil, fmt.Errorf("only users who may read $all can list streams: %w", err)
+		} else if err != nil {
+			return nil, err
+		}
+		e := resolved.Original()
+		name, isMetadata := strings.CutPrefix(e.Stream, "$$")
+		if !strings.HasPrefix(name, prefix) || prefix == "" && strings.HasPrefix(name, "$") {
+			continue
+		}
+		s := found[name]
+		if s == nil {
+			if memory -= bytesPerStream + len(name); memory < 0 {
+				return nil, fmt.Errorf("%w: there are more than %d; give a longer prefix of their names", errTooManyStreams, len(found))
+			}
+			s = new(scannedStream)
+			found[strings.Clone(name)] = s
+		}
+		switch {
+		case isMetadata:
+			var m eventstore.StreamMetadata
+			s.hasMetadata, s.deleted = true, json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
+		case isTombstone(e):
+			s.deleted = true
+		default:
+			s.stored, s.last, s.updated = s.stored+1, e.Number, e.Created
+		}
+	}
+	return found, nil
+}
+
+// isTombstone reports whether a hard delete has written the event.
+func isTombstone(e *eventstore.Event) bool { return e.Type == "$streamDeleted" }

@@ -1,0 +1,201 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+type streamMetadata struct {
+	oneStream    `embed:""`
+	output       `embed:""`
+	confirmation `embed:""`
+
+	MaxCount     *int64            `placeholder:"N" help:"Keep only the last N events. 0 removes the limit."`
+	MaxAge       *time.Duration    `placeholder:"DURATION" help:"Keep events only this long, such as 720h. 0 removes the limit."`
+	CacheControl *time.Duration    `placeholder:"DURATION" help:"Let HTTP clients cache the stream this long. 0 removes it."`
+	Set          map[string]string `mapsep:"none" placeholder:"KEY=JSON" help:"Set a key of the application. Can be used several times."`
+	Unset        []string          `sep:"none" placeholder:"KEY" help:"Remove a key of the application. Can be used several times."`
+}
+
+// Validate is called by kong.
+func (s *streamMetadata) Validate() error {
+	for key, value := range s.Set {
+		if !json.Valid([]byte(value)) {
+			return fmt.Errorf(`--set: the value must be JSON, as in '%s="text"', got %q`, key, value)
+		}
+	}
+	var m eventstore.StreamMetadata
+	s.apply(&m)
+	if _, err := m.MarshalJSON(); err != nil {
+		return err
+	}
+	return s.check()
+}
+
+// apply makes the changes of the flags.
+func (s *streamMetadata) apply(m *eventstore.StreamMetadata) {
+	setIfGiven(&m.MaxCount, s.MaxCount)
+	setIfGiven(&m.MaxAge, s.MaxAge)
+	setIfGiven(&m.CacheControl, s.CacheControl)
+	if m.Custom == nil {
+		m.Custom = map[string]json.RawMessage{}
+	}
+	for key, value := range s.Set {
+		m.Custom[key] = json.RawMessage(value)
+	}
+	maps.DeleteFunc(m.Custom, func(key string, _ json.RawMessage) bool { return slices.Contains(s.Unset, key) })
+}
+
+// Run makes the changes, and prints the metadata.
+func (s *streamMetadata) Run(ctx context.Context, std streams) error {
+	return s.manage(ctx, std, func(c *eventstore.Client) error {
+		m, err := c.Metadata(ctx, s.Stream)
+		if err != nil {
+			return err
+		}
+		if s.MaxCount != nil || s.MaxAge != nil || s.CacheControl != nil || len(s.Set)+len(s.Unset) > 0 {
+			for _, key := range s.Unset {
+				if m.Custom[key] == nil {
+					return fmt.Errorf("--unset: the metadata of %q has no key %q of the application", s.Stream, key)
+				}
+			}
+			s.apply(&m)
+			if err := s.confirmLimits(ctx, std, c, &m); err != nil {
+				return err
+			}
+			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
+				return err
+			}
+		}
+		whole, err := m.MarshalJSON()
+		if err != nil {
+			return err
+		}
+		return printRecord(s.output, std, struct {
+			Stream   string          `json:"stream"`
+			Metadata json.RawMessage `json:"metadata"`
+		}{s.Stream, whole})
+	})
+}
+
+// confirmLimits asks if the new limits hide events.
+func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
+	if s.MaxCount == nil && s.MaxAge == nil {
+		return nil
+	}
+	if s.Stream == eventstore.AllStreams {
+		return fmt.Errorf("--max-count and --max-age need a single stream, got %s", s.Stream)
+	}
+	x, err := extentOf(ctx, c, s.Stream)
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
+		return nil
+	}
+	var first int64
+	if m.MaxCount > 0 {
+		first = x.last + 1 - m.MaxCount
+	}
+	if err == nil && m.MaxAge > 0 {
+		var expired *eventstore.ResolvedEvent
+		if expired, err = lastBefore(ctx, c, s.Stream, time.Now().Add(-m.MaxAge)); expired != nil {
+			first = max(first, expired.Original().Number+1)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return s.confirmHiding(ctx, std, s.Stream, x, first)
+}
+
+// writeMetadata writes metadata that was read and changed. It fails if another client has changed it since.
+func writeMetadata(ctx context.Context, c *eventstore.Client, stream string, m *eventstore.StreamMetadata) error {
+	if m.SoftDeleted() {
+		return fmt.Errorf("the stream %q is deleted: append an event to create it again", stream)
+	}
+	_, err := c.SetMetadata(ctx, stream, m.Version, *m)
+	return err
+}
+
+// setIfGiven copies the value of a flag that the user has given.
+func setIfGiven[T any](to, flag *T) {
+	if flag != nil {
+		*to = *flag
+	}
+}
+
+type streamACL struct {
+	oneStream `embed:""`
+	output    `embed:""`
+
+	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody, and '' only administrators."`
+	Write     *string `placeholder:"ROLES" help:"Who may append."`
+	Delete    *string `placeholder:"ROLES" help:"Who may delete the stream."`
+	MetaRead  *string `placeholder:"ROLES" help:"Who may read the metadata."`
+	MetaWrite *string `placeholder:"ROLES" help:"Who may change the metadata."`
+	Reset     bool    `help:"Give all other rights the defaults of the server."`
+}
+
+// Validate is called by kong.
+func (s *streamACL) Validate() error { return s.check() }
+
+// Run makes the changes, and prints who has each right.
+func (s *streamACL) Run(ctx context.Context, std streams) error {
+	type row struct {
+		Right   string   `json:"right"`
+		Roles   []string `json:"roles"`
+		Default bool     `json:"default"` // the settings of the server decide
+	}
+	return s.manage(ctx, std, func(c *eventstore.Client) error {
+		m, err := c.Metadata(ctx, s.Stream)
+		if err != nil {
+			return err
+		}
+		if s.Reset {
+			m.ACL = nil
+		}
+		var acl eventstore.ACL
+		setIfGiven(&acl, m.ACL)
+		changed := s.Reset
+		var rows []row
+		for _, right := range []struct {
+			name  string
+			flag  *string
+			roles *[]string
+		}{
+			{"read", s.Read, &acl.Read},
+			{"write", s.Write, &acl.Write},
+			{"delete", s.Delete, &acl.Delete},
+			{"meta-read", s.MetaRead, &acl.MetaRead},
+			{"meta-write", s.MetaWrite, &acl.MetaWrite},
+		} {
+			if right.flag != nil {
+				*right.roles, m.ACL, changed = splitList(*right.flag), &acl, true
+			}
+			rows = append(rows, row{right.name, *right.roles, *right.roles == nil})
+		}
+		if changed {
+			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
+				return err
+			}
+		}
+		return printRows(s.output, std, rows...)
+	})
+}
+
+// splitList returns the names in a list with commas. The result is not nil.
+func splitList(list string) []string {
+	names := []string{}
+	for name := range strings.SplitSeq(list, ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}

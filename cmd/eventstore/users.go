@@ -1,0 +1,185 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+)
+
+// userCommands is the command users.
+type userCommands struct {
+	List     listUsers   `cmd:"" help:"Print the users."`
+	Create   createUser  `cmd:"" help:"Create a user. Asks for the password, or reads it from the standard input."`
+	Update   updateUser  `cmd:"" help:"Change the full name or the groups of a user."`
+	Password setPassword `cmd:"" help:"Change the password of a user. Asks for it, or reads it from the standard input."`
+	Enable   enableUser  `cmd:"" help:"Let a disabled user log in again."`
+	Disable  disableUser `cmd:"" help:"Keep a user from logging in."`
+	Delete   deleteUser  `cmd:"" help:"Delete a user."`
+}
+
+type listUsers struct {
+	httpConnection `embed:""`
+	output         `embed:""`
+}
+
+// Run prints the users.
+func (l *listUsers) Run(ctx context.Context, std streams) error {
+	type row struct {
+		Login    string   `json:"login"`
+		FullName string   `json:"fullName"`
+		Groups   []string `json:"groups"`
+		Disabled bool     `json:"disabled"`
+	}
+	return l.withAdmin(ctx, std, func(a *admin.Admin) error {
+		users, err := a.Users(ctx)
+		var rows []row
+		for _, u := range users {
+			rows = append(rows, row{u.Login, u.FullName, append([]string{}, u.Groups...), u.Disabled})
+		}
+		return errors.Join(err, printRows(l.output, std, rows...))
+	})
+}
+
+// oneUser has the arguments of a command for one user.
+type oneUser struct {
+	httpConnection `embed:""`
+
+	Login string `arg:"" help:"Name that the user logs in with."`
+}
+
+// userFlags has the flags that describe a user.
+type userFlags struct {
+	FullName *string `placeholder:"NAME" help:"Full name of the user."`
+	Groups   *string `placeholder:"GROUPS" help:"Groups of the user, with commas between them, such as '$$admins' or '$$ops'."`
+}
+
+func (f userFlags) apply(fullName *string, groups *[]string) {
+	setIfGiven(fullName, f.FullName)
+	if f.Groups != nil {
+		*groups = splitList(*f.Groups)
+	}
+}
+
+// newPassword reads a new password. On a terminal it asks twice.
+func (u *oneUser) newPassword(ctx context.Context, std streams) (string, error) {
+	password, err := askPassword(ctx, std, "New password of "+u.Login)
+	switch {
+	case err != nil:
+		return "", err
+	case password == "":
+		return "", errors.New("the new password is empty: type it, or write it to the standard input")
+	case !std.inTerminal:
+		return password, nil
+	}
+	again, err := askPassword(ctx, std, "The same again")
+	if err == nil && again != password {
+		err = errors.New("the two passwords differ")
+	}
+	return password, err
+}
+
+type createUser struct {
+	oneUser   `embed:""`
+	userFlags `embed:""`
+}
+
+// Run creates the user.
+func (c *createUser) Run(ctx context.Context, std streams) error {
+	return c.withAdmin(ctx, std, func(a *admin.Admin) (err error) {
+		if _, err := a.User(ctx, c.Login); err == nil { // with the same password, the server would succeed and keep the old groups
+			return fmt.Errorf("the user %q exists: change it with eventstore users update", c.Login)
+		} else if !errors.Is(err, admin.ErrNotFound) {
+			return err
+		}
+		u := admin.NewUser{Login: c.Login, FullName: c.Login}
+		c.apply(&u.FullName, &u.Groups)
+		if u.Password, err = c.newPassword(ctx, std); err != nil {
+			return err
+		}
+		return a.CreateUser(ctx, u)
+	})
+}
+
+type updateUser struct {
+	oneUser   `embed:""`
+	userFlags `embed:""`
+}
+
+// Validate is called by kong.
+func (c *updateUser) Validate() error {
+	if c.userFlags == (userFlags{}) {
+		return errors.New("nothing to change: give --full-name or --groups")
+	}
+	return c.check()
+}
+
+// Run changes what the flags name, and keeps the rest.
+func (c *updateUser) Run(ctx context.Context, std streams) error {
+	return c.withAdmin(ctx, std, func(a *admin.Admin) error {
+		u, err := a.User(ctx, c.Login)
+		if err != nil {
+			return err
+		}
+		c.apply(&u.FullName, &u.Groups)
+		return a.UpdateUser(ctx, c.Login, u.FullName, u.Groups)
+	})
+}
+
+type setPassword struct {
+	oneUser `embed:""`
+}
+
+// Run changes the password. Administrators may change each one, and other users their own.
+func (s *setPassword) Run(ctx context.Context, std streams) error {
+	return s.withAdmin(ctx, std, func(a *admin.Admin) error {
+		password, err := s.newPassword(ctx, std)
+		if err != nil {
+			return err
+		}
+		err = a.ResetPassword(ctx, s.Login, password)
+		if errors.Is(err, eventstore.ErrAccessDenied) && s.Login == s.target.User {
+			return a.ChangePassword(ctx, s.Login, s.target.Password, password)
+		}
+		return err
+	})
+}
+
+type enableUser struct {
+	oneUser `embed:""`
+}
+
+// Run enables the user.
+func (e *enableUser) Run(ctx context.Context, std streams) error {
+	return e.withAdmin(ctx, std, func(a *admin.Admin) error { return a.EnableUser(ctx, e.Login) })
+}
+
+type disableUser struct {
+	oneUser `embed:""`
+}
+
+// Run disables the user.
+func (d *disableUser) Run(ctx context.Context, std streams) error {
+	return d.withAdmin(ctx, std, func(a *admin.Admin) error { return a.DisableUser(ctx, d.Login) })
+}
+
+type deleteUser struct {
+	oneUser      `embed:""`
+	confirmation `embed:""`
+}
+
+// Run deletes the user.
+func (d *deleteUser) Run(ctx context.Context, std streams) error {
+	return d.withAdmin(ctx, std, func(a *admin.Admin) error {
+		u, err := a.User(ctx, d.Login)
+		if err == nil {
+			err = d.confirm(ctx, std, "delete the user %q (%s)", u.Login, u.FullName)
+		}
+		if err != nil {
+			return err
+		}
+		return a.DeleteUser(ctx, d.Login)
+	})
+}
