@@ -54,6 +54,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 	return a.withClient(ctx, std, func(c *eventstore.Client) error {
 		out := newEncoder(std.out)
 		lines, failed := readLines(ctx, std.in)
+		last := eventstore.NoStream
 		for n := 1; ; n++ {
 			var line []byte
 			select {
@@ -85,6 +86,10 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			if err != nil {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
+			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
+				return fmt.Errorf("line %d is not stored, because event %d has its id: to store it too, give --expected; earlier lines are stored", n, written.Last)
+			}
+			last = written.Last
 			if a.expected != eventstore.Any {
 				a.expected = written.Last
 			}

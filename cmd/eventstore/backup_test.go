@@ -1,15 +1,24 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/server"
 )
 
 // A backup of a running server is the log of another server.
@@ -120,4 +129,47 @@ func TestSalvageADamagedLog(t *testing.T) {
 	code, _, stderr = runProgram(t, "salvage", "--db", saved, "--to", saved+"2")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, "is open in another process")
+}
+
+func TestABackupIsADatabase(t *testing.T) {
+	s, err := server.Start(server.Config{DB: t.TempDir()})
+	require.NoError(t, err)
+	var whole bytes.Buffer
+	require.NoError(t, errors.Join(s.Backup(t.Context(), &whole), s.Close()))
+	const ok = "HTTP/1.1 200 OK\r\n\r\n"
+	for _, c := range []struct {
+		reply, want string
+		stalls      bool
+	}{
+		{ok + "<html>Please sign in</html>", `not a database, but begins with "<html>Please`, false},
+		{ok, "not a database", false},
+		{ok + whole.String()[:whole.Len()-1], "not complete", false},
+		{ok + whole.String() + "x", "not complete", false},
+		{"", "has sent nothing for 7s", true},
+		{ok + whole.String()[:100], "has sent nothing for 7s", true},
+		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "502 Bad Gateway", false},
+		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "has sent nothing for 7s", true},
+	} {
+		folder := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			b := backup{File: filepath.Join(folder, "backup.db")}
+			b.Connect = "http://admin:changeit@127.0.0.1"
+			require.NoError(t, b.check())
+			b.dial = func(context.Context, string, string) (net.Conn, error) {
+				near, far := net.Pipe()
+				go func() {
+					_, _ = http.ReadRequest(bufio.NewReader(far))
+					_, _ = io.WriteString(far, c.reply)
+					if !c.stalls {
+						_ = far.Close()
+					}
+				}()
+				return near, nil
+			}
+			require.ErrorContains(t, b.Run(t.Context(), streams{}), c.want)
+		})
+		left, err := os.ReadDir(folder)
+		require.NoError(t, err)
+		require.Empty(t, left)
+	}
 }

@@ -1,5 +1,4 @@
-// Command eventstore runs an EventStore server for tests and first steps. It also has a small client to write and read
-// events by hand:
+// Command eventstore is a client for EventStoreDB and KurrentDB. It also runs a server for tests and first steps:
 //
 //	$ go run ./cmd/eventstore serve
 //	tcp://127.0.0.1:1113
@@ -46,41 +45,7 @@
 // ids and event numbers. Programs can work meanwhile if they use both servers with eventsrc.Join. After an interruption, repeat
 // the command: it copies only what is missing. It prints how many streams were copied. The user needs the right to read $all.
 //
-// # backup
+// # Other commands
 //
-//	eventstore backup FILE [--connect URL]
-//
-// backup stores a copy of the log of a running server in a new file. URL is the HTTP address of the server, with the
-// login of an administrator or operator. To restore the copy, start a server whose folder has it as eventstore.db.
-//
-// # salvage
-//
-//	eventstore salvage --db DIR --to DIR
-//
-// salvage copies all events that can be read from the damaged log in the first folder to a new log in the second one.
-// It prints the lost events, as far as they are known, and then the number of the saved ones.
-//
-// # append, read, tail, ping
-//
-//	eventstore append STREAM [--type T] [--expected any|none|exists|N]
-//	eventstore read STREAM|'$all' [--from N|C:1/P:1|start|end] [--backward] [--count N]
-//	eventstore tail STREAM|'$all' [-n N] [-f] [--filter-type PREFIX | --filter-stream PREFIX]
-//	eventstore ping
-//
-// Each of these commands has the flag --connect with the target of the server, as eventstore.ParseTarget reads it. The
-// default is the server that serve starts, with the user admin.
-//
-// append reads the standard input. Each line is the data of one event, in JSON. append writes the event at once and
-// prints its event number. It stops at the first line that it cannot write. The lines before that are stored. With an
-// expected version other than any, other clients cannot write events between those of append.
-//
-// read and tail print each event as one line of JSON. Data and metadata that are not JSON are in the fields dataBase64
-// and metadataBase64. If a link led to the event, the link is in the field link. tail prints the last 10 events, or as
-// many as -n says. With -f it also prints new events until an interrupt or SIGTERM. With a filter it prints only events
-// whose type begins with one of the prefixes, or for $all whose stream does.
-//
-// # Exit codes
-//
-// The exit code is 2 for a wrong command line, and 1 when a server cannot start or a client fails. A line on the
-// standard error gives the reason. After an interrupt, serve and tail -f end with 0, and the other commands with 1.
+// docs/command.md describes the client, its variables and its exit codes. docs/backup.md describes backup and salvage.
 package main

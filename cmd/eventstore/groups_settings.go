@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -48,6 +49,7 @@ type createGroup struct {
 
 	From string `default:"start" placeholder:"EVENT" help:"First event to deliver: an event number, a position for $$all, a time, an age such as 15m, start or end (default: ${default})."`
 
+	filters    `embed:""`
 	groupFlags `embed:""`
 
 	from origin
@@ -55,15 +57,25 @@ type createGroup struct {
 
 // Validate is called by kong.
 func (g *createGroup) Validate() (err error) {
+	if g.Stream != eventstore.AllStreams && !g.filter().IsZero() {
+		return fmt.Errorf("only a group on %s can have a filter, got the stream %q", eventstore.AllStreams, g.Stream)
+	}
 	g.from, err = parseOrigin(g.From)
-	return cmp.Or(err, g.checkWith(g.HTTP))
+	return cmp.Or(err, g.checkFilters(g.Stream), g.checkWith(g.HTTP))
 }
 
 // Run creates the group. It needs no HTTP address.
 func (g *createGroup) Run(ctx context.Context, std streams) error {
 	return g.manage(ctx, std, func(c *eventstore.Client) (err error) {
 		s := g.apply(persistent.DefaultSettings())
+		s.Where = g.filter()
 		s.From, _, err = g.from.find(ctx, c, g.Stream, false)
+		if g.Stream == eventstore.AllStreams && s.From.Exclusive() { // a group cannot begin after a position
+			var next *eventstore.ResolvedEvent
+			if next, err = firstFrom(ctx, c, g.Stream, s.From); next != nil {
+				s.From = eventstore.AtPosition(next.Position)
+			}
+		}
 		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -22,7 +23,8 @@ import (
 //
 // A line is a pipeline of the commands in scriptCommands. It must succeed, unless it begins with "exit N". Words in
 // single quotes stay as they are, and other words have $NAME replaced. The line "-- NAME --" begins a file, and ends
-// the commands. A line that begins with [tcp] or [grpc] runs only over that protocol.
+// the commands. A line that begins with [tcp] or [grpc] runs only over that protocol. The fast lane uses gRPC only
+// for scripts with such a line.
 //
 // Each script begins with "server A" and "env GOEVENTSTORE_URL=$A GOEVENTSTORE_PASSWORD=changeit".
 func TestScripts(t *testing.T) {
@@ -33,6 +35,9 @@ func TestScripts(t *testing.T) {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		for _, protocol := range []string{"tcp", "grpc"} {
+			if protocol == "grpc" && testenv.ByLane(!bytes.Contains(text, []byte("[grpc]")), false) {
+				continue
+			}
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+protocol, func(t *testing.T) {
 				newScript(t, protocol).run(string(text))
 			})
@@ -75,12 +80,16 @@ var scriptCommands = map[string]func(s *script, in string, args []string){
 			s.Setenv(name, value)
 		}
 	},
-	// server NAME [projections] [disk]: start a server. $NAME is its target without the password, and $NAME_HTTP its
-	// HTTP address.
+	// server NAME [projections] [disk] [DIALECT]: start a server. $NAME is its target without the password, and
+	// $NAME_HTTP its HTTP address.
 	"server": func(s *script, _ string, args []string) {
 		config := server.Config{Projections: slices.Contains(args, "projections")}
 		if slices.Contains(args, "disk") {
 			config.DB = s.TempDir()
+		}
+		if dialect, err := server.ParseDialect(args[len(args)-1]); err == nil {
+			dialect.TLS = false
+			config.Dialect = dialect
 		}
 		s.start(args[0], config)
 	},
@@ -90,6 +99,12 @@ var scriptCommands = map[string]func(s *script, in string, args []string){
 	// lines N: the last program has printed N lines.
 	"lines": func(s *script, _ string, args []string) {
 		require.Equal(s, args[0], strconv.Itoa(strings.Count(s.stdout, "\n")), "%s\n%s", s.where, s.stdout)
+	},
+	// same FILE: the input is the text of a file.
+	"same": func(s *script, in string, args []string) {
+		b, err := os.ReadFile(args[0])
+		require.NoError(s, err, s.where)
+		require.Equal(s, string(b), in, s.where)
 	},
 	// capture NAME REGEXP: set a variable to the first group of a match in the output.
 	"capture": func(s *script, _ string, args []string) {

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/server"
+)
+
+var errRefusedInTest = errors.New("connection refused")
+
+// refusing returns flags for a server that refuses each connection. No socket is opened.
+func refusing(t *testing.T, url string, timeout time.Duration) *connection {
+	t.Helper()
+	c := &connection{Connect: url, Timeout: timeout}
+	require.NoError(t, c.check())
+	c.dial = func(context.Context, string, string) (net.Conn, error) { return nil, errRefusedInTest }
+	return c
+}
+
+func TestARefusedConnectionFailsWithinTwoSeconds(t *testing.T) {
+	for _, url := range []string{"tcp://127.0.0.1", "kurrentdb://127.0.0.1?tls=false", "gossip://127.0.0.1,127.0.0.2"} {
+		synctest.Test(t, func(t *testing.T) {
+			begun := time.Now()
+			_, err := refusing(t, url, 0).connect(t.Context(), streams{})
+			require.ErrorIs(t, err, errRefusedInTest, url)
+			require.ErrorContains(t, err, "--timeout")
+			require.Less(t, time.Since(begun), 2*time.Second)
+
+			begun = time.Now()
+			_, err = refusing(t, url, time.Minute).connect(t.Context(), streams{})
+			require.ErrorContains(t, err, errRefusedInTest.Error())
+			require.Equal(t, time.Minute, time.Since(begun))
+		})
+	}
+}
+
+func TestTimeoutAlsoAppliesToHTTP(t *testing.T) {
+	for _, timeout := range []time.Duration{0, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			begun := time.Now()
+			err := refusing(t, "tcp://127.0.0.1", timeout).withAdmin(t.Context(), streams{}, func(a *admin.Admin) error { return a.Ping(t.Context()) })
+			require.ErrorIs(t, err, errRefusedInTest)
+			require.Equal(t, timeout, time.Since(begun))
+		})
+	}
+}
+
+func TestASlowServerGetsMoreThanTwoSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := refusing(t, "tcp://127.0.0.1", 0)
+		c.dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		begun := time.Now()
+		_, err := c.connect(t.Context(), streams{})
+		require.Error(t, err)
+		require.Equal(t, connectLimit, time.Since(begun))
+	})
+}
+
+func TestACommandEndsWhenItsServerIsLost(t *testing.T) {
+	s, err := server.Start(server.Config{})
+	require.NoError(t, err)
+	c := refusing(t, s.AdminURL(), 0)
+	first, err := new(net.Dialer).DialContext(t.Context(), "tcp", c.target.Addr)
+	require.NoError(t, err)
+	conns := make(chan net.Conn, 1)
+	conns <- first
+	c.dial = func(context.Context, string, string) (net.Conn, error) {
+		select {
+		case conn := <-conns:
+			return conn, nil
+		default:
+			return nil, errRefusedInTest
+		}
+	}
+	require.NoError(t, c.withClient(t.Context(), streams{}, func(client *eventstore.Client) error {
+		require.NoError(t, s.Close())
+		require.True(t, closeWhenLost(t.Context(), client, time.Millisecond))
+		require.ErrorIs(t, client.Ping(t.Context()), eventstore.ErrClosed)
+		return nil
+	}))
+}
+
+func TestWhichPasswordAndHTTPAddressAreUsed(t *testing.T) {
+	t.Setenv(urlVariable, "")
+	for _, c := range []struct{ connect, http, variable, password, url string }{
+		{"", "", "", "changeit", "http://127.0.0.1:2113"},
+		{"", "", "set", "set", "http://127.0.0.1:2113"},
+		{"tcp://ada:own@node", "", "set", "own", "http://node:2113"},
+		{"tcp://node", "", "set", "", "http://node:2113"},
+		{"tls://ada@node:1115?tlsServerName=n", "https://node:9", "set", "set", "https://node:9"},
+		{"kurrentdb://ada@node:9", "", "set", "set", "https://node:9"},
+		{"http://ada@node", "", "set", "set", "http://node:2113"},
+	} {
+		t.Setenv(passwordVariable, c.variable)
+		flags := httpConnection{connection: connection{Connect: c.connect}, HTTP: c.http}
+		require.NoError(t, flags.check())
+		text, opts, err := flags.httpTarget(t.Context(), streams{})
+		require.NoError(t, err)
+		side, err := eventstore.ParseHTTPSide(text, opts...)
+		require.NoError(t, err)
+		_, password, err := side.Credentials(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, c.password, password, c.connect)
+		require.Equal(t, c.password, flags.target.Password)
+		require.True(t, strings.HasSuffix(c.url, "//"+side.Addrs[0]), side.Addrs)
+		require.Equal(t, strings.HasPrefix(c.url, "https"), side.TLS != nil)
+		if c.http != "" {
+			require.Equal(t, "n", side.TLS.ServerName)
+		}
+	}
+}
+
+// The text is a sample of the stored format. Do not change it.
+func TestTheFileOfAContext(t *testing.T) {
+	const sample = `{"target":"tcp://admin@old:1123","password":"s3cret","http":"http://old:2123"}` + "\n"
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	var stderr strings.Builder
+	args := []string{"context", "add", "old", "tcp://admin@old:1123", "--http", "http://old:2123"}
+	require.Zero(t, run(t.Context(), args, streams{in: strings.NewReader("\uFEFFs3cret\r\n"), err: &stderr}), &stderr)
+	path := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "eventstore", "contexts", "old.json")
+	stored, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.JSONEq(t, sample, string(stored))
+	saved, err := findContext("old")
+	require.NoError(t, err)
+	require.Equal(t, savedContext{"tcp://admin@old:1123", "s3cret", "http://old:2123"}, saved)
+	if runtime.GOOS != "windows" { // it has no such modes
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		require.EqualValues(t, 0o600, info.Mode())
+		require.NoError(t, os.Chmod(path, 0o640))
+		_, err = findContext("old")
+		require.ErrorContains(t, err, "chmod 600")
+	}
+}

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"io"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+)
+
+func TestEscapeSequencesAreShownAsText(t *testing.T) {
+	const name = "a\x1b]0;x\a\u009b\u202e\tü"
+	to := "--connect=" + target(t)
+	for _, args := range [][]string{
+		{"append", name},
+		{"read", name},
+		{"read", name + "none"},
+		{"streams", "list"},
+		{"streams", "list", "-o", "json"},
+		{"streams", "metadata", name, "--set", "k=\"\u009b\""},
+		{"streams", "delete", name},
+	} {
+		var printed strings.Builder
+		run(t.Context(), append(args, to), streams{strings.NewReader("1\n"), &printed, &printed, true, true, true})
+		require.Regexp(t, `a\\(x1b|u001b)\]0;x.*ü`, printed.String(), args)
+		require.NotRegexp(t, "[\x1b\a\u009b\t]", printed.String(), args)
+	}
+	require.Equal(t, `\xff\u202e\n"\`, printable("\xff\u202e\n\"\\"))
+}
+
+func TestAClosedPipeEndsQuietly(t *testing.T) {
+	to := "--connect=" + target(t)
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	require.NoError(t, r.Close())
+	defer func() { require.NoError(t, w.Close()) }()
+	for _, args := range []string{"append s", "read s", "tail s -f", "streams list", "streams list -o table"} {
+		var stderr strings.Builder
+		require.Equal(t, exitPipe, run(t.Context(), append(strings.Fields(args), to), streams{in: strings.NewReader("1"), out: w, err: &stderr}), args)
+		require.Empty(t, stderr.String())
+	}
+}
+
+func TestListingStreamsHasALimit(t *testing.T) {
+	to := connection{Connect: target(t)}
+	require.NoError(t, to.check())
+	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
+		for _, name := range []string{"a", "b", "c"} {
+			_, err := c.AppendOne(t.Context(), name, eventstore.Any, eventstore.EventData{Type: "t"})
+			require.NoError(t, err)
+		}
+		_, err := scanStreams(t.Context(), c, "", 250)
+		require.ErrorContains(t, err, "there are more than 2; give a longer prefix")
+		_, err = scanStreams(t.Context(), c, "a", 250)
+		return err
+	}))
+}
+
+// writeOnRead appends to a stream while the command waits for the answer.
+type writeOnRead struct {
+	io.Reader
+	write func()
+}
+
+func (w writeOnRead) Read(b []byte) (int, error) {
+	w.write()
+	return w.Reader.Read(b)
+}
+
+func TestADeleteRemovesNoMoreThanItHasSaid(t *testing.T) {
+	to := "--connect=" + target(t)
+	write := func() {
+		run(t.Context(), []string{"append", "s", to}, streams{in: strings.NewReader("1"), out: io.Discard, err: io.Discard})
+	}
+	write()
+	var stderr strings.Builder
+	std := streams{in: writeOnRead{strings.NewReader("y"), write}, err: &stderr, inTerminal: true}
+	require.Equal(t, exitFailed, run(t.Context(), []string{"streams", "delete", "s", to}, std))
+	require.Contains(t, stderr.String(), "wrong expected version")
+}
+
+func TestPercentiles(t *testing.T) {
+	m := measurement{total: 2 * time.Second}
+	for n := 200; n > 0; n-- {
+		m.calls = append(m.calls, time.Duration(n)*time.Millisecond)
+	}
+	require.Equal(t, benchRow{"read", 400, 2, 200, 100, 180, 198, 200}, m.row("read", 400))
+}
