@@ -120,7 +120,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return createFile(path, func(f *os.File) error { return newEncoder(f).Encode(saved) })
+	return createFile(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
 }
 
 type listContexts struct {

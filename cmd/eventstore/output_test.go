@@ -38,7 +38,7 @@ func TestAClosedPipeEndsQuietly(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, r.Close())
 	defer func() { require.NoError(t, w.Close()) }()
-	for _, args := range []string{"append s", "read s", "tail s -f", "streams list", "streams list -o table"} {
+	for _, args := range []string{"append s", "read s", "tail s -f", "tail s -f --from 1h", "streams list", "streams list -o table"} {
 		var stderr strings.Builder
 		require.Equal(t, exitPipe, run(t.Context(), append(strings.Fields(args), to), streams{in: strings.NewReader("1"), out: w, err: &stderr}), args)
 		require.Empty(t, stderr.String())

@@ -48,7 +48,7 @@ func init() {
 		for range n {
 			m, err := sub.Recv(ctx)
 			require.NoError(s, err)
-			require.NoError(s, m.Nack(ctx, persistent.Park, strings.ReplaceAll(args[3], "ESC", "\x1b")))
+			require.NoError(s, m.Nack(ctx, persistent.ActionPark, strings.ReplaceAll(args[3], "ESC", "\x1b")))
 		}
 		require.NoError(s, sub.Close())
 	}

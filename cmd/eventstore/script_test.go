@@ -14,7 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -136,14 +135,6 @@ func (s *script) start(name string, config server.Config) {
 	}
 	s.Setenv(name, url)
 	s.Setenv(name+"_HTTP", started.HTTPURL())
-}
-
-// client returns a client of a server of the script.
-func (s *script) client(name string) *eventstore.Client {
-	c, err := eventstore.Connect(s.Context(), s.servers[name].AdminURL())
-	require.NoError(s, err)
-	s.Cleanup(func() { require.NoError(s, c.Close()) })
-	return c
 }
 
 var (
