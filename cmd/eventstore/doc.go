@@ -10,7 +10,7 @@
 //
 //	eventstore serve [--tcp ADDR] [--http ADDR] [--db DIR] [--dialect NAME] [--projections none|system]
 //	    [--tls-cert FILE --tls-key FILE [--secure ADDR]] [--log text|json|off] [--insecure] [--cluster N]
-//	    [--advertise-host HOST]
+//	    [--advertise-host HOST] [--page ADDR|off]
 //
 // serve runs one node with the server of package server. It has the users admin and ops, both with the password
 // changeit. Without --db the events are in memory only, and are lost when the program ends. With --db they are stored
@@ -48,4 +48,5 @@
 // # Other commands
 //
 // docs/command.md describes the client, its variables and its exit codes. docs/backup.md describes backup and salvage.
+// docs/page.md describes the web page of the commands page and serve.
 package main

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,8 +19,9 @@ import (
 
 // showPage is the command page.
 type showPage struct {
-	connection
-	HTTP     string   `name:"http" placeholder:"URL" help:"Address of the HTTP API of the server, for groups. Needed if a tcp:// target has another port than 1113."`
+	connection `embed:""`
+
+	HTTP     string   `name:"http" placeholder:"URL" help:"Address of the HTTP API, such as http://host:2123, for a TCP target whose port is not 1113."`
 	Listen   string   `default:"127.0.0.1:2180" placeholder:"ADDR" help:"Address of the page (default: ${default}). Port 0 is any free port."`
 	Host     []string `placeholder:"NAME" help:"Host name that browsers use without TLS, besides localhost and IP addresses."`
 	TLSCert  string   `name:"tls-cert" placeholder:"FILE" help:"Certificate of the page, as a PEM file."`
@@ -67,13 +69,7 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 		url, stop, err := startPage(ctx, p.Listen, secure, page.Config{
 			Server: p.target.Addr, Hosts: p.Host,
 			Client: func(context.Context) (*eventstore.Client, error) { return client, nil },
-			Admin: func(ctx context.Context, user, password string) (*admin.Admin, error) {
-				text, opts, err := p.httpTarget(ctx, std)
-				if err != nil {
-					return nil, err
-				}
-				return admin.New(text, append(opts, eventstore.WithCredentials(user, password))...)
-			},
+			Admin: p.leaderAdmin,
 		})
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
@@ -83,6 +79,31 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 		}
 		return errors.Join(err, stop())
 	})
+}
+
+// leaderAdmin returns a client for the HTTP API with a login. In a cluster it is for the leader, because other nodes
+// report no groups.
+func (p *showPage) leaderAdmin(ctx context.Context, user, password string) (*admin.Admin, error) {
+	r := p.remote
+	open := func() (*admin.Admin, error) {
+		text, opts, err := r.httpTarget(ctx, streams{})
+		if err != nil {
+			return nil, err
+		}
+		return admin.New(text, append(opts, eventstore.WithCredentials(user, password))...)
+	}
+	a, err := open()
+	if err != nil || r.httpURL != "" || r.target.Scheme == "tcp" || r.target.Scheme == "kurrentdb" {
+		return a, err
+	}
+	gossip, err := a.Gossip(ctx)
+	for _, m := range gossip.Members {
+		if m.Alive && (m.State == "Leader" || m.State == "Master") {
+			r.target.Addr = net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))
+			return open()
+		}
+	}
+	return nil, cmp.Or(err, errors.New("the cluster has no leader: try again"))
 }
 
 // withoutLogin returns a target whose requests are anonymous. The certificate of a user is a login too.

@@ -82,6 +82,20 @@ func TestPageDoesNotUseTheLoginOfItsTarget(t *testing.T) {
 	require.Equal(t, "kurrentdb://node:2113", withoutLogin(target).String())
 }
 
+func TestPageFindsTheGroupsOnTheLeader(t *testing.T) {
+	c, err := server.StartCluster(3, server.Config{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, c.Close()) }()
+	require.NoError(t, c.WaitReady(t.Context()))
+	leader, _ := c.Leader()
+	p := showPage{Listen: "127.0.0.1:0"}
+	p.Connect = strings.Replace(c.HTTPURL((leader+1)%3), "http", "gossip", 1)
+	require.NoError(t, p.Validate())
+	a, err := p.leaderAdmin(t.Context(), "admin", "changeit")
+	require.NoError(t, err)
+	require.Equal(t, c.HTTPURL(leader), a.URL())
+}
+
 func TestServeHasThePage(t *testing.T) {
 	args := []string{"serve", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0"}
 	requirePage(t, runUntil(t, pageURL, args...), nil)
