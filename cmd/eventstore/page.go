@@ -69,7 +69,7 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 		url, stop, err := startPage(ctx, p.Listen, secure, page.Config{
 			Server: p.target.Addr, Hosts: p.Host,
 			Client: func(context.Context) (*eventstore.Client, error) { return client, nil },
-			Admin: p.leaderAdmin,
+			Admin:  p.leaderAdmin,
 		})
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
