@@ -155,7 +155,7 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	if data, ok := result.([]byte); ok {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", "attachment")
-		_, _ = w.Write(data) //nolint:gosec // browsers do not show this media type
+		_, _ = w.Write(data)
 		return
 	}
 	writeJSON(w, result)
