@@ -72,6 +72,7 @@ var table = []row{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
+	{pkg: "internal/page", imports: []string{".", "admin"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
 	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
@@ -235,6 +236,7 @@ var table = []row{
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
 	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
+	"golang.org/x/term":                     {"cmd/eventstore"},
 }
 
 // forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.
