@@ -1,0 +1,298 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"iter"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// Source is where streams come from. FromServer and FromFile return one. It serves one run.
+type Source interface {
+	// survey adds the streams to the round that have changed since its last call, and sets the groups of the plan.
+	survey(ctx context.Context, p *plan) error
+	// events calls f for the events that the last survey has seen, in their order. An event is valid during the call.
+	events(ctx context.Context, p *plan, f func(*eventstore.Event) error) error
+	// locate finds out where each group of the plan continues.
+	locate(ctx context.Context, p *plan) error
+}
+
+// Sink is where streams go to. ToServer and ToFile return one. It serves one run.
+type Sink interface {
+	// inspect finds out what the sink has of the streams of the round, and which of them it cannot take.
+	inspect(ctx context.Context, p *plan) error
+	// write takes the next event that the sink lacks.
+	write(ctx context.Context, p *plan, s *stream, e *eventstore.Event) error
+	// flush stores the rest of the round.
+	flush(ctx context.Context, p *plan) error
+	// verify reads what the round has stored. Afterwards, the fields to and got of its streams are up to date.
+	verify(ctx context.Context, p *plan) error
+	// addGroups stores the groups of the plan, after the last round.
+	addGroups(ctx context.Context, p *plan) error
+}
+
+// Job says what Run copies.
+type Job struct {
+	From   Source
+	To     Sink
+	Select Selection
+	Groups bool // copy the groups on the selected streams too, with their parked messages
+
+	// Unordered writes streams side by side. Otherwise the events have the same order in $all as in the source.
+	Unordered bool
+	// DryRun ends the run before the first write.
+	DryRun bool
+	// InUse says that programs may write to the sink already, as they do with eventsrc.Join. Its streams may then have
+	// further events, and they keep their own metadata. A stream that the sink has completely is not deleted or truncated.
+	// A stream that cannot be copied does not stop the others.
+	InUse bool
+	// Stop makes Run follow a server. When the channel is closed, Run copies what is new once more, and returns.
+	Stop <-chan struct{}
+
+	OnPlan   func(Report) // called before the first write. It may be nil
+	OnRound  func(Report) // called while following, after each round that has copied something. It may be nil
+	Progress *Progress    // may be nil
+}
+
+// Report says what a run will copy, or has copied.
+type Report struct {
+	Streams int   // that the sink has at the end, with the deleted ones
+	Deleted int   // of these streams
+	Events  int64 // that are written
+	Present int64 // events that the sink had before
+	Fillers int64 // that are written
+	Groups  int
+	Failed  int     // streams that cannot be copied
+	Errors  []error // one for each stream and group that cannot be copied
+	Notes   []string
+
+	streams []*stream
+}
+
+// Each returns the name of each selected stream, with the reason if it cannot be copied.
+func (r *Report) Each() iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for _, s := range r.streams {
+			if !yield(s.name, s.err) {
+				return
+			}
+		}
+	}
+}
+
+var (
+	// ErrNothing says that the source has no selected stream or group.
+	ErrNothing = errors.New("there is nothing to copy")
+	// ErrIncomplete says that some streams or groups are not copied. Report.Errors has the reasons.
+	ErrIncomplete = errors.New("the copy is not complete")
+	// ErrRefused says that nothing was written, because the copy would not be complete. Report.Errors has the reasons.
+	ErrRefused = errors.New("nothing was copied")
+)
+
+// Progress says how far a run is. Another goroutine may read it during the run.
+type Progress struct{ step atomic.Pointer[Step] }
+
+// Step is one pass over events.
+type Step struct {
+	Name        string
+	Began       time.Time
+	Events      atomic.Int64
+	Done, Total atomic.Int64 // in any unit. Total is 0 if it is not known
+}
+
+// Step returns the present step, or nil before the first one.
+func (p *Progress) Step() *Step { return p.step.Load() }
+
+func (p *plan) begin(name string) *Step {
+	s := &Step{Name: name, Began: time.Now()}
+	p.Progress.step.Store(s)
+	return s
+}
+
+// followEvery is the pause between two rounds.
+const followEvery = 200 * time.Millisecond
+
+// Run copies the selected streams. A nil error says that the sink has all of them as the source had them at one moment
+// of the run. After an error or a kill, another run continues.
+func Run(ctx context.Context, job Job) (Report, error) {
+	if job.Progress == nil {
+		job.Progress = new(Progress)
+	}
+	p := &plan{Job: &job, byName: make(map[string]*stream), seed: maphash.MakeSeed()}
+	var r Report
+	err := p.run(ctx, &r)
+	p.summarize(&r)
+	if err == nil && len(r.Errors) > 0 {
+		err = ErrIncomplete
+	}
+	return r, err
+}
+
+func (p *plan) run(ctx context.Context, r *Report) error {
+	for first, last := true, p.Stop == nil; ; first = false {
+		if err := p.prepare(ctx); err != nil {
+			return err
+		}
+		p.count(r)
+		if first {
+			if err := p.announce(r); err != nil || p.DryRun {
+				return err
+			}
+		}
+		if err := p.copy(ctx); err != nil {
+			return err
+		}
+		if last {
+			break
+		}
+		if (first || len(p.round) > 0) && p.OnRound != nil {
+			p.summarize(r)
+			p.OnRound(*r)
+		}
+		for _, s := range p.round {
+			s.inRound, s.prepared, s.agreed = false, true, s.from.last
+		}
+		p.round = nil
+		p.begin("")
+		select {
+		case <-ctx.Done():
+			return pause.ContextError(ctx, nil)
+		case <-p.Stop:
+			last = true
+		case <-time.After(followEvery):
+		}
+	}
+	if err := p.From.locate(ctx, p); err != nil {
+		return err
+	}
+	return p.To.addGroups(ctx, p)
+}
+
+// announce reports the plan of the first round, and returns an error if the run must not begin.
+func (p *plan) announce(r *Report) error {
+	for _, name := range p.Select.Streams {
+		if s := p.byName[name]; s == nil || !s.inRound {
+			p.changed(name).fail("the source does not have this stream")
+		}
+	}
+	if len(p.streams) == 0 && len(p.groups) == 0 {
+		return ErrNothing
+	}
+	if p.summarize(r); p.OnPlan != nil {
+		p.OnPlan(*r)
+	}
+	if len(r.Errors) > 0 && !p.InUse {
+		return ErrRefused
+	}
+	return nil
+}
+
+// prepare reads both sides, and finds the streams of the round that cannot be copied.
+func (p *plan) prepare(ctx context.Context) error {
+	if err := p.From.survey(ctx, p); err != nil {
+		return fmt.Errorf("read the source: %w", err)
+	}
+	for _, s := range p.round {
+		s.start = max(s.first, s.agreed+1)
+	}
+	if err := p.To.inspect(ctx, p); err != nil {
+		return fmt.Errorf("read the target: %w", err)
+	}
+	if err := p.compare(ctx); err != nil {
+		return fmt.Errorf("read the source: %w", err)
+	}
+	return nil
+}
+
+// copy writes what the sink lacks of the round, and verifies it.
+func (p *plan) copy(ctx context.Context) error {
+	if p.stopped() {
+		return ErrIncomplete
+	}
+	step := p.begin("copying")
+	var total int64
+	for _, s := range p.round {
+		if s.stored = max(s.to.last, s.first-1); s.err == nil {
+			fillers, events := s.missing()
+			total += events
+			step.Total.Add(fillers + events)
+		}
+	}
+	var err error
+	if total > 0 {
+		err = p.From.events(ctx, p, func(e *eventstore.Event) error {
+			s := p.byName[e.Stream]
+			if s == nil || s.err != nil || !s.compares(e.Number) || e.Number != s.stored+1 {
+				return nil // after a gap, no event of the stream is written
+			}
+			s.stored, s.want = e.Number, s.want+p.hash(e)
+			return p.To.write(ctx, p, s, e)
+		})
+	}
+	if err == nil {
+		err = p.To.flush(ctx, p)
+	}
+	if err != nil {
+		return err
+	}
+	if err := p.To.verify(ctx, p); err != nil {
+		return fmt.Errorf("verify the copy: %w", err)
+	}
+	for _, s := range p.round {
+		p.verify(s)
+	}
+	if p.stopped() {
+		return ErrIncomplete
+	}
+	return nil
+}
+
+// stopped reports whether a stream of the round has failed, and the others must not go on.
+func (p *plan) stopped() bool {
+	for _, s := range p.round {
+		if s.err != nil {
+			return !p.InUse
+		}
+	}
+	return false
+}
+
+// count adds the events of the round to the report.
+func (p *plan) count(r *Report) {
+	for _, s := range p.round {
+		if s.err == nil {
+			fillers, events := s.missing()
+			r.Fillers, r.Events = r.Fillers+fillers, r.Events+events
+			r.Present += max(s.from.last+1-s.start-events, 0)
+		}
+	}
+}
+
+func (p *plan) summarize(r *Report) {
+	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
+	for _, s := range p.streams {
+		if s.err != nil {
+			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.err)
+			continue
+		}
+		if r.Streams++; s.from.soft || s.from.hard {
+			r.Deleted++
+		}
+	}
+	for _, g := range p.groups {
+		if g.err != nil {
+			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
+		} else {
+			r.Groups++
+		}
+	}
+	for _, n := range p.notes {
+		r.Notes = append(r.Notes, n.String())
+	}
+}

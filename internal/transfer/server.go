@@ -1,0 +1,152 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// patience is how long one call may take. The client repeats it during this time, so a server can be started again.
+const patience = time.Minute
+
+// Server is a client with the options for each of its calls.
+type Server struct {
+	Client *eventstore.Client
+	Calls  eventstore.CallOption // may be nil
+}
+
+// calls returns the options of a call. Reads go to the leader, because a follower can miss the last events.
+func (s Server) calls() eventstore.CallOption {
+	if s.Calls == nil {
+		return eventstore.RequireLeader(true)
+	}
+	return eventstore.Options(eventstore.RequireLeader(true), s.Calls)
+}
+
+// page reads a page without resolving links. A stream that does not exist or is soft-deleted has an empty one.
+func (s Server) page(ctx context.Context, stream string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption) (eventstore.Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	page, err := s.Client.ReadPage(ctx, stream, from, count, append(opts, s.calls(), eventstore.RawLinks())...)
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
+		page.End, err = true, nil
+	}
+	return page, err
+}
+
+// last returns the last event of a stream. Its field Event is nil if there is none.
+func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEvent, error) {
+	for from := eventstore.End; ; {
+		page, err := s.page(ctx, stream, from, 1, eventstore.Backward())
+		if len(page.Events) > 0 {
+			return page.Events[0], err
+		}
+		if err != nil || page.End {
+			return eventstore.ResolvedEvent{}, err
+		}
+		from = page.Next
+	}
+}
+
+// errEnough ends a read without an error.
+var errEnough = errors.New("enough")
+
+// read calls f for the events of a stream up to its end, or until f returns an error.
+func (s Server) read(
+	ctx context.Context, stream string, from eventstore.Checkpoint, f func(*eventstore.ResolvedEvent) error, opts ...eventstore.ReadOption,
+) error {
+	for count := 500; ; {
+		page, err := s.page(ctx, stream, from, count, opts...)
+		for i := 0; err == nil && i < len(page.Events); i++ {
+			err = f(&page.Events[i])
+		}
+		if errors.Is(err, errEnough) {
+			return nil
+		}
+		if err != nil || page.End {
+			return err
+		}
+		from, count = page.Next, min(max(page.NextCount, 1), eventstore.MaxPageSize)
+	}
+}
+
+// span is a part of the log of a server. The zero value is the empty part at its start.
+type span struct {
+	from eventstore.Checkpoint
+	end  eventstore.Position // of its last event
+	any  bool                // it is not empty
+}
+
+// next returns the part of the log from the end of another part to the present end.
+func (s Server) next(ctx context.Context, before span) (span, error) {
+	next := span{from: before.from, end: before.end}
+	if before.any {
+		next.from = eventstore.AfterPosition(before.end)
+	}
+	last, err := s.last(ctx, eventstore.AllStreams)
+	if err != nil || last.Event == nil {
+		return next, err
+	}
+	if !next.from.IsStart() && last.Position.Compare(before.end) < 0 {
+		return next, fmt.Errorf("the log ends at %v, but it has reached %v before: the server has lost events", last.Position, before.end)
+	}
+	next.end, next.any = last.Position, next.from.IsStart() || last.Position != before.end
+	return next, nil
+}
+
+// scan calls f for the events in a part of the log. It may leave out those that are not selected. step may be nil.
+func (s Server) scan(ctx context.Context, part span, selection *Selection, step *Step, f func(*eventstore.ResolvedEvent) error) error {
+	if !part.any {
+		return nil
+	}
+	begin, _ := part.from.Position()
+	if step != nil {
+		step.Total.Store(part.end.Commit - begin.Commit)
+	}
+	return s.read(ctx, eventstore.AllStreams, part.from, func(e *eventstore.ResolvedEvent) error {
+		if e.Position.Compare(part.end) > 0 {
+			return errEnough
+		}
+		if step != nil {
+			step.Events.Add(1)
+			step.Done.Store(e.Position.Commit - begin.Commit)
+		}
+		return f(e)
+	}, selection.filter())
+}
+
+// streamOf returns the stream that an event belongs to, and whether the event is its metadata.
+func streamOf(e *eventstore.Event) (name string, isMetadata bool) {
+	return strings.CutPrefix(e.Stream, metadataPrefix)
+}
+
+// workers is how many streams are read or written at the same time.
+const workers = 256
+
+// each calls f for the streams side by side, until a call fails.
+func each(ctx context.Context, streams []*stream, f func(context.Context, *stream) error) error {
+	if len(streams) == 1 {
+		return f(ctx, streams[0])
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for range min(workers, len(streams)) {
+		running.Go(func() {
+			for i := next.Add(1); i <= int64(len(streams)) && ctx.Err() == nil; i = next.Add(1) {
+				if err := f(ctx, streams[i-1]); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}

@@ -1,0 +1,89 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// FromServer returns a source that reads $all of a server. The user needs the right to do so.
+func FromServer(s Server) Source {
+	return &serverSource{Server: s, lists: make(map[string][]*group)}
+}
+
+type serverSource struct {
+	Server
+	part  span                // of the last survey
+	lists map[string][]*group // the groups in each stream that stores groups
+}
+
+func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
+	if f.part, err = f.next(ctx, f.part); err != nil {
+		return err
+	}
+	err = f.scan(ctx, f.part, &p.Select, p.begin("reading the source"), func(r *eventstore.ResolvedEvent) error {
+		e := r.Event
+		name, isMetadata := streamOf(e)
+		if !p.selects(name) {
+			return f.leaveOut(p, r)
+		}
+		s := p.changed(name)
+		if !isMetadata && !isTombstone(e) {
+			if e.Number <= s.from.last {
+				s.fail("$all of the source has the event %d after the event %d", e.Number, s.from.last)
+			}
+			p.saw(s, e)
+		}
+		s.from.apply(e, isMetadata)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	p.groups = append(append([]*group{}, f.lists[groupsStream]...), f.lists[groupsOfAllStream]...)
+	return each(ctx, p.round, f.findFirst)
+}
+
+// leaveOut handles an event of a stream that is not copied.
+func (f *serverSource) leaveOut(p *plan, r *eventstore.ResolvedEvent) error {
+	switch name := r.Event.Stream; {
+	case name == groupsStream, name == groupsOfAllStream:
+		if p.Groups {
+			return f.listGroups(p, r)
+		}
+	case name == settingsStream, name == metadataPrefix+eventstore.AllStreams:
+		p.note(noteSettings, name)
+	case strings.HasPrefix(name, "$user-") && name != "$user-admin" && name != "$user-ops":
+		p.note(noteUsers, strings.TrimPrefix(name, "$user-"))
+	case r.Event.Type == "$ProjectionUpdated" && !strings.HasPrefix(name, "$projections-$"):
+		p.note(noteProjections, strings.TrimPrefix(name, "$projections-"))
+	}
+	return nil
+}
+
+// findFirst sets the first event of a stream that can be read. Only the server knows which events have expired, and
+// what it makes of metadata that are not valid.
+func (f *serverSource) findFirst(ctx context.Context, s *stream) error {
+	s.first = s.from.first()
+	if m, valid := rulesOf(s.from.metadata); s.first <= s.from.last && (m.MaxAge > 0 || !valid) {
+		from := eventstore.At(s.first)
+		s.first = s.from.last + 1
+		err := f.read(ctx, s.name, from, func(e *eventstore.ResolvedEvent) error {
+			s.first = min(s.first, e.Event.Number)
+			return errEnough
+		})
+		if err != nil && !errors.Is(err, eventstore.ErrStreamDeleted) {
+			return err
+		}
+	}
+	if s.first < s.from.run {
+		s.fail("$all of the source lacks the event %d, but has events before it", s.from.run-1)
+	}
+	return nil
+}
+
+func (f *serverSource) events(ctx context.Context, p *plan, yield func(*eventstore.Event) error) error {
+	return f.scan(ctx, f.part, &p.Select, nil, func(r *eventstore.ResolvedEvent) error { return yield(r.Event) })
+}
