@@ -2,6 +2,7 @@ package eventsrc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
 // Lister is a Storage that can list its streams. All storages of this module can.
@@ -21,9 +23,12 @@ type Lister interface {
 
 // CopyStreams copies the streams of a category from an old storage to a new one, while programs use Join with both. It
 // returns the name of each stream when the stream is copied, or with the error if it cannot be copied. Then it goes on with
-// the next one. An error with an empty name is the last: the streams cannot be listed.
+// the next one. An error with an empty name is the last: the streams cannot be listed, or a server has failed.
 //
 // It copies events and metadata as Join does. Before that it compares all events of a stream that both storages have.
+//
+// Between two storages of On it works like the command "eventstore copy", and returns the names at the end. It then also
+// copies streams that are truncated or deleted. Hidden events of the type $filler take the numbers of the missing events.
 //
 // Repeat it after an interruption: it copies only what is missing. Afterwards, the programs can use the new storage alone.
 func CopyStreams(ctx context.Context, to Storage, from Lister, category string) iter.Seq2[string, error] {
@@ -31,6 +36,10 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 	return func(yield func(string, error) bool) {
 		list := from.Streams
 		if server, ok := from.(clientStorage); ok {
+			if target, ok := to.(clientStorage); ok && category != "" {
+				copyBetweenServers(ctx, target, server, category, yield)
+				return
+			}
 			list = server.streamsAndMetadata
 		}
 		for stream, err := range list(ctx, category+"-") {
@@ -49,6 +58,19 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 				return
 			}
 		}
+	}
+}
+
+func copyBetweenServers(ctx context.Context, to, from clientStorage, category string, yield func(string, error) bool) {
+	report, err := transfer.Run(ctx, transfer.Job{
+		From: transfer.FromServer(transfer.Server(from.Server)), To: transfer.ToServer(transfer.Server(to.Server)),
+		Select: transfer.Selection{Category: category}, Unordered: true, InUse: true,
+	})
+	switch {
+	case err == nil, errors.Is(err, transfer.ErrIncomplete):
+		report.Each()(yield)
+	case !errors.Is(err, transfer.ErrNothing):
+		yield("", err)
 	}
 }
 

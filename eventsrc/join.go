@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
 // Join returns a storage for moving streams from an old storage to a new one while programs run. Reads return the events of
@@ -21,7 +22,8 @@ import (
 // retention. Values that the new stream has already stay. Other storages have no metadata. Join does not move a stream with
 // an access list, MaxAge or MaxCount to them: the error matches errors.ErrUnsupported.
 //
-// Join cannot write to a stream whose first events were deleted in the old storage: that gives ErrTruncated.
+// Join cannot write to a stream whose first events were deleted in the old storage: that gives ErrTruncated. Between two
+// servers, it can after CopyStreams has copied the stream.
 func Join(to, from Storage) Storage {
 	if to == nil || from == nil {
 		panic("eventsrc: Join needs two storages, got nil")
@@ -73,15 +75,11 @@ func (j joined) copy(ctx context.Context, stream string) error {
 			}
 		}
 		var events []eventstore.EventData
-		size := 0
 		for _, e := range rest.Events {
 			o := e.Original()
-			if size += len(o.Data) + len(o.Metadata); size > copySize && len(events) > 0 {
-				break
-			}
 			events = append(events, eventstore.EventData{ID: o.ID, Type: o.Type, JSON: o.JSON, Data: o.Data, Metadata: o.Metadata})
 		}
-		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), events); err != nil && !engine.IsConflict(err) {
+		if _, err := j.to.Append(ctx, stream, eventstore.ExpectedVersion(copied.Last), transfer.Batch(events)); err != nil && !engine.IsConflict(err) {
 			return err
 		}
 	}
@@ -135,9 +133,6 @@ func findEvent(page eventstore.Page, number int64) *eventstore.Event {
 	}
 	return nil
 }
-
-// copySize is how many bytes one append of copied events has, if it is more than one event. Some storages limit an append.
-const copySize = 200_000
 
 func (j joined) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
 	page, err := j.to.ReadPage(ctx, stream, from, count)

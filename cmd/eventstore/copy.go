@@ -1,58 +1,135 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
-// copyStreams is the command copy.
-type copyStreams struct {
+// twoServers has the flags of the commands that use an old and a new server.
+type twoServers struct {
 	connection `embed:""`
 
-	Category string `arg:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
-	To       string `required:"" placeholder:"TARGET" help:"Server to copy the streams to."`
+	To string `required:"" placeholder:"TARGET" help:"Server that gets or has the copy: a target, or the name of a context."`
 
 	to remote
 }
 
-// Validate is called by kong.
-func (c *copyStreams) Validate() error {
-	if err := c.to.resolve("--to", c.To, ""); err != nil {
+func (t *twoServers) check() error {
+	if t.To == "" {
+		return errors.New("--to must name the new server")
+	}
+	if err := t.to.resolve("--to", t.To, ""); err != nil {
 		return err
 	}
-	c.to.wait = c.Timeout
-	return c.check()
+	t.to.wait = t.Timeout
+	return t.connection.check()
+}
+
+func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, from transfer.Server) error) error {
+	return t.withClient(ctx, std, func(from *eventstore.Client) error {
+		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
+			return f(transfer.Server{Client: to}, transfer.Server{Client: from})
+		})
+	})
+}
+
+// copyStreams is the command copy.
+type copyStreams struct {
+	twoServers `embed:""`
+	moveFlags  `embed:""`
+
+	Category  string `arg:"" optional:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
+	All       bool   `help:"Copy all streams, except those that the server writes by itself."`
+	Unordered bool   `help:"Copy streams side by side. That is much faster, but $$all gets another order."`
+	Follow    bool   `short:"f" help:"Also copy new events. An interrupt copies the rest and the groups, and ends the command."`
+}
+
+// Help is called by kong.
+func (*copyStreams) Help() string {
+	return "The copy has the same ids, event numbers, metadata, deletes and groups. After an interruption, repeat the " +
+		"command: it copies only what is missing.\n\nWith a category and without --follow, programs may write to the new " +
+		"server already. The command then does not delete or change a stream that has moved."
+}
+
+// Validate is called by kong.
+func (c *copyStreams) Validate() error {
+	switch {
+	case c.Category == eventstore.AllStreams:
+		return errors.New("$all is no category: to copy everything, use --all")
+	case c.All == (c.Category != "" || len(c.Stream) > 0):
+		return errors.New("say what to copy: either --all, or a category or --stream NAME")
+	case c.Follow && c.DryRun:
+		return errors.New("--follow and --dry-run cannot be used together")
+	}
+	return cmp.Or(c.checkNames(c.Category), c.check())
 }
 
 // Run copies the streams, and prints how many there are. It reports each stream that cannot be copied.
 func (c *copyStreams) Run(ctx context.Context, std streams) error {
-	return c.withClient(ctx, std, func(from *eventstore.Client) error {
-		return c.to.withClient(ctx, std, func(to *eventstore.Client) error {
-			copied, failed := 0, 0
-			for stream, err := range eventsrc.CopyStreams(ctx, eventsrc.On(to), eventsrc.On(from).(eventsrc.Lister), c.Category) {
-				switch {
-				case err == nil:
-					copied++
-				case stream == "" || ctx.Err() != nil:
-					return fmt.Errorf("%d streams were copied; repeat the command to copy the others: %w", copied, err)
-				default:
-					failed++
-					printError(std.err, err)
-				}
-			}
-			err := json.NewEncoder(std.out).Encode(struct {
-				Copied int `json:"copied"`
-				Failed int `json:"failed"`
-			}{copied, failed})
-			if failed > 0 {
-				err = errors.Join(err, fmt.Errorf("%d of %d streams were not copied", failed, copied+failed))
-			}
+	if c.target.Addr != "" && c.target.Addr == c.to.target.Addr {
+		return fmt.Errorf("--connect and --to are the same server, %s", c.target.Addr)
+	}
+	return c.withServers(ctx, std, func(to, from transfer.Server) error {
+		job := c.job(c.Category)
+		job.From, job.To, job.Unordered = transfer.FromServer(from), transfer.ToServer(to), c.Unordered
+		job.InUse = c.Category != "" && len(c.Stream) == 0 && !c.Follow
+		m := &mover{std: std}
+		ctx := ctx
+		if c.Follow {
+			var stop func()
+			ctx, stop = m.follow(ctx, &job)
+			defer stop()
+		}
+		report, err := m.run(ctx, job)
+		if !job.InUse || c.DryRun || c.Output != "auto" {
+			return c.print(std, &report, err)
+		}
+		if err != nil && !errors.Is(err, transfer.ErrIncomplete) {
 			return err
-		})
+		}
+		return errors.Join(err, newEncoder(std.out).Encode(struct {
+			Copied int `json:"copied"`
+			Failed int `json:"failed"`
+		}{report.Streams, report.Failed}))
 	})
+}
+
+// follow makes a job follow its source until the context interrupt ends. The returned context ends with that one only
+// if the copy has not caught up yet. Otherwise it ends with a second interrupt.
+func (m *mover) follow(interrupt context.Context, job *transfer.Job) (ctx context.Context, stop func()) {
+	var caughtUp atomic.Bool
+	job.Stop = interrupt.Done()
+	job.OnRound = func(transfer.Report) {
+		if !caughtUp.Swap(true) {
+			m.say("The copy has caught up, and follows. Stop the writers and consumers of the source, then press Ctrl-C.")
+		}
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(interrupt))
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer cancel()
+		select {
+		case <-ctx.Done():
+		case <-interrupt.Done():
+			if caughtUp.Load() {
+				again, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+				defer stop()
+				<-again.Done()
+			}
+		}
+	}()
+	return ctx, func() {
+		cancel()
+		<-done
+	}
 }

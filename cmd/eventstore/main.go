@@ -23,15 +23,18 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve   serve        `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
-	Append  appendEvents `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
-	Read    read         `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
-	Tail    tail         `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
-	Ping    ping         `cmd:"" help:"Check whether a server replies, and how fast."`
-	Copy    copyStreams  `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
-	Context contexts     `cmd:"" help:"Give servers names, and store their logins."`
-	Backup  backup       `cmd:"" help:"Store a copy of the log of a running server in a file."`
-	Salvage salvage      `cmd:"" help:"Save the events of a damaged log."`
+	Serve     serve        `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
+	Append    appendEvents `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
+	Read      read         `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
+	Tail      tail         `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
+	Ping      ping         `cmd:"" help:"Check whether a server replies, and how fast."`
+	Copy      copyStreams  `cmd:"" help:"Copy streams, a category or everything to another server."`
+	Export    exportFile   `cmd:"" help:"Store streams, a category or everything in a file."`
+	Import    importFile   `cmd:"" help:"Write the streams of an export file to a server."`
+	Translate translate    `cmd:"" help:"Convert a checkpoint of $$all or of a category for the server that has the copy."`
+	Context   contexts     `cmd:"" help:"Give servers names, and store their logins."`
+	Backup    backup       `cmd:"" help:"Store a copy of the log of a running server in a file."`
+	Salvage   salvage      `cmd:"" help:"Save the events of a damaged log."`
 }
 
 // streams has the standard input, output and error.

@@ -141,9 +141,10 @@ const (
 	noteMaxAge      = "$maxAge counts from the time of the copy, because an event gets the time at which it is stored"
 	noteKept        = "the target keeps events that the source has deleted, or its own metadata, because programs may use it already"
 	noteOthers      = "the target has streams that the source does not have, which stay"
-	noteGroupRuns   = "a group has a checkpoint on the target already, and stays as it is"
+	noteExpired     = "events have expired since the export, and are left out"
+	noteGroupRuns   = "a group exists on the target already, and stays as it is"
 	noteGroupRepeat = "a group gets some events again, because their order differs on the target"
-	noteGroupDenied = "groups are not copied, because the user is no administrator"
+	noteGroupLeft   = "a group is not copied"
 )
 
 // note is a text with the names of the first streams or groups that it is about.

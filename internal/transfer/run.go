@@ -19,7 +19,7 @@ type Source interface {
 	survey(ctx context.Context, p *plan) error
 	// events calls f for the events that the last survey has seen, in their order. An event is valid during the call.
 	events(ctx context.Context, p *plan, f func(*eventstore.Event) error) error
-	// locate finds out where each group of the plan continues.
+	// locate finds out where each group of the plan continues. The sink calls it, because it can take long.
 	locate(ctx context.Context, p *plan) error
 }
 
@@ -168,9 +168,6 @@ func (p *plan) run(ctx context.Context, r *Report) error {
 		case <-time.After(followEvery):
 		}
 	}
-	if err := p.From.locate(ctx, p); err != nil {
-		return err
-	}
 	return p.To.addGroups(ctx, p)
 }
 
@@ -221,7 +218,7 @@ func (p *plan) copy(ctx context.Context) error {
 		if s.stored = max(s.to.last, s.first-1); s.err == nil {
 			fillers, events := s.missing()
 			total += events
-			step.Total.Add(fillers + events)
+			step.Total.Add(p.written(fillers) + events)
 		}
 	}
 	var err error
@@ -253,6 +250,14 @@ func (p *plan) copy(ctx context.Context) error {
 	return nil
 }
 
+// written returns how many of some fillers the sink writes. A file needs none.
+func (p *plan) written(fillers int64) int64 {
+	if _, isFile := p.To.(*fileSink); isFile {
+		return 0
+	}
+	return fillers
+}
+
 // stopped reports whether a stream of the round has failed, and the others must not go on.
 func (p *plan) stopped() bool {
 	for _, s := range p.round {
@@ -268,7 +273,7 @@ func (p *plan) count(r *Report) {
 	for _, s := range p.round {
 		if s.err == nil {
 			fillers, events := s.missing()
-			r.Fillers, r.Events = r.Fillers+fillers, r.Events+events
+			r.Fillers, r.Events = r.Fillers+p.written(fillers), r.Events+events
 			r.Present += max(s.from.last+1-s.start-events, 0)
 		}
 	}

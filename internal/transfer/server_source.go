@@ -10,13 +10,14 @@ import (
 
 // FromServer returns a source that reads $all of a server. The user needs the right to do so.
 func FromServer(s Server) Source {
-	return &serverSource{Server: s, lists: make(map[string][]*group)}
+	return &serverSource{Server: s, lists: make(map[string][]*group), checkpoints: make(map[string]string)}
 }
 
 type serverSource struct {
 	Server
-	part  span                // of the last survey
-	lists map[string][]*group // the groups in each stream that stores groups
+	part        span                // of the last survey
+	lists       map[string][]*group // the groups in each stream that stores groups
+	checkpoints map[string]string   // the last one in each stream with checkpoints of a group
 }
 
 func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
@@ -53,6 +54,8 @@ func (f *serverSource) leaveOut(p *plan, r *eventstore.ResolvedEvent) error {
 		if p.Groups {
 			return f.listGroups(p, r)
 		}
+	case strings.HasPrefix(strings.TrimPrefix(name, metadataPrefix), groupPrefix) && strings.HasSuffix(name, checkpointSuffix):
+		f.noteCheckpoint(r.Event)
 	case name == settingsStream, name == metadataPrefix+eventstore.AllStreams:
 		p.note(noteSettings, name)
 	case strings.HasPrefix(name, "$user-") && name != "$user-admin" && name != "$user-ops":

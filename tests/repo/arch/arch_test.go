@@ -79,13 +79,14 @@ var table = []row{
 	},
 	{pkg: "internal/erasure"},
 	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause", "internal/erasure"}},
+	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
-			"internal/transport", "internal/engine", "internal/erasure",
+			"internal/transport", "internal/engine", "internal/erasure", "internal/transfer",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/transfer"
+)
+
+// exportFile is the command export.
+type exportFile struct {
+	connection `embed:""`
+	moveFlags  `embed:""`
+
+	File     string `arg:"" help:"New file. It is compressed if its name ends with .gz."`
+	Category string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
+}
+
+// Validate is called by kong.
+func (e *exportFile) Validate() error {
+	if e.File == "-" {
+		return errors.New("export needs the name of a file, because it reads the file again to verify it")
+	}
+	return cmp.Or(e.checkNames(e.Category), e.check())
+}
+
+// Run writes the file. It gets its name when it is complete and verified.
+func (e *exportFile) Run(ctx context.Context, std streams) error {
+	if _, err := os.Lstat(e.File); err == nil {
+		return fmt.Errorf("%s exists: choose another name", e.File)
+	}
+	return e.withClient(ctx, std, func(from *eventstore.Client) error {
+		var report transfer.Report
+		export := func(f *os.File) (err error) {
+			job := e.job(e.Category)
+			job.From = transfer.FromServer(transfer.Server{Client: from})
+			job.To = transfer.ToFile(recordWriter(f, strings.HasSuffix(strings.ToLower(e.File), ".gz")), recordsOf(f, e.File))
+			report, err = (&mover{std: std}).run(ctx, job)
+			return err
+		}
+		var err error
+		if e.DryRun {
+			err = export(nil)
+		} else {
+			err = createFile(e.File, export)
+		}
+		return e.print(std, &report, err)
+	})
+}
+
+// importFile is the command import.
+type importFile struct {
+	connection `embed:""`
+	moveFlags  `embed:""`
+
+	File      string `arg:"" help:"File that export has written, or - for the standard input."`
+	Category  string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
+	Unordered bool   `help:"Write streams side by side. That is much faster, but $$all gets another order."`
+}
+
+// Help is called by kong.
+func (*importFile) Help() string {
+	return "It checks the whole file and the server before it writes. After an interruption, repeat the command: it writes " +
+		"only what is missing."
+}
+
+// Validate is called by kong.
+func (i *importFile) Validate() error { return cmp.Or(i.checkNames(i.Category), i.check()) }
+
+// Run writes the streams of the file.
+func (i *importFile) Run(ctx context.Context, std streams) error {
+	in, name := std.in, "standard input"
+	if i.File != "-" {
+		f, err := os.Open(i.File)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }()
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
+			return i.from(ctx, std, f, i.File)
+		}
+		in, name = f, i.File
+	}
+	kept, err := os.CreateTemp("", "eventstore-import-*") // a pipe can be read only once
+	if err != nil {
+		return err
+	}
+	_ = os.Remove(kept.Name()) // where that works for an open file, a kill leaves nothing behind
+	defer func() { _, _ = kept.Close(), os.Remove(kept.Name()) }()
+	_, err = interruptible(ctx, func() (string, error) {
+		_, err := io.Copy(kept, in)
+		return "", err
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return i.from(ctx, std, kept, name)
+}
+
+func (i *importFile) from(ctx context.Context, std streams, f *os.File, name string) error {
+	return i.withClient(ctx, std, func(to *eventstore.Client) error {
+		job := i.job(i.Category)
+		job.From, job.To = transfer.FromFile(recordsOf(f, name)), transfer.ToServer(transfer.Server{Client: to})
+		job.Unordered = i.Unordered
+		report, err := (&mover{std: std}).run(ctx, job)
+		return i.print(std, &report, err)
+	})
+}

@@ -1,0 +1,168 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/transfer"
+)
+
+// selection has the flags that select streams, besides a category.
+type selection struct {
+	Stream  []string `sep:"none" placeholder:"NAME" help:"Take this stream. The flag can be repeated."`
+	Exclude []string `sep:"none" placeholder:"NAME" help:"Leave out this stream and its groups. With * at its end, all streams that begin like it. The flag can be repeated."`
+}
+
+func (s *selection) checkNames(category string) error {
+	if transfer.OfServer(category + "-") {
+		return fmt.Errorf("the server writes the streams of %q by itself, so they are not copied", category)
+	}
+	for _, name := range s.Stream {
+		if name == "" || transfer.OfServer(name) {
+			return fmt.Errorf("--stream must be a stream that programs write, got %q", name)
+		}
+	}
+	return nil
+}
+
+func (s *selection) selected(category string) transfer.Selection {
+	return transfer.Selection{Category: category, Streams: s.Stream, Exclude: s.Exclude}
+}
+
+// moveFlags has the flags that export, import and copy share.
+type moveFlags struct {
+	selection `embed:""`
+	output    `embed:""`
+
+	NoGroups bool `help:"Leave out groups and their parked messages."`
+	DryRun   bool `help:"Say what would be copied, what cannot be, and why. Write nothing."`
+}
+
+func (f *moveFlags) job(category string) transfer.Job {
+	return transfer.Job{Select: f.selected(category), Groups: !f.NoGroups, DryRun: f.DryRun}
+}
+
+// print prints the result of a run that has ended with err. A run that was cut short has none.
+func (f *moveFlags) print(std streams, r *transfer.Report, err error) error {
+	if err != nil && (!f.DryRun || len(r.Errors) == 0) {
+		return err
+	}
+	return errors.Join(err, printRows(f.output, std, struct {
+		Streams int   `json:"streams"`
+		Deleted int   `json:"deleted"`
+		Events  int64 `json:"events"`
+		Present int64 `json:"present"`
+		Fillers int64 `json:"fillers"`
+		Groups  int   `json:"groups"`
+		Failed  int   `json:"failed"`
+		DryRun  bool  `json:"dryRun"`
+	}{r.Streams, r.Deleted, r.Events, r.Present, r.Fillers, r.Groups, len(r.Errors), f.DryRun}))
+}
+
+// mover runs a job, and tells the user about it on the standard error.
+type mover struct {
+	std streams
+
+	mu       sync.Mutex
+	progress bool // the last line of the terminal shows the progress
+	said     map[string]bool
+}
+
+// say prints a line, unless it has printed the same before.
+func (m *mover) say(format string, args ...any) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.clear()
+	if text := printable(fmt.Sprintf(format, args...)); !m.said[text] {
+		m.said[text] = true
+		_, _ = fmt.Fprintln(m.std.err, text)
+	}
+}
+
+// clear removes the progress from a terminal. The caller holds the lock.
+func (m *mover) clear() {
+	if m.progress {
+		m.progress = false
+		_, _ = fmt.Fprint(m.std.err, "\r\x1b[K")
+	}
+}
+
+// run runs a job. It prints notes, the progress, and each stream or group that is not copied.
+func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, error) {
+	m.said, job.Progress = make(map[string]bool), new(transfer.Progress)
+	sayNotes := func(r *transfer.Report) {
+		for _, note := range r.Notes {
+			m.say("Note: %s.", note)
+		}
+	}
+	job.OnPlan = func(r transfer.Report) {
+		if sayNotes(&r); !job.DryRun && (m.std.errTerminal || r.Fillers > 0) && (len(r.Errors) == 0 || job.InUse) {
+			m.say("Copying %d events of %d streams, with %d fillers for the numbers of deleted events.", r.Events, r.Streams, r.Fillers)
+		}
+	}
+	showing, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { m.show(showing, job.Progress) })
+	r, err := transfer.Run(ctx, job)
+	stop()
+	running.Wait()
+	m.clear()
+	sayNotes(&r)
+	for _, failed := range r.Errors {
+		printError(m.std.err, failed)
+	}
+	switch groups := len(r.Errors) - r.Failed; {
+	case err == nil:
+	case errors.Is(err, transfer.ErrNothing):
+		err = fmt.Errorf("%w: the source has no such stream; see eventstore streams list", err)
+	case errors.Is(err, transfer.ErrRefused), job.DryRun && len(r.Errors) > 0:
+		err = fmt.Errorf("%w: %d streams and %d groups cannot be copied; correct that, or leave them out with --exclude NAME",
+			transfer.ErrRefused, r.Failed, groups)
+	case errors.Is(err, transfer.ErrIncomplete):
+		err = fmt.Errorf("%w: %d of %d streams were not copied, and %d groups", err, r.Failed, r.Failed+r.Streams, groups)
+	case ctx.Err() != nil:
+		err = fmt.Errorf("%w before the copy was complete: repeat the command", errInterrupted)
+	case job.Progress.Step() != nil && job.Progress.Step().Name == "copying":
+		err = fmt.Errorf("the copy is not complete; repeat the command: %w", err)
+	}
+	return r, err
+}
+
+// show prints the progress until ctx ends: each second on a terminal, and otherwise a line every ten seconds.
+func (m *mover) show(ctx context.Context, progress *transfer.Progress) {
+	every, format := 10*time.Second, "%s\n"
+	if m.std.errTerminal {
+		every, format = time.Second, "\r%s\x1b[K"
+	}
+	ticker := time.NewTicker(every)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case now := <-ticker.C:
+			m.mu.Lock()
+			if step := progress.Step(); step != nil && step.Name != "" {
+				_, _ = fmt.Fprintf(m.std.err, format, describeStep(step, now))
+				m.progress = m.std.errTerminal
+			} else {
+				m.clear()
+			}
+			m.mu.Unlock()
+		}
+	}
+}
+
+func describeStep(s *transfer.Step, now time.Time) string {
+	events, done, total := s.Events.Load(), float64(s.Done.Load()), float64(s.Total.Load())
+	took := max(now.Sub(s.Began), time.Millisecond)
+	text := fmt.Sprintf("%s: %d events, %.0f a second", s.Name, events, float64(events)/took.Seconds())
+	if done > 0 && done <= total {
+		left := time.Duration(float64(took) * (total - done) / done)
+		text += fmt.Sprintf(", %.0f %%, %v left", 100*done/total, left.Round(time.Second))
+	}
+	return text
+}

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/transfer"
+)
+
+// translate is the command translate.
+type translate struct {
+	twoServers `embed:""`
+	selection  `embed:""`
+	output     `embed:""`
+
+	Of         string `arg:"" name:"name" help:"What the reader reads: '$$all', '$$ce-CATEGORY' or '$$et-TYPE'."`
+	Checkpoint string `arg:"" help:"Last handled event on the old server, such as C:100/P:100 or 41, or a checkpoint such as 'after 41'."`
+	Category   string `placeholder:"NAME" help:"Only this category was copied."`
+
+	at eventstore.Checkpoint
+}
+
+// Help is called by kong.
+func (*translate) Help() string {
+	return "It prints the checkpoint for the new server, and how many handled events the reader will get again. That is 0, " +
+		"unless the copy was made with --unordered. If only some streams were copied, select the same ones here."
+}
+
+// Validate is called by kong.
+func (t *translate) Validate() (err error) {
+	if t.Checkpoint != "" { // otherwise kong or Run reports it
+		t.at, err = transfer.ParseCheckpoint(t.Checkpoint)
+	}
+	return cmp.Or(err, t.checkNames(t.Category), t.check())
+}
+
+// Run prints the checkpoint.
+func (t *translate) Run(ctx context.Context, std streams) error {
+	if _, err := transfer.ParseCheckpoint(t.Checkpoint); err != nil {
+		return err
+	}
+	return t.withServers(ctx, std, func(to, from transfer.Server) error {
+		place, err := transfer.Translate(ctx, to, from, t.selected(t.Category), t.Of, t.at)
+		if err != nil {
+			return err
+		}
+		return printRows(t.output, std, struct {
+			Checkpoint string `json:"checkpoint"`
+			Repeated   int64  `json:"repeated"`
+		}{place.Checkpoint.String(), place.Repeated})
+	})
+}

@@ -1,0 +1,311 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/persistent"
+)
+
+// The streams in which a server stores its groups. Only the embedded server has the second one.
+const (
+	groupsStream      = "$persistentSubscriptionConfig"
+	groupsOfAllStream = groupsStream + "OfAll"
+	checkpointSuffix  = "-checkpoint"
+)
+
+// Group is a group and the place where it continues. Export files have it in this form.
+type Group struct {
+	groupSettings
+
+	Next    int64    `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
+	Handled *Handled `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
+	Where   *where   `json:"where,omitempty"`   // for $all
+}
+
+// groupSettings has the names that servers use in groupsStream.
+type groupSettings struct {
+	Stream          string `json:"stream"`
+	Name            string `json:"group"`
+	ResolveLinks    bool   `json:"resolveLinkTos"`
+	Statistics      bool   `json:"extraStatistics"`
+	MessageTimeout  int64  `json:"messageTimeout"` // in milliseconds
+	LiveBuffer      int    `json:"liveBufferSize"`
+	Buffer          int    `json:"historyBufferSize"`
+	MaxRetries      int    `json:"maxRetryCount"`
+	ReadBatch       int    `json:"readBatchSize"`
+	CheckpointAfter int64  `json:"checkPointAfter"` // in milliseconds
+	CheckpointMin   int    `json:"minCheckPointCount"`
+	CheckpointMax   int    `json:"maxCheckPointCount"`
+	MaxSubscribers  int    `json:"maxSubscriberCount"`
+	Strategy        string `json:"namedConsumerStrategy"`
+}
+
+// where is the filter of a group on $all.
+type where struct {
+	ByType   bool     `json:"byType,omitempty"`
+	Regexp   string   `json:"regexp,omitempty"`
+	Prefixes []string `json:"prefixes,omitempty"`
+}
+
+// storedGroup is an entry in groupsStream.
+type storedGroup struct {
+	groupSettings
+
+	RoundRobin    bool                                  `json:"preferRoundRobin"` // before there were names for strategies
+	StartFrom     int64                                 `json:"startFrom"`
+	StartPosition string                                `json:"startPosition"` // from 21.10 on
+	Filter        *struct{ Context, Type, Data string } `json:"filter"`
+	Log           *struct {                             // the embedded server has this for a group on $all
+		Start  eventstore.Position `json:"start"`
+		Filter *where              `json:"filter"`
+	} `json:"log"`
+}
+
+// group is what a run knows about a group.
+type group struct {
+	Group
+
+	start   eventstore.Checkpoint // in its settings
+	created eventstore.Position   // of the oldest event in groupsStream that has it
+	last    int64                 // the last event of its stream at that time
+	err     error                 // why it is not copied
+}
+
+// renumbered reports whether the events of a stream have other numbers or positions in a copy.
+func renumbered(stream string) bool {
+	return stream == eventstore.AllStreams || strings.HasPrefix(stream, categoryPrefix) || strings.HasPrefix(stream, typePrefix)
+}
+
+// ParseCheckpoint parses the text of a checkpoint. A number or a position alone is that of the last handled event.
+func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
+	text = strings.Trim(strings.TrimSpace(text), `"`)
+	if c.UnmarshalText([]byte(text)) != nil && c.UnmarshalText([]byte("after "+text)) != nil {
+		return c, fmt.Errorf("a checkpoint is the number or the position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
+	}
+	return c, nil
+}
+
+func newGroup(stored *storedGroup) *group {
+	g := &group{Group: Group{groupSettings: stored.groupSettings}}
+	if g.Strategy == "" {
+		if g.Strategy = string(persistent.StrategyDispatchToSingle); stored.RoundRobin {
+			g.Strategy = string(persistent.StrategyRoundRobin)
+		}
+	}
+	start := cmp.Or(stored.StartPosition, strconv.FormatInt(stored.StartFrom, 10))
+	if stored.Log != nil {
+		start, g.Where = stored.Log.Start.String(), stored.Log.Filter
+	}
+	switch {
+	case strings.Contains(start, "-"):
+		g.start = eventstore.End
+	case start != "0" && start != eventstore.Position{}.String():
+		g.start, g.err = ParseCheckpoint("at " + start)
+	}
+	if f := stored.Filter; f != nil {
+		g.Where = &where{ByType: strings.EqualFold(f.Context, "eventtype")}
+		switch kind := strings.ToLower(f.Type); {
+		case !g.Where.ByType && !strings.EqualFold(f.Context, "streamid"), kind != "regex" && kind != "prefix":
+			g.err = fmt.Errorf("its filter has the unknown form %q of %q: exclude $all, and create the group yourself", f.Type, f.Context)
+		case kind == "regex":
+			g.Where.Regexp = f.Data
+		default:
+			g.Where.Prefixes = strings.Split(f.Data, ",")
+		}
+	}
+	if OfServer(g.Stream) && !renumbered(g.Stream) {
+		g.err = errors.New("its stream belongs to the server and is not copied: exclude the stream, and create the group yourself")
+	}
+	return g
+}
+
+// listGroups records an event that has all groups. A group that the event before had too keeps its time of creation.
+func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
+	var config struct{ Entries []storedGroup }
+	if err := json.Unmarshal(r.Event.Data, &config); err != nil {
+		return fmt.Errorf("decode the groups in the event %d of %s: %w", r.Event.Number, r.Event.Stream, err)
+	}
+	before := make(map[string]*group)
+	for _, g := range f.lists[r.Event.Stream] {
+		before[g.checkpoints()] = g
+	}
+	var list []*group
+	for i := range config.Entries {
+		if !p.Select.hasGroupsOf(config.Entries[i].Stream) {
+			continue
+		}
+		g := newGroup(&config.Entries[i])
+		if g.created, g.last = r.Position, -1; before[g.checkpoints()] != nil {
+			g.created, g.last = before[g.checkpoints()].created, before[g.checkpoints()].last
+		} else if s := p.byName[g.Stream]; s != nil {
+			g.last = s.from.last
+		}
+		list = append(list, g)
+	}
+	f.lists[strings.Clone(r.Event.Stream)] = list
+	return nil
+}
+
+// checkpoints returns the name of the stream with the checkpoints of the group.
+func (g *Group) checkpoints() string {
+	return groupPrefix + g.Stream + "::" + g.Name + checkpointSuffix
+}
+
+// noteCheckpoint records an event of a stream with the checkpoints of a group. The source takes them from the same part
+// of the log as the events, so that no group is ahead of the copy.
+func (f *serverSource) noteCheckpoint(e *eventstore.Event) {
+	if name, isMetadata := streamOf(e); !isMetadata {
+		f.checkpoints[strings.Clone(name)] = string(e.Data)
+	} else if m, _ := rulesOf(e.Data); m.SoftDeleted() {
+		delete(f.checkpoints, name)
+	}
+}
+
+func (f *serverSource) locate(ctx context.Context, p *plan) error {
+	for _, g := range p.groups {
+		at := g.start
+		if text, found := f.checkpoints[g.checkpoints()]; found && g.err == nil && !strings.Contains(text, "-") {
+			at, g.err = ParseCheckpoint(text)
+		}
+		number, _ := at.Number()
+		switch {
+		case g.err != nil, at.IsStart():
+		case renumbered(g.Stream) && at.IsEnd(): // it has begun at the end, and nothing since is known to be handled
+			g.Handled, g.err = f.handledInLog(ctx, g.Stream, eventstore.AfterPosition(g.created), &p.Select)
+		case renumbered(g.Stream):
+			g.Handled, g.err = f.handled(ctx, g.Stream, at, &p.Select)
+		case at.IsEnd():
+			g.Next = g.last + 1
+		case at.Exclusive():
+			g.Next = number + 1
+		default:
+			g.Next = number
+		}
+		if ctx.Err() != nil {
+			return pause.ContextError(ctx, nil)
+		}
+	}
+	return nil
+}
+
+func (g *Group) settings() persistent.Settings {
+	s := admin.GroupSettings{
+		ResolveLinks: g.ResolveLinks, StartFrom: g.Next, MessageTimeout: time.Duration(g.MessageTimeout) * time.Millisecond,
+		ExtraStatistics: g.Statistics, MaxRetries: g.MaxRetries, LiveBuffer: g.LiveBuffer, Buffer: g.Buffer, ReadBatch: g.ReadBatch,
+		CheckpointAfter: time.Duration(g.CheckpointAfter) * time.Millisecond, MinCheckpoint: g.CheckpointMin,
+		MaxCheckpoint: g.CheckpointMax, MaxSubscribers: g.MaxSubscribers, Strategy: g.Strategy,
+	}.ForCreate()
+	switch w := g.Where; {
+	case w == nil:
+	case w.Regexp != "" && w.ByType:
+		s.Where = eventstore.EventTypeRegexp(w.Regexp)
+	case w.Regexp != "":
+		s.Where = eventstore.StreamRegexp(w.Regexp)
+	case w.ByType:
+		s.Where = eventstore.EventTypePrefix(w.Prefixes...)
+	default:
+		s.Where = eventstore.StreamPrefix(w.Prefixes...)
+	}
+	return s
+}
+
+// checkGroups finds the groups that the sink cannot take.
+func (t *serverSink) checkGroups(p *plan) {
+	for _, g := range p.groups {
+		if g.Stream == eventstore.AllStreams && !t.Client.Transport().GRPC() {
+			g.err = errors.New("only gRPC can create a group on $all: connect to the target with kurrentdb://, or exclude $all")
+		}
+	}
+}
+
+func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
+	if len(p.groups) == 0 {
+		return nil
+	}
+	step := p.begin("creating groups")
+	step.Total.Store(int64(len(p.groups)))
+	if err := p.From.locate(ctx, p); err != nil {
+		return err
+	}
+	for _, g := range p.groups {
+		if s := p.byName[g.Stream]; s != nil && s.err != nil {
+			g.err = errors.New("its stream is not copied")
+		}
+		if g.err == nil {
+			g.err = t.addGroup(ctx, p, g)
+		}
+		if step.Done.Add(1); ctx.Err() != nil {
+			return pause.ContextError(ctx, nil)
+		}
+	}
+	if p.InUse { // the streams can move with fewer rights, and before the projections of the target run
+		p.groups = slices.DeleteFunc(p.groups, func(g *group) bool {
+			if g.err != nil {
+				p.note(fmt.Sprintf("%s: %v", noteGroupLeft, g.err), g.Stream+"::"+g.Name)
+			}
+			return g.err != nil
+		})
+	}
+	return nil
+}
+
+// addGroup creates a group that begins where the source's has stopped. If an earlier run has created it, and it has no
+// checkpoint yet, addGroup moves its beginning.
+func (t *serverSink) addGroup(ctx context.Context, p *plan, g *group) error {
+	key, settings := g.Stream+"::"+g.Name, g.settings()
+	if own, err := t.last(ctx, g.checkpoints()); err != nil || own.Event != nil {
+		if err == nil {
+			p.note(noteGroupRuns, key)
+		}
+		return err
+	}
+	if g.Handled != nil {
+		place, err := t.await(ctx, g.Stream, g.Handled, &p.Select, func(name string, number int64) (bool, error) {
+			s := p.byName[name]
+			return s != nil && s.err == nil && s.first <= number && number <= s.from.last, nil
+		})
+		if err != nil {
+			return err
+		}
+		if settings.From = place.next; place.Repeated > 0 {
+			p.note(noteGroupRepeat, key)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	err := persistent.Create(ctx, t.Client, g.Stream, g.Name, settings, t.calls())
+	existed := errors.Is(err, persistent.ErrGroupExists)
+	if existed && p.InUse {
+		p.note(noteGroupRuns, key)
+		return nil
+	}
+	if _, inLog := settings.From.Position(); inLog && settings.From.Exclusive() && err == nil {
+		// A group on $all cannot begin after an event. But now the event that stores the group follows.
+		err = t.read(ctx, g.Stream, settings.From, func(e *eventstore.ResolvedEvent) error {
+			settings.From = eventstore.AtPosition(e.Position)
+			return errEnough
+		})
+		if err != nil {
+			return err
+		}
+	} else if !existed {
+		return err
+	}
+	settings.Where = eventstore.Filter{}
+	if err = persistent.Update(ctx, t.Client, g.Stream, g.Name, settings, t.calls()); errors.Is(err, errors.ErrUnsupported) {
+		p.note(noteGroupRuns, key) // it begins earlier, which loses nothing
+		return nil
+	}
+	return err
+}
