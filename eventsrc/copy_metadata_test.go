@@ -95,6 +95,20 @@ func TestCopyStreamsAddsMetadataButDeletesNoEvents(t *testing.T) {
 	})
 }
 
+// The stream of an erased key is truncated. The key of a person who came back must move all the same.
+func TestATruncatedStreamMovesBetweenServers(t *testing.T) {
+	onTwoServers(t, 3, func(t *testing.T, to, from *eventstore.Client) {
+		require.NoError(t, from.TruncateBefore(t.Context(), "account-7", 2))
+		require.NoError(t, copyAccounts(t, eventsrc.On(to), eventsrc.On(from)))
+		require.Equal(t, readPages(t, eventsrc.On(from), 2, 10), readPages(t, eventsrc.On(to), 2, 10))
+		want := closedAccount
+		want.TruncateBefore = 2
+		requireAccountMetadata(t, to, want)
+		_, err := eventsrc.Join(eventsrc.On(to), eventsrc.On(from)).Append(t.Context(), "account-7", 2, newEvents(1))
+		require.NoError(t, err)
+	})
+}
+
 func TestAStreamWithRulesDoesNotMoveToAStorageWithoutMetadata(t *testing.T) {
 	onTwoServers(t, 2, func(t *testing.T, _, from *eventstore.Client) {
 		next := eventsrc.Memory()

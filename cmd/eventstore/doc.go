@@ -38,13 +38,16 @@
 // If there is no log in the folder of --db, serve makes a new one and logs a warning with its path. If the file of the
 // log is removed while the server runs, serve stores a copy next to it and ends with an error.
 //
-// # copy
+// # copy, export, import, translate
 //
-//	eventstore copy CATEGORY --to TARGET [--connect TARGET]
+//	eventstore copy CATEGORY|--stream NAME|--all --to TARGET [--follow] [--unordered] [--dry-run]
+//	eventstore export FILE [--category NAME] [--stream NAME] [--dry-run]
+//	eventstore import FILE [--category NAME] [--stream NAME] [--unordered] [--dry-run]
+//	eventstore translate '$all'|'$ce-CATEGORY' CHECKPOINT --to TARGET
 //
-// copy copies the streams whose names begin with the category and a hyphen to another server, with their metadata, events,
-// ids and event numbers. Programs can work meanwhile if they use both servers with eventsrc.Join. After an interruption, repeat
-// the command: it copies only what is missing. It prints how many streams were copied. The user needs the right to read $all.
+// They move streams with their ids, event numbers, metadata, deletes and groups to another server, directly or through a
+// file. After an interruption, repeat the command. translate converts the checkpoint of a reader for the new server. The
+// user needs the right to read $all of the old server. docs/moving.md explains them.
 //
 // # backup
 //

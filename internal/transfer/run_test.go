@@ -2,18 +2,22 @@ package transfer_test
 
 import (
 	"errors"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/transfer"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 func TestTheOrderOfAllIsKept(t *testing.T) {
@@ -157,6 +161,33 @@ func TestAScavengeDuringARunIsAnError(t *testing.T) {
 		run(t, job(to, from))
 		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
 	})
+}
+
+// Some servers leave events of transactions out of $all.
+func TestAnEventThatAllLacksIsAnError(t *testing.T) {
+	for _, number := range []int64{1, 2} {
+		withTwo(t, func(t *testing.T, to, from side) {
+			tx, err := from.StartTransaction(t.Context(), "a-1", eventstore.NoStream)
+			require.NoError(t, err)
+			event := func() eventstore.EventData { return eventstore.JSONEvent("added", 1) }
+			require.NoError(t, tx.Write(t.Context(), []eventstore.EventData{event(), event(), event()}))
+			from.must(tx.Commit(t.Context()))
+			time.Sleep(time.Second)
+			from.add("b-1")
+			from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+				var page pb.ReadAllEventsCompleted
+				if f.Command != messages.ReadAllEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil {
+					return eventstoretest.Pass
+				}
+				page.Events = slices.DeleteFunc(page.Events, func(e *pb.ResolvedEvent) bool { return e.GetEvent().GetEventNumber() == number })
+				body, _ := proto.Marshal(&page)
+				return eventstoretest.Replace(f.Command, body)
+			})
+			r, err := transfer.Run(t.Context(), job(to, from))
+			require.ErrorIs(t, err, transfer.ErrRefused)
+			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("lacks the event ", number))
+		})
+	}
 }
 
 func TestARunEndsWhenTheTargetDoesNotReply(t *testing.T) {

@@ -80,6 +80,7 @@ func (s Server) read(
 type span struct {
 	from eventstore.Checkpoint
 	end  eventstore.Position // of its last event
+	time time.Time           // of this event
 	any  bool                // it is not empty
 }
 
@@ -96,6 +97,7 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 	if !next.from.IsStart() && last.Position.Compare(before.end) < 0 {
 		return next, fmt.Errorf("the log ends at %v, but it has reached %v before: the server has lost events", last.Position, before.end)
 	}
+	next.time = last.Event.Created
 	next.end, next.any = last.Position, next.from.IsStart() || last.Position != before.end
 	return next, nil
 }

@@ -15,9 +15,10 @@ func FromServer(s Server) Source {
 
 type serverSource struct {
 	Server
-	part        span                // of the last survey
-	lists       map[string][]*group // the groups in each stream that stores groups
-	checkpoints map[string]string   // the last one in each stream with checkpoints of a group
+	part         span                // of the last survey
+	lists        map[string][]*group // the groups in each stream that stores groups
+	checkpoints  map[string]string   // the last one in each stream with checkpoints of a group
+	transactions bool                // the log has events of transactions
 }
 
 func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
@@ -31,6 +32,7 @@ func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
 			return f.leaveOut(p, r)
 		}
 		s := p.changed(name)
+		f.transactions = f.transactions || r.Position.Commit != r.Position.Prepare
 		if !isMetadata && !isTombstone(e) {
 			if e.Number <= s.from.last {
 				s.fail("$all of the source has the event %d after the event %d", e.Number, s.from.last)
@@ -84,7 +86,23 @@ func (f *serverSource) findFirst(ctx context.Context, s *stream) error {
 	if s.first < s.from.run {
 		s.fail("$all of the source lacks the event %d, but has events before it", s.from.run-1)
 	}
-	return nil
+	return f.checkEnd(ctx, s)
+}
+
+// checkEnd looks for an event that is older than the end of the survey, but was not in $all. Some servers leave out events
+// of transactions. See docs/maintainers/protocol.md, "Faults that lose events".
+func (f *serverSource) checkEnd(ctx context.Context, s *stream) error {
+	if !f.transactions || s.from.hard {
+		return nil
+	}
+	page, err := f.page(ctx, s.name, eventstore.At(s.from.last+1), 1)
+	if len(page.Events) > 0 && page.Events[0].Event.Created.Before(f.part.time) {
+		s.fail("$all of the source lacks the event %d: if that is so in the next run too, update the server", page.Events[0].Event.Number)
+	}
+	if errors.Is(err, eventstore.ErrStreamDeleted) {
+		return nil
+	}
+	return err
 }
 
 func (f *serverSource) events(ctx context.Context, p *plan, yield func(*eventstore.Event) error) error {

@@ -1,0 +1,127 @@
+package main
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/transfer"
+)
+
+// sampleExport returns a file that the first commit with the command export has written.
+func sampleExport(t *testing.T) string {
+	t.Helper()
+	b, err := os.ReadFile("../../testdata/formats/5ce12d5/export/export.jsonl")
+	require.NoError(t, err)
+	return string(b)
+}
+
+func gzipped(t *testing.T, text string) string {
+	t.Helper()
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	_, err := z.Write([]byte(text))
+	require.NoError(t, err)
+	require.NoError(t, z.Close())
+	return b.String()
+}
+
+func TestImportOfTheSampleAsPeopleSaveIt(t *testing.T) {
+	sample, to := sampleExport(t), eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
+	connect := "--connect=" + strings.Replace(to.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
+	code, stdout, stderr := runWith(t, sample, "import", "-", connect)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, `"streams":6,"deleted":2,"events":5,"present":0,"fillers":2,"groups":3`)
+
+	c := to.Client(t)
+	e, err := c.ReadEvent(t.Context(), "account-1", eventstore.Start)
+	require.NoError(t, err)
+	require.Equal(t, "{\n \"owner\": \"Zoë\"\n}", string(e.Event.Data))
+	e, err = c.ReadEvent(t.Context(), "favorites", eventstore.Start)
+	require.NoError(t, err)
+	require.Equal(t, []byte{0xff, 0}, e.Event.Data, "the link leads to binary data")
+	m, err := c.Metadata(t.Context(), "key-1")
+	require.NoError(t, err)
+	require.Equal(t, []any{int64(1), []string{"$admins"}}, []any{m.TruncateBefore, m.ACL.Read})
+	_, err = c.LastEvent(t.Context(), "gone-1")
+	require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
+	g, err := to.Admin(t).Group(t.Context(), "account-1", "billing")
+	require.NoError(t, err)
+	require.Equal(t, int64(1), g.Settings.StartFrom)
+
+	wide, err := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune("\uFEFF"+sample)))
+	require.NoError(t, err)
+	for name, file := range map[string]string{
+		"mark, CRLF and blank lines": "\uFEFF" + strings.ReplaceAll(sample, "\n", " \r\n\r\n"),
+		"no last line break":         strings.TrimSpace(sample),
+		"blanks in the JSON":         strings.ReplaceAll(sample, `"cents":`, `"cents" : `),
+		"UTF-16":                     string(wide),
+		"gzip":                       gzipped(t, sample),
+	} {
+		code, stdout, stderr := runWith(t, file, "import", "-", connect, "--dry-run")
+		require.Zero(t, code, "%s: %s", name, stderr)
+		require.Contains(t, stdout, `"events":0,"present":5`, name)
+	}
+}
+
+func TestImportOfADamagedFileWritesNothing(t *testing.T) {
+	sample, to := sampleExport(t), target(t)
+	lines := strings.SplitAfter(sample, "\n")
+	without := func(n int) string { return strings.Replace(sample, lines[n-1], "", 1) }
+	packed := gzipped(t, sample)
+	for want, file := range map[string]string{
+		`is empty`:                              "",
+		`line 1: an export begins with`:         without(1),
+		`line 1: .*use a newer one`:             strings.Replace(sample, `"eventstoreExport":1`, `"eventstoreExport":2`, 1),
+		`line 1: .*append STREAM --events`:      lines[7],
+		`line 7: no earlier line has the state`: without(2),
+		`line 8: .*a line is missing`:           without(8),
+		`line 8: .*was changed after`:           strings.ReplaceAll(sample, "Zoë", "ZoÃ«"),
+		`line 8: .*Latin-1`:                     strings.ReplaceAll(sample, "ë", "\xeb"),
+		`line 8: .*unknown field "kind"`:        strings.Replace(sample, `"type"`, `"kind"`, 1),
+		`line 15: .*lines are missing`:          without(15),
+		`line 16: .*cut off`:                    sample[:len(sample)-5],
+		`line 17: another export begins`:        sample + sample,
+		`without the last line`:                 without(16),
+		`compressed file was cut off`:           packed[:len(packed)/2],
+		`damaged: gzip: invalid checksum`:       packed[:len(packed)-8] + "12345678",
+		`compressed with zip`:                   "PK\x03\x04" + sample,
+	} {
+		code, stdout, stderr := runWith(t, file, "import", "-", "--connect="+to)
+		require.Equal(t, exitFailed, code, want)
+		require.Empty(t, stdout)
+		require.Regexp(t, want, stderr)
+	}
+	code, _, stderr := runWith(t, "", "export", filepath.Join(t.TempDir(), "all"), "--connect="+to)
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "nothing to copy")
+}
+
+func TestImportLeavesOutEventsThatHaveExpiredSinceTheExport(t *testing.T) {
+	file := `{"eventstoreExport":1}
+{"state":{"stream":"s","first":0,"last":0,"metadata":"{\"$maxAge\":60}"}}
+{"stream":"s","number":0,"id":"00000000-0000-4000-8000-000000000001","type":"t","created":"2020-01-01T00:00:00Z"}
+{"end":{"streams":1,"events":1,"groups":0}}`
+	code, stdout, stderr := runWith(t, file, "import", "-", "--connect="+target(t))
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, `"events":0,"present":0,"fillers":1`)
+	require.Contains(t, stderr, "expired since the export")
+}
+
+func TestProgressHasTheRateAndTheRemainingTime(t *testing.T) {
+	step := &transfer.Step{Name: "copying"}
+	step.Events.Store(1000)
+	step.Done.Store(1)
+	step.Total.Store(4)
+	require.Equal(t, "copying: 1000 events, 100 a second, 25 %, 30s left", describeStep(step, step.Began.Add(10*time.Second)))
+}
