@@ -46,7 +46,7 @@ func (s Session) Connection() int64 { return s.t.connection.Load() }
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }
 
-// GRPC reports whether the client speaks gRPC.
+// GRPC reports whether the nodes speak gRPC.
 func (s Session) GRPC() bool { return s.t.GRPC }
 
 // Logger returns the logger of the client.
