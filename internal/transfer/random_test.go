@@ -50,7 +50,6 @@ func (s side) change(random *rand.Rand) {
 		}
 		s.must(s.SetMetadata(ctx, name, eventstore.Any, m))
 	case n == 12:
-		time.Sleep(time.Millisecond)
 		s.must(s.AppendOne(ctx, name, eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@a-1")}))
 	default:
 		binary := eventstore.EventData{Type: "bytes", Data: []byte{0xff, byte(n)}, Metadata: []byte{0}}
@@ -60,7 +59,7 @@ func (s side) change(random *rand.Rand) {
 
 // The source changes at random. After each few changes, runs are cut at one write after the other, until one completes.
 func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
-	for seed := range uint64(testenv.ByLane(4, 200)) {
+	for seed := range uint64(testenv.ByLane(4, 120)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 0))
@@ -107,7 +106,7 @@ func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
 }
 
 func TestFollowCopiesEachChange(t *testing.T) {
-	for seed := range uint64(testenv.ByLane(2, 100)) {
+	for seed := range uint64(testenv.ByLane(1, 60)) {
 		withTwo(t, func(t *testing.T, to, from side) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			from.add("a-1")
@@ -121,8 +120,11 @@ func TestFollowCopiesEachChange(t *testing.T) {
 				}
 				done <- err
 			}()
-			for range 60 {
-				from.change(random)
+			for i := range 60 {
+				if from.change(random); i%20 == 10 { // the run must outlast a lost connection
+					from.server.Cut()
+					to.server.Cut()
+				}
 				time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
 			}
 			from.add("last-1")

@@ -66,6 +66,17 @@ func TestDeletedAndExpiredEventsDoNotReachTheTarget(t *testing.T) {
 	})
 }
 
+func TestAHardDeleteAfterACopiedSoftDeleteIsCopied(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1")
+		from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+		run(t, job(to, from))
+		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		run(t, job(to, from))
+		require.Equal(t, []string{"hard-deleted"}, to.shown("a-1"))
+	})
+}
+
 func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 	for reason, prepare := range map[string]func(t *testing.T, to, from side){
 		"an event differs": func(_ *testing.T, to, _ side) { to.add("a-1") },

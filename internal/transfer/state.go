@@ -54,7 +54,7 @@ func (s *state) apply(e *eventstore.Event, isMetadata bool) {
 			s.metadata = truncatedBefore(s.metadata, s.last+1)
 		}
 	case isTombstone(e):
-		s.hard = true
+		s.soft, s.hard = false, true
 	default:
 		if s.soft {
 			s.soft, s.metadata = false, truncatedBefore(s.metadata, e.Number)
