@@ -46,7 +46,7 @@ func TestImportOfTheSampleAsPeopleSaveIt(t *testing.T) {
 	c := to.Client(t)
 	e, err := c.ReadEvent(t.Context(), "account-1", eventstore.Start)
 	require.NoError(t, err)
-	require.Equal(t, "{\n \"owner\": \"Zoë\"\n}", string(e.Event.Data))
+	require.Equal(t, "{\n \"owner\": \"Zoë\"\n}", string(e.Event.Data)) //nolint:testifylint // each byte must be the same
 	e, err = c.ReadEvent(t.Context(), "favorites", eventstore.Start)
 	require.NoError(t, err)
 	require.Equal(t, []byte{0xff, 0}, e.Event.Data, "the link leads to binary data")

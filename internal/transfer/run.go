@@ -226,7 +226,7 @@ func (p *plan) copy(ctx context.Context) error {
 		err = p.From.events(ctx, p, func(e *eventstore.Event) error {
 			s := p.byName[e.Stream]
 			if s == nil || s.err != nil || !s.compares(e.Number) || e.Number != s.stored+1 {
-				return nil // after a gap, no event of the stream is written
+				return nil //nolint:nilerr // the report has s.err. After a gap, no event of the stream is written
 			}
 			s.stored, s.want = e.Number, s.want+p.hash(e)
 			return p.To.write(ctx, p, s, e)

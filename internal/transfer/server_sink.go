@@ -102,7 +102,7 @@ func (t *serverSink) flush(ctx context.Context, p *plan) error {
 	}
 	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
 		if s.err != nil || s.prepared {
-			return nil
+			return nil //nolint:nilerr // the report has s.err
 		}
 		return p.tolerate(s, t.finish(ctx, p, s))
 	})
