@@ -30,7 +30,10 @@ type commandLine struct {
 	Tail        tail               `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
 	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
 	Page        showPage           `cmd:"" help:"Serve a web page that shows the streams, events and groups of a server."`
-	Copy        copyStreams        `cmd:"" help:"Copy the streams of a category to another server, while programs run."`
+	Copy        copyStreams        `cmd:"" help:"Copy streams, a category or everything to another server."`
+	Export      exportFile         `cmd:"" help:"Store streams, a category or everything in a file."`
+	Import      importFile         `cmd:"" help:"Write the streams of an export file to a server."`
+	Translate   translate          `cmd:"" help:"Convert a checkpoint of $$all or of a category for the server that has the copy."`
 	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and access lists."`
 	Groups      groupCommands      `cmd:"" help:"Manage persistent subscriptions, and see their lag and parked messages."`
 	Users       userCommands       `cmd:"" help:"Manage users."`
