@@ -24,9 +24,13 @@ const (
 
 // appends has the appends of a session from their first byte until their reply is sent. The bridge knows each by a
 // correlation id of the gateway, because a client may use one id for several requests.
+//
+// A delete counts as an append. It is the only one while it waits for its reply, because gRPC keeps no order between it
+// and the others.
 type appends struct {
-	large  chan struct{} // Gateway.large
-	lastID messages.ID   // only for add: 8 random bytes and a counter
+	large    chan struct{} // Gateway.large
+	lastID   messages.ID   // only for add: 8 random bytes and a counter
+	deleting bool          // only for add: the last one was a delete
 	// Each has room for one value, which tells add or waitForAll to look again.
 	room, fewer chan struct{}
 
@@ -49,8 +53,13 @@ func newAppends(large chan struct{}) *appends {
 }
 
 // add waits until there is room for an append, and returns its id for the bridge.
-func (a *appends) add(ctx context.Context, clientID messages.ID, size int) (messages.ID, error) {
-	for count, bytes := a.size(); count >= maxPending || bytes >= maxPendingBytes; count, bytes = a.size() {
+func (a *appends) add(ctx context.Context, clientID messages.ID, size int, isDelete bool) (messages.ID, error) {
+	limit := maxPending
+	if isDelete || a.deleting {
+		limit = 1
+	}
+	a.deleting = isDelete
+	for count, bytes := a.size(); count >= limit || bytes >= maxPendingBytes; count, bytes = a.size() {
 		select {
 		case <-a.room:
 		case <-ctx.Done():

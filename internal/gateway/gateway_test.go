@@ -333,3 +333,28 @@ func TestTheServerMayRestart(t *testing.T) {
 		w.dial(admin).stores(appendOf("a", 1))
 	})
 }
+
+func TestDeletesKeepTheirPlaceAmongAppends(t *testing.T) {
+	inWorld(t, Config{}, func(w *world) {
+		c := w.dial(admin)
+		var ids []messages.ID
+		var frames []byte
+		for version := range int64(5) { // each request fails unless it follows the one before
+			m := appendOf("a", 1)
+			m.Expected = version - 1
+			remove := &pb.DeleteStream{EventStreamId: proto.String("a"), ExpectedVersion: &version, RequireLeader: proto.Bool(true)}
+			for _, r := range []messages.Request{m, messages.Of(messages.DeleteStream, remove)} {
+				ids = append(ids, messages.ID{byte(len(ids) + 1)})
+				frames = append(frames, c.frame(ids[len(ids)-1], r)...)
+			}
+		}
+		_, err := c.Write(frames)
+		require.NoError(t, err)
+		for i := 0; i < len(ids); i += 2 {
+			require.Equal(t, messages.Success, c.appended(ids[i]).GetResult())
+			var deleted pb.DeleteStreamCompleted
+			c.expect(ids[i+1], messages.DeleteStreamCompleted, &deleted)
+			require.Equal(t, messages.Success, deleted.GetResult())
+		}
+	})
+}

@@ -92,8 +92,8 @@ func (s *session) readRequest() error {
 		}
 		return s.refuse(h.id, fmt.Sprintf("%s%s has %d bytes, and the gateway allows %d", bridge.TooLarge, h.command, h.size, limit))
 	}
-	if h.command == messages.WriteEvents {
-		if id, err = s.appends.add(s.ctx, h.id, h.size); err != nil {
+	if isDelete := h.command == messages.DeleteStream; isDelete || h.command == messages.WriteEvents {
+		if id, err = s.appends.add(s.ctx, h.id, h.size, isDelete); err != nil {
 			return err
 		}
 	}
