@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -16,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -136,13 +138,18 @@ func TestARealServerOverGRPC(t *testing.T) {
 		require.False(t, srv.Embedded())
 		c := srv.Client(t)
 		srv.Cut()
+		var appends atomic.Int32
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEventsCompleted && appends.Add(1) == 1 {
+				return eventstoretest.Cut
+			}
+			return eventstoretest.Pass
+		})
 		_, err := c.Append(t.Context(), "$only-for-admins", eventstore.NoStream, []eventstore.EventData{{Type: "t"}})
 		require.NoError(t, err)
 		require.NotContains(t, srv.DirectURL(), c.State().Addr)
+		require.EqualValues(t, 2, appends.Load(), "the first reply is lost")
 	}
-	fake := &tb{TB: t}
-	fake.run(func() { eventstoretest.Run(fake).Intercept(nil) })
-	require.Contains(t, strings.Join(fake.errors, ""), "Intercept needs the TCP protocol")
 }
 
 func TestBadEnvironment(t *testing.T) {

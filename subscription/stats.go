@@ -34,7 +34,7 @@ type Stats struct {
 	Resubscriptions int64
 	// Heard is when the last byte arrived on the connection of the subscription. Without new events the server sends
 	// heartbeats. While the connection works, the last byte is therefore never older than the interval and the timeout
-	// of WithHeartbeat together.
+	// of WithHeartbeat together. Over gRPC, Heard also advances while the client waits for the reply to a ping.
 	Heard time.Time
 	_     struct{}
 }

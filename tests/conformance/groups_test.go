@@ -293,7 +293,7 @@ func TestGroupWindow(t *testing.T) {
 	// An ack with the id of another subscription finishes the message. Up to 4.1 it does not free the slot in the
 	// window.
 	c.ackAs(messages.ID{1, 2, 3}, got[0])
-	if !since(t, "5.0") {
+	if !since(t, "5.0") || p.bridged { // a bridge has no call for that id
 		c.silent()
 		c.ack(got[0])
 	}
