@@ -22,6 +22,8 @@
 //	subscribe.go  subscriptions
 //	group.go      persistent subscriptions
 //	foreign.go    what only the gateway needs
+//	group_all.go  those on $all
+//	several*.go   appends to several streams
 //
 // # Goroutines
 //
