@@ -286,7 +286,11 @@ func (l *period) checkCause(p *messageState, s logEntry) {
 		may = append(may, last.retries+1)
 	}
 	if last.m.endedAt <= s.at+l.r.clockTolerance() || len(may) > 0 && l.consumerEnded(last.at, s.at) {
-		may = append(may, 1)
+		if l.r.bridged() { // over gRPC the count goes on, also if the consumer has left before it got the message
+			may = append(may, last.retries+1, last.retries+2)
+		} else {
+			may = append(may, 1)
+		}
 	}
 	if len(may) == 0 {
 		l.fail(p, "delivered again without a reason; the previous delivery was: %v", last)
@@ -432,9 +436,13 @@ func (r *groupRun) checkClients() string {
 		default:
 		}
 	}
+	lineDelay := maxLineDelay
+	if r.bridged() { // a bridge sends no heartbeats, so only the client notices a line that loses its bytes
+		lineDelay *= 3
+	}
 	for _, left := range given {
 		for _, a := range left {
-			if strict := a.m.unsubscribed && !r.lost[a.m]; strict || a.m.endedAt > a.at+a.delay+maxLineDelay {
+			if strict := a.m.unsubscribed && !r.lost[a.m]; strict || a.m.endedAt > a.at+a.delay+lineDelay {
 				return fmt.Sprintf("%v: the %s for the message %.8s at %v was never sent; the consumer ended at %v, unsubscribed %t", a.m, a.response, a.id, a.at, a.m.endedAt, a.m.unsubscribed)
 			}
 		}
