@@ -166,7 +166,8 @@ func WithFailFast() Option { return option(func(o *options) { o.FailFast = true 
 func WithoutFailFast() Option { return option(func(o *options) { o.FailFast = false }) }
 
 // WithReadOnly makes all calls that may change something on the server fail with ErrReadOnly. They are not sent. Reads
-// and subscriptions work, and so does acknowledging the messages of a persistent subscription.
+// and subscriptions work, and so does acknowledging the messages of a persistent subscription. To learn the last number
+// of a deleted stream over gRPC, the client may send an append without events, which the server always refuses.
 func WithReadOnly() Option { return option(func(o *options) { o.ReadOnly = true }) }
 
 // WithoutReadOnly turns off the key readOnly=true of a target.

@@ -6,15 +6,12 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -25,6 +22,8 @@ const (
 	partSize = 256 << 10
 	// partOverhead is at least what a part needs beside its events and the name of its stream.
 	partOverhead = 80
+	// fieldHead is at least what an event needs in a part beside its own fields.
+	fieldHead = 5
 	// maxPending is how many appends of a call may wait for their replies.
 	maxPending = 16 << 10
 	// maxBatchCalls is the number of calls from which the bridge closes those that are idle.
@@ -75,7 +74,7 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 	if first.Expect, err = expectationOf(m.Expected); err != nil {
 		return err
 	}
-	if err := checkSizes(m); err != nil {
+	if err := checkEvents(m); err != nil {
 		return err
 	}
 	c, number, err := b.enterBatch(sender{authorization: authorization, needsLeader: m.RequireLeader}, pendingAppend{f.ID, int64(len(m.Events))})
@@ -115,21 +114,30 @@ func expectationOf(version int64) (rpc.Expectation, error) {
 	return 0, fmt.Errorf("the expected version %d is not valid", version)
 }
 
-// checkSizes returns an error if a part of the append would end the call, and with it the appends of other callers.
-func checkSizes(m *messages.Append) error {
-	largest := 0
+// checkEvents returns an error if a server would fail on a part of the append. A part that is too large ends the call,
+// and with it the appends of other callers. After an invalid event in the first part, a server replies with BadRequest,
+// and still stores the later parts.
+func checkEvents(m *messages.Append) error {
+	largest, total, invalid := 0, 0, -1
 	for i := range m.Events {
-		largest = max(largest, rpc.ProposedSize(&m.Events[i]))
+		e := &m.Events[i]
+		size := rpc.ProposedSize(e)
+		largest, total = max(largest, size, len(e.Data)+len(e.Metadata)+2*len(e.Type)), total+size+fieldHead
+		if e.ID == uuid.Nil || e.Type == "" {
+			invalid = i
+		}
 	}
 	if size := max(largest, partSize) + len(m.Stream) + partOverhead; size > maxMessage {
 		return fmt.Errorf("%san event and the name of its stream need %d bytes, and gRPC allows %d", TooLarge, size, maxMessage)
+	}
+	if invalid >= 0 && total > partSize { // a server refuses an append with one part properly
+		return fmt.Errorf("event %d of the append has no id or no type", invalid)
 	}
 	return nil
 }
 
 // appendParts appends the requests for an append. part has the fields of the first one.
 func appendParts(out []byte, part rpc.BatchPart, events []messages.NewEvent) []byte {
-	const fieldHead = 5
 	for ; !part.Final; part.Expect = 0 {
 		n := min(1, len(events))
 		for size := 0; n < len(events); n++ {
@@ -229,8 +237,10 @@ func (c *batchCall) run(ctx context.Context) {
 	kind, _ := kindOf(err)
 	c.mu.Lock()
 	pending := c.pending
-	// A node that ends the call may have stored the earlier appends, and does not say which one it has refused.
-	refused = refused || kind == tooLarge && len(pending) == 1
+	// A node that ends the call may have stored the earlier appends, and does not say which one it has refused. It has
+	// not read the last one.
+	_, hasLast := pending[c.last]
+	refused = refused || kind == tooLarge && len(pending) == 1 && hasLast
 	if c.ended, c.pending, c.refusal = true, nil, nil; !refused && (kind == notLeader || kind == notReady || kind == busy) {
 		c.refusal = err
 	}
@@ -279,13 +289,15 @@ func (c *batchCall) signalRoom() {
 	}
 }
 
-// receive passes on the replies until the call ends.
+// receive passes on the replies until the call ends. After "not ready" it ends the call when no append is pending. Until
+// then a leader that resigns completes the earlier appends, and a client that got no replies would repeat them.
 func (c *batchCall) receive(replies *call) error {
 	defer replies.close()
 	var out []byte
 	defer func() { c.b.send(out) }()
 	var m rpc.BatchResult
-	for {
+	var unavailable error
+	for unavailable == nil || !c.endIfIdle(unavailable) {
 		if !replies.ready() && len(out) > 0 {
 			c.b.send(out)
 			c.signalRoom()
@@ -301,11 +313,22 @@ func (c *batchCall) receive(replies *call) error {
 		var failure messages.Request
 		if !m.HasWritten {
 			if failure, err = failureOf(m.Error); err != nil {
-				return err
+				unavailable = err
 			}
 		}
 		out = c.appendReply(out, &m, failure)
 	}
+	return unavailable
+}
+
+// endIfIdle makes a call without pending appends take no more. The next append gets the refusal.
+func (c *batchCall) endIfIdle(refusal error) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.pending) == 0 {
+		c.ended, c.refusal = true, refusal
+	}
+	return c.ended
 }
 
 // appendReply ends an append, and appends its frame. failure is nil if it has succeeded.
@@ -330,64 +353,4 @@ func (c *batchCall) appendReply(out []byte, m *rpc.BatchResult, failure messages
 	out, _ = done.AppendTo(messages.AppendFrameStart(out, messages.WriteEventsCompleted, a.id, nil))
 	out, _ = messages.EndFrame(out, start)
 	return out
-}
-
-// failureOf returns the reply for the error of one append. If it returns an error, the whole call must end.
-func failureOf(encoded []byte) (messages.Request, error) {
-	var s rpcpb.Status
-	_ = proto.Unmarshal(encoded, &s) // an error that cannot be read becomes a timeout
-	var name string
-	var detail []byte
-	if details := s.GetDetails(); len(details) > 0 {
-		name, detail = details[0].GetTypeUrl(), details[0].GetValue()
-	}
-	switch name = name[strings.LastIndexByte(name, '.')+1:]; name {
-	case "WrongExpectedVersion":
-		var conflict rpcpb.BatchReply_Conflict
-		m := failedAppend(messages.WrongExpectedVersion, textWrongVersion)
-		m.HasCurrent, m.CurrentVersion = proto.Unmarshal(detail, &conflict) == nil && conflict.GetCurrent() != nil, -1
-		if current, ok := conflict.GetCurrent().(*rpcpb.BatchReply_Conflict_CurrentNumber); ok {
-			m.CurrentVersion = int64(current.CurrentNumber)
-		}
-		return m, nil
-	case "StreamDeleted":
-		return failedAppend(messages.StreamDeleted, textDeleted), nil
-	case "AccessDenied":
-		return failedAppend(messages.AccessDenied, textDenied), nil
-	case "MaximumAppendSizeExceeded":
-		var size rpcpb.BatchReply_TooLarge
-		_ = proto.Unmarshal(detail, &size)
-		return refusalOf(fmt.Errorf("%sthe server allows appends of at most %d bytes", TooLarge, size.GetLimit())), nil
-	case "MaximumAppendEventSizeExceeded":
-		return refusalOf(fmt.Errorf("%san event is larger than the server allows", TooLarge)), nil
-	case "BadRequest":
-		var bad rpcpb.BatchReply_BadRequest
-		_ = proto.Unmarshal(detail, &bad)
-		if strings.Contains(bad.GetMessage(), "too big") {
-			return refusalOf(fmt.Errorf("%s%s", TooLarge, bad.GetMessage())), nil
-		}
-		return messages.Raw(messages.BadRequest, []byte(bad.GetMessage())), nil
-	case "Unknown":
-		return messages.Raw(messages.BadRequest, []byte(s.GetMessage())), nil
-	}
-	// Servers forget the code of these errors. A leader that resigns may have stored an append that gets one.
-	unavailable := rpc.NewStatus(rpc.Unavailable, s.GetMessage())
-	if kind, _ := kindOf(unavailable); kind != undecided {
-		return nil, unavailable
-	}
-	return failedAppend(messages.CommitTimeout, s.GetMessage()), nil
-}
-
-// What servers say over TCP when they refuse an append or a delete.
-const (
-	textWrongVersion = "Wrong expected version."
-	textDeleted      = "Stream is deleted."
-	textDenied       = "Access Denied"
-)
-
-func failedAppend(result messages.OperationResult, text string) *messages.AppendCompleted {
-	return &messages.AppendCompleted{
-		Result: result, Message: text, First: messages.FailedNumber, Last: messages.FailedNumber, HasPosition: true,
-		Prepare: messages.FailedNumber, // as servers send it
-	}
 }

@@ -39,7 +39,7 @@ func (r *request) deleteStream(ctx context.Context) error {
 		done.Result, text = messages.AccessDenied.Enum(), textDenied
 	case kind == deleted:
 		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
-	case kind == undecided:
+	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal): // also from a proxy
 		done.Result, text = messages.CommitTimeout.Enum(), status.Message
 	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
 		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion

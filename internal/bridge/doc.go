@@ -13,7 +13,7 @@
 //	call.go       one gRPC call
 //	queue.go      the requests of a two-way call
 //	status.go     what a gRPC status means
-//	append.go     appends, on calls of BatchAppend
+//	append*.go    appends, on calls of BatchAppend
 //	delete.go     deletes
 //	read.go       pages and events of a stream
 //	last.go       the last number of a stream, also of a deleted one

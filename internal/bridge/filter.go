@@ -1,8 +1,10 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -28,7 +30,7 @@ func (b *Bridge) filterOf(m *pb.Filter, window int32) *rpcpb.Filter {
 	case len(m.GetData()) == 0 || slices.Contains(m.GetData(), ""): // over TCP it picks every event
 		e = &rpcpb.Filter_Expression{Regexp: "^"}
 	}
-	if !b.Since(23, 10, 2) { // these leave out transactions if the window is larger than their page
+	if b.needsSmallWindow() {
 		window = min(window, serverPage)
 	}
 	f := &rpcpb.Filter{Subject: &rpcpb.Filter_Streams{Streams: e}, Window: &rpcpb.Filter_Max{Max: uint32(max(window, 1))}, Multiplier: 1}
@@ -36,6 +38,21 @@ func (b *Bridge) filterOf(m *pb.Filter, window int32) *rpcpb.Filter {
 		f.Subject = &rpcpb.Filter_Types{Types: e}
 	}
 	return f
+}
+
+// needsSmallWindow reports whether the node leaves out transactions if the window is larger than its page.
+func (b *Bridge) needsSmallWindow() bool {
+	return !b.Since(23, 10, 2) || b.Since(24, 0, 0) && !b.Since(24, 6, 0)
+}
+
+// explainPattern replaces the error of a node that cannot compile the regular expression of a filter. The client would
+// repeat the request for ever. After BadRequest, ours applies the filter itself. f may be nil.
+func explainPattern(f *rpcpb.Filter, err error) error {
+	pattern := cmp.Or(f.GetStreams().GetRegexp(), f.GetTypes().GetRegexp())
+	if _, s := kindOf(err); s != nil && s.Message == textException && pattern != "" {
+		return fmt.Errorf("the server has failed on a filter with the regular expression %.200q; use the syntax of .NET", pattern)
+	}
+	return err
 }
 
 // isIndex reports whether the node serves a filter from an index. The events then have streams that it does not match.
@@ -56,14 +73,16 @@ func (r *request) readFiltered(ctx context.Context) error {
 		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
 		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
 	}}
+	p.filter = r.filterOf(m.GetFilter(), searchWindow)
 	switch {
 	case p.Backward:
-		p.filter = r.filterOf(m.GetFilter(), p.Count)
+		if r.needsSmallWindow() { // the page of the node is no larger than the count
+			p.filter = r.filterOf(m.GetFilter(), p.Count)
+		}
 		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p)
 	case !r.Since(23, 10, 0): // they have no caught_up
 		return errNoSearch
 	}
-	p.filter = r.filterOf(m.GetFilter(), searchWindow)
 	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p)
 }
 

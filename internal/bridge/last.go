@@ -88,10 +88,15 @@ func saysDeleted(metadata []byte) bool {
 }
 
 // lastByAppending appends no events with a version that no stream has. The refusal has the last number.
+//
+// It needs the leader. A follower would forward the append, and the number could be that of new events which the follower
+// does not have yet. They would look deleted, and a subscription would skip them.
 func (r *request) lastByAppending(ctx context.Context, stream string) (int64, error) {
 	options, _ := writeOptions(stream, 1<<62) // the version is valid
 	var reply rpcpb.WriteReply
-	if err := r.unary(ctx, r.sender, methodAppend, options, &reply); err != nil {
+	atLeader := r.sender
+	atLeader.needsLeader = true
+	if err := r.unary(ctx, atLeader, methodAppend, options, &reply); err != nil {
 		return -1, err
 	}
 	switch current := reply.GetConflict().GetCurrent().(type) {

@@ -120,7 +120,7 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 	r.beginReply(reply)
 	r.out = page.AppendHead(r.out)
 	head := len(r.out)
-	if err := r.fillAll(ctx, p); err != nil {
+	if err := explainPattern(p.filter, r.fillAll(ctx, p)); err != nil {
 		switch kind, status := kindOf(err); kind {
 		case denied:
 			page.Result = messages.ReadAllAccessDenied
@@ -148,7 +148,7 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 		return err
 	}
 	switch p.next = p.from; {
-	case p.from != endOfAll && (p.Commit < 0 || p.Prepare < 0):
+	case p.from != endOfAll && (p.Commit < p.Prepare || p.Prepare < 0): // a node would throw an exception, which the client retries
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
 	case p.Backward:
 		return r.readBackward(ctx, p)

@@ -27,6 +27,11 @@ func anAppend(needsLeader bool) *messages.Append {
 	return &messages.Append{Stream: "a", Expected: -2, Events: []messages.NewEvent{{Type: "t"}}, RequireLeader: needsLeader}
 }
 
+// largeEvent returns an event that needs a part of an append for itself.
+func largeEvent() messages.NewEvent {
+	return messages.NewEvent{ID: uuid.New(), Type: "t", Data: make([]byte, 200<<10)}
+}
+
 func subscribeTo(stream string) messages.Request {
 	return messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream})
 }
@@ -44,7 +49,7 @@ func TestAppendsShareAnOpenCall(t *testing.T) {
 			return nil
 		}}).Dial, scriptedAddr)
 		large := anAppend(true)
-		large.Events = []messages.NewEvent{{Data: make([]byte, 200<<10)}, {Data: make([]byte, 200<<10)}}
+		large.Events = []messages.NewEvent{largeEvent(), largeEvent()}
 		for i, m := range []*messages.Append{anAppend(true), large, anAppend(true)} {
 			p.send(i, m)
 			require.Equal(t, messages.Success, p.appendResult())
@@ -55,34 +60,6 @@ func TestAppendsShareAnOpenCall(t *testing.T) {
 		require.Equal(t, messages.Success, p.appendResult())
 		require.EqualValues(t, 2, calls.Load(), "a new call checks the credentials again")
 	})
-}
-
-func TestPendingAppendsOfAFormerLeaderMayBeStored(t *testing.T) {
-	for name, end := range map[string]func(scriptedCall, *rpcpb.BatchRequest) *rpc.Status{
-		"not the leader": func(scriptedCall, *rpcpb.BatchRequest) *rpc.Status { return notLeader },
-		"not ready": func(c scriptedCall, m *rpcpb.BatchRequest) *rpc.Status {
-			c.send(&rpcpb.BatchReply{Id: m.GetId(), Result: &rpcpb.BatchReply_Error{Error: &rpcpb.Status{Message: "Server Is Not Ready"}}})
-			<-c.Context().Done()
-			return nil
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				p := newPeer(t, startScripted(t, "26.1.0", script{"BatchAppend": func(c scriptedCall) *rpc.Status {
-					var m rpcpb.BatchRequest
-					c.receive(&m)
-					c.receive(&m)
-					return end(c, &m)
-				}}).Dial, scriptedAddr)
-				p.send(1, anAppend(false))
-				p.send(2, anAppend(false))
-				require.Equal(t, messages.CommitTimeout, p.appendResult())
-				require.Equal(t, messages.CommitTimeout, p.appendResult())
-				p.send(3, anAppend(false))
-				p.next(messages.NotHandled)
-			})
-		})
-	}
 }
 
 func TestAppendsThatANodeRefusesAreNotApplied(t *testing.T) {

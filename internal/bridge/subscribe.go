@@ -167,7 +167,7 @@ func (r *request) subscribe(ctx context.Context) error {
 		return errors.New(Unsupported + "a filtered subscription to a single stream")
 	}
 	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
-	err := r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter)
+	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
 	if kind, _ := kindOf(err); kind == failed && r.isIndex(filter) { // after BadRequest the client would filter, and find nothing
 		return errNoIndex
 	}
