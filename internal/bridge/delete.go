@@ -2,6 +2,7 @@ package bridge
 
 import (
 	"context"
+	"errors"
 	"strconv"
 
 	"google.golang.org/protobuf/proto"
@@ -16,6 +17,9 @@ func (r *request) deleteStream(ctx context.Context) error {
 	var m pb.DeleteStream
 	if err := r.unmarshal(&m); err != nil {
 		return err
+	}
+	if m.GetEventStreamId() == "" { // a node would throw an exception, which leaves open whether it has deleted something
+		return errors.New("the delete has no stream name")
 	}
 	options, err := writeOptions(m.GetEventStreamId(), m.GetExpectedVersion())
 	if err != nil {
