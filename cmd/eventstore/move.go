@@ -122,7 +122,7 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 		err = fmt.Errorf("%w: %d streams and %d groups cannot be copied; correct that, or leave them out with --exclude NAME",
 			transfer.ErrRefused, r.Failed, groups)
 	case errors.Is(err, transfer.ErrIncomplete) && job.InUse:
-		err = fmt.Errorf("%d of %d streams were not copied", r.Failed, r.Failed+r.Streams)
+		err = fmt.Errorf("%w: %d of %d streams were not copied", err, r.Failed, r.Failed+r.Streams)
 	case errors.Is(err, transfer.ErrIncomplete):
 		err = fmt.Errorf("%w: it has stopped at %d streams and %d groups; correct that, and repeat the command", err, r.Failed, groups)
 	case ctx.Err() != nil:
