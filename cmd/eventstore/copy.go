@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/signal"
 	"sync/atomic"
@@ -37,7 +36,11 @@ func (t *twoServers) check() error {
 func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, from transfer.Server) error) error {
 	return t.withClient(ctx, std, func(from *eventstore.Client) error {
 		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
-			return f(transfer.Server{Client: to}, transfer.Server{Client: from})
+			target, source := transfer.Server{Client: to}, transfer.Server{Client: from}
+			if transfer.Same(ctx, target, source) {
+				return errors.New("--connect and --to are the same server, or have the same database: check both addresses")
+			}
+			return f(target, source)
 		})
 	})
 }
@@ -75,9 +78,6 @@ func (c *copyStreams) Validate() error {
 
 // Run copies the streams, and prints how many there are. It reports each stream that cannot be copied.
 func (c *copyStreams) Run(ctx context.Context, std streams) error {
-	if c.target.Addr != "" && c.target.Addr == c.to.target.Addr {
-		return fmt.Errorf("--connect and --to are the same server, %s", c.target.Addr)
-	}
 	return c.withServers(ctx, std, func(to, from transfer.Server) error {
 		job := c.job(c.Category)
 		job.From, job.To, job.Unordered = transfer.FromServer(from), transfer.ToServer(to), c.Unordered
@@ -104,12 +104,12 @@ func (c *copyStreams) Run(ctx context.Context, std streams) error {
 }
 
 // follow makes a job follow its source until the context interrupt ends. The returned context ends with that one only
-// if the copy has not caught up yet. Otherwise it ends with a second interrupt.
+// during the first round of the copy. Otherwise it ends with a second interrupt.
 func (m *mover) follow(interrupt context.Context, job *transfer.Job) (ctx context.Context, stop func()) {
-	var caughtUp atomic.Bool
+	var following atomic.Bool
 	job.Stop = interrupt.Done()
-	job.OnRound = func(transfer.Report) {
-		if !caughtUp.Swap(true) {
+	job.OnRound = func(caughtUp bool) {
+		if following.Store(true); caughtUp {
 			m.say("The copy has caught up, and follows. Stop the writers and consumers of the source, then press Ctrl-C.")
 		}
 	}
@@ -121,7 +121,7 @@ func (m *mover) follow(interrupt context.Context, job *transfer.Job) (ctx contex
 		select {
 		case <-ctx.Done():
 		case <-interrupt.Done():
-			if caughtUp.Load() {
+			if following.Load() {
 				again, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 				defer stop()
 				<-again.Done()

@@ -116,6 +116,8 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 	}
 	switch groups := len(r.Errors) - r.Failed; {
 	case err == nil:
+	case errors.Is(err, transfer.ErrNothing) && job.Select.Category != "":
+		err = fmt.Errorf("%w: the source has no stream that begins with %q; for a single stream, use --stream NAME", err, job.Select.Category+"-")
 	case errors.Is(err, transfer.ErrNothing):
 		err = fmt.Errorf("%w: the source has no such stream; see eventstore streams list", err)
 	case errors.Is(err, transfer.ErrRefused), job.DryRun && len(r.Errors) > 0:

@@ -82,7 +82,13 @@ func (p *plan) check(s *stream) {
 	case !known:
 		s.fail("the source has deleted the event %d, so the events of the target cannot be compared: "+
 			"if they are from an earlier copy, soft-delete the stream on the target", to.last)
-	case !valid && s.first > 0 && !from.hard:
+	case from.hard, to.copied:
+	case (!p.InUse || to.soft) && to.first() > s.first && to.last >= s.first:
+		s.fail("the target has deleted the event %d, and the copy would show it again: delete it in the source too", s.first)
+	case !p.InUse && len(keysOf(truncatedBefore(to.metadata, 0))) > 0 && !sameRules(to.metadata, from.metadata):
+		s.fail("the target has its own metadata, which the copy would replace: give both sides the same, or remove them on the target")
+	}
+	if !valid && s.first > 0 && !from.hard && !p.moved(s) {
 		s.fail("its metadata are not valid, so they cannot hide its deleted events: correct them in the source")
 	}
 	if s.err != nil || from.hard && !p.moved(s) {
@@ -92,8 +98,7 @@ func (p *plan) check(s *stream) {
 		p.note(noteMaxAge, s.name)
 	}
 	if p.InUse && !to.hard && to.last >= 0 {
-		hidesLess := to.first() < min(s.first, to.last+1) && to.last >= s.first-1
-		if hidesLess || !sameMetadata(truncatedBefore(p.metadataFor(s, to), 0), truncatedBefore(from.metadata, 0)) {
+		if p.moved(s) && to.first() < s.first || !sameRules(p.metadataFor(s, to), from.metadata) {
 			p.note(noteKept, s.name)
 		}
 	}
@@ -114,7 +119,7 @@ func (p *plan) metadataFor(s *stream, to *state) []byte {
 	default:
 		metadata = merged(to.metadata, truncatedBefore(metadata, 0))
 	}
-	if own, _ := rulesOf(metadata); s.first > to.last+1 && own.TruncateBefore < s.first {
+	if own, _ := rulesOf(metadata); !p.moved(s) && own.TruncateBefore < s.first {
 		return truncatedBefore(metadata, s.first)
 	}
 	return metadata

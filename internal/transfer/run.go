@@ -55,9 +55,12 @@ type Job struct {
 	// Stop makes Run follow a server. When the channel is closed, Run copies what is new once more, and returns.
 	Stop <-chan struct{}
 
-	OnPlan   func(Report) // called before the first write. It may be nil
-	OnRound  func(Report) // called while following, after each round that has copied something. It may be nil
-	Progress *Progress    // may be nil
+	// OnPlan is called before the first write. It may be nil.
+	OnPlan func(Report)
+	// OnRound is called while following, after each round. A round copies what was written during the one before. So the
+	// copy has caught up when a round takes less than a second, or when rounds get no shorter. It may be nil.
+	OnRound  func(caughtUp bool)
+	Progress *Progress // may be nil
 }
 
 // Report says what a run will copy, or has copied.
@@ -135,7 +138,9 @@ func Run(ctx context.Context, job Job) (Report, error) {
 }
 
 func (p *plan) run(ctx context.Context, r *Report) error {
+	var took time.Duration
 	for first, last := true, p.Stop == nil; ; first = false {
+		began, before := time.Now(), took
 		if err := p.prepare(ctx); err != nil {
 			return err
 		}
@@ -151,9 +156,8 @@ func (p *plan) run(ctx context.Context, r *Report) error {
 		if last {
 			break
 		}
-		if (first || len(p.round) > 0) && p.OnRound != nil {
-			p.summarize(r)
-			p.OnRound(*r)
+		if took = time.Since(began); p.OnRound != nil {
+			p.OnRound(took < time.Second || !first && took >= before)
 		}
 		for _, s := range p.round {
 			s.inRound, s.prepared, s.agreed = false, true, s.from.last

@@ -88,6 +88,20 @@ func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 			run(t, job(to, from))
 			to.add("a-1")
 		},
+		"would show it again": func(t *testing.T, to, from side) {
+			run(t, job(to, from))
+			to.must(to.Delete(t.Context(), "a-1", eventstore.Any))
+		},
+		"has deleted the event 0": func(t *testing.T, to, from side) {
+			run(t, job(to, from))
+			require.NoError(t, to.TruncateBefore(t.Context(), "a-1", 1))
+		},
+		"its own metadata": func(_ *testing.T, to, _ side) { to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
+		"which the copy would replace": func(t *testing.T, to, from side) {
+			from.setMetadata("a-1", `{"$acl":{"$r":"$all"}}`)
+			run(t, job(to, from))
+			to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
+		},
 		"deleted this stream for ever": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
 		"shows events again": func(t *testing.T, to, from side) {
 			from.setMetadata("a-1", `{"$tb":1}`)

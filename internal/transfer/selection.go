@@ -26,7 +26,7 @@ const (
 // The streams that the projections of a server write, and its other own streams. A name that begins with $ and is not
 // listed here belongs to an application.
 var (
-	projectionStreams = []string{"$ce-*", "$et-*", "$bc-*", "$category-*", "$streams", "$projections-*", "$idx-*"}
+	projectionStreams = []string{"$ce-*", "$et", "$et-*", "$bc-*", "$category-*", "$streams", "$projections-*", "$idx-*"}
 	serverStreams     = []string{
 		eventstore.AllStreams, settingsStream, "$$*", "$stats-*", "$user-*", "$users", "$users-*", "$scavenges", "$scavenges-*",
 		"$scavengePoints", groupPrefix + "*", groupsStream + "*", "$epoch-information", "$authorization-policy-settings",

@@ -54,6 +54,25 @@ func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEve
 	}
 }
 
+// Same reports whether two clients reach the same database, under whatever addresses. It has the same first and last
+// event at the same positions, with the same times. It returns false if a user may not read $all.
+func Same(ctx context.Context, to, from Server) bool {
+	has := func(at eventstore.Checkpoint, want *eventstore.ResolvedEvent) bool {
+		page, _ := to.page(ctx, eventstore.AllStreams, at, 1)
+		if len(page.Events) == 0 || want.Event == nil {
+			return false
+		}
+		got := &page.Events[0]
+		return got.Position == want.Position && got.Event.ID == want.Event.ID && got.Event.Created.Sub(want.Event.Created).Abs() < time.Millisecond
+	}
+	first, _ := from.page(ctx, eventstore.AllStreams, eventstore.Start, 1)
+	if len(first.Events) == 0 || !has(eventstore.Start, &first.Events[0]) { // then positions of one are not valid in the other
+		return false
+	}
+	last, _ := from.last(ctx, eventstore.AllStreams)
+	return has(eventstore.AtPosition(last.Position), &last)
+}
+
 // errEnough ends a read without an error.
 var errEnough = errors.New("enough")
 

@@ -130,7 +130,7 @@ func (t *serverSink) finish(ctx context.Context, p *plan, s *stream) (err error)
 			return nil
 		}
 	case from.soft && metadata != nil: // a delete would remove the other keys
-		_, err = t.Client.SetRawMetadata(ctx, s.name, eventstore.Any, metadata, t.calls())
+		_, err = t.setMetadata(ctx, s.name, eventstore.Any, metadata)
 	case from.soft:
 		_, err = t.Client.Delete(ctx, s.name, eventstore.ExpectedVersion(from.last), t.calls())
 	}
@@ -172,9 +172,7 @@ func (t *serverSink) writeMetadata(ctx context.Context, p *plan, s *stream) erro
 		if len(metadata) == 0 {
 			metadata = []byte("{}")
 		}
-		limited, cancel := context.WithTimeout(ctx, patience)
-		written, err := t.Client.SetRawMetadata(limited, s.name, to.version, metadata, t.calls())
-		cancel()
+		written, err := t.setMetadata(ctx, s.name, to.version, metadata)
 		switch {
 		case err == nil && to.soft: // the server restores the stream, and writes the metadata again with its own $tb
 			to.soft, to.version, to.metadata = false, written.Last+1, truncatedBefore(metadata, to.last+1)
@@ -182,13 +180,24 @@ func (t *serverSink) writeMetadata(ctx context.Context, p *plan, s *stream) erro
 				continue
 			}
 			return nil
-		case !engine.IsConflict(err) || attempts == 10:
+		case !engine.IsConflict(err) || attempts >= 10:
 			return err
 		}
 		if err := errors.Join(pause.For(ctx, 50*time.Millisecond), t.readMetadata(ctx, s.name, &to)); err != nil {
 			return err
 		}
 	}
+}
+
+// setMetadata is Client.SetRawMetadata with an id that ends with copiedMark.
+func (t *serverSink) setMetadata(
+	ctx context.Context, name string, expected eventstore.ExpectedVersion, metadata []byte,
+) (eventstore.WriteResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	e := eventstore.EventData{ID: uuid.New(), Type: "$metadata", JSON: true, Data: metadata}
+	copy(e.ID[len(e.ID)-len(copiedMark):], copiedMark)
+	return t.Client.AppendOne(ctx, metadataPrefix+name, expected, e, t.calls())
 }
 
 // appendAll stores events with the numbers from first on.

@@ -46,7 +46,14 @@ func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
 		return err
 	}
 	p.groups = append(append([]*group{}, f.lists[groupsStream]...), f.lists[groupsOfAllStream]...)
-	return each(ctx, p.round, f.findFirst)
+	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
+		err := f.findFirst(ctx, s)
+		if errors.Is(err, eventstore.ErrAccessDenied) {
+			s.fail("%w", err)
+			return nil
+		}
+		return err
+	})
 }
 
 // leaveOut handles an event of a stream that is not copied.

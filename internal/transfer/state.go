@@ -20,6 +20,10 @@ const (
 	tombstoneType     = "$streamDeleted"
 	linkType          = "$>"
 	keyTruncateBefore = "$tb"
+
+	// copiedMark is the end of the id of each metadata event that a run writes. So a later run can tell metadata that
+	// are out of date from those that somebody has set on the sink.
+	copiedMark = "copied"
 )
 
 // state is what one side has of a stream.
@@ -31,6 +35,7 @@ type state struct {
 	filler    int64 // the number of the last filler, or -1
 	metadata  []byte
 	version   eventstore.ExpectedVersion // of the metadata
+	copied    bool                       // a run has written the metadata, and no program has changed them since
 	soft      bool                       // the stream is soft-deleted
 	hard      bool
 }
@@ -45,6 +50,7 @@ func (s *state) apply(e *eventstore.Event, isMetadata bool) {
 	switch {
 	case isMetadata:
 		restores := s.soft && e.Number == int64(s.version)+1
+		s.copied = bytes.HasSuffix(e.ID[:], []byte(copiedMark)) || s.copied && sameMetadata(e.Data, s.metadata)
 		s.version, s.metadata = e.Version(), nil
 		if e.JSON { // servers ignore other metadata
 			s.metadata = bytes.Clone(e.Data)
@@ -137,3 +143,6 @@ func merged(own, other []byte) []byte {
 func sameMetadata(a, b []byte) bool {
 	return bytes.Equal(a, b) || bytes.Equal(encodeKeys(keysOf(a)), encodeKeys(keysOf(b)))
 }
+
+// sameRules reports whether metadata differ only in $tb.
+func sameRules(a, b []byte) bool { return bytes.Equal(truncatedBefore(a, 0), truncatedBefore(b, 0)) }
