@@ -29,6 +29,8 @@ type Lister interface {
 //
 // Between two storages of On it works like the command "eventstore copy", and returns the names at the end. It then also
 // copies streams that are truncated or deleted. Hidden events of the type $filler take the numbers of the missing events.
+// A stream whose events the new storage has already is not deleted or truncated there. The default access lists of a server
+// are not copied: set them first.
 //
 // Repeat it after an interruption: it copies only what is missing. Afterwards, the programs can use the new storage alone.
 func CopyStreams(ctx context.Context, to Storage, from Lister, category string) iter.Seq2[string, error] {

@@ -37,7 +37,7 @@ func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, fr
 	return t.withClient(ctx, std, func(from *eventstore.Client) error {
 		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
 			target, source := transfer.Server{Client: to}, transfer.Server{Client: from}
-			if transfer.Same(ctx, target, source) {
+			if t.target.Addr != "" && t.target.Addr == t.to.target.Addr || transfer.Same(ctx, target, source) {
 				return errors.New("--connect and --to are the same server, or have the same database: check both addresses")
 			}
 			return f(target, source)

@@ -84,6 +84,8 @@ func (i *importFile) Run(ctx context.Context, std streams) error {
 		defer func() { _ = f.Close() }()
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 			return i.from(ctx, std, f, i.File)
+		} else if err == nil && info.IsDir() {
+			return fmt.Errorf("%s is a folder: name a file that export has written", i.File)
 		}
 		in, name = f, i.File
 	}

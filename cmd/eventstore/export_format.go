@@ -34,6 +34,8 @@ type exportedEvent struct {
 	CRC *uint32 `json:"crc,omitempty"` // who changes an event on purpose removes it
 }
 
+const changedAfterExport = `was changed after the export: use the original file, or remove "crc" if you have changed it on purpose`
+
 // checksum finds events that an editor or a converter has changed.
 func checksum(e *eventstore.Event) uint32 {
 	head := strconv.AppendBool([]byte(e.Stream+"\x00"+e.Type+"\x00"), e.JSON)
@@ -42,6 +44,22 @@ func checksum(e *eventstore.Event) uint32 {
 		sum = crc32.Update(sum, crc32.IEEETable, part)
 	}
 	return sum
+}
+
+// exportedRecord is the line of a state, of a group or of the end.
+type exportedRecord struct {
+	*transfer.Record
+
+	CRC uint32 `json:"crc,omitempty"`
+}
+
+// recordChecksum is checksum for a state or a group. A changed one could open a stream to everybody, or skip messages.
+func recordChecksum(r *transfer.Record) uint32 {
+	if r.End != nil {
+		return 0
+	}
+	text, _ := json.Marshal(r) // it has only strings, numbers and booleans
+	return crc32.ChecksumIEEE(text)
 }
 
 // recordWriter returns a function that writes a record to an export file. The record End completes the file.
@@ -59,7 +77,7 @@ func recordWriter(f io.Writer, compress bool) func(*transfer.Record) error {
 			sum := checksum(r.Event)
 			return encoder.Encode(exportedEvent{newEventLine(r.Event), &sum})
 		}
-		if err := encoder.Encode(r); err != nil || r.End == nil {
+		if err := encoder.Encode(exportedRecord{r, recordChecksum(r)}); err != nil || r.End == nil {
 			return err
 		}
 		return errors.Join(buffer.Flush(), complete())
@@ -78,7 +96,7 @@ func recordsOf(f *os.File, name string) transfer.Records {
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		scanner, n, begun := newScanner(text), 1, false
+		scanner, n, begun, ended := newScanner(text), 1, false, false
 		for ; scanner.Scan(); n++ {
 			if step != nil && n%256 == 0 {
 				done, _ := file.Seek(0, io.SeekCurrent)
@@ -91,7 +109,7 @@ func recordsOf(f *os.File, name string) transfer.Records {
 			}
 			var r *transfer.Record
 			if r, err = parseRecord(line, begun); r != nil {
-				err = yield(r)
+				ended, err = r.End != nil, yield(r)
 			}
 			if begun = true; err == nil {
 				err = ctx.Err()
@@ -109,6 +127,8 @@ func recordsOf(f *os.File, name string) transfer.Records {
 			err = fmt.Errorf("the file is damaged: %w", failed)
 		case err == nil && !begun:
 			return fmt.Errorf("%s is empty", name)
+		case err == nil && !ended:
+			err = errors.New("the file ends here, without the last line of an export: it was cut off, so copy or export it again")
 		case err == nil:
 			return nil
 		}
@@ -160,6 +180,9 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 	case line.Version != 0:
 		return nil, errors.New("another export begins here: import each file on its own")
 	case line.State != nil || line.Group != nil || line.End != nil:
+		if line.CRC != nil && *line.CRC != recordChecksum(&line.Record) {
+			return nil, errors.New("the line " + changedAfterExport)
+		}
 		return &line.Record, nil
 	}
 	event, err := line.event()
@@ -207,8 +230,7 @@ func (l *exportedEvent) event() (*eventstore.Event, error) {
 	case l.ID == "" || e.ID == uuid.Nil || l.Created.IsZero():
 		return nil, errors.New(`the event needs an "id" and "created"`)
 	case l.CRC != nil && *l.CRC != checksum(e):
-		return nil, fmt.Errorf(`the event %d of %q was changed after the export: use the original file, or remove "crc" if you have changed it on purpose`,
-			e.Number, e.Stream)
+		return nil, fmt.Errorf("the event %d of %q %s", e.Number, e.Stream, changedAfterExport)
 	}
 	return e, nil
 }

@@ -92,7 +92,7 @@ func TestImportOfADamagedFileWritesNothing(t *testing.T) {
 		`line 15: .*lines are missing`:          without(15),
 		`line 16: .*cut off`:                    sample[:len(sample)-5],
 		`line 17: another export begins`:        sample + sample,
-		`without the last line`:                 without(16),
+		`line 16: .*without the last line`:      without(16),
 		`compressed file was cut off`:           packed[:len(packed)/2],
 		`damaged: gzip: invalid checksum`:       packed[:len(packed)-8] + "12345678",
 		`compressed with zip`:                   "PK\x03\x04" + sample,
@@ -105,6 +105,23 @@ func TestImportOfADamagedFileWritesNothing(t *testing.T) {
 	code, _, stderr := runWith(t, "", "export", filepath.Join(t.TempDir(), "all"), "--connect="+to)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, "nothing to copy")
+}
+
+func TestImportFindsAChangedAccessListOrGroup(t *testing.T) {
+	var file strings.Builder
+	write, group := recordWriter(&file, false), &transfer.Group{Next: 41}
+	group.Stream, group.Name = "s", "g"
+	require.NoError(t, write(&transfer.Record{State: &transfer.State{Stream: "s", Last: -1, Metadata: `{"$acl":{"$r":"bank"}}`}}))
+	require.NoError(t, write(&transfer.Record{Group: group}))
+	require.NoError(t, write(&transfer.Record{End: &transfer.End{Streams: 1, Groups: 1}}))
+	connect := "--connect=" + target(t)
+	code, _, stderr := runWith(t, file.String(), "import", "-", connect, "--dry-run")
+	require.Zero(t, code, stderr)
+	for line, change := range map[string][2]string{"line 2": {"bank", "$all"}, "line 3": {`"next":41`, `"next":42`}} {
+		code, _, stderr := runWith(t, strings.Replace(file.String(), change[0], change[1], 1), "import", "-", connect)
+		require.Equal(t, exitFailed, code)
+		require.Contains(t, stderr, line+": the line was changed after the export")
+	}
 }
 
 func TestImportLeavesOutEventsThatHaveExpiredSinceTheExport(t *testing.T) {

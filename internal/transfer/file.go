@@ -40,7 +40,7 @@ type End struct {
 }
 
 // Records calls f for each record of a file, from its beginning. It adds the place in the file to an error of f, and
-// updates Done and Total of step, which may be nil.
+// updates Done and Total of step, which may be nil. It fails if the last record is not End.
 type Records func(ctx context.Context, step *Step, f func(*Record) error) error
 
 // maxLast limits the event numbers in a file, because each number before the first event costs a filler.
@@ -68,7 +68,7 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 	streams := make(map[string]*progress)
 	var counted End
 	ended := false
-	err := records(ctx, step, func(r *Record) error {
+	return records(ctx, step, func(r *Record) error {
 		switch {
 		case ended:
 			return errors.New("the export has ended before this line: import each file on its own")
@@ -108,10 +108,6 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 		}
 		return f(r)
 	})
-	if err == nil && !ended {
-		return fmt.Errorf("the file ends after %d events, without the last line of an export: it was cut off, so copy or export it again", counted.Events)
-	}
-	return err
 }
 
 // FromFile returns a source that reads an export file several times. The first time, it checks the whole file.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"hash/maphash"
 	"iter"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -90,7 +92,7 @@ func (r *Report) Each() iter.Seq2[string, error] {
 }
 
 var (
-	// ErrNothing says that the source has no selected stream or group.
+	// ErrNothing says that the source has no selected stream or group, or no stream of the selected category.
 	ErrNothing = errors.New("there is nothing to copy")
 	// ErrIncomplete says that some streams or groups are not copied. Report.Errors has the reasons.
 	ErrIncomplete = errors.New("the copy is not complete")
@@ -182,7 +184,8 @@ func (p *plan) announce(r *Report) error {
 			p.changed(name).fail("the source does not have this stream")
 		}
 	}
-	if len(p.streams) == 0 && len(p.groups) == 0 {
+	inCategory := func(s *stream) bool { return strings.HasPrefix(s.name, p.Select.Category+"-") }
+	if len(p.streams) == 0 && len(p.groups) == 0 || p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory) {
 		return ErrNothing
 	}
 	if p.summarize(r); p.OnPlan != nil {
