@@ -13,7 +13,9 @@ func TestCopy(t *testing.T) {
 		succeed(t, "1\n2\n", "append", stream, "--connect="+from)
 	}
 	for range 2 {
-		require.Equal(t, []string{`{"copied":2,"failed":0}`}, succeed(t, "", "copy", "account", "--connect="+from, "--to="+to))
+		code, stdout, stderr := runWith(t, "", "copy", "account", "--connect="+from, "--to="+to) // a slow run prints its progress
+		require.Zero(t, code, stderr)
+		require.Equal(t, `{"copied":2,"failed":0}`, strings.TrimSpace(stdout))
 	}
 	require.Equal(t, []string{"0 1", "1 2"}, data(t, succeed(t, "", "read", "account-2", "--connect="+to)))
 	code, _, _ := runWith(t, "", "read", "accounts-3", "--connect="+to)
