@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/newfile"
 )
 
 // backup is the command backup.
@@ -31,11 +32,8 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 		_, err := b.download(ctx, std, std.out)
 		return err
 	}
-	if _, err := os.Lstat(b.File); err == nil {
-		return fmt.Errorf("%s exists: choose another name", b.File)
-	}
 	var size int64
-	err := createFile(b.File, func(f *os.File) (err error) {
+	err := newfile.Write(b.File, func(f *os.File) (err error) {
 		size, err = b.download(ctx, std, f)
 		return err
 	})

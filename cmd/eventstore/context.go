@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/newfile"
 )
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
@@ -120,7 +121,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return createFile(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
+	return newfile.Write(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
 }
 
 type listContexts struct {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/newfile"
 	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
@@ -48,7 +49,7 @@ func (e *exportFile) Run(ctx context.Context, std streams) error {
 		if e.DryRun {
 			err = export(nil)
 		} else {
-			err = createFile(e.File, export)
+			err = newfile.Write(e.File, export)
 		}
 		return e.print(std, &report, err)
 	})

@@ -4,15 +4,14 @@ package newfile
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 )
 
 // Write calls fill with a temporary file in the folder of name. The file gets the name when it is complete and on disk.
-// After an error nothing is left.
-func Write(name string, fill func(io.Writer) error) error {
+// Only its owner can read it. After an error nothing is left.
+func Write(name string, fill func(*os.File) error) error {
 	exists := fmt.Errorf("%s exists: choose another name", name)
 	if _, err := os.Lstat(name); err == nil {
 		return exists

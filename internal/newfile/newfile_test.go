@@ -14,11 +14,11 @@ import (
 func TestWriteLeavesOnlyACompleteFile(t *testing.T) {
 	folder := t.TempDir()
 	name := filepath.Join(folder, "backup")
-	require.ErrorIs(t, newfile.Write(name, func(io.Writer) error { return io.ErrUnexpectedEOF }), io.ErrUnexpectedEOF)
+	require.ErrorIs(t, newfile.Write(name, func(*os.File) error { return io.ErrUnexpectedEOF }), io.ErrUnexpectedEOF)
 	require.NoFileExists(t, name)
 
-	err := newfile.Write(name, func(io.Writer) error {
-		return newfile.Write(name, func(w io.Writer) error { // another program is faster
+	err := newfile.Write(name, func(*os.File) error {
+		return newfile.Write(name, func(w *os.File) error { // another program is faster
 			_, err := io.WriteString(w, "first")
 			return err
 		})

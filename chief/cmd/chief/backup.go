@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -76,7 +77,7 @@ func (b *backupCommand) Run(ctx context.Context, p process) error {
 	if b.File == "-" {
 		return b.receive(ctx, p.out)
 	}
-	return newfile.Write(b.File, func(w io.Writer) error { return b.receive(ctx, w) })
+	return newfile.Write(b.File, func(w *os.File) error { return b.receive(ctx, w) })
 }
 
 // receive returns nil only if w has the whole backup.
