@@ -35,9 +35,10 @@ type Config struct {
 }
 
 const (
-	maxRequests = 4                // that use the server at the same time. Others wait
-	maxTime     = 20 * time.Second // of a request, with its wait
-	maxBody     = 8 << 10          // bytes of the body of a request
+	maxRequests  = 4                // that use the server at the same time. Others wait
+	maxAnonymous = 2                // of these requests that read without a login
+	maxTime      = 20 * time.Second // of a request, with its wait
+	maxBody      = 8 << 10          // bytes of the body of a request
 )
 
 // policy lets the browser load only the files of the page, and forbids scripts to turn text into HTML.
@@ -48,15 +49,16 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 var files embed.FS
 
 type handler struct {
-	cfg      Config
-	mux      *http.ServeMux
-	sessions sessions
-	running  chan struct{} // has an element for each request that uses the server. Nobody closes it
+	cfg       Config
+	mux       *http.ServeMux
+	sessions  sessions
+	running   chan struct{} // has an element for each request that uses the server. Nobody closes it
+	anonymous chan struct{} // the same for those without a login
 }
 
 // New returns the handler of the page. It starts no goroutine.
 func New(cfg Config) http.Handler {
-	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests)}
+	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests), anonymous: make(chan struct{}, maxAnonymous)}
 	static, _ := fs.Sub(files, "files") // the name is valid
 	h.mux.Handle("GET /", http.FileServerFS(static))
 	h.mux.HandleFunc("POST /api/sign-out", h.signOut)
@@ -130,17 +132,19 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), maxTime)
 	defer cancel()
-	select {
-	case h.running <- struct{}{}:
-		defer func() { <-h.running }()
-	case <-ctx.Done():
-		http.Error(w, "the page is busy: try again", http.StatusServiceUnavailable)
-		return
-	}
 	q := &request{Request: r, form: r.Form, header: w.Header()}
 	var result any
 	var err error
 	if q.login, err = h.sessions.find(r); err == nil {
+		for _, slots := range h.slotsOf(q) {
+			select {
+			case slots <- struct{}{}:
+				defer func() { <-slots }() //nolint:gocritic // the reply is in memory until it is written
+			case <-ctx.Done():
+				http.Error(w, "the page is busy: try again", http.StatusServiceUnavailable)
+				return
+			}
+		}
 		q.client, err = h.cfg.Client(ctx)
 	}
 	if err == nil {
@@ -159,6 +163,14 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 		return
 	}
 	writeJSON(w, result)
+}
+
+// slotsOf returns the limits that a request waits for. Visitors without a login cannot keep others from signing in and reading.
+func (h *handler) slotsOf(q *request) []chan struct{} {
+	if q.user == "" && q.URL.Path != "/api/session" && q.URL.Path != "/api/sign-in" {
+		return []chan struct{}{h.anonymous, h.running}
+	}
+	return []chan struct{}{h.running}
 }
 
 func writeJSON(w http.ResponseWriter, v any) {

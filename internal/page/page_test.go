@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,5 +252,35 @@ func TestSessionsAndGuessesAreBounded(t *testing.T) {
 		require.False(t, s.guess("another"))
 		time.Sleep(guessTime)
 		require.True(t, s.guess("another"))
+	})
+}
+
+func TestVisitorsWithoutALoginLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var reading atomic.Int32
+		release := make(chan struct{})
+		h := New(Config{
+			Client: func(context.Context) (*eventstore.Client, error) { return nil, nil },
+			Admin: func(_ context.Context, user, _ string) (*admin.Admin, error) {
+				if user == "" {
+					reading.Add(1)
+					<-release
+				}
+				return nil, admin.ErrNotFound
+			},
+		}).(*handler)
+		defer close(release)
+		for range 2 * maxRequests {
+			go (&visitor{t: t, handler: h, key: noKey}).send("GET groups")
+		}
+		synctest.Wait()
+		require.EqualValues(t, maxAnonymous, reading.Load())
+
+		v := &visitor{t: t, handler: h, key: noKey}
+		require.Empty(t, v.call("GET session").Problem)
+		require.Contains(t, v.signIn("", "").Message, "the user must have")
+		cookie, key := h.sessions.begin(login{user: "ada"})
+		v.cookie, v.key = &http.Cookie{Name: "eventstore-page-2180", Value: cookie}, key
+		require.Equal(t, "missing", v.call("GET groups").Problem)
 	})
 }
