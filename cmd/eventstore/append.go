@@ -17,10 +17,10 @@ import (
 type appendEvents struct {
 	connection `embed:""`
 
-	Stream   string `arg:"" help:"Stream to write to."`
-	Type     string `default:"event" placeholder:"T" help:"Type of the events (default: ${default})."`
-	Expected string `default:"any" placeholder:"VERSION" help:"Write only if the stream is in this state: any, none (no events), exists, or the number of its last event (default: ${default})."`
-	Events   bool   `help:"Each line is a whole event as read prints it, with its id, type, data and metadata."`
+	Stream   string  `arg:"" help:"Stream to write to."`
+	Type     string  `default:"event" placeholder:"T" help:"Type of the events (default: ${default})."`
+	Expected *string `placeholder:"VERSION" help:"Write only if the stream is in this state: any, none (no events), exists, or the number of its last event (default: any, and none with --events)."`
+	Events   bool    `help:"Each line is a whole event as read prints it, with its id, type, data and metadata."`
 
 	expected eventstore.ExpectedVersion
 }
@@ -32,7 +32,12 @@ func (a *appendEvents) Validate() error {
 	if a.Events && a.Type != "event" {
 		return errors.New("--type and --events cannot be used together: each line has its type")
 	}
-	switch a.Expected {
+	expected := "any"
+	if a.Events { // with any, servers recognize only recent ids, so a second run could store the events twice
+		expected = "none"
+	}
+	setIfGiven(&expected, a.Expected)
+	switch expected {
 	case "any":
 		a.expected = eventstore.Any
 	case "none":
@@ -40,9 +45,9 @@ func (a *appendEvents) Validate() error {
 	case "exists":
 		a.expected = eventstore.StreamExists
 	default:
-		n, err := strconv.ParseInt(a.Expected, 10, 64)
+		n, err := strconv.ParseInt(expected, 10, 64)
 		if err != nil || n < 0 {
-			return fmt.Errorf("--expected must be any, none, exists or an event number, got %q", a.Expected)
+			return fmt.Errorf("--expected must be any, none, exists or an event number, got %q", expected)
 		}
 		a.expected = eventstore.ExpectedVersion(n)
 	}
@@ -69,7 +74,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				line = bytes.TrimPrefix(line, []byte("\uFEFF")) // the byte-order mark of some editors
 			}
 			line = bytes.TrimSpace(line)
-			if len(line) == 0 {
+			if len(line) == 0 || string(line) == "\x1a" { // some programs of Windows end a file with Ctrl-Z
 				continue
 			}
 			if err := checkEncoding(line); err != nil {
@@ -83,11 +88,14 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				return fmt.Errorf("line %d: %w; earlier lines are stored", n, err)
 			}
 			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
+			if a.Expected == nil && errors.Is(err, eventstore.ErrWrongExpectedVersion) {
+				return fmt.Errorf("line %d: the stream has other events: to append after them, give --expected with the number of the last one: %w", n, err)
+			}
 			if err != nil {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
 			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
-				return fmt.Errorf("line %d is not stored, because event %d has its id: to store it too, give --expected; earlier lines are stored", n, written.Last)
+				return fmt.Errorf("line %d is not stored, because event %d has its id: to store it too, give another --expected; earlier lines are stored", n, written.Last)
 			}
 			last = written.Last
 			if a.expected != eventstore.Any {

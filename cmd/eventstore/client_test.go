@@ -340,3 +340,7 @@ func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
 	}))
 	require.Empty(t, log.String())
 }
+
+func TestAppendIgnoresCtrlZAtTheEndOfAFile(t *testing.T) {
+	require.Len(t, succeed(t, "1\r\n\x1a", "append", "s", "--connect="+target(t)), 1)
+}
