@@ -102,7 +102,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 		return fmt.Errorf("the context %s exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
 	for key, value := range a.target.Settings {
-		if strings.HasSuffix(key, "File") { // the context is used from other folders too
+		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other folders too
 			if a.target.Settings[key], err = filepath.Abs(value); err != nil {
 				return err
 			}

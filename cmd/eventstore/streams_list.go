@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -100,5 +101,7 @@ func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memor
 	return found, nil
 }
 
-// isTombstone reports whether a hard delete has written the event.
-func isTombstone(e *eventstore.Event) bool { return e.Type == "$streamDeleted" }
+// isTombstone reports whether a hard delete has written the event. An ordinary event can have its type too.
+func isTombstone(e *eventstore.Event) bool {
+	return e.Type == "$streamDeleted" && e.Number >= math.MaxInt32
+}

@@ -35,7 +35,8 @@ func (s *streamMetadata) Validate() error {
 	var m eventstore.StreamMetadata
 	s.apply(&m)
 	if _, err := m.MarshalJSON(); err != nil {
-		return err
+		names := strings.NewReplacer("MaxCount", "--max-count", "MaxAge", "--max-age", "CacheControl", "--cache-control", "Custom", "--set")
+		return errors.New(names.Replace(err.Error()))
 	}
 	return s.check()
 }
