@@ -90,7 +90,7 @@ func (r *remote) httpSettings() string {
 }
 
 // admin returns a client for the HTTP API. With --timeout it waits until the server accepts connections.
-func (r *remote) admin(ctx context.Context, std streams) (*admin.Admin, error) {
+func (r *remote) admin(ctx context.Context, std streams, more ...eventstore.Option) (*admin.Admin, error) {
 	text, opts, err := r.httpTarget(ctx, std)
 	if err != nil {
 		return nil, err
@@ -100,7 +100,38 @@ func (r *remote) admin(ctx context.Context, std streams) (*admin.Admin, error) {
 		return nil, err
 	}
 	r.await(ctx, side.Addrs)
-	return admin.New(text, opts...)
+	return admin.New(text, append(opts, more...)...)
+}
+
+// leader is admin for groups and projections. Only the leader of a cluster has them, and other nodes report none.
+// If the user has named a single node, leader does not send the login to another one, but fails on a follower.
+func (r *remote) leader(ctx context.Context, std streams, more ...eventstore.Option) (*admin.Admin, error) {
+	a, err := r.admin(ctx, std, more...)
+	if err != nil {
+		return nil, err
+	}
+	if r.httpURL != "" || r.target.Scheme == "tcp" || r.target.Scheme == "kurrentdb" {
+		info, err := a.Info(ctx)
+		if err == nil && info.State != "" && !isLeader(info.State) {
+			_, addr, _ := strings.Cut(a.URL(), "://")
+			err = fmt.Errorf("the node at %s has the state %s, and only the leader has groups and projections: "+
+				"connect to the cluster without --http, with gossip://USER@%[1]s or kurrentdb+discover://USER@%[1]s", addr, info.State)
+		}
+		return a, err
+	}
+	gossip, err := a.Gossip(ctx)
+	for _, m := range gossip.Members {
+		if m.Alive && isLeader(m.State) {
+			node := *r
+			node.target.Addr = hostPort(m.ExternalHTTPIP, m.ExternalHTTPPort)
+			return node.admin(ctx, std, more...)
+		}
+	}
+	return nil, cmp.Or(err, errors.New("the cluster has no leader: try again"))
+}
+
+func isLeader(state string) bool {
+	return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
 }
 
 // await waits until one of the addresses accepts connections, at most as long as --timeout says. If none does, the
@@ -120,6 +151,15 @@ func (r *remote) await(ctx context.Context, addrs []string) {
 // withAdmin calls f with a client for the HTTP API.
 func (r *remote) withAdmin(ctx context.Context, std streams, f func(*admin.Admin) error) error {
 	a, err := r.admin(ctx, std)
+	if err != nil {
+		return err
+	}
+	return f(a)
+}
+
+// withLeader calls f with a client for the HTTP API of the leader.
+func (r *remote) withLeader(ctx context.Context, std streams, f func(*admin.Admin) error) error {
+	a, err := r.leader(ctx, std)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -147,5 +150,41 @@ func TestTheFileOfAContext(t *testing.T) {
 		require.NoError(t, os.Chmod(path, 0o640))
 		_, err = findContext("old")
 		require.ErrorContains(t, err, "chmod 600")
+	}
+}
+
+// The nodes are not real ones, because a cluster can elect another leader at any time on a slow machine.
+func TestGroupsAndProjectionsComeFromTheLeader(t *testing.T) {
+	node := func(replies map[string]string) string {
+		web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if replies[r.URL.Path] == "" {
+				w.WriteHeader(http.StatusNotFound)
+			}
+			_, _ = fmt.Fprint(w, replies[r.URL.Path])
+		}))
+		t.Cleanup(web.Close)
+		return web.Listener.Addr().String()
+	}
+	_, port, err := net.SplitHostPort(node(map[string]string{
+		"/subscriptions":   `[{"eventStreamId": "s", "groupName": "found"}]`,
+		"/projections/any": `{"projections": [{"name": "found"}]}`,
+	}))
+	require.NoError(t, err)
+	follower := node(map[string]string{
+		"/info":   `{"state": "slave"}`,
+		"/gossip": `{"members": [{"state": "Master", "isAlive": true, "externalHttpIp": "127.0.0.1", "externalHttpPort": ` + port + `}]}`,
+	})
+	for _, command := range []string{"groups", "projections"} {
+		for target, want := range map[string]string{
+			"gossip://" + follower:                            `"found"`,
+			"kurrentdb+discover://" + follower + "?tls=false": `"found"`,
+			"kurrentdb://" + follower + "?tls=false":          "only the leader has groups",
+			"http://" + follower:                              "only the leader has groups",
+		} {
+			var out strings.Builder
+			code := run(t.Context(), []string{command, "list", "--connect", target}, streams{out: &out, err: &out})
+			require.Contains(t, out.String(), want, target)
+			require.Equal(t, want == `"found"`, code == 0, target)
+		}
 	}
 }

@@ -34,7 +34,7 @@ func (g *oneGroup) String() string { return fmt.Sprintf("the group %q of %q", g.
 
 // withGroup calls f with the present state of the group.
 func (g *oneGroup) withGroup(ctx context.Context, std streams, f func(*admin.Admin, *admin.Group) error) error {
-	return g.withAdmin(ctx, std, func(a *admin.Admin) error {
+	return g.withLeader(ctx, std, func(a *admin.Admin) error {
 		group, err := a.Group(ctx, g.Stream, g.Group)
 		if err != nil {
 			return err
@@ -61,7 +61,7 @@ func (l *listGroups) Run(ctx context.Context, std streams) error {
 		InFlight  int    `json:"inFlight"`
 		Parked    *int64 `json:"parked,omitempty"` // nil if the user may not count them
 	}
-	return l.withAdmin(ctx, std, func(a *admin.Admin) (err error) {
+	return l.withLeader(ctx, std, func(a *admin.Admin) (err error) {
 		var groups []admin.Group
 		if l.Stream == "" {
 			groups, err = a.Groups(ctx)
@@ -156,11 +156,11 @@ type replayParked struct {
 	confirmation `embed:""`
 }
 
-// Run replays the parked messages.
+// Run replays the parked messages. It fails if more are parked while the user is asked.
 func (r *replayParked) Run(ctx context.Context, std streams) error {
 	return r.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
 		parked, err := a.ParkedCount(ctx, r.Stream, r.Group)
-		amount := counted(parked, "parked message")
+		amount, counts := counted(parked, "parked message"), err == nil
 		switch {
 		case errors.Is(err, eventstore.ErrAccessDenied): // operators may replay them
 			amount = "all parked messages (only administrators can count them)"
@@ -172,6 +172,13 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 		}
 		if err := r.confirm(ctx, std, "deliver %s to %s again", amount, &r.oneGroup); err != nil {
 			return err
+		}
+		if counts && !r.Yes {
+			if now, err := a.ParkedCount(ctx, r.Stream, r.Group); err != nil {
+				return err
+			} else if now > parked {
+				return fmt.Errorf("nothing was replayed, because the group now has %s: repeat the command", counted(now, "parked message"))
+			}
 		}
 		return a.ReplayParked(ctx, r.Stream, r.Group)
 	})

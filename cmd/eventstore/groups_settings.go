@@ -44,6 +44,22 @@ func (f *groupFlags) apply(s persistent.Settings) persistent.Settings {
 	return s
 }
 
+// flagNames converts the words of package persistent to those of the command line.
+var flagNames = strings.NewReplacer(
+	"MessageTimeout", "--message-timeout", "MaxRetries", "--max-retries", "MaxSubscribers", "--max-subscribers",
+	"LiveBuffer", "--live-buffer", "Buffer", "--buffer", "ReadBatch", "--read-batch", "CheckpointAfter", "--checkpoint-after",
+	"CheckpointMin", "--checkpoint-min", "CheckpointMax", "--checkpoint-max", "From must", "--from must", "or Never", "or 0",
+	"\nDefaultSettings returns a valid value for each setting", "",
+)
+
+// withFlagNames makes an error about settings name the flags. It returns other errors unchanged.
+func withFlagNames(err error) error {
+	if op := (*eventstore.OpError)(nil); errors.Is(err, eventstore.ErrArgument) && errors.As(err, &op) {
+		return errors.New(flagNames.Replace(op.Err.Error()))
+	}
+	return err
+}
+
 type createGroup struct {
 	oneGroup `embed:""`
 
@@ -79,7 +95,7 @@ func (g *createGroup) Run(ctx context.Context, std streams) error {
 		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 			return err
 		}
-		return persistent.Create(ctx, c, g.Stream, g.Group, s)
+		return withFlagNames(persistent.Create(ctx, c, g.Stream, g.Group, s))
 	})
 }
 
@@ -112,7 +128,7 @@ func (u *updateGroup) Run(ctx context.Context, std streams) error {
 			}
 		}
 		return u.manage(ctx, std, func(c *eventstore.Client) error {
-			return persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate()))
+			return withFlagNames(persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate())))
 		})
 	})
 }

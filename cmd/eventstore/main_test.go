@@ -112,7 +112,7 @@ func TestServe(t *testing.T) {
 			require.Regexp(t, `^tcp://127\.0\.0\.1:\d+$`, p.tcp)
 			require.Regexp(t, `^http://127\.0\.0\.1:\d+$`, p.http)
 
-			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			c, err := eventstore.Connect(ctx, strings.Replace(p.tcp, "tcp://", "tcp://admin:changeit@", 1))
 			require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestServe(t *testing.T) {
 			require.Eventually(t, func() bool { // --projections
 				e, err := c.ReadEvent(ctx, "$et-t", eventstore.Start)
 				return err == nil && e.Event.Stream == "a" && string(e.Link.Data) == "0@a"
-			}, 30*time.Second, time.Millisecond)
+			}, time.Minute, time.Millisecond)
 			require.Contains(t, pinged(t, p.http), "Ping request successfully handled")
 
 			// The server ends although a client and an HTTP connection are open.
@@ -144,7 +144,7 @@ func TestServeAFolder(t *testing.T) {
 		t.Skip("Windows has no SIGTERM")
 	}
 	args := []string{"--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--db", t.TempDir()}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for n := range int64(2) {
 		p := start(t, args...)

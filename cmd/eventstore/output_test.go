@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -81,6 +82,16 @@ func TestADeleteRemovesNoMoreThanItHasSaid(t *testing.T) {
 	std := streams{in: writeOnRead{strings.NewReader("y"), write}, err: &stderr, inTerminal: true}
 	require.Equal(t, exitFailed, run(t.Context(), []string{"streams", "delete", "s", to}, std))
 	require.Contains(t, stderr.String(), "wrong expected version")
+}
+
+func TestAReplaySendsNoMoreThanItHasSaid(t *testing.T) {
+	s := newScript(t, "grpc")
+	s.run("echo 0 | eventstore append s\neventstore groups create s g\npark s g 1 first\nuntil parked.:1 groups list")
+	park := func() { s.run("echo 1 | eventstore append s\npark s g 1 second\nuntil parked.:2 groups list") }
+	var stderr strings.Builder
+	std := streams{in: writeOnRead{strings.NewReader("y"), sync.OnceFunc(park)}, err: &stderr, inTerminal: true}
+	require.Equal(t, exitFailed, run(t.Context(), []string{"groups", "replay", "s", "g"}, std))
+	require.Contains(t, stderr.String(), "now has 2 parked messages")
 }
 
 func TestPercentiles(t *testing.T) {

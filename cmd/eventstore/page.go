@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -69,7 +68,9 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 		url, stop, err := startPage(ctx, p.Listen, secure, page.Config{
 			Server: p.target.Addr, Hosts: p.Host,
 			Client: func(context.Context) (*eventstore.Client, error) { return client, nil },
-			Admin:  p.leaderAdmin,
+			Admin: func(ctx context.Context, user, password string) (*admin.Admin, error) {
+				return p.leader(ctx, streams{}, eventstore.WithCredentials(user, password))
+			},
 		})
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
@@ -79,31 +80,6 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 		}
 		return errors.Join(err, stop())
 	})
-}
-
-// leaderAdmin returns a client for the HTTP API with a login. In a cluster it is for the leader, because other nodes
-// report no groups.
-func (p *showPage) leaderAdmin(ctx context.Context, user, password string) (*admin.Admin, error) {
-	r := p.remote
-	open := func() (*admin.Admin, error) {
-		text, opts, err := r.httpTarget(ctx, streams{})
-		if err != nil {
-			return nil, err
-		}
-		return admin.New(text, append(opts, eventstore.WithCredentials(user, password))...)
-	}
-	a, err := open()
-	if err != nil || r.httpURL != "" || r.target.Scheme == "tcp" || r.target.Scheme == "kurrentdb" {
-		return a, err
-	}
-	gossip, err := a.Gossip(ctx)
-	for _, m := range gossip.Members {
-		if m.Alive && (m.State == "Leader" || m.State == "Master") {
-			r.target.Addr = net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))
-			return open()
-		}
-	}
-	return nil, cmp.Or(err, errors.New("the cluster has no leader: try again"))
 }
 
 // withoutLogin returns a target whose requests are anonymous. The certificate of a user is a login too.

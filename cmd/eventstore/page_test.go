@@ -19,13 +19,13 @@ import (
 
 // runUntil runs a command in this process until the end of the test. It returns the first match of a pattern in the
 // standard output and error.
-func runUntil(t *testing.T, pattern string, args ...string) string {
+func runUntil(t *testing.T, terminal bool, pattern string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r, w := io.Pipe()
 	code := make(chan int, 1) // gets the exit code
 	go func() {
-		code <- run(ctx, args, streams{out: w, err: w})
+		code <- run(ctx, args, streams{out: w, err: w, outTerminal: terminal})
 		_ = w.Close()
 	}()
 	t.Cleanup(func() {
@@ -74,42 +74,28 @@ func TestPageDoesNotUseTheLoginOfItsTarget(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	grpc := strings.Replace(srv.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
-	requirePage(t, runUntil(t, pageURL, "page", "--listen", "127.0.0.1:0", "--connect", grpc), nil)
-	requirePage(t, runUntil(t, pageURL, "page", "--listen", "127.0.0.1:0", "--connect", srv.AdminURL(), "--http", srv.HTTPURL()), nil)
+	requirePage(t, runUntil(t, false, pageURL, "page", "--listen", "127.0.0.1:0", "--connect", grpc), nil)
+	requirePage(t, runUntil(t, false, pageURL, "page", "--listen", "127.0.0.1:0", "--connect", srv.AdminURL(), "--http", srv.HTTPURL()), nil)
 
 	target, err := eventstore.ParseTarget("kurrentdb://u:p@node?userCertFile=c&userKeyFile=k")
 	require.NoError(t, err)
 	require.Equal(t, "kurrentdb://node:2113", withoutLogin(target).String())
 }
 
-func TestPageFindsTheGroupsOnTheLeader(t *testing.T) {
-	c, err := server.StartCluster(3, server.Config{})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, c.Close()) }()
-	require.NoError(t, c.WaitReady(t.Context()))
-	leader, _ := c.Leader()
-	p := showPage{Listen: "127.0.0.1:0"}
-	p.Connect = strings.Replace(c.HTTPURL((leader+1)%3), "http", "gossip", 1)
-	require.NoError(t, p.Validate())
-	a, err := p.leaderAdmin(t.Context(), "admin", "changeit")
-	require.NoError(t, err)
-	require.Equal(t, c.HTTPURL(leader), a.URL())
-}
-
 func TestServeHasThePage(t *testing.T) {
 	args := []string{"serve", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0"}
-	requirePage(t, runUntil(t, pageURL, args...), nil)
-	requirePage(t, runUntil(t, pageURL, append(args, "--cluster", "1", "--advertise-host", "localhost")...), nil)
+	requirePage(t, runUntil(t, true, pageURL, append(args, "--log", "off")...), nil)
+	requirePage(t, runUntil(t, false, pageURL, append(args, "--cluster", "1", "--advertise-host", "localhost")...), nil)
 
 	cert, key := certificate(t)
 	pair, err := tls.LoadX509KeyPair(cert, key)
 	require.NoError(t, err)
-	address := runUntil(t, pageURL, append(args, "--page", "127.0.0.1:0", "--log", "off", "--dialect", "23.10", "--tls-cert", cert, "--tls-key", key)...)
+	address := runUntil(t, false, pageURL, append(args, "--page", "127.0.0.1:0", "--log", "off", "--dialect", "23.10", "--tls-cert", cert, "--tls-key", key)...)
 	require.Regexp(t, "^https:", address)
 	requirePage(t, address, trustOnly(pair))
 
-	require.Empty(t, (&serve{Log: "off"}).pageAddress(), "nobody would learn the address")
-	require.Empty(t, (&serve{Page: "off"}).pageAddress())
+	require.Empty(t, (&serve{Log: "off"}).pageAddress(streams{}), "nobody would learn the address")
+	require.Empty(t, (&serve{Page: "off"}).pageAddress(streams{}))
 }
 
 func TestThePageNeedsTLSForOtherMachines(t *testing.T) {

@@ -32,7 +32,7 @@ func (l *listProjections) Run(ctx context.Context, std streams) error {
 		Position string  `json:"position"`
 		Reason   string  `json:"reason,omitempty"`
 	}
-	return l.withAdmin(ctx, std, func(a *admin.Admin) error {
+	return l.withLeader(ctx, std, func(a *admin.Admin) error {
 		projections, err := a.Projections(ctx)
 		if errors.Is(err, admin.ErrNotFound) {
 			return fmt.Errorf("the server runs without projections: %w", err)
@@ -61,7 +61,7 @@ type projectionState struct {
 
 // Run prints the state and the result. System projections have neither.
 func (p *projectionState) Run(ctx context.Context, std streams) error {
-	return p.withAdmin(ctx, std, func(a *admin.Admin) error {
+	return p.withLeader(ctx, std, func(a *admin.Admin) error {
 		state, err := a.ProjectionState(ctx, p.Name, p.Partition)
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ type enableProjection struct {
 
 // Run starts the projection.
 func (e *enableProjection) Run(ctx context.Context, std streams) error {
-	return e.withAdmin(ctx, std, func(a *admin.Admin) error { return a.EnableProjection(ctx, e.Name) })
+	return e.withLeader(ctx, std, func(a *admin.Admin) error { return a.EnableProjection(ctx, e.Name) })
 }
 
 type disableProjection struct {
@@ -93,5 +93,5 @@ type disableProjection struct {
 
 // Run stops the projection.
 func (d *disableProjection) Run(ctx context.Context, std streams) error {
-	return d.withAdmin(ctx, std, func(a *admin.Admin) error { return a.DisableProjection(ctx, d.Name) })
+	return d.withLeader(ctx, std, func(a *admin.Admin) error { return a.DisableProjection(ctx, d.Name) })
 }

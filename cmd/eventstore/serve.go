@@ -18,7 +18,7 @@ type serve struct {
 	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for clients (default: ${default}). Port 0 is any free port."`
 	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
 	Secure      string `placeholder:"ADDR" help:"Address for clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
-	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1, which the log names)."`
+	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
 	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. Gossip has it."`
 	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
 	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
@@ -104,7 +104,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	s.logAccess(ctx, cfg.Logger, urls)
-	pageLine, stopPage, err := s.startPage(ctx, &cfg, srv, urls)
+	pageLine, stopPage, err := s.startPage(ctx, std, &cfg, srv, urls)
 	if err != nil {
 		return errors.Join(err, srv.Close())
 	}

@@ -19,19 +19,18 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// pageAddress returns where serve offers the page, or "" for nowhere. Without --page only the log has the address,
-// because scripts read the standard output. With --log off nobody would learn it, so there is no page then.
-func (s *serve) pageAddress() string {
-	if s.Page == "off" || s.Page == "" && s.Log == "off" {
+// pageAddress returns where serve offers the page, or "" for nowhere. There is no page if nobody would learn its address.
+func (s *serve) pageAddress(std streams) string {
+	if s.Page == "off" || s.Page == "" && s.Log == "off" && !std.outTerminal {
 		return ""
 	}
 	return cmp.Or(s.Page, "127.0.0.1:0")
 }
 
-// startPage serves the page for the server that has these URLs. It returns the line for the standard output, which is
-// empty without --page.
-func (s *serve) startPage(ctx context.Context, cfg *server.Config, srv running, urls []string) (line string, stop func() error, err error) {
-	if s.pageAddress() == "" {
+// startPage serves the page for the server that has these URLs. It returns the line for the standard output. A script
+// gets that line only with --page: it may take the last line for a target, or close the pipe after the lines it knows.
+func (s *serve) startPage(ctx context.Context, std streams, cfg *server.Config, srv running, urls []string) (line string, stop func() error, err error) {
+	if s.pageAddress(std) == "" {
 		return "", func() error { return nil }, nil
 	}
 	own := ownServer{target: urls[0], httpURL: func() string { return urls[1] }}
@@ -58,7 +57,7 @@ func (s *serve) startPage(ctx context.Context, cfg *server.Config, srv running, 
 	if s.Page != "" { // the certificate may not be valid for the default address
 		secure = cfg.TLS
 	}
-	address, stopPage, err := startPage(ctx, s.pageAddress(), secure, page.Config{
+	address, stopPage, err := startPage(ctx, s.pageAddress(std), secure, page.Config{
 		Server: first.Host, Hosts: []string{s.Advertise}, Client: own.connect, Admin: own.admin,
 	})
 	if err != nil {
@@ -67,7 +66,9 @@ func (s *serve) startPage(ctx context.Context, cfg *server.Config, srv running, 
 	if cfg.Logger != nil {
 		cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "a page shows the events", slog.String("url", address))
 	}
-	if s.Page != "" {
+	if std.outTerminal {
+		line = "See the events in a browser: " + address
+	} else if s.Page != "" {
 		line = address
 	}
 	return line, func() error { return errors.Join(stopPage(), own.close()) }, nil

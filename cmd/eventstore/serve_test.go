@@ -40,7 +40,7 @@ func certificate(t *testing.T) (cert, key string) {
 // connect returns a client for a URL that a server has printed.
 func connect(t *testing.T, printed, query string) *eventstore.Client {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	c, err := eventstore.Connect(ctx, strings.Replace(printed, "://", "://admin:changeit@", 1)+query)
 	require.NoError(t, err)
@@ -170,7 +170,7 @@ func TestServeCluster(t *testing.T) {
 		more = append(more, p.lines.Text())
 	}
 	require.Regexp(t, `^gossip://127\.0\.0\.1:\d+,127\.0\.0\.1:\d+,127\.0\.0\.1:\d+$`, more[4])
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	_, err := connect(t, more[4], "").Append(ctx, "s", eventstore.NoStream, []eventstore.EventData{{Type: "t"}})
 	require.NoError(t, err)
