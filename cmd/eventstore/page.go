@@ -55,13 +55,9 @@ func (p *showPage) Validate() error {
 
 // Run serves the page until ctx ends.
 func (p *showPage) Run(ctx context.Context, std streams) error {
-	var secure *tls.Config
-	if p.TLSCert != "" {
-		pair, err := tls.LoadX509KeyPair(p.TLSCert, p.TLSKey)
-		if err != nil {
-			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", p.TLSCert, p.TLSKey, err)
-		}
-		secure = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	secure, err := loadCertificate(p.TLSCert, p.TLSKey)
+	if err != nil {
+		return err
 	}
 	p.target = withoutLogin(p.target)
 	return p.withClient(ctx, std, func(client *eventstore.Client) error {

@@ -82,16 +82,13 @@ func (s *serve) Validate() (err error) {
 
 // Run runs the server until ctx ends or the server is shut down over HTTP.
 func (s *serve) Run(ctx context.Context, std streams) error {
-	cfg := server.Config{
-		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
-		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
+	secure, err := loadCertificate(s.TLSCert, s.TLSKey)
+	if err != nil {
+		return err
 	}
-	if s.TLSCert != "" {
-		pair, err := tls.LoadX509KeyPair(s.TLSCert, s.TLSKey)
-		if err != nil {
-			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", s.TLSCert, s.TLSKey, err)
-		}
-		cfg.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	cfg := server.Config{
+		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
+		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
 	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err
@@ -120,6 +117,18 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		}
 	}
 	return errors.Join(err, stopPage(), srv.Close())
+}
+
+// loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them.
+func loadCertificate(cert, key string) (*tls.Config, error) {
+	if cert == "" {
+		return nil, nil
+	}
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }
 
 // logAccess logs the target for official clients, and a warning if rights are off. The target has no password.
