@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/newfile"
 )
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
@@ -101,7 +102,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 		return fmt.Errorf("the context %s exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
 	for key, value := range a.target.Settings {
-		if strings.HasSuffix(key, "File") { // the context is used from other folders too
+		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other folders too
 			if a.target.Settings[key], err = filepath.Abs(value); err != nil {
 				return err
 			}
@@ -120,7 +121,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return createFile(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
+	return newfile.Write(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
 }
 
 type listContexts struct {

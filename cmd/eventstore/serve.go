@@ -18,7 +18,7 @@ type serve struct {
 	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for clients (default: ${default}). Port 0 is any free port."`
 	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
 	Secure      string `placeholder:"ADDR" help:"Address for clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
-	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1, which the log names)."`
+	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
 	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. Gossip has it."`
 	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
 	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
@@ -82,16 +82,13 @@ func (s *serve) Validate() (err error) {
 
 // Run runs the server until ctx ends or the server is shut down over HTTP.
 func (s *serve) Run(ctx context.Context, std streams) error {
-	cfg := server.Config{
-		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
-		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
+	secure, err := loadCertificate(s.TLSCert, s.TLSKey)
+	if err != nil {
+		return err
 	}
-	if s.TLSCert != "" {
-		pair, err := tls.LoadX509KeyPair(s.TLSCert, s.TLSKey)
-		if err != nil {
-			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", s.TLSCert, s.TLSKey, err)
-		}
-		cfg.TLS = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	cfg := server.Config{
+		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
+		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
 	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err
@@ -104,7 +101,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	s.logAccess(ctx, cfg.Logger, urls)
-	pageLine, stopPage, err := s.startPage(ctx, &cfg, srv, urls)
+	pageLine, stopPage, err := s.startPage(ctx, std, &cfg, srv, urls)
 	if err != nil {
 		return errors.Join(err, srv.Close())
 	}
@@ -120,6 +117,18 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		}
 	}
 	return errors.Join(err, stopPage(), srv.Close())
+}
+
+// loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them.
+func loadCertificate(cert, key string) (*tls.Config, error) {
+	if cert == "" {
+		return nil, nil
+	}
+	pair, err := tls.LoadX509KeyPair(cert, key)
+	if err != nil {
+		return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }
 
 // logAccess logs the target for official clients, and a warning if rights are off. The target has no password.
