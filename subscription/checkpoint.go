@@ -120,7 +120,7 @@ func (s *Subscription) isPastEnd(ctx context.Context) (bool, error) {
 	switch {
 	case !before(s.confirmed, s.from):
 		return false, nil
-	case s.from.Exclusive() && !(s.all && s.client.Transport().GRPC()): // there the confirmation misses records that $all hides
+	case s.from.Exclusive() && (!s.all || !s.client.Transport().GRPC()): // over gRPC the confirmation misses records that $all hides
 		return true, nil
 	case !s.all:
 		return false, nil
