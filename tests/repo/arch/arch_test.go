@@ -85,7 +85,7 @@ var table = []row{
 	},
 	{pkg: "internal/erasure"},
 	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause", "internal/erasure"}},
-	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}},
+	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}, tests: []string{"typed"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
