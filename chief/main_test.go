@@ -27,10 +27,12 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 )
 
 func TestMain(m *testing.M) {
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // the warnings about faults would hide a failure
+	overgrpc.LeaveOut("chief")
 	goleak.VerifyTestMain(m)
 }
 
