@@ -21,6 +21,10 @@ jobs:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql redis-server
+      - uses: goreleaser/goreleaser-action@v6
+        with:
+          version: v2.11.2
+          install-only: true
       - run: .ci/run full
 
   real-server:

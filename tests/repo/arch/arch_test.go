@@ -185,6 +185,7 @@ var table = []row{
 	{pkg: "internal/tools/..."},
 	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend", "internal/testkit/faultnet"}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
+	{pkg: "bench/chart"},
 	{pkg: "bench/contend"},
 	{pkg: "bench/aggregates", imports: []string{
 		".", "server", "eventsrc", "eventsrc/boltstorage", "eventsrc/dynamostorage", "eventsrc/sqlstorage", "listener/sqlstore", "typed", "bench/contend",

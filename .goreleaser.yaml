@@ -1,0 +1,73 @@
+# Builds the programs, their archives and the container image. docs/maintainers/releasing.md says when to run it.
+version: 2
+project_name: eventstore
+
+git:
+  ignore_tags: ["*/v*"] # those of the nested modules
+
+before:
+  hooks:
+    - >-
+      sh -ec 'mkdir -p completions; for shell in bash zsh fish; do
+      go run ./cmd/eventstore completion $shell >completions/eventstore.$shell;
+      go run ./chief/cmd/chief completion $shell >completions/chief.$shell; done'
+
+builds:
+  - &program
+    id: eventstore
+    binary: eventstore
+    main: ./cmd/eventstore
+    goos: [linux, darwin, windows]
+    goarch: [amd64, arm64]
+    env: [CGO_ENABLED=0, GOWORK=off]
+    flags: [-trimpath]
+    ldflags: ["-s -w -X github.com/goeventstore/eventstore/internal/program.release=v{{ .Version }}"]
+    mod_timestamp: "{{ .CommitTimestamp }}"
+  - <<: *program
+    id: chief
+    binary: chief
+    dir: chief
+    main: ./cmd/chief
+
+archives:
+  - &archive
+    id: eventstore
+    ids: [eventstore]
+    name_template: "{{ .Binary }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
+    format_overrides:
+      - goos: windows
+        formats: [zip]
+    files: [LICENSE, completions/eventstore.*]
+  - <<: *archive
+    id: chief
+    ids: [chief]
+    files: [LICENSE, completions/chief.*]
+
+checksum:
+  name_template: checksums.txt
+
+# IMAGE is the name of the image, with the registry that gets it.
+dockers:
+  - &image
+    ids: [eventstore]
+    dockerfile: cmd/eventstore/Dockerfile
+    use: buildx
+    goarch: amd64
+    image_templates: ["{{ .Env.IMAGE }}:{{ .Version }}-amd64"]
+    build_flag_templates: [--platform=linux/amd64, --provenance=false]
+  - <<: *image
+    goarch: arm64
+    image_templates: ["{{ .Env.IMAGE }}:{{ .Version }}-arm64"]
+    build_flag_templates: [--platform=linux/arm64, --provenance=false]
+
+docker_manifests:
+  - name_template: "{{ .Env.IMAGE }}:{{ .Version }}"
+    image_templates: ["{{ .Env.IMAGE }}:{{ .Version }}-amd64", "{{ .Env.IMAGE }}:{{ .Version }}-arm64"]
+
+changelog:
+  disable: true # CHANGELOG.md has it
+
+release:
+  github: {owner: goeventstore, name: eventstore}
+  draft: true
+  prerelease: auto

@@ -1,0 +1,138 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+// The tests in this file install the last commit of this repository. Changes that are not committed are not part of them.
+const root = "../../.."
+
+func must(t *testing.T, dir string, env []string, command ...string) string {
+	t.Helper()
+	out, err := run(t.Context(), dir, env, command...)
+	require.NoError(t, err)
+	return out
+}
+
+func publicModules(t *testing.T) []module {
+	t.Helper()
+	nested, err := nestedModules(t.Context(), root)
+	require.NoError(t, err)
+	public, err := publicInOrder(nested)
+	require.NoError(t, err)
+	require.True(t, slices.ContainsFunc(public, func(m module) bool { return m.dir == "chief" }), "%v", public)
+	return public
+}
+
+// newUser returns the variables of a user who has downloaded no version of this repository.
+func newUser(t *testing.T) (home string, env []string) {
+	t.Helper()
+	home = t.TempDir()
+	env, err := emptyModuleCache(t.Context(), home)
+	require.NoError(t, err)
+	return home, append(env, "GOBIN="+home)
+}
+
+// published returns a repository without a working tree, which has the commit of source as its branch main.
+func published(t *testing.T, source string) string {
+	t.Helper()
+	repository := t.TempDir()
+	must(t, repository, nil, "git", "init", "--bare", "--initial-branch=main")
+	must(t, source, nil, "git", "push", "--follow-tags", repository, "HEAD:refs/heads/main")
+	return repository
+}
+
+// useEachModule builds a program with each public module, which the shell script get adds to an empty module. The script
+// names chief in place of that module. The version of the module and of the root module must contain want.
+func useEachModule(t *testing.T, env []string, get, want string) {
+	t.Helper()
+	for _, m := range publicModules(t) {
+		app := t.TempDir()
+		must(t, app, env, "go", "mod", "init", "app")
+		program := fmt.Sprintf("package main\n\nimport (\n_ %q\n_ %q\n)\n\nfunc main() {}\n", rootModule, m.path())
+		require.NoError(t, os.WriteFile(filepath.Join(app, "main.go"), []byte(program), 0o600))
+		must(t, app, env, "sh", "-ec", strings.ReplaceAll(get, "/chief", "/"+m.dir)+"\ngo mod tidy\ngo run .")
+		for _, name := range []string{rootModule, m.path()} {
+			require.Contains(t, must(t, app, env, "go", "list", "-m", name), want)
+		}
+	}
+}
+
+// go get ignores replace lines, so it needs a version that exists. go mod tidy accepts v0.0.0, which does not.
+func TestPublicModulesRequireRealVersions(t *testing.T) {
+	for _, m := range publicModules(t) {
+		text, err := os.ReadFile(filepath.Join(root, m.dir, "go.mod"))
+		require.NoError(t, err)
+		require.NotRegexp(t, `(?m)`+rootModule+`\S* v0\.0\.0(-0+-0+)?( |$)`, string(text), "%s/go.mod must require a commit or a tag", m.dir)
+	}
+}
+
+// The commands of the README get the last commit of each public module from a clone.
+func TestGoGetFromAClone(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	require.NoError(t, err)
+	commands := regexp.MustCompile(`(?m)^git config .*/path/to/eventstore.*\n.*\ngo get .*/chief@main$`).FindString(string(readme))
+	require.NotEmpty(t, commands, "README.md must have the commands from git config to go get")
+	_, env := newUser(t)
+	commit := must(t, root, nil, "git", "rev-parse", "HEAD")[:12]
+	useEachModule(t, env, strings.ReplaceAll(commands, "/path/to/eventstore", published(t, root)), commit)
+}
+
+func TestARelease(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	const version = "v1.999.0" // higher than every real one
+	repository := t.TempDir()
+	must(t, repository, nil, "git", "clone", published(t, root), ".")
+	commitChangelog(t, repository, unreleased+"\n")
+	require.NoError(t, release(t.Context(), repository, version, io.Discard))
+
+	t.Run("the branch is ready for the next change", func(t *testing.T) {
+		require.Empty(t, must(t, repository, nil, "git", "status", "--porcelain"))
+		require.Contains(t, must(t, repository, nil, "git", "show", version+":CHANGELOG.md"), "## "+version+" (")
+		require.NotRegexp(t, `(?m)^[-+]replace`, must(t, repository, nil, "git", "diff", version))
+		nested, err := nestedModules(t.Context(), repository)
+		require.NoError(t, err)
+		for _, m := range nested {
+			must(t, filepath.Join(repository, m.dir), []string{"GOWORK=off"}, "go", "mod", "tidy", "-diff")
+		}
+		must(t, repository, []string{"GOPROXY=off"}, "go", "list", "-deps", "work") // needs no published version
+	})
+
+	// install installs the programs and uses each module, without naming the version.
+	install := func(t *testing.T, home string, env []string) {
+		t.Helper()
+		for _, program := range []string{"cmd/eventstore", "chief/cmd/chief"} {
+			must(t, home, env, "go", "install", rootModule+"/"+program+"@latest")
+			require.Contains(t, must(t, home, env, filepath.Join(home, path.Base(program)), "version"), version)
+		}
+		useEachModule(t, env, "go get "+rootModule+"/chief", version)
+	}
+	gitHome, env := newUser(t)
+	require.True(t, t.Run("git URL", func(t *testing.T) {
+		must(t, gitHome, env, "git", "config", "--global", "url.file://"+published(t, repository)+".insteadOf", "https://"+rootModule)
+		install(t, gitHome, append(env, "GOPRIVATE="+rootModule))
+	}))
+
+	// A module cache has the files of the proxy protocol. So the proxy serves what the first user has got from git.
+	t.Run("module proxy", func(t *testing.T) {
+		proxy := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(gitHome, "modules/cache/download"))))
+		defer proxy.Close()
+		home, env := newUser(t)
+		install(t, home, append(env, "GOPROXY="+proxy.URL, "GONOPROXY=none", "GONOSUMDB="+rootModule, "GOVCS=*:off"))
+	})
+}
