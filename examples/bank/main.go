@@ -3,7 +3,7 @@
 // the accounts, which the projections of the server write.
 //
 //	go run ./examples/bank                    # starts the embedded server
-//	go run ./examples/bank -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run ./examples/bank -connect 'kurrentdb://admin:changeit@127.0.0.1:2113?tls=false'
 //	go run ./examples/bank -db DIR            # the embedded server stores its events in DIR
 //	go run ./examples/bank -connect tcp://admin:changeit@127.0.0.1:1113 -db DIR
 //
@@ -53,7 +53,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("bank", flag.ContinueOnError)
 	events := flags.Int("events", 100_000, "number of events to write")
 	seed := flags.Uint64("seed", 1, "seed of the random events; the same seed gives the same balances")
-	target := flags.String("connect", "", "target of a server, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	folder := flags.String("db", "", "folder for the balances and the events of the embedded server; the next start continues there (default: in memory)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
@@ -67,7 +67,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 			return err
 		}
 		defer func() { _ = srv.Close() }()
-		*target = strings.Replace(srv.URL(), "://", "://admin:changeit@", 1)
+		*target = srv.AdminURL()
 	}
 	client, err := connect(ctx, *target)
 	if err != nil {

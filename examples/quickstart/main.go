@@ -23,7 +23,8 @@ func main() {
 	}
 	defer srv.Close()
 
-	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
+	// The target of a real server is a text such as kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem.
+	client, err := eventstore.Connect(ctx, srv.AdminURL())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -4,7 +4,7 @@
 // how many of them more than once.
 //
 //	go run ./examples/workers                    # starts the embedded server
-//	go run ./examples/workers -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run ./examples/workers -connect 'kurrentdb://admin:changeit@127.0.0.1:2113?tls=false'
 package main
 
 import (
@@ -15,7 +15,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"strings"
 
 	"github.com/google/uuid"
 
@@ -50,7 +49,7 @@ const (
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("workers", flag.ContinueOnError)
 	orders := flags.Int("orders", 1000, "number of orders to write, at least 100")
-	target := flags.String("connect", "", "target of a server, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
 	}
@@ -63,7 +62,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 			return err
 		}
 		defer func() { _ = srv.Close() }()
-		*target = strings.Replace(srv.URL(), "://", "://admin:changeit@", 1)
+		*target = srv.AdminURL()
 	}
 	client, err := eventstore.Connect(ctx, *target)
 	if err != nil {

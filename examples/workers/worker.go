@@ -53,7 +53,7 @@ func work(ctx context.Context, args []string, in io.Reader, out io.Writer) error
 	var n atomic.Int64
 	return sub.Run(ctx, 4, func(ctx context.Context, m *persistent.Message) error {
 		if m.Retries > 3 {
-			return &persistent.NackError{Action: persistent.ActionPark, Reason: "failed three times"}
+			return &persistent.NackError{Action: persistent.ActionPark, Reason: "failed four times"}
 		}
 		if n.Add(1) == *stuck {
 			_, _ = fmt.Fprintf(out, lineFormat, workerBegan, m.Event.Number, m.Retries)
