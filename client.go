@@ -53,8 +53,7 @@ func (s State) String() string {
 // Connect returns a client that is connected. It tries until ctx ends, or for 10 s if ctx has no deadline. If it fails,
 // the error contains the last failure of each address.
 //
-// Connect returns ErrRefused at once when further attempts are useless: the port speaks HTTP, only one side uses TLS,
-// or the certificate of the server is not accepted.
+// Connect returns ErrRefused at once when further attempts are useless, such as with a wrong port or certificate.
 //
 // Connect checks the credentials only with the option WithAuthenticate. Otherwise the first call with wrong credentials
 // fails with ErrNotAuthenticated. A server that has just started may not know its users yet. In a cluster, Connect
@@ -130,7 +129,8 @@ func (c *Client) Watch(ctx context.Context) iter.Seq[State] {
 	}
 }
 
-// Stats are counters and measurements of a client since Connect.
+// Stats are counters and measurements of a client since Connect. Over gRPC, Sent, Received and RoundTrip do not measure
+// the network, but the frames that the client translates to gRPC calls inside the program.
 type Stats struct {
 	InFlight      int64         // operations in flight. Those that wait for a connection or a retry are included
 	InFlightBytes int64         // bytes of the appends in flight
@@ -175,9 +175,10 @@ func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	return err
 }
 
-// Call sends any request of the protocol and returns its reply. If another node is the leader, the client sends the
+// Call sends any request of the TCP protocol and returns its reply. If another node is the leader, the client sends the
 // request there. The replies NotAuthenticated and BadRequest are returned as errors. All other results are in the body
-// of the reply, which the caller has to decode.
+// of the reply, which the caller has to decode. Over gRPC, the client translates the request and the reply. A command
+// that it cannot translate fails with errors.ErrUnsupported.
 //
 // After a lost connection or a timeout, the client repeats reads. It also repeats WriteEvents, because the event ids
 // make that safe. It does not repeat other requests, which may have been applied: see MaybeApplied.
@@ -204,8 +205,8 @@ func (c *Client) exec(ctx context.Context, op string, r messages.Request, o call
 }
 
 // Close ends the client at once. Calls fail with ErrClosed, and subscriptions end. When Close returns, all goroutines
-// of the client have ended, unless a Hook, the logger or the function of WithCredentialsFunc is being called. Close can be
-// called several times, and from such a function too.
+// of the client have ended, unless a Hook, the logger, or the function of WithCredentialsFunc or WithTokenFunc is being
+// called. Close can be called several times, and from such a function too.
 func (c *Client) Close() error {
 	c.transport.Close()
 	c.hooks.stop()

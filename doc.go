@@ -2,9 +2,9 @@
 // from 3.9 to 23.10, and gRPC with those from 22.10 on. The target chooses the protocol: tcp://host:1113, or a connection
 // string of the official clients such as kurrentdb://host:2113. See ParseTarget.
 //
-// A Client has one connection for all calls. When the connection is lost, the client connects again:
+// All calls of a Client go to one node. When the connection is lost, the client connects again:
 //
-//	client, err := eventstore.Connect(ctx, "tcp://admin:changeit@127.0.0.1:1113")
+//	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem")
 //	result, err := client.Append(ctx, "account-7", eventstore.NoStream, []eventstore.EventData{
 //		eventstore.JSONEvent("opened", Opened{Owner: "Ada"}),
 //	})
@@ -43,6 +43,6 @@
 // The client is built from these packages, which few programs import:
 //
 //   - cluster finds the node to connect to.
-//   - conn is one TCP connection.
-//   - messages has the frames and messages of the protocol.
+//   - conn is one connection with the TCP protocol. For gRPC, the client translates its frames.
+//   - messages has the frames and messages of the TCP protocol.
 package eventstore

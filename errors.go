@@ -19,8 +19,8 @@ var (
 	ErrClosed = transport.ErrClosed
 	// ErrConnectionLost says that the connection was lost during the operation.
 	ErrConnectionLost = conn.ErrLost
-	// ErrRefused is returned by Connect, without retries, when the port speaks HTTP, when only one side uses TLS, or
-	// when the certificate of the server is not accepted.
+	// ErrRefused is returned by Connect, without retries, when the port speaks another protocol than the target, when
+	// the server is too old for gRPC, when only one side uses TLS, or when the certificate of the server is not accepted.
 	ErrRefused = conn.ErrRefused
 	// ErrTimeout says that an attempt got no reply within the time of WithTimeout.
 	ErrTimeout = conn.ErrTimeout
@@ -33,7 +33,8 @@ var (
 	// ErrArgument says that an argument or an option is not valid. Nothing was sent.
 	ErrArgument = transport.ErrArgument
 	// ErrTooLarge says that an event, a request or a reply is larger than the protocol allows. A request that is too
-	// large is not sent. A reply that is too large stays so when the call is repeated.
+	// large is not sent. A reply that is too large stays so when the call is repeated. Over gRPC, the server also
+	// refuses an append that is larger than its option MaxAppendSize.
 	ErrTooLarge = transport.ErrTooLarge
 	// ErrQueueFull says that as many calls wait as WithQueue allows. Nothing was sent.
 	ErrQueueFull = transport.ErrQueueFull
@@ -59,7 +60,7 @@ var (
 	ErrEventNotFound = errors.New("event not found")
 	// ErrAccessDenied says that the user does not have the necessary rights.
 	ErrAccessDenied = errors.New("access denied")
-	// ErrNotAuthenticated says that the server does not accept the login and password.
+	// ErrNotAuthenticated says that the server does not accept the password, the token or the user certificate.
 	ErrNotAuthenticated = transport.ErrNotAuthenticated
 	// ErrNotReady says that the server or its cluster is starting or stopping, and does not accept requests.
 	ErrNotReady = transport.ErrNotReady
@@ -67,8 +68,8 @@ var (
 	ErrBusy = transport.ErrBusy
 	// ErrNotLeader says that the request needs the leader of the cluster, and the node is not the leader.
 	ErrNotLeader = transport.ErrNotLeader
-	// ErrInvalidTransaction says that the server does not know the transaction, or does not support transactions any
-	// more.
+	// ErrInvalidTransaction says that the server does not know the transaction, or has no transactions. Over
+	// gRPC, each request of a transaction fails with it.
 	ErrInvalidTransaction = errors.New("invalid transaction")
 	// ErrMetadata says that the stored metadata or system settings are not valid.
 	ErrMetadata = errors.New("malformed metadata")
@@ -301,8 +302,8 @@ func resultError(r messages.OperationResult, message string) error {
 	return fmt.Errorf("%w: result %s %s", ErrProtocol, r, message)
 }
 
-// PanicError says that a handler of package listener or persistent, or the function of WithCredentialsFunc, has
-// panicked.
+// PanicError says that a handler of package listener or persistent, or the function of WithCredentialsFunc or
+// WithTokenFunc, has panicked.
 type PanicError struct {
 	Value any    // the argument of panic
 	Stack []byte // of the goroutine that panicked, as debug.Stack returns it

@@ -17,7 +17,7 @@ type madeID struct {
 }
 
 // WithNewID returns the event with a new random id. Appends of such an event keep their order and share requests, like
-// those of an event without an id. Unlike that, it can be appended again after an error: the server recognizes the id.
+// those of an event without an id. The event can also be appended again after an error, because the server recognizes its id.
 // JSONEvent and package typed call WithNewID.
 func (e EventData) WithNewID() EventData {
 	e.ID = newEventID()

@@ -17,7 +17,7 @@ func connected(ctx context.Context) (*eventstore.Client, func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	client, err := eventstore.Connect(ctx, srv.URL(), eventstore.WithCredentials("admin", "changeit"))
+	client, err := eventstore.Connect(ctx, srv.AdminURL())
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func ExampleClient_SetMetadata() {
 	// Output: 0 {"$acl":{"$w":"teller"},"$maxCount":1000}
 }
 
-// Call sends any request of the protocol.
+// Call sends any request of the TCP protocol.
 func ExampleClient_Call() {
 	ctx := context.Background()
 	client, end := connected(ctx)
@@ -160,6 +160,7 @@ func ExampleWithHooks() {
 
 func ExampleParseTarget() {
 	for _, s := range []string{
+		"esdb+discover://admin:changeit@nodes.example?nodePreference=follower",
 		"gossip://admin:changeit@node1,node2:2114?preference=follower",
 		"ConnectTo=discover://nodes.example; UseSslConnection=true; Operation Timeout=2000",
 		"tcp://node?maxAttempt=3",
@@ -172,6 +173,7 @@ func ExampleParseTarget() {
 		fmt.Println(target)
 	}
 	// Output:
+	// kurrentdb+discover://admin:xxxxx@nodes.example:2113?preference=follower
 	// gossip://admin:xxxxx@node1:2113,node2:2114?preference=follower
 	// discover://nodes.example:2113?timeout=2s&tls=true
 	// invalid argument: target tcp://node: unknown key "maxAttempt", did you mean "maxAttempts"? (docs/settings.md lists all keys)

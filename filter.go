@@ -10,8 +10,8 @@ import (
 // Filter selects events of AllStreams by the names of their streams or by their types. A link is selected by its own
 // stream and type, not by those of its target. A Filter is a ReadOption.
 //
-// Servers from 20.6 on apply the filter. Older servers send all events, and the client applies the filter. The result
-// is the same.
+// Servers from 20.6 on apply the filter. Older servers send all events, and the client applies the filter. Over gRPC, the
+// client also filters the forward reads of servers before 23.10. The result is the same.
 //
 // Prefer prefixes, which are faster. The servers compile a regular expression with .NET and the client with RE2, so use
 // only syntax that means the same in both.

@@ -104,7 +104,8 @@ func WithoutAuthenticate() Option { return option(func(o *options) { o.Authentic
 
 // WithTLS makes the client use TLS for its connection and HTTPS for gossip. The client never falls back to an
 // unencrypted connection. The server name defaults to the host of the address, and the lowest version to TLS 1.2.
-// WithTLS replaces the TLS keys of the target, but not gossip=http. Default: no TLS, unless the target says otherwise.
+// WithTLS replaces the TLS keys of the target, but not gossip=http. Default: TLS over gRPC and no TLS over TCP, unless
+// the target says otherwise.
 func WithTLS(c *tls.Config) Option {
 	return option(func(o *options) { o.TLS = c })
 }

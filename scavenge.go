@@ -23,8 +23,8 @@ type ScavengeResult struct {
 }
 
 // Scavenge makes the server remove the events permanently that deletes, truncation and age have hidden. The user must
-// be an administrator or an operator. Otherwise the error is ErrAccessDenied, or ErrTimeout with servers from 22.6 on,
-// because they do not reply.
+// be an administrator or an operator. Otherwise the error is ErrAccessDenied. Over TCP it is ErrTimeout with servers
+// from 22.6 on, because they do not reply.
 //
 // Servers from 5.0 on reply when the scavenge has started. Older servers reply when it has finished, which may take
 // hours. So WithTimeout limits the wait only for servers from 20.6 on. For older servers, use ctx. When ctx ends or the

@@ -4,8 +4,8 @@ import "github.com/goeventstore/eventstore/internal/target"
 
 // The default ports of a target.
 const (
-	DefaultPort       = target.DefaultPort       // for clients: tcp:// and tls://
-	DefaultGossipPort = target.DefaultGossipPort // for HTTP: discover://, gossip:// and kurrentdb://
+	DefaultPort       = target.DefaultPort       // for the TCP protocol: tcp:// and tls://
+	DefaultGossipPort = target.DefaultGossipPort // for HTTP and gRPC: discover://, gossip:// and kurrentdb://
 )
 
 // Target is a parsed target: which server or cluster to connect to, and the settings of the client. A program can

@@ -17,6 +17,7 @@ import (
 // Use Transaction only for existing programs. A single Append of many events is also atomic, within the limit that its
 // comment names. It checks the expected version at once and not at the commit, and the client repeats it safely when a
 // reply is lost. Servers from 21.10 on refuse transactions with ErrInvalidTransaction if they use the new log format.
+// gRPC has no transactions: the error matches ErrInvalidTransaction and errors.ErrUnsupported.
 //
 // Some servers lose the events of transactions in reads of AllStreams, and report no error. A subscription or listener
 // of AllStreams then misses them while it catches up. The events are still in their own stream. This was seen on 22.10.5,

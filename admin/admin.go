@@ -55,7 +55,7 @@ func (e *StatusError) Unwrap() error { return e.is }
 // maxReply is the largest body of a reply.
 const maxReply = 16 << 20
 
-// Admin sends requests to the HTTP interface of one server or cluster. It is safe for concurrent use.
+// Admin sends requests to the HTTP API of one server or cluster. It is safe for concurrent use.
 type Admin struct {
 	side   target.HTTPSide
 	scheme string

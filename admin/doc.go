@@ -1,6 +1,5 @@
-// Package admin uses the HTTP interface of a server for everything that the TCP protocol has no requests for: users,
-// the list and the statistics of persistent subscriptions, parked messages, projections, scavenges, and information
-// about a node.
+// Package admin uses the HTTP API of a server for what eventstore.Client cannot do: users, the list and the statistics of
+// persistent subscriptions, parked messages, projections, and information about a node.
 //
 // New takes the same targets and options as eventstore.Connect: credentials, tokens, TLS configuration, dialer and
 // timeout apply here too. For a target tcp://host:1113 or tls://host:1113 the HTTP port is 2113 on the same host. To

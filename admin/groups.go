@@ -42,7 +42,8 @@ type Group struct {
 //
 // Otherwise Lag is the number of events after the last checkpoint, and some of them may be acknowledged already. Such a
 // group knows only the events that it has read. So LastKnown is then read from the stream, if the server offers streams over
-// HTTP and the user may read it. If not, and for a group on $all, more events can wait than Lag says.
+// HTTP and the user may read it. Servers from 20.6 on need the option EnableAtomPubOverHttp for that. Without it, and for a
+// group on $all, more events can wait than Lag says.
 func (g *Group) Lag() int64 {
 	inMemory := int64(g.ReadBuffer + g.RetryBuffer + g.InFlight) // the live buffer has copies of these and older events
 	if g.isLive() && g.Settings != (GroupSettings{}) {

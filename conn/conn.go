@@ -2,6 +2,8 @@
 // heartbeats, writes requests, and passes each reply to the Waiter of its request. A connection that has ended is never
 // opened again: every Waiter gets the error, and the owner of the connection dials a new one.
 //
+// It speaks the TCP protocol. For a gRPC target, the client gives it a pipe whose other end translates the frames.
+//
 // # Goroutines
 //
 // Each connection has three goroutines, which end with it:

@@ -28,7 +28,7 @@ type ClusterServer struct {
 const readyTime = time.Minute
 
 // Cluster starts an embedded cluster, and returns when one node is the leader and the others follow it. This takes a
-// second or two, but no time in a bubble with InMemory. The environment variables are ignored. The cluster ends with
+// second or two, but no time in a bubble with InMemory. It never uses a real server. The cluster ends with
 // the test, after the clients that ClusterServer.Client has made. Clients connect to the nodes without a proxy.
 //
 // The nodes have the numbers 0 to nodes-1. See server.Cluster.

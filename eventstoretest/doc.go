@@ -41,6 +41,9 @@
 // side closes its connection or resets it, the proxy does the same on the other side, after it has forwarded
 // everything that was sent before. Server.DirectURL connects without the proxy.
 //
+// When a test fails, its log contains the last 16 frames and events of the proxy. Heartbeats are left out, unless a
+// fault has hit them.
+//
 // # Reproducible events
 //
 // Clock and IDs set the times and the ids that the embedded server writes, so that a test can compare whole events.
@@ -62,10 +65,10 @@
 //	client := s.Client(t)
 //	s.Kill(s.Leader()) // the client connects to the next leader
 //
-// # Official clients
+// # gRPC and official clients
 //
-// Server.GRPCURL and ClusterServer.GRPCURL return a connection string for the official clients, which use gRPC. These
-// send no login without TLS, so use the option TLS or NoAuth:
+// Server.GRPCURL and ClusterServer.GRPCURL return a target for gRPC, which is also a connection string for the official
+// clients. These send no login without TLS, so use the option TLS or NoAuth:
 //
 //	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
 //	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
@@ -83,7 +86,4 @@
 //		srv.Pause()
 //		...
 //	})
-//
-// When a test fails, its log contains the last 16 frames and events of the proxy. Heartbeats are left out, unless a
-// fault has hit them.
 package eventstoretest

@@ -14,7 +14,7 @@ import (
 // option TLS, because they send no login then. It does not change a real server.
 func NoAuth() Option { return option(func(c *config) { c.noAuth = true }) }
 
-// GRPCURL returns the connection string for official clients, such as
+// GRPCURL returns the target for gRPC, for eventstore.Connect and for official clients, such as
 // kurrentdb://admin:changeit@127.0.0.1:49152?tls=false. With the option TLS, it names the certificate to trust. Without
 // TLS, official clients send no login, so use the option NoAuth.
 //

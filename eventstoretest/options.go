@@ -42,7 +42,7 @@ type Network interface {
 }
 
 // InMemory uses a network in memory for the clients, the proxy and the embedded server. A bubble of testing/synctest
-// needs this, and Run must then be called in the bubble. The environment variables are ignored. Server.Client uses
+// needs this, and Run must then be called in the bubble. It implies ForceEmbedded. Server.Client uses
 // this network. For another client, use eventstore.WithDialer(srv.Dial).
 func InMemory() Option {
 	return option(func(c *config) {
@@ -55,10 +55,10 @@ func InMemory() Option {
 // real server through it too. The default is TCP on the loopback interface.
 func OnNetwork(n Network) Option { return option(func(c *config) { c.network = n }) }
 
-// ForceEmbedded uses the embedded server, and ignores the environment variables.
+// ForceEmbedded uses the embedded server, also if GOEVENTSTORE_TEST_TCP names a real server.
 func ForceEmbedded() Option { return option(func(c *config) { c.embedded = true }) }
 
-// WithServer sets the configuration of the embedded server, and ignores the environment variables. Its field Listen
+// WithServer sets the configuration of the embedded server, and implies ForceEmbedded. Its field Listen
 // is not used; see OnNetwork. The options Clock and IDs override its fields Now and NewID.
 func WithServer(cfg server.Config) Option {
 	return option(func(c *config) {
@@ -67,8 +67,8 @@ func WithServer(cfg server.Config) Option {
 	})
 }
 
-// Clock sets the function that returns the time of the events that the embedded server writes. The environment
-// variables are ignored. now is called concurrently and must not block.
+// Clock sets the function that returns the time of the events that the embedded server writes. It implies
+// ForceEmbedded. now is called concurrently and must not block.
 func Clock(now func() time.Time) Option {
 	return option(func(c *config) {
 		c.now = now
@@ -77,7 +77,7 @@ func Clock(now func() time.Time) Option {
 }
 
 // IDs makes the embedded server use the same ids in each run with the same seed, for events that it writes by itself,
-// such as those of soft deletes. The environment variables are ignored. By default these ids are random.
+// such as those of soft deletes. It implies ForceEmbedded. By default these ids are random.
 func IDs(seed uint64) Option {
 	return option(func(c *config) {
 		source := rand.NewPCG(seed, seed)

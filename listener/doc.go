@@ -6,7 +6,7 @@
 //		Stream: "$ce-account",
 //		Store:  listener.FileStore("checkpoints"),
 //	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-//		return updateBalance(ctx, e.Event)
+//		return updateBalance(ctx, e) // e.Event is nil for a link to a deleted event
 //	})
 //	if err != nil {
 //		return err

@@ -20,11 +20,11 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// FileStore returns a store that keeps each checkpoint in a file in dir. It creates the folder when needed. A file
-// has one line, which is the text of the checkpoint. Save writes a new file, syncs it to the disk and renames it, so
-// that after a crash the file has either the old checkpoint or the new one. This also holds when two processes save
-// at the same time. But the slower one can then move the checkpoint back. Use a Leaser if several processes run the
-// same listener.
+// FileStore returns a store that keeps each checkpoint in a file in dir. Each save creates the folder if it is
+// missing. A file has one line, which is the text of the checkpoint. Save writes a new file, syncs it to the disk and
+// renames it, so that after a crash the file has either the old or the new checkpoint. This also holds when two
+// processes save at the same time. But the slower process can then move the checkpoint back. Use a Leaser if several
+// processes run the same listener.
 //
 // The file has the name of the checkpoint. Characters other than lower-case letters, digits, dots, hyphens and
 // underscores are replaced by "%" and their hexadecimal code, so that the name is valid on every system. A very long

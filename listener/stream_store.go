@@ -23,8 +23,8 @@ import (
 // each of them, forever. So a listener of eventstore.AllStreams needs a filter that does not pick them. The prefix
 // must not be empty.
 //
-// The store gives the stream of a checkpoint a $maxCount whenever it has none, also after it was deleted. If the stream has
-// a $maxAge, the store removes it when it hides the checkpoint.
+// The store keeps the last 10 records of a checkpoint with $maxCount. If the stream or this limit is deleted, it sets the
+// limit again within 10 saves. The store removes a $maxAge of the stream that hides the checkpoint.
 //
 // The store appends each record with the exact expected version, so that of two concurrent changes one fails and is
 // tried again with the new record. An instance that waits for a lease measures, by its own clock, that the stream has

@@ -26,16 +26,26 @@ var (
 //
 // The listener must follow this stream, its category, the type of the event, or eventstore.AllStreams. Otherwise the
 // error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of
-// types leaves out counts as handled when the events before it are. So does an event before Config.From. If the
-// listener has skipped or parked the event, or an earlier one of its stream since the write, the error is ErrGivenUp. If
-// the event does not appear within 10 s, or was deleted together with all later ones, the error is
-// eventstore.ErrEventNotFound.
+// types leaves out counts as handled when the events before it are. So does an event before Config.From. If listeners
+// share the work with Pick, ask the listener that picks the event.
+//
+// If the listener has skipped or parked the event, or an earlier event of its stream since the write, the error is
+// ErrGivenUp, until ReplayFailed has handled that event. A client that reads from a follower that lags can miss this,
+// and WaitFor then returns nil. If the event does not appear within 10 s, or was deleted together with all later events,
+// the error is eventstore.ErrEventNotFound.
 //
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
 // keeps waiting while the listener is paused or stopped, so give ctx a deadline. Only if Run has failed, and the store
 // has no leases, it returns the error of Run. A checkpoint beyond the end of the stream does not count: WaitFor keeps
-// waiting, and its error also matches ErrBeyondEnd.
+// waiting, and its error also matches ErrBeyondEnd. But if new events reach that checkpoint first, WaitFor returns nil,
+// although the listener has missed them.
+//
+// Each call reads its event, and searches the followed stream for it, backward from the end. Calls that wait at the same
+// time share this search and the reads of the checkpoint. If the event is not among the last 4,096, WaitFor waits for a
+// later event instead. It tells by the times of the events which is later, so the clocks of a cluster must agree. If the
+// listener leaves out thousands of events in a row, the wait can take 30 s, because its checkpoint passes them only so
+// often.
 //
 // The handler must not call WaitFor of its own listener.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {

@@ -13,8 +13,8 @@ import (
 )
 
 // Create creates a group on a stream, which need not exist yet. It returns ErrGroupExists when the stream has a group
-// with this name, whatever its settings are. Create, Update and Delete need the rights of an administrator. They are
-// not sent again when the reply is lost; see eventstore.MaybeApplied.
+// with this name, whatever its settings are. Create, Update and Delete need the rights of an administrator, or from 5.0
+// on those of $ops. They are not sent again when the reply is lost; see eventstore.MaybeApplied.
 //
 // Over gRPC the stream may be eventstore.AllStreams, and Settings.Where can pick its events.
 func Create(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {

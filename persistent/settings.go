@@ -25,6 +25,7 @@ const (
 	// one.
 	StrategyDispatchToSingle Strategy = "DispatchToSingle"
 	// StrategyPinned sends all events of the same source stream to the same client, until a client joins or leaves.
+	// For a link, the stream of its target counts. So use it with a stream such as $ce-order.
 	StrategyPinned Strategy = "Pinned"
 	// StrategyPinnedByCorrelation sends all events with the same $correlationId to the same client. It needs a server
 	// from 20.6 on.

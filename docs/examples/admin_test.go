@@ -14,7 +14,7 @@ import (
 // The code of admin.md.
 
 func _(ctx context.Context) error {
-	a, err := admin.New("http://admin:changeit@127.0.0.1:2113")
+	a, err := admin.New("kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem")
 	if err != nil {
 		return err
 	}

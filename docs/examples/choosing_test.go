@@ -14,7 +14,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -48,32 +47,6 @@ func _(ctx context.Context, client *eventstore.Client) error {
 		fmt.Println(e.Event.Number, e.Event.Type)
 	}
 	return nil
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
-	l, err := listener.New(client, listener.Config{
-		Name: "balances", Stream: "$ce-account", Store: listener.FileStore("checkpoints"),
-	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		if e.Event == nil {
-			return nil // a link to an event that was deleted
-		}
-		return updateBalance(ctx, e)
-	})
-	if err != nil {
-		return err
-	}
-	return l.Run(ctx) // returns nil when ctx has ended and the checkpoint is saved
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
-	sub, err := persistent.Join(ctx, client, persistent.Config{Stream: "orders", Group: "billing"})
-	if err != nil {
-		return err
-	}
-	defer sub.Close()
-	return sub.RunEvents(ctx, 8, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		return bill(ctx, e) // nil acknowledges the event. After an error the server delivers it again.
-	})
 }
 
 func _(ctx context.Context, client *eventstore.Client, ended chan error) error {

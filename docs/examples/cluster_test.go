@@ -12,11 +12,8 @@ import (
 func Example_addressTranslation() {
 	ctx := context.Background()
 
-	outside := map[string]string{
-		"172.20.0.11:1113": "localhost:1113", "172.20.0.11:2113": "localhost:2113",
-		"172.20.0.12:1113": "localhost:1123", "172.20.0.12:2113": "localhost:2123",
-	}
-	client, err := eventstore.Connect(ctx, "gossip://admin:changeit@localhost:2113,localhost:2123",
+	outside := map[string]string{"172.20.0.11:2113": "localhost:2113", "172.20.0.12:2113": "localhost:2123"}
+	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@localhost:2113,localhost:2123?tlsCA=ca.pem",
 		eventstore.WithAddressTranslation(func(advertised string) (string, error) {
 			if addr, known := outside[advertised]; known {
 				return addr, nil

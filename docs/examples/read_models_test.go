@@ -94,13 +94,6 @@ func _(ctx context.Context, l *listener.Listener) error {
 	return err
 }
 
-func _(ctx context.Context, l *listener.Listener) error {
-	_, err := l.Patch(ctx, eventstore.Start, eventstore.After(41), func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		return correctBalance(ctx, e) // called for the events 0 to 41
-	})
-	return err
-}
-
 func _(ctx context.Context, client *eventstore.Client, l *listener.Listener, event eventstore.EventData) error {
 	written, err := client.AppendOne(ctx, "account-7", eventstore.Any, event)
 	if err != nil {

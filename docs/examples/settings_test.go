@@ -13,7 +13,7 @@ func Example_targets() {
 	ctx := context.Background()
 	const target = "tcp://admin:changeit@127.0.0.1:1113"
 
-	client, err := eventstore.Connect(ctx, "tcp://admin:changeit@127.0.0.1:1113?name=billing&timeout=2s")
+	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem&timeout=2s")
 	if err != nil {
 		log.Fatal(err)
 	}

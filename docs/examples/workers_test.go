@@ -58,8 +58,8 @@ func _(ctx context.Context, sub *persistent.Subscription) error {
 	return m.Ack(ctx)
 }
 
-func _(ctx context.Context) error {
-	a, err := admin.New("http://127.0.0.1:2113", eventstore.WithCredentials("admin", "changeit"))
+func _(ctx context.Context, target string) error {
+	a, err := admin.New(target) // the same target as for eventstore.Connect
 	if err != nil {
 		return err
 	}

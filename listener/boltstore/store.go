@@ -34,8 +34,8 @@ var (
 	_ listener.Remover            = (*Store)(nil)
 )
 
-// New returns a store in a bucket of db, and creates the bucket if needed. The bucket must not be used for anything
-// else. With bbolt.Options.NoSync, a crash can lose checkpoints.
+// New returns a store in a bucket of db, and creates the bucket if needed. If the bucket is removed, the next save
+// creates it again. It must not be used for anything else. With bbolt.Options.NoSync, a crash can lose checkpoints.
 func New(db *bbolt.DB, bucket string) (*Store, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)

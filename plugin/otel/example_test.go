@@ -84,10 +84,11 @@ func Example() {
 
 func ExampleNew() {
 	ctx := context.Background()
+	const target = "kurrentdb://admin:changeit@db.example:2113"
 
 	otel.SetTextMapPropagator(propagation.TraceContext{})
 	telemetry := eventstoreotel.New()
-	client, err := eventstore.Connect(ctx, "tcp://admin:changeit@127.0.0.1:1113", eventstore.WithHooks(telemetry))
+	client, err := eventstore.Connect(ctx, target, eventstore.WithHooks(telemetry))
 	if err != nil {
 		log.Fatal(err)
 	}
