@@ -81,16 +81,22 @@ func TestPublicModulesRequireRealVersions(t *testing.T) {
 	}
 }
 
-// The commands of the README get the last commit of each public module from a clone.
+// The commands of the README install the programs and get the last commit of each public module from a clone.
 func TestGoGetFromAClone(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	require.NoError(t, err)
-	commands := regexp.MustCompile(`(?m)^git config .*/path/to/eventstore.*\n.*\ngo get .*/chief@main$`).FindString(string(readme))
-	require.NotEmpty(t, commands, "README.md must have the commands from git config to go get")
-	_, env := newUser(t)
-	commit := must(t, root, nil, "git", "rev-parse", "HEAD")[:12]
-	useEachModule(t, env, strings.ReplaceAll(commands, "/path/to/eventstore", published(t, root)), commit)
+	commands := regexp.MustCompile(`(?m)^(git config .*\n.*\ngo get .*@main)\n(go install -C .*)$`).FindStringSubmatch(string(readme))
+	require.NotEmpty(t, commands, "README.md must have the commands from git config to go install")
+	repository := t.TempDir()
+	must(t, repository, nil, "git", "clone", published(t, root), ".")
+	here := strings.NewReplacer("/path/to/eventstore", repository).Replace
+
+	home, env := newUser(t)
+	must(t, home, []string{"GOBIN=" + home}, "sh", "-ec", here(commands[2]))
+	require.FileExists(t, filepath.Join(home, "eventstore"))
+	require.FileExists(t, filepath.Join(home, "chief"))
+	useEachModule(t, env, here(commands[1])+" "+rootModule+"/chief@main", must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 
 func TestARelease(t *testing.T) {
