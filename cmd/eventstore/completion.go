@@ -20,7 +20,13 @@ func (*completion) Help() string {
 
   eval "$(eventstore completion bash)"
   eval "$(eventstore completion zsh)"    # after compinit
-  eventstore completion fish | source`
+  eventstore completion fish | source
+
+Or store the script where the shell looks for it:
+
+  bash   ~/.local/share/bash-completion/completions/eventstore
+  zsh    _eventstore, in a folder of $fpath
+  fish   ~/.config/fish/completions/eventstore.fish`
 }
 
 // completeCommand is the first argument when a shell asks for completions. The words of the line follow it.
@@ -31,11 +37,13 @@ var completionScripts = map[string]string{
 	"bash": `_eventstore() { COMPREPLY=($("$1" __complete "${COMP_WORDS[@]:1:COMP_CWORD-1}" "$2" 2>/dev/null)); }
 complete -o default -F _eventstore eventstore
 `,
-	"zsh": `_eventstore() {
+	// As a file in $fpath, the script is itself the function _eventstore, and runs at the first Tab.
+	"zsh": `#compdef eventstore
+_eventstore() {
   local -a found=(${(f)"$(${words[1]} __complete "${(@)words[2,CURRENT]}" 2>/dev/null)"})
-  if (( $#found )); then compadd -a found; else _files; fi
+  if (( $#found )); then compadd -a found; else compset -P '--[^=]#='; _files; fi
 }
-compdef _eventstore eventstore
+if [[ $funcstack[1] == _eventstore ]]; then _eventstore "$@"; else compdef _eventstore eventstore; fi
 `,
 	"fish": `function __eventstore
   set -l word (commandline -ct)
@@ -55,6 +63,12 @@ func (c *completion) Run(std streams) error {
 // complete returns what the last word can become. It does not connect to a server.
 func complete(node *kong.Node, words []string) (found []string) {
 	last := words[len(words)-1]
+	if name, value, joined := strings.Cut(last, "="); joined && strings.HasPrefix(name, "--") { // in zsh and fish
+		for _, word := range complete(node, slices.Concat(words[:len(words)-1], []string{name, value})) {
+			found = append(found, name+"="+word)
+		}
+		return found
+	}
 	var flag *kong.Flag // waits for its value
 	for _, word := range words[:len(words)-1] {
 		if flag != nil {
