@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
@@ -50,6 +51,14 @@ type oneUser struct {
 	Login string `arg:"" help:"Name that the user logs in with."`
 }
 
+// Validate is called by kong.
+func (u *oneUser) Validate() error {
+	if u.Login == "" {
+		return errors.New("the login is missing: give the name that the user logs in with")
+	}
+	return u.check()
+}
+
 // userFlags has the flags that describe a user.
 type userFlags struct {
 	FullName *string `placeholder:"NAME" help:"Full name of the user."`
@@ -86,6 +95,14 @@ type createUser struct {
 	userFlags `embed:""`
 }
 
+// Validate is called by kong.
+func (c *createUser) Validate() error {
+	if strings.Contains(c.Login, ":") { // servers create such a user, but the header Authorization ends a login at its first colon
+		return fmt.Errorf("nobody can log in as %q over gRPC or HTTP: choose a login without a colon", c.Login)
+	}
+	return c.oneUser.Validate()
+}
+
 // Run creates the user.
 func (c *createUser) Run(ctx context.Context, std streams) error {
 	return c.withAdmin(ctx, std, func(a *admin.Admin) (err error) {
@@ -113,7 +130,7 @@ func (c *updateUser) Validate() error {
 	if c.userFlags == (userFlags{}) {
 		return errors.New("nothing to change: give --full-name or --groups")
 	}
-	return c.check()
+	return c.oneUser.Validate()
 }
 
 // Run changes what the flags name, and keeps the rest.
