@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -93,9 +94,23 @@ type deleteGroup struct {
 // Validate is called by kong.
 func (d *deleteGroup) Validate() error { return d.checkWith(d.HTTP) }
 
-// Run deletes the group. It needs no HTTP address.
+// isMissing reports whether the HTTP API lists the groups without this one. The TCP protocol has no such request, and
+// real servers give 404 also for a group that exists, if its name has a slash.
+func (d *deleteGroup) isMissing(ctx context.Context, std streams) bool {
+	a, err := d.leader(ctx, std)
+	if err != nil {
+		return false
+	}
+	groups, err := a.Groups(ctx)
+	return err == nil && !slices.ContainsFunc(groups, func(g admin.Group) bool { return g.Stream == d.Stream && g.Name == d.Group })
+}
+
+// Run deletes the group. It needs no HTTP address. If it has one, it does not ask about a group that does not exist.
 func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 	return d.manage(ctx, std, func(c *eventstore.Client) error {
+		if !d.Yes && d.isMissing(ctx, std) {
+			return fmt.Errorf("%s does not exist: see eventstore groups list", &d.oneGroup)
+		}
 		parked, err := extentOf(ctx, c, admin.ParkedStream(d.Stream, d.Group))
 		amount := counted(parked.events(), "parked message")
 		if errors.Is(err, eventstore.ErrAccessDenied) {
