@@ -28,8 +28,8 @@ const connectLimit = 10 * time.Second
 
 // connection has the flags that all client commands share.
 type connection struct {
-	Connect string        `placeholder:"TARGET" help:"Server to connect to: a target, or the name of a context (default: $$GOEVENTSTORE_URL, or else tcp://admin:changeit@127.0.0.1:1113)."`
-	Timeout time.Duration `placeholder:"DURATION" help:"Wait this long for a server that refuses connections, such as 30s."`
+	Connect string        `placeholder:"TARGET" help:"Server to connect to: a target such as kurrentdb://admin@host:2113, or the name of a context (default: $$GOEVENTSTORE_URL, or else tcp://admin:changeit@127.0.0.1:1113)."`
+	Timeout time.Duration `placeholder:"DURATION" help:"Wait this long for the server, such as 30s (default: 10s, and less than 2s if it refuses connections)."`
 
 	remote `kong:"-"`
 }

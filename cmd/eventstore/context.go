@@ -60,7 +60,7 @@ func findContext(name string) (saved savedContext, err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return saved, fmt.Errorf("no context is called %q: see eventstore context list, or give a target such as tcp://%s:1113", name, name)
+		return saved, fmt.Errorf("no context is called %q: see eventstore context list, or give a target such as kurrentdb://%[1]s:2113 or tcp://%[1]s:1113", name)
 	case err != nil:
 		return saved, err
 	case info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
@@ -75,7 +75,7 @@ func findContext(name string) (saved savedContext, err error) {
 
 type addContext struct {
 	Name   string `arg:"" help:"Name of the context."`
-	Target string `arg:"" help:"Server, such as tcp://admin@host:1113."`
+	Target string `arg:"" help:"Server, such as kurrentdb://admin@host:2113 or tcp://admin@host:1113."`
 	HTTP   string `name:"http" placeholder:"URL" help:"Address of the HTTP API, for a TCP target whose port is not 1113."`
 
 	target eventstore.Target

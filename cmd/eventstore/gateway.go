@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -20,13 +19,13 @@ type gatewayCommand struct {
 	TLSKey           string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
 	MaxConnections   int    `default:"256" placeholder:"N" help:"Most clients at a time (default: ${default})."`
 	MaxSubscriptions int    `default:"1000" placeholder:"N" help:"Most subscriptions of one client (default: ${default})."`
-	Log              string `enum:"text,json,off" default:"text" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	Log              string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
 	Insecure         bool   `help:"Allow connections from other machines without TLS."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*gatewayCommand) Help() string {
-	return "The gateway prints its address when it is ready. Give it to the clients as that of a single node. Each client " +
+	return "The gateway prints its address when it is ready. Clients connect to it as to a single node. Each client " +
 		"sends its own login. Transactions do not work."
 }
 
@@ -57,17 +56,18 @@ func (c *gatewayCommand) Validate() error {
 
 // Run runs the gateway until ctx ends.
 func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
-	scheme, cfg := "tcp", gateway.Config{
-		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, Logger: logger(c.Log, std.err, slog.LevelInfo),
+	secure, err := loadCertificate(c.TLSCert, c.TLSKey)
+	if err != nil {
+		return err
 	}
-	if c.TLSCert != "" {
-		pair, err := tls.LoadX509KeyPair(c.TLSCert, c.TLSKey)
-		if err != nil {
-			return fmt.Errorf("--tls-cert %s, --tls-key %s: %w", c.TLSCert, c.TLSKey, err)
-		}
-		scheme, cfg.TLS = "tls", &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}
+	scheme := "tcp"
+	if secure != nil {
+		scheme = "tls"
 	}
-	g, err := gateway.New(cfg)
+	g, err := gateway.New(gateway.Config{
+		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure,
+		Logger: logger(c.Log, std.err, slog.LevelInfo),
+	})
 	if err == nil {
 		err = g.Check(ctx)
 	}

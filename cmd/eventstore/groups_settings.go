@@ -21,11 +21,11 @@ type groupFlags struct {
 	MaxSubscribers  *int                 `placeholder:"N" help:"Let at most N consumers join. 0 is no limit (at first: 0)."`
 	RawLinks        *bool                `help:"Deliver links as they are, without their events. --raw-links=false undoes it."`
 	Buffer          *int                 `placeholder:"N" help:"Events that the server holds for the group (at first: 500)."`
-	LiveBuffer      *int                 `placeholder:"N" help:"New events that it holds while it reads older ones (at first: 500)."`
-	ReadBatch       *int                 `placeholder:"N" help:"Events that it reads at a time (at first: 20)."`
+	LiveBuffer      *int                 `placeholder:"N" help:"New events that the server holds while it reads older ones (at first: 500)."`
+	ReadBatch       *int                 `placeholder:"N" help:"Events that the server reads at a time (at first: 20)."`
 	CheckpointAfter *time.Duration       `placeholder:"DURATION" help:"Store the checkpoint this often. 0 is never (at first: 2s)."`
-	CheckpointMin   *int                 `placeholder:"N" help:"But only after at least N messages (at first: 10)."`
-	CheckpointMax   *int                 `placeholder:"N" help:"And at once after N messages (at first: 1000)."`
+	CheckpointMin   *int                 `placeholder:"N" help:"--checkpoint-after stores a checkpoint only after at least N messages (at first: 10)."`
+	CheckpointMax   *int                 `placeholder:"N" help:"Store the checkpoint at once after N messages (at first: 1000)."`
 }
 
 func (f *groupFlags) apply(s persistent.Settings) persistent.Settings {

@@ -35,15 +35,15 @@ type commandLine struct {
 	Import      importFile         `cmd:"" help:"Write the streams of an export file to a server."`
 	Translate   translate          `cmd:"" help:"Convert a checkpoint of $$all or of a category for the server that has the copy."`
 	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and access lists."`
-	Groups      groupCommands      `cmd:"" help:"Manage persistent subscriptions, and see their lag and parked messages."`
+	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and see their lag and parked messages."`
 	Users       userCommands       `cmd:"" help:"Manage users."`
 	Projections projectionCommands `cmd:"" help:"List, start and stop projections."`
 	Scavenge    scavenge           `cmd:"" help:"Remove deleted, truncated and expired events for good."`
 	Cluster     clusterNodes       `cmd:"" help:"Print the nodes of a cluster."`
 	Bench       benchCommands      `cmd:"" help:"Measure how fast a server appends, reads and delivers events."`
 	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
-	Backup      backup             `cmd:"" help:"Store a copy of the log of a running server in a file."`
-	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log."`
+	Backup      backup             `cmd:"" help:"Store a copy of the log of eventstore serve in a file."`
+	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log of eventstore serve."`
 	Version     version            `cmd:"" help:"Print the version of this program."`
 	Completion  completion         `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
 }
@@ -64,9 +64,11 @@ Start a server, then write and read an event in another terminal:
   echo '{"owner": "ada"}' | eventstore append account-1 --type opened
   eventstore read account-1
 
-For another server, give --connect, or set these. The HTTP port speaks gRPC, as in kurrentdb://admin@host:2113.
+For another server, put its target into --connect or GOEVENTSTORE_URL, and the password into GOEVENTSTORE_PASSWORD:
 
-  export GOEVENTSTORE_URL=tcp://admin@host:1113 GOEVENTSTORE_PASSWORD=...`
+  kurrentdb://admin@host:2113       gRPC, for servers from 22.10 on
+  kurrentdb://host:2113?tls=false   the same, for a server without TLS
+  tcp://admin@host:1113             TCP, for servers up to 23.10`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -94,7 +96,7 @@ func checkArguments(parsed *kong.Context, err error) error {
 	case strings.HasPrefix(parsed.Command(), "backup"):
 		return errors.New("a target must follow --connect, as in --connect http://user:password@host:2113")
 	}
-	return errors.New("a target must follow --connect, as in --connect tcp://user:password@host:1113")
+	return errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113")
 }
 
 // run runs a command line until it is done or ctx ends, and returns the exit code.

@@ -204,12 +204,12 @@ func TestWrongCommandLines(t *testing.T) {
 		{"server", "unexpected argument server"},
 		{"serve --tls", "unknown flag --tls"},
 		{"serve more", "unexpected argument more"},
-		{"ping tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
-		{"append tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
-		{"append TLS://admin:s3cret@node account-1", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
-		{"read ConnectTo=tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
-		{"tail kdb+discover://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
-		{"tail esdb://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect tcp://user:password@host:1113\n"},
+		{"ping tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"append tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"append TLS://admin:s3cret@node account-1", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"read ConnectTo=tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"tail kdb+discover://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"tail esdb://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
 		{"backup http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
 		{"backup file http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
 		{"serve --tcp", "--tcp"},
@@ -252,11 +252,12 @@ func TestWrongCommandLines(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
-	for args, want := range map[string]string{"--help": "Run a server until", "serve --help": "127.0.0.1:1113"} {
+	for args, want := range map[string]string{"--help": "Run a server until", "serve --help": "127.0.0.1:1113", "streams acl --help": "--read"} {
 		code, stdout, stderr := runProgram(t, strings.Fields(args)...)
 		require.Zero(t, code)
 		require.Empty(t, stderr)
 		require.Contains(t, stdout, want)
+		require.NotRegexp(t, `[^[:ascii:]]`, stdout, "kong makes a typographic quote of two apostrophes")
 	}
 }
 

@@ -15,19 +15,19 @@ import (
 
 // serve is the command serve.
 type serve struct {
-	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for clients (default: ${default}). Port 0 is any free port."`
+	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
 	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
-	Secure      string `placeholder:"ADDR" help:"Address for clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
+	Secure      string `placeholder:"ADDR" help:"Address for TCP clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
 	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
-	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. Gossip has it."`
+	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. The server names it in gossip, and accepts it in HTTP requests."`
 	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
 	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
 	DB          string `name:"db" placeholder:"DIR" help:"Folder to store the events in. Without it they are in memory only, and are lost at the end."`
 	Cluster     int    `placeholder:"N" help:"Run a cluster of N nodes in this process, for tests and demos. The events are in memory only. The ports of each node are 10 higher than those of the node before."`
-	Dialect     string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStore: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the nearest of them (default: ${default})."`
-	Projections string `enum:"none,system" default:"none" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc- (default: ${default})."`
+	Dialect     string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the one that is most like it (default: ${default})."`
+	Projections string `enum:"none,system" default:"none" placeholder:"KIND" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc- (default: ${default})."`
 	AtomPub     bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
-	Log         string `enum:"text,json,off" default:"text" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	Log         string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
 	NoAuth      bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
 	Insecure    bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
 
@@ -37,9 +37,10 @@ type serve struct {
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
 	return "The server prints its addresses when it is ready. Its users are admin and ops, both with the password " +
-		"changeit. Connect to it with the target tcp://admin:changeit@127.0.0.1:1113.\n\n" +
-		"Official clients connect with kurrentdb://127.0.0.1:2113?tls=false. They send no login without TLS, so set " +
-		"--no-auth for them, or give the server a certificate."
+		"changeit. Connect to it over gRPC or TCP:\n\n" +
+		"  kurrentdb://admin:changeit@127.0.0.1:2113?tls=false\n" +
+		"  tcp://admin:changeit@127.0.0.1:1113\n\n" +
+		"Official clients send no login without TLS, so set --no-auth for them, or give the server a certificate."
 }
 
 // maxNodes is how many nodes a cluster may have.

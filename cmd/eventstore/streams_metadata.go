@@ -135,12 +135,12 @@ type streamACL struct {
 	oneStream `embed:""`
 	output    `embed:""`
 
-	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody, and '' only administrators."`
+	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody. An empty value leaves only administrators."`
 	Write     *string `placeholder:"ROLES" help:"Who may append."`
 	Delete    *string `placeholder:"ROLES" help:"Who may delete the stream."`
 	MetaRead  *string `placeholder:"ROLES" help:"Who may read the metadata."`
 	MetaWrite *string `placeholder:"ROLES" help:"Who may change the metadata."`
-	Reset     bool    `help:"Give all other rights the defaults of the server."`
+	Reset     bool    `help:"Use the defaults of the server for the rights that no flag names."`
 }
 
 // Validate is called by kong.
