@@ -20,11 +20,10 @@ import (
 
 // Cluster is a cluster of servers in one process, for tests and demos. All data are lost when the process ends. Each
 // node has its own ports and its own log, and serves reads from what it has received from the leader. Elections,
-// replication and gossip are simulated by package quorum with the times of a real cluster. So a leader can be lost
-// together with events that it had accepted and not replicated yet.
+// replication and gossip are simulated with the times of a real cluster. So a leader can be lost together with events
+// that it had accepted and not replicated yet.
 //
-// Each node is a Server. Nodes are numbered from 0, in the order in which they were added. The methods may be called
-// from any goroutine.
+// Nodes are numbered from 0, in the order in which they were added. The methods may be called from any goroutine.
 type Cluster struct {
 	cfg Config
 	log *slog.Logger
@@ -385,7 +384,7 @@ func (c *Cluster) Nodes() int {
 	return len(c.slots)
 }
 
-// Runs reports whether a node runs. A paused node does.
+// Runs reports whether a node runs. A paused node counts as running.
 func (c *Cluster) Runs(id int) bool {
 	_, err := c.node(id)
 	return err == nil

@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 )
 
-// URL returns a target for clients that find the nodes by gossip, such as gossip://127.0.0.1:2113,127.0.0.1:2123.
+// URL returns a target for TCP clients that find the nodes by gossip, such as gossip://127.0.0.1:2113,127.0.0.1:2123.
 func (c *Cluster) URL() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -31,7 +31,7 @@ func (c *Cluster) AdminURL() string {
 	return url
 }
 
-// NodeURL returns the address of a node for clients, such as tcp://127.0.0.1:1113. It does not change when the node is
+// NodeURL returns the target of a node for TCP clients, such as tcp://127.0.0.1:1113. It does not change when the node is
 // down. NodeURL, SecureURL and HTTPURL panic if there is no node with this number.
 func (c *Cluster) NodeURL(id int) string {
 	c.mu.Lock()
@@ -50,7 +50,7 @@ func (c *Cluster) identity(id int) *httpapi.Identity {
 	return &c.slots[id].identity
 }
 
-// SecureURL returns the address of a node for clients with TLS, such as tls://127.0.0.1:1115, or "" without
+// SecureURL returns the target of a node for TCP clients with TLS, such as tls://127.0.0.1:1115, or "" without
 // Config.Secure.
 func (c *Cluster) SecureURL(id int) string {
 	c.mu.Lock()
@@ -62,7 +62,7 @@ func (c *Cluster) SecureURL(id int) string {
 	return "tls://" + secure.String()
 }
 
-// HTTPURL returns the address of the HTTP side of a node, such as http://127.0.0.1:2113.
+// HTTPURL returns the address of a node for HTTP and gRPC, such as http://127.0.0.1:2113.
 func (c *Cluster) HTTPURL(id int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

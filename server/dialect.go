@@ -11,7 +11,10 @@ import (
 )
 
 // Dialect says how a server behaves where real servers of different versions differ. The zero value is Dialect41. Each
-// switch works alone. The presets, such as Dialect20, also know smaller differences of their versions.
+// switch works alone. The presets, such as Dialect20, also know smaller differences of their versions. The projections
+// are those of 4.1 in all dialects.
+//
+// The presets from Dialect20 on need a certificate in Config.TLS. To run without one, set their field TLS to false.
 type Dialect struct {
 	// Numbers32: event numbers in requests have 32 bits, larger ones are bad requests, and the number of a deleted
 	// stream is 2147483647 for all clients.
@@ -33,34 +36,31 @@ type Dialect struct {
 	generation core.Generation
 }
 
-// Dialect393 is the behaviour of 3.9.3 and older versions. It was compared with recordings of a real server.
+// Dialect393 is the behaviour of 3.9.3 and older versions.
 func Dialect393() Dialect {
 	return Dialect{Numbers32: true, NoIdentify: true, generation: core.Generation393}
 }
 
 // Dialect394 is the behaviour of 3.9.4. It differs from 4.1 in three points: replies to writes do not have the current
 // version, messages of persistent subscriptions do not have the number of retries, and a soft delete stores 2147483647.
-// It was compared with recordings of a real server.
 func Dialect394() Dialect { return Dialect{generation: core.Generation394} }
 
-// Dialect41 is the behaviour of 4.1, the default. It was compared with recordings of a real server.
+// Dialect41 is the behaviour of 4.1, the default.
 func Dialect41() Dialect { return Dialect{} }
 
 // Dialect50 is the behaviour of 5.0: a scavenge gets its reply when it begins, administrators and operators manage
-// persistent subscriptions, and an event whose data do not begin with a number is not a link. There are no recordings
-// for it.
+// persistent subscriptions, and an event whose data do not begin with a number is not a link.
 func Dialect50() Dialect { return Dialect{generation: core.Generation50} }
 
 // Dialect20 is the behaviour of 20.6 to 20.10: leaders and followers, filters, TLS on every port, positions in the
 // reply to a repeated write, and no anonymous consumers. Two writes of a user who is not an administrator change places
-// if they are in flight together on one connection. It was compared with recordings of a real server.
+// if they are in flight together on one connection.
 func Dialect20() Dialect {
 	return Dialect{LeaderNames: true, Filtered: true, TLS: true, generation: core.Generation20}
 }
 
 // Dialect2110 is the behaviour of 21.10. It differs from Dialect20: a soft delete of a stream that was never
-// written is refused, and deletes accept an expected version of -4 and return the current version. It was compared with
-// recordings of a real server.
+// written is refused, and deletes accept an expected version of -4 and return the current version.
 func Dialect2110() Dialect {
 	d := Dialect20()
 	d.generation = core.Generation2110
@@ -68,25 +68,22 @@ func Dialect2110() Dialect {
 }
 
 // Dialect226 is the behaviour of 22.6 to 22.10. It differs from Dialect2110: replies omit zeros, all clients have
-// 64-bit event numbers, and a scavenge without the right gets no reply. It was compared with recordings of a real
-// server.
+// 64-bit event numbers, and a scavenge without the right gets no reply.
 func Dialect226() Dialect {
 	d := Dialect2110()
 	d.OmitZeros, d.generation = true, core.Generation226
 	return d
 }
 
-// Dialect2310 is the behaviour of 23.10. It is Dialect226 without anonymous access. It was compared with recordings
-// of a real server.
+// Dialect2310 is the behaviour of 23.10. It is Dialect226 without anonymous access.
 func Dialect2310() Dialect {
 	d := Dialect226()
 	d.NoAnonymous, d.generation = true, core.Generation2310
 	return d
 }
 
-// Dialect261 is the behaviour of KurrentDB 26.1. Its gRPC side was compared with recordings of a real server, and is the
-// only one with appends to several streams. A real server has TCP only with a licensed plugin, of which there are no
-// recordings. So this dialect follows Dialect2310 over TCP.
+// Dialect261 is the behaviour of KurrentDB 26.1. Only this dialect has appends to several streams, over gRPC. Over TCP
+// it follows Dialect2310, because a real server has TCP only with a licensed plugin, of which there are no recordings.
 func Dialect261() Dialect {
 	d := Dialect2310()
 	d.generation = core.Generation261

@@ -26,10 +26,10 @@ import (
 
 // Config says how a server runs. The zero value is a server on a free port of the loopback interface.
 type Config struct {
-	// TCP is the address for clients. The default is "127.0.0.1:0", a free port of the loopback interface.
+	// TCP is the address for TCP clients. The default is "127.0.0.1:0", a free port of the loopback interface.
 	TCP string
 	// HTTP is the address for HTTP and gRPC, such as "127.0.0.1:2113". The default is "127.0.0.1:0". With Off there is
-	// neither. With Config.TLS it accepts TLS, and with Dialect.TLS nothing else.
+	// neither. With Config.TLS the address also accepts TLS. With Dialect.TLS it accepts only TLS.
 	HTTP string
 	// EnableAtomPubOverHTTP makes the server offer its streams over HTTP, below /streams/. In dialects from 20.10 on
 	// they are off without it, as on a real server. Older dialects always offer them.
@@ -47,28 +47,22 @@ type Config struct {
 	// reply, and the next server with this folder has it. Only one server can use a folder at a time. Without DB the
 	// log is in memory, and lost when the server ends.
 	//
-	// If there is no log in the folder, the server makes a new one and logs a warning with its path. If the file of the
-	// log is removed or replaced while the server runs, the server stores a copy in the same folder and ends. Close
-	// then returns an error that wraps ErrLogRemoved and has the name of the copy. No server starts with this folder
-	// until the copy is renamed or moved. If the file is emptied or shortened, the server ends with this error too, but
-	// there is no copy.
-	//
-	// Transactions that are not committed are lost when the server ends. After a restart, repeated writes are
-	// recognised for about the last 16,000 events. If the disk is full, writes are refused and reads go on.
+	// If the file of the log is removed, replaced or shortened while the server runs, the server ends, and Close returns
+	// an error that wraps ErrLogRemoved. docs/backup.md says how to go on.
 	DB string
-	// Secure is a second address, for clients with TLS. It needs Config.TLS. The default is none.
+	// Secure is a second address, for TCP clients with TLS. It needs Config.TLS. By default there is no such address.
 	Secure string
 	// AdvertiseHost is the host name or IP address that clients on other machines connect to. Set it for a server in a
-	// container or behind NAT. Gossip and the replies that name the leader have it, and HTTP requests may use it. The
-	// default is the host of the address that the server listens on. The URLs of a Server or Cluster are for this
-	// machine and do not have it.
+	// container or behind NAT. Gossip and the replies that name the leader have it, with the ports that the server
+	// listens on. HTTP requests may use it. The default is the host of the address that the server listens on, or
+	// 127.0.0.1 if that is all interfaces. The URLs of a Server or Cluster are for this machine and do not have it.
 	AdvertiseHost string
 	// Dialect chooses the version of a real server that this one behaves like. The default is 4.1.
 	Dialect Dialect
 	// TLS has the certificate of the server. The lowest version is TLS 1.2, unless TLS.MinVersion is set.
 	TLS *tls.Config
-	// Logger gets messages about the server and its connections. The default is none. They never contain event data or
-	// passwords.
+	// Logger gets messages about the server and its connections. They never contain event data or passwords. Without a
+	// Logger the server logs nothing.
 	Logger *slog.Logger
 	// Listen opens the listeners. The default is net.Listen.
 	Listen func(network, addr string) (net.Listener, error)
@@ -82,7 +76,7 @@ type Config struct {
 	node *clusterNode // nil without a cluster
 }
 
-// Off switches off an address in Config.
+// Off is the value of Config.HTTP for a server without HTTP and gRPC.
 const Off = "off"
 
 // Server is a running server. Its methods may be called from any goroutine.
@@ -279,7 +273,7 @@ func serialized(clock func() time.Time) func() time.Time {
 	}
 }
 
-// URL returns the address for clients, such as tcp://127.0.0.1:49152. With Dialect.TLS it begins with tls://.
+// URL returns the target for TCP clients, such as tcp://127.0.0.1:49152. With Dialect.TLS it begins with tls://.
 func (s *Server) URL() string { return s.url }
 
 // AdminURL is URL with the login and the first password of the administrator, such as
@@ -292,11 +286,12 @@ func withAdmin(url string) string {
 	return strings.Replace(url, "://", "://"+users.AdminLogin+":"+users.FirstPassword+"@", 1)
 }
 
-// HTTPURL returns the address of the HTTP side, such as http://127.0.0.1:2113, or "" without one. With Dialect.TLS it
-// begins with https://.
+// HTTPURL returns the address of the HTTP API, such as http://127.0.0.1:2113, or "" if Config.HTTP is Off. With
+// Dialect.TLS it begins with https://. A target for gRPC has the same host and port, such as
+// kurrentdb://admin:changeit@127.0.0.1:2113?tls=false.
 func (s *Server) HTTPURL() string { return s.httpURL }
 
-// SecureURL returns the address for clients with TLS, such as tls://127.0.0.1:49153, or "" without Config.Secure.
+// SecureURL returns the target for TCP clients with TLS, such as tls://127.0.0.1:49153, or "" without Config.Secure.
 func (s *Server) SecureURL() string {
 	if s.secure == nil {
 		return ""
@@ -308,7 +303,7 @@ func (s *Server) SecureURL() string {
 // down over HTTP. Close waits for the end.
 func (s *Server) Done() <-chan struct{} { return s.stop }
 
-// Close ends the server and its connections, and waits for its goroutines. Without Config.DB all events are lost. More
+// Close ends the server and its connections, and waits for its goroutines. Without Config.DB all events are lost. Further
 // calls wait for the first one and return the same error.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
