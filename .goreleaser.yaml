@@ -8,9 +8,10 @@ git:
 before:
   hooks:
     - >-
-      sh -ec 'mkdir -p completions; for shell in bash zsh fish; do
-      go run ./cmd/eventstore completion $shell >completions/eventstore.$shell;
-      go run ./chief/cmd/chief completion $shell >completions/chief.$shell; done'
+      sh -ec 'mkdir -p completions; for folder in cmd/eventstore chief/cmd/chief; do name=${folder##*/};
+      go run ./$folder completion bash >completions/$name.bash;
+      go run ./$folder completion zsh >completions/_$name;
+      go run ./$folder completion fish >completions/$name.fish; done'
 
 builds:
   - &program
@@ -37,11 +38,11 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
-    files: [LICENSE, completions/eventstore.*]
+    files: [LICENSE, "completions/*eventstore*"]
   - <<: *archive
     id: chief
     ids: [chief]
-    files: [LICENSE, completions/chief.*]
+    files: [LICENSE, "completions/*chief*"]
 
 checksum:
   name_template: checksums.txt

@@ -40,10 +40,10 @@ func TestBarsBeginAtOne(t *testing.T) {
 
 func TestInputWithoutFigures(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                      "has no table",
-		"\xff\xfec\x00a\x00":                    "UTF-16",
-		strings.Repeat("x", 1<<17):              "64 KiB",
-		strings.Replace(tables, "0.50", " NaN", 1): `line 3: the case a<b>c has "NaN"`,
+		"":                         "has no table",
+		"\xff\xfec\x00a\x00":       "UTF-16",
+		strings.Repeat("x", 1<<17): "64 KiB",
+		strings.Replace(tables, "0.50", " NaN", 1):                            `line 3: the case a<b>c has "NaN"`,
 		strings.Replace(tables, " 1000    1.00            50.00", "FAILS", 1): `the case append has ""`,
 	} {
 		_, err := readRatios(strings.NewReader(text))

@@ -229,7 +229,7 @@ func startFollowing(t *testing.T, args ...string) *following {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
-	l := &following{cmd: exec.CommandContext(ctx, program, args...)}
+	l := &following{cmd: exec.CommandContext(ctx, executable, args...)}
 	l.cmd.Stderr = &l.stderr
 	out, err := l.cmd.StdoutPipe()
 	require.NoError(t, err)

@@ -14,6 +14,8 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/alecthomas/kong"
+
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/newfile"
 )
@@ -176,4 +178,22 @@ func (d *deleteContext) Run() error {
 // withoutPassword returns the text of a target. That of Target.String has a replacement for the password.
 func withoutPassword(t eventstore.Target) string {
 	return strings.Replace(t.String(), ":xxxxx@", "@", 1)
+}
+
+// flagValues returns the completions of a flag. Those of a target are the names of the contexts, or none after an error.
+func flagValues(flag *kong.Flag) (names []string) {
+	if flag.PlaceHolder != "TARGET" {
+		return flag.EnumSlice()
+	}
+	folder, err := contextFolder()
+	if err != nil {
+		return nil
+	}
+	files, _ := os.ReadDir(folder)
+	for _, f := range files {
+		if name, found := strings.CutSuffix(f.Name(), ".json"); found && contextName.MatchString(name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -30,7 +30,7 @@ func TestGateway(t *testing.T) {
 	require.Contains(t, stderr.String(), "tls=false")
 
 	args[len(args)-1] += "?tls=false"
-	p := &process{cmd: exec.CommandContext(t.Context(), program, args...), stderr: new(bytes.Buffer)}
+	p := &process{cmd: exec.CommandContext(t.Context(), executable, args...), stderr: new(bytes.Buffer)}
 	p.cmd.Stderr = p.stderr
 	stdout, err := p.cmd.StdoutPipe()
 	require.NoError(t, err)

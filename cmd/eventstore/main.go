@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/goeventstore/eventstore/internal/program"
 )
 
 // Exit codes of failures.
@@ -45,7 +47,7 @@ type commandLine struct {
 	Backup      backup             `cmd:"" help:"Store a copy of the log of eventstore serve in a file."`
 	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log of eventstore serve."`
 	Version     version            `cmd:"" help:"Print the version of this program."`
-	Completion  completion         `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
+	Completion  program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
 }
 
 // streams has the standard input, output and error.
@@ -101,7 +103,7 @@ func checkArguments(parsed *kong.Context, err error) error {
 
 // run runs a command line until it is done or ctx ends, and returns the exit code.
 func run(ctx context.Context, args []string, std streams) int {
-	var line commandLine
+	line := commandLine{Completion: program.Completion{Program: "eventstore"}}
 	helped := false
 	parser, err := kong.New(&line,
 		kong.Name("eventstore"),
@@ -113,10 +115,7 @@ func run(ctx context.Context, args []string, std streams) int {
 	if err != nil {
 		panic(err) // the tags of a command are not valid
 	}
-	if len(args) > 1 && args[0] == completeCommand {
-		for _, word := range complete(parser.Model.Node, args[1:]) {
-			_, _ = fmt.Fprintln(std.out, word)
-		}
+	if program.Complete(parser, args, flagValues) {
 		return 0
 	}
 	parsed, err := parser.Parse(args)
@@ -143,15 +142,7 @@ func run(ctx context.Context, args []string, std streams) int {
 	return 0
 }
 
-// password matches the password in a target, wherever in the command line it was given.
-var password = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
-
 func printError(stderr io.Writer, err error) {
-	text := password.ReplaceAllStringFunc(err.Error(), func(found string) string {
-		if strings.HasPrefix(found, "://user:password@") { // an example
-			return found
-		}
-		return password.ReplaceAllString(found, "$1...@")
-	})
+	text := program.HidePasswords(err.Error())
 	_, _ = fmt.Fprintf(stderr, "eventstore: %s\n", printable(strings.ReplaceAll(text, "\n", "; ")))
 }

@@ -22,8 +22,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// program is the path of the test program. With the variable asCommand, it is the command.
-var program string
+// executable is the path of the test program. With the variable asCommand, it is the command.
+var executable string
 
 const asCommand = "GOEVENTSTORE_TEST_AS_COMMAND"
 
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 		main()
 	}
 	var err error
-	program, err = os.Executable()
+	executable, err = os.Executable()
 	// The processes that tests start inherit these. With the race detector, each would wait a second at its end.
 	err = errors.Join(err, os.Setenv(asCommand, "1"), os.Setenv("GORACE", os.Getenv("GORACE")+" atexit_sleep_ms=0"))
 	if err != nil {
@@ -55,7 +55,7 @@ func start(t *testing.T, args ...string) *process {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
-	p := &process{cmd: exec.CommandContext(ctx, program, append([]string{"serve"}, args...)...), stderr: new(bytes.Buffer)}
+	p := &process{cmd: exec.CommandContext(ctx, executable, append([]string{"serve"}, args...)...), stderr: new(bytes.Buffer)}
 	p.cmd.Stderr = p.stderr
 	stdout, err := p.cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -95,7 +95,7 @@ func runWith(t *testing.T, stdin string, args ...string) (int, string, string) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var out, stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, program, args...)
+	cmd := exec.CommandContext(ctx, executable, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	_ = cmd.Run()
 	require.NoError(t, ctx.Err())

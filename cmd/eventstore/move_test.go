@@ -27,7 +27,7 @@ import (
 func TestCopyFollowsUntilAnInterrupt(t *testing.T) {
 	from, to := target(t), target(t)
 	succeed(t, "1\n", "append", "account-1", "--connect="+from)
-	cmd := exec.CommandContext(t.Context(), program, "copy", "--all", "--connect", from, "--to", to, "--follow")
+	cmd := exec.CommandContext(t.Context(), executable, "copy", "--all", "--connect", from, "--to", to, "--follow")
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	stderr, err := cmd.StderrPipe()
@@ -143,7 +143,7 @@ type node struct {
 func startNode(t *testing.T, dialect, folder string) *node {
 	t.Helper()
 	n := &node{dialect: dialect, folder: folder}
-	n.cmd = exec.CommandContext(t.Context(), program, "serve", "--tcp=127.0.0.1:0", "--http=127.0.0.1:0", "--insecure", "--log=off",
+	n.cmd = exec.CommandContext(t.Context(), executable, "serve", "--tcp=127.0.0.1:0", "--http=127.0.0.1:0", "--insecure", "--log=off",
 		"--dialect", dialect, "--db", folder)
 	n.cmd.Stderr = os.Stderr
 	stdout, err := n.cmd.StdoutPipe()
@@ -190,7 +190,7 @@ func moveWithKills(t *testing.T, streams int, order string) {
 	from, to := startNode(t, "3.9.4", t.TempDir()), startNode(t, "23.10", t.TempDir())
 	fillForMove(t, from.client, streams)
 	begin := func() (*exec.Cmd, <-chan error) {
-		cmd := exec.CommandContext(t.Context(), program, "copy", "--all", order, "--connect", from.tcp, "--to", to.grpc)
+		cmd := exec.CommandContext(t.Context(), executable, "copy", "--all", order, "--connect", from.tcp, "--to", to.grpc)
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
 		require.NoError(t, cmd.Start())

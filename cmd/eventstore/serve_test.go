@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alecthomas/kong"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -206,4 +207,18 @@ func TestServeWithoutRights(t *testing.T) {
 	require.ErrorContains(t, s.Validate(), "--no-auth")
 	s.Insecure = true
 	require.NoError(t, s.Validate())
+}
+
+// The test starts no server, because that would listen on all interfaces.
+func TestTheCommandLineOfTheImage(t *testing.T) {
+	text, err := os.ReadFile("Dockerfile")
+	require.NoError(t, err)
+	_, entrypoint, _ := strings.Cut(string(text), "\nENTRYPOINT ")
+	var args []string
+	require.NoError(t, json.Unmarshal([]byte(entrypoint), &args))
+	require.Equal(t, []string{"/eventstore", "serve"}, args[:2])
+	parser, err := kong.New(new(commandLine))
+	require.NoError(t, err)
+	_, err = parser.Parse(append(args[1:], "--dialect", "26.1"))
+	require.NoError(t, err, "serve must allow the addresses of the image")
 }

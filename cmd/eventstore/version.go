@@ -2,7 +2,8 @@ package main
 
 import (
 	"runtime"
-	"runtime/debug"
+
+	"github.com/goeventstore/eventstore/internal/program"
 )
 
 // version is the command version.
@@ -10,21 +11,14 @@ type version struct {
 	output `embed:""`
 }
 
-// Run prints what the go command has recorded in the program.
+// Run prints how the program was built.
 func (v *version) Run(std streams) error {
 	row := struct {
 		Version string `json:"version"`
 		Commit  string `json:"commit,omitempty"`
 		Go      string `json:"go"`
 		System  string `json:"system"`
-	}{Version: "(devel)", Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
-		row.Version = info.Main.Version
-		for _, setting := range info.Settings {
-			if setting.Key == "vcs.revision" {
-				row.Commit = setting.Value
-			}
-		}
-	}
+	}{Go: runtime.Version(), System: runtime.GOOS + "/" + runtime.GOARCH}
+	row.Version, row.Commit = program.Version()
 	return printRecord(v.output, std, row)
 }

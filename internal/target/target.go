@@ -51,6 +51,9 @@ func parse(s string) (Target, error) {
 		if err != nil {
 			example = net.JoinHostPort("host", strconv.Itoa(DefaultPort))
 		}
+		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) { // this port has gRPC, and no TCP protocol
+			return Target{}, transport.Argument("the target has no scheme; want kurrentdb://%s", example)
+		}
 		return Target{}, transport.Argument("the target has no scheme; want tcp://%s", example)
 	}
 	u, err := url.Parse(withFirstSeed(s))

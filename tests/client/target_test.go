@@ -61,6 +61,7 @@ func TestInvalidTargets(t *testing.T) {
 		"":                            "want tcp://",
 		"node:1113":                   "want tcp://node:1113",
 		"localhost":                   "want tcp://localhost:1113",
+		"localhost:2113":              "want kurrentdb://localhost:2113",
 		"admin:s3cret@node":           "want tcp://user:password@host:1113",
 		"http://node:2113":            "want tcp://node:1113 for the TCP protocol, or kurrentdb://node:2113?tls=false for gRPC",
 		"ftp://node":                  `unknown scheme "ftp"`,

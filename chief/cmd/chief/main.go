@@ -7,11 +7,12 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"regexp"
 	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
+
+	"github.com/goeventstore/eventstore/internal/program"
 )
 
 // Exit codes of failures.
@@ -22,11 +23,22 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve    serve            `cmd:"" aliases:"run" help:"Process commands over gRPC until an interrupt or SIGTERM."`
-	Readside readSideCommands `cmd:"" help:"Show and control the read sides of a running chief serve."`
-	Import   importCommand    `cmd:"" help:"Copy the entities of Chief of State from its database."`
-	Backup   backupCommand    `cmd:"" help:"Write a backup of the folder of a running chief serve --db."`
-	Scavenge scavengeCommand  `cmd:"" help:"Free the room of removed events in the folder of a running chief serve --db."`
+	Serve      serve              `cmd:"" aliases:"run" help:"Process commands over gRPC until an interrupt or SIGTERM."`
+	Readside   readSideCommands   `cmd:"" help:"Show and control the read sides of a running chief serve."`
+	Import     importCommand      `cmd:"" help:"Copy the entities of Chief of State from its database."`
+	Backup     backupCommand      `cmd:"" help:"Write a backup of the folder of a running chief serve --db."`
+	Scavenge   scavengeCommand    `cmd:"" help:"Free the room of removed events in the folder of a running chief serve --db."`
+	Version    versionCommand     `cmd:"" help:"Print the version of this program."`
+	Completion program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
+}
+
+type versionCommand struct{}
+
+// Run prints the version.
+func (versionCommand) Run(p process) error {
+	version, _ := program.Version()
+	_, err := fmt.Fprintln(p.out, version)
+	return err
 }
 
 // process has what the program gets from the one that starts it.
@@ -56,7 +68,7 @@ func main() {
 
 // run runs a command line until it is done or ctx ends, and returns the exit code.
 func run(ctx context.Context, args []string, p process) int {
-	var line commandLine
+	line := commandLine{Completion: program.Completion{Program: "chief"}}
 	helped := false
 	parser, err := kong.New(&line,
 		kong.Name("chief"),
@@ -66,6 +78,9 @@ func run(ctx context.Context, args []string, p process) int {
 	)
 	if err != nil {
 		panic(err) // the tags of a command are not valid
+	}
+	if program.Complete(parser, args, (*kong.Flag).EnumSlice) {
+		return 0
 	}
 	parsed, err := parser.Parse(args)
 	if helped {
@@ -87,15 +102,9 @@ func run(ctx context.Context, args []string, p process) int {
 	return 0
 }
 
-// password matches the password in a target, wherever it was given.
-var password = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
-
 // printError prints one line for each error that was joined.
 func printError(stderr io.Writer, err error) {
-	for line := range strings.Lines(err.Error()) {
-		if !strings.Contains(line, "://user:password@") { // an example
-			line = password.ReplaceAllString(line, "$1...@")
-		}
+	for line := range strings.Lines(program.HidePasswords(err.Error())) {
 		_, _ = fmt.Fprintf(stderr, "chief: %s\n", strings.TrimSpace(line))
 	}
 }

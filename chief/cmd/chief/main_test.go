@@ -217,6 +217,20 @@ func TestWrongCommandLines(t *testing.T) {
 	}
 }
 
+func TestVersionAndCompletion(t *testing.T) {
+	for line, want := range map[string]string{
+		"version":               `^(\(devel\)|v\d.*)\n$`,
+		"completion fish":       `(?m)^complete -c chief `,
+		"completion --help":     `eval "\$\(chief completion bash\)"`,
+		"__complete s":          `^serve\nscavenge\n$`,
+		"__complete serve --co": `^--connect\n$`,
+	} {
+		var out strings.Builder
+		require.Zero(t, run(t.Context(), strings.Fields(line), process{out: &out, err: &out}), line)
+		require.Regexp(t, want, out.String())
+	}
+}
+
 func TestHelp(t *testing.T) {
 	for args, want := range map[string]string{"--help": "COS_WRITE_SIDE_HOST=127.0.0.1", "serve --help": "--connect=TARGET"} {
 		var out, stderr bytes.Buffer

@@ -40,6 +40,7 @@ var table = []row{
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
 	{pkg: "internal/newfile"},
+	{pkg: "internal/program"},
 	{pkg: "internal/gossipdoc"},
 	{pkg: "internal/wire"},
 	// protocol
@@ -236,7 +237,7 @@ var table = []row{
 
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
-	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief"},
+	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/program"},
 	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
 	"golang.org/x/term":                     {"cmd/eventstore"},
 }

@@ -39,7 +39,9 @@ func TestARefusedReleaseChangesNothing(t *testing.T) {
 			must(t, repository, nil, "git", "init")
 			commitChangelog(t, repository, c.changelog)
 			must(t, repository, nil, "sh", "-ec", c.before)
-			state := func() string { return must(t, repository, nil, "sh", "-ec", "git show-ref --head; git status --porcelain") }
+			state := func() string {
+				return must(t, repository, nil, "sh", "-ec", "git show-ref --head; git status --porcelain")
+			}
 			before := state()
 			require.ErrorContains(t, release(t.Context(), repository, c.version, io.Discard), c.want)
 			require.Equal(t, before, state())

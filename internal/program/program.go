@@ -1,0 +1,36 @@
+// Package program has what the programs eventstore and chief share.
+package program
+
+import (
+	"cmp"
+	"regexp"
+	"runtime/debug"
+)
+
+// release is the version of a program that GoReleaser has built. The linker sets it.
+var release string
+
+// Version returns the version of the program, and its commit if the go command has recorded one.
+func Version() (version, commit string) {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		version = info.Main.Version
+		for _, setting := range info.Settings {
+			if setting.Key == "vcs.revision" {
+				commit = setting.Value
+			}
+		}
+	}
+	return cmp.Or(release, version, "(devel)"), commit
+}
+
+var password = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
+
+// HidePasswords returns a message without the passwords of the targets in it.
+func HidePasswords(message string) string {
+	return password.ReplaceAllStringFunc(message, func(found string) string {
+		if found == "://user:password@" { // an example
+			return found
+		}
+		return password.ReplaceAllString(found, "$1...@")
+	})
+}
