@@ -1,0 +1,175 @@
+package examples_test
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// The code of migrating.md. The code with the other Go clients is in tests/official/clients and bench/gesclient.
+
+func fromTheOfficialClient(ctx context.Context, client *eventstore.Client, commit, prepare uint64, handle func(*eventstore.Event) error) error {
+	sub, err := subscription.Open(ctx, client, subscription.Config{
+		Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("order-"), RawLinks: true,
+		From: eventstore.AfterPosition(eventstore.Position{Commit: int64(commit), Prepare: int64(prepare)}),
+	})
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	for e, err := range sub.Events(ctx) { // it continues after a lost connection
+		if err != nil {
+			return err
+		}
+		if err := handle(e.Original()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func fromGesclient(ctx context.Context, client *eventstore.Client, apply func([]byte), event eventstore.EventData) error {
+	version := eventstore.NoStream
+	for e, err := range client.ReadStream(ctx, "order-7", eventstore.Start, eventstore.RawLinks()) {
+		if errors.Is(err, eventstore.ErrStreamNotFound) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		apply(e.Event.Data)
+		version = e.Version()
+	}
+	_, err := client.AppendOne(ctx, "order-7", version, event)
+	return err
+}
+
+func groupFromDotNet(ctx context.Context, client *eventstore.Client) error {
+	settings := persistent.DefaultSettings()
+	settings.From, settings.RawLinks = eventstore.End, true // as PersistentSubscriptionSettings.Create()
+	return persistent.Create(ctx, client, "orders", "billing", settings)
+}
+
+func consumerFromDotNet(
+	ctx context.Context, connectionString string, eventAppeared func(context.Context, eventstore.ResolvedEvent) error,
+) error {
+	client, err := eventstore.Connect(ctx, connectionString) // "ConnectTo=tcp://admin:changeit@host:1113; MaxRetries=10"
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	sub, err := persistent.Join(ctx, client, persistent.Config{Stream: "orders", Group: "billing", Window: 10})
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	return sub.RunEvents(ctx, 1, eventAppeared) // one event at a time, as with autoAck
+}
+
+func fromExtreme(ctx context.Context, client *eventstore.Client, store listener.Store, lastEvent int64, processPush listener.Handler) error {
+	l, err := listener.New(client, listener.Config{
+		Name: "people", Stream: "people", Store: store,
+		From: eventstore.ExpectedVersion(lastEvent).Next(), // only until the store has a checkpoint
+	}, processPush)
+	if err != nil {
+		return err
+	}
+	return l.Run(ctx)
+}
+
+// appendTypes appends an event of each type.
+func appendTypes(t *testing.T, client *eventstore.Client, stream string, types ...string) (last eventstore.WriteResult) {
+	t.Helper()
+	for _, name := range types {
+		var err error
+		last, err = client.AppendOne(t.Context(), stream, eventstore.Any, eventstore.JSONEvent(name, name))
+		require.NoError(t, err)
+	}
+	return last
+}
+
+func TestMigratingFromTheOfficialClient(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	client := srv.Client(t)
+	handled := appendTypes(t, client, "order-7", "placed").Position
+	appendTypes(t, client, "account-7", "opened")
+	appendTypes(t, client, "order-7", "paid")
+	var got []string
+	enough := errors.New("two events are enough")
+	err := fromTheOfficialClient(t.Context(), client, uint64(handled.Commit), uint64(handled.Prepare), func(e *eventstore.Event) error {
+		if got = append(got, e.Type); len(got) == 2 {
+			return enough
+		}
+		srv.Cut()
+		appendTypes(t, client, "order-7", "sent")
+		return nil
+	})
+	require.ErrorIs(t, err, enough)
+	require.Equal(t, []string{"paid", "sent"}, got)
+}
+
+func TestMigratingFromGesclient(t *testing.T) {
+	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	var got []string
+	apply := func(data []byte) { got = append(got, string(data)) }
+	require.NoError(t, fromGesclient(t.Context(), client, apply, eventstore.JSONEvent("placed", 1)))
+	require.NoError(t, fromGesclient(t.Context(), client, apply, eventstore.JSONEvent("paid", 2)))
+	require.Equal(t, []string{"1"}, got)
+
+	anotherWriter := func([]byte) { appendTypes(t, client, "order-7", "changed") }
+	err := fromGesclient(t.Context(), client, anotherWriter, eventstore.JSONEvent("sent", 3))
+	require.ErrorIs(t, err, eventstore.ErrWrongExpectedVersion)
+}
+
+func TestMigratingFromDotNet(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	client := srv.Client(t)
+	appendTypes(t, client, "orders", "before the group")
+	require.NoError(t, groupFromDotNet(t.Context(), client))
+	appendTypes(t, client, "orders", "placed")
+
+	target, err := url.Parse(srv.URL())
+	require.NoError(t, err)
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	var got []string
+	connectionString := "ConnectTo=tcp://admin:changeit@" + target.Host + "; MaxRetries=10"
+	require.NoError(t, consumerFromDotNet(ctx, connectionString, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		if got = append(got, e.Event.Type); len(got) == 1 {
+			return errors.New("the first attempt fails")
+		}
+		stop()
+		return nil
+	}))
+	require.Equal(t, []string{"placed", "placed"}, got)
+}
+
+func TestMigratingFromExtreme(t *testing.T) {
+	client := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	next := func(store listener.Store, lastEvent int64) (got []string) {
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		require.NoError(t, fromExtreme(ctx, client, store, lastEvent, func(_ context.Context, e eventstore.ResolvedEvent) error {
+			if got = append(got, e.Event.Type); e.Event.Type == "last" {
+				stop()
+			}
+			return nil
+		}))
+		return got
+	}
+	appendTypes(t, client, "people", "first", "second", "last")
+	require.Equal(t, []string{"first", "second", "last"}, next(listener.MemoryStore(), -1))
+	store := listener.MemoryStore()
+	require.Equal(t, []string{"second", "last"}, next(store, 0))
+	appendTypes(t, client, "people", "last")
+	require.Equal(t, []string{"last"}, next(store, 0), "the stored checkpoint has precedence")
+}
