@@ -22,7 +22,7 @@ func followOrders(ctx context.Context, client *kurrentdb.Client, commit, prepare
 	if err != nil {
 		return err
 	}
-	defer sub.Close()
+	defer func() { _ = sub.Close() }()
 	for {
 		switch m := sub.Recv(); {
 		case m.SubscriptionDropped != nil:
@@ -82,7 +82,7 @@ func TestCheckpointsOfTheOfficialClientCarryOver(t *testing.T) {
 		follow := func(stream string, from eventstore.Checkpoint) string {
 			sub, err := subscription.Open(ctx, client, subscription.Config{Stream: stream, From: from})
 			require.NoError(t, err)
-			defer sub.Close()
+			defer func() { require.NoError(t, sub.Close()) }()
 			e, err := sub.Recv(ctx)
 			require.NoError(t, err)
 			return e.Event.Type
