@@ -110,6 +110,8 @@ func fail(w http.ResponseWriter, err error) {
 		http.Error(w, condition.reason, condition.status)
 	case errors.Is(err, errFunds):
 		http.Error(w, err.Error(), http.StatusConflict)
+	case errors.Is(err, eventstore.ErrArgument): // such as a key that is too long
+		http.Error(w, err.Error(), http.StatusBadRequest)
 	default:
 		http.Error(w, "the database did not answer; if you wanted to change the account, read it before you try again", http.StatusServiceUnavailable)
 	}

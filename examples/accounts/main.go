@@ -2,7 +2,7 @@
 // its first deposit.
 //
 //	go run ./examples/accounts                # starts the embedded server
-//	go run ./examples/accounts -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run ./examples/accounts -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 //
 //	curl -i http://127.0.0.1:8080/accounts/7/deposit -d '{"cents":500}'
 //	curl -i http://127.0.0.1:8080/accounts/7/withdraw -d '{"cents":100}' -H 'If-Match: "account-7.0"'
@@ -48,7 +48,7 @@ func main() {
 func run(ctx context.Context, args []string, ready func(url string)) error {
 	flags := flag.NewFlagSet("accounts", flag.ContinueOnError)
 	listen := flags.String("listen", "127.0.0.1:8080", "address of the HTTP interface")
-	target := flags.String("connect", "", "target of a server, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
 	}

@@ -82,6 +82,7 @@ func TestTwoProcessesOnOneServer(t *testing.T) {
 	etag := func(sequence string) string { return `"account-` + id + "." + sequence + `"` }
 
 	require.Equal(t, 404, two("GET", account, "").status)
+	require.Equal(t, 400, two("GET", account+strings.Repeat("x", 1024), "").status)
 	require.Equal(t, answer{200, etag("0"), `{"cents":500}`}, one("POST", account+"/deposit", `{"cents":500}`))
 	require.Equal(t, answer{200, etag("0"), `{"cents":500}`}, two("GET", account, ""), "the other process sees the deposit")
 	require.Equal(t, answer{304, etag("0"), ""}, two("GET", account, "", "If-None-Match: "+etag("0")))

@@ -9,6 +9,7 @@ import (
 	"html/template"
 	"net/http"
 	"strconv"
+	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/atomicstore"
@@ -57,13 +58,15 @@ const (
 	maxForm = 4096
 )
 
+func isName(s string) bool { return s != "" && len(s) <= maxName && utf8.ValidString(s) }
+
 // bid stores a bid if it is higher than all earlier ones. Many people can bid at the same moment.
 func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
 	bid := Bid{Bidder: r.FormValue("bidder"), Cents: cents}
-	if err != nil || bid.Cents < 1 || bid.Bidder == "" || len(bid.Bidder) > maxName || len(r.PathValue("lot")) > maxName {
-		http.Error(w, fmt.Sprintf("a bid needs a number of cents, and a name and a lot of 1 to %d bytes", maxName), http.StatusBadRequest)
+	if err != nil || bid.Cents < 1 || !isName(bid.Bidder) || !isName(r.PathValue("lot")) {
+		http.Error(w, fmt.Sprintf("a bid needs a number of cents, and a name and a lot of 1 to %d bytes of UTF-8", maxName), http.StatusBadRequest)
 		return
 	}
 	_, err = a.lots.StoreIfValid(r.Context(), r.PathValue("lot"), bid, func(_ context.Context, past []typed.Event[Bid]) error {

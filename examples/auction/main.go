@@ -2,7 +2,7 @@
 // makes sure that each bid is higher than the one before, also if many people bid at the same moment.
 //
 //	go run ./examples/auction                    # starts the embedded server; open http://127.0.0.1:8080
-//	go run ./examples/auction -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run ./examples/auction -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 package main
 
 import (
@@ -37,7 +37,7 @@ func main() {
 func run(ctx context.Context, args []string, ready func(url string)) error {
 	flags := flag.NewFlagSet("auction", flag.ContinueOnError)
 	listen := flags.String("listen", "127.0.0.1:8080", "address of the web pages")
-	target := flags.String("connect", "", "target of a server, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
 	}

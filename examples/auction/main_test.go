@@ -64,6 +64,8 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 	require.Equal(t, http.StatusBadRequest, status)
 	status, _ = bid(strings.Repeat("x", maxName+1), "5")
 	require.Equal(t, http.StatusBadRequest, status)
+	status, _ = bid("J\xf6rg", "5")
+	require.Equal(t, http.StatusBadRequest, status)
 	var group sync.WaitGroup
 	for n := range 30 {
 		group.Go(func() { bid(fmt.Sprint("bidder ", n), fmt.Sprint(100+n%10)) })

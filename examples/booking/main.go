@@ -3,7 +3,7 @@
 //
 //	go run -C examples/booking .                # starts the embedded server
 //	go run -C examples/booking . -data /tmp/b   # keeps the events and the calendar in a folder
-//	go run -C examples/booking . -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run -C examples/booking . -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 //
 // Then type commands:
 //
@@ -26,7 +26,6 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 	_ "modernc.org/sqlite" // the driver "sqlite"
@@ -50,7 +49,7 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("booking", flag.ContinueOnError)
-	target := flags.String("connect", "", "target of a server with projections, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	data := flags.String("data", "", "folder for the calendar, and for the events of the embedded server (default: in memory)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
@@ -116,12 +115,7 @@ func openDatabase(source string) (*sql.DB, error) {
 
 const usage = "commands: add ROOM, rename ROOM NEW, reserve ROOM DATE GUEST, confirm ROOM DATE GUEST, show ROOM"
 
-var errNotUTF8 = errors.New("the command is not UTF-8")
-
 func (h *hotel) execute(ctx context.Context, request, line string) (answer string, err error) {
-	if !utf8.ValidString(line) { // JSON would replace such bytes, so that the stored name is not the one that was checked
-		return "", errNotUTF8
-	}
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	ctx = typed.WithMetadata(ctx, "via", "terminal")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -73,7 +74,10 @@ func TestTwoProcessesShareNamesAndNights(t *testing.T) {
 		defer stopTwo()
 		do(t, one, "add blue", "add red")
 		refused(t, two, "add blue", errTaken)
-		refused(t, two, "add gr\xfcn", errNotUTF8)
+		for _, line := range []string{"add gr\xfcn", "reserve red 2027-03-01 j\xf6rg"} {
+			_, err := two.execute(t.Context(), uuid.NewString(), line)
+			require.ErrorContains(t, err, "not valid UTF-8")
+		}
 		refused(t, two, "rename red blue", errTaken)
 		require.Equal(t, "2027-03-01 ann reserved", do(t, two, "reserve blue 2027-03-01 ann", "rename blue green", "show green"))
 		refused(t, one, "reserve green 2027-03-01 bob", errReserved)
@@ -146,7 +150,10 @@ func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
 
 // Only this test uses real time, because the program opens a port. It waits for no timer.
 func TestProgram(t *testing.T) {
-	var out strings.Builder
-	require.NoError(t, run(t.Context(), nil, strings.NewReader("add blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out))
-	require.Equal(t, usage+"\nadded\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String())
+	current := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261(), Projections: true}), eventstoretest.NoAuth())
+	for _, args := range [][]string{nil, {"-connect", current.GRPCURL()}} {
+		var out strings.Builder
+		require.NoError(t, run(t.Context(), args, strings.NewReader("add blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out), args)
+		require.Equal(t, usage+"\nadded\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String(), args)
+	}
 }

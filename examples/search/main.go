@@ -3,7 +3,7 @@
 //
 //	go run -C examples/search .                # starts the embedded server
 //	go run -C examples/search . -data /tmp/s   # keeps the articles and the index in a folder
-//	go run -C examples/search . -connect tcp://admin:changeit@127.0.0.1:1113
+//	go run -C examples/search . -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 //
 // Then type commands:
 //
@@ -55,7 +55,7 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("search", flag.ContinueOnError)
-	target := flags.String("connect", "", "target of a server, such as tcp://user:password@host:port (default: the embedded server)")
+	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	data := flags.String("data", "", "folder for the index, and for the events of the embedded server (default: in memory)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
