@@ -96,15 +96,17 @@ var errPageLost = errors.New("the connection was lost before the page arrived")
 // connections too.
 func (p *pages) readUntilLoss(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage) (eventstore.Page, error) {
 	attempt, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
 	defer cancel()
 	connection := connectionOf(p.client)
-	go func() {
+	watching.Go(func() {
 		for range p.client.Watch(attempt) {
 			if connectionOf(p.client) != connection {
 				cancel()
 			}
 		}
-	}()
+	})
 	got, err := p.readAndKeep(attempt, from, read, p.most())
 	if err != nil && connectionOf(p.client) != connection {
 		err = errPageLost
