@@ -20,7 +20,8 @@ type FoldedConfig[E, S any] struct {
 	// Snapshots is the category of the streams with stored states. The snapshot of the scope "12" is in the stream
 	// <Snapshots>-12, as JSON. A new process reads it, and only the events after it. When you change Fold, choose another
 	// category, so that the old states are not used any more. A state is not stored if it was computed from personal data, or
-	// if JSON does not give it back exactly. The logger of the client gets a warning for the latter. Default: no snapshots.
+	// if JSON does not give it back exactly. In the second case, the logger of the client gets a warning.
+	// Default: no snapshots.
 	Snapshots string
 	// SnapshotEvery is how many events are stored between two snapshots. The request that stores the last of them also
 	// stores the snapshot before it returns, or gives up after Timeout. Default: 100.

@@ -16,7 +16,7 @@ import (
 )
 
 // A google.rpc.ErrorInfo with the domain ErrorDomain says whether the events of a failed command may have been stored. Its
-// reason is one of the others.
+// reason is ReasonNotStored or ReasonMaybeStored.
 const (
 	ErrorDomain       = "chief.goeventstore"
 	ReasonNotStored   = "NOT_STORED"   // the command changed nothing, and can be sent again

@@ -14,7 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
-// Lister is a Storage that can list its streams. All storages of this module can.
+// Lister is a Storage that can list its streams. All storages of this repository can. For the result of On or
+// Memory, write storage.(eventsrc.Lister). On a server, the user needs the right to read $all.
 type Lister interface {
 	Storage
 	// Streams returns the names of the streams that begin with prefix, each once.

@@ -31,7 +31,7 @@
 //
 // # Where the events are
 //
-// On stores events in an EventStore server or cluster, and Memory in the memory of the process. Packages below this one
+// On stores events in a server or cluster, over TCP or gRPC. Memory keeps them in the process. Packages below this one
 // have other storages: boltstorage for a file of bbolt, sqlstorage for PostgreSQL and SQLite, and dynamostorage for Amazon
 // DynamoDB. Package redissnapshots stores snapshots in Redis. A type of your own that implements Storage can store events
 // elsewhere.

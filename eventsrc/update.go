@@ -24,7 +24,7 @@ import (
 // events, Update stores nothing. In both cases, Update first checks that the function got the newest value.
 //
 // Calls that wait for the same key share an append. So the value can include events of earlier calls that are not stored yet.
-// Update does not return before they are.
+// Update returns only after they are stored.
 //
 // If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat the call with the same
 // RequestID.

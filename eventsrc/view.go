@@ -43,8 +43,7 @@ type ViewConfig[E, A any] struct {
 	Version int
 	// Snapshots is where the view stores its values, so that it need not read all events again after a restart. The values
 	// are stored as JSON. A value is not stored if it was computed from personal data, or if JSON does not give it back
-	// exactly. Logger gets a warning for the latter.
-	// Default: no snapshots.
+	// exactly. In the second case, Logger gets a warning. Default: no snapshots.
 	Snapshots SnapshotStorage
 	// The view stores a snapshot when one of these limits is reached. It checks them when a program uses the key.
 	// With Keys, it also waits until there are as many new events as values.

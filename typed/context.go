@@ -22,7 +22,8 @@ import (
 //     the same events in the same order, and change only the metadata.
 //
 // A later value replaces an earlier one with the same key. Call MetadataFromContext when the program starts: the contexts of
-// handlers have their event only after the first call in the process.
+// handlers have their event only after the first call in the process. From then on, that costs two allocations for each call of
+// a handler.
 func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventstore.EventData) []eventstore.EventData) *Registry[E] {
 	if slices.ContainsFunc(add, func(f addMetadata) bool { return f == nil }) {
 		panic("typed: a function of MetadataFromContext is nil")
@@ -36,8 +37,10 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 type addMetadata = func(context.Context, []eventstore.EventData) []eventstore.EventData
 
 // WithMetadata returns a context with a value for the metadata of new events, see Registry.MetadataFromContext. It encodes
-// the value as JSON at once. If that fails, if the value has personal fields, or if the key is one under which eventsrc and
-// atomicstore keep the ids of requests, the append of the events returns an error.
+// the value as JSON at once. If that fails, or if the value has personal fields, the append of the events returns an error.
+//
+// The keys atomicStoreRequest and eventsrcRequest hold the ids of requests. The append also fails if WithMetadata or a function
+// of MetadataFromContext sets one of them.
 func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	old, _ := ctx.Value(valuesKey{}).(contextValues)
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}

@@ -51,7 +51,7 @@ func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err
 }
 
 // CausedBy returns the events with the id of the event that has caused them as $causationId. Their $correlationId is
-// that of the cause. If the cause has none, its id begins a new chain of events.
+// that of the cause. If the cause has no $correlationId, its id begins a new chain of events.
 func (events NewEvents) CausedBy(cause eventstore.ResolvedEvent) NewEvents {
 	id, correlation := idsOfCause(cause)
 	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)

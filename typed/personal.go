@@ -119,7 +119,7 @@ func jsonKey(f reflect.StructField) string {
 }
 
 // KeysError says that the keys could not be read or stored. The event itself may be fine, so Skip and Keep do not
-// apply. A listener tries again until it works, whatever its policy is. A persistent subscription does not: its group
+// apply. A listener tries again until it works, whatever its policy is. The group of a persistent subscription
 // parks the message after the last retry.
 type KeysError struct {
 	Person string

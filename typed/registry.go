@@ -100,8 +100,8 @@ func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 // registered, the append returns the error and stores nothing.
 func (r *Registry[E]) Encode(values ...E) NewEvents { return r.encodeAll(r.keyring(), values) }
 
-// EncodeContext is Encode with a context for the keys of personal data, and for MetadataFromContext. Both wait at most
-// 10 s for each key.
+// EncodeContext is Encode with a context for the keys of personal data, and for MetadataFromContext. Encode and
+// EncodeContext wait at most 10 s for each key.
 func (r *Registry[E]) EncodeContext(ctx context.Context, values ...E) NewEvents {
 	events := r.encodeAll(r.keyringFor(ctx), values)
 	if r.usesContext {

@@ -10,14 +10,9 @@
 //
 // # Limits
 //
-// A request beyond a limit gets a result with failed, and the stream goes on.
+// A message to the client has all events of a scope, and at most 4 MiB, which gRPC clients accept by default. A client that
+// accepts more sends the number of bytes in the header max-receive-bytes. Do not set grpc.MaxSendMsgSize of the server below that.
 //
-//   - Event types must not begin with "$". If another program has stored a link in a scope, the client gets the link, and not
-//     its target.
-//   - A message to the client has all events of a scope, and at most 4 MiB, which gRPC clients accept by default. An event is
-//     not stored if its result would be larger. A client that accepts more sends the number of bytes in the header
-//     max-receive-bytes. Do not set grpc.MaxSendMsgSize of the server below that.
-//   - 1,000 requests can be in progress on one stream.
-//
-// A client that closes its side of the stream still gets all results. Requests that need another validation then fail.
+// A request beyond a limit gets a result with failed, and the stream stays open. docs/atomic-store.md lists all such cases for
+// the authors of clients.
 package atomicgrpc

@@ -95,7 +95,7 @@ func convert(from, to any) error {
 	return codec.Unmarshal(data, to)
 }
 
-// NewStream completes the interface. The service has no streams.
+// NewStream completes the interface. A Fake has no subscriptions, so the error has the code UNIMPLEMENTED.
 func (f *Fake) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, status.Errorf(codes.Unimplemented, "chieftest.Fake has no streams, so it cannot serve %s", method)
 }

@@ -1,7 +1,7 @@
 // Package readside sends the events of all entities of a chief service to read handlers, for example to fill the tables of a
 // database. It does what the read sides of Chief of State do, and read handlers for it need no change.
 //
-//	client, err := eventstore.Connect(ctx, "tcp://admin:changeit@127.0.0.1:1113")
+//	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@host:2113")
 //	...
 //	sides, err := readside.New(client, readside.Config{
 //		Service: "bank", // as in chief.Config

@@ -43,7 +43,7 @@ type Side struct {
 	Handler Handler
 	// Timeout is how long a call of the handler may take. Default: 30 s.
 	Timeout time.Duration
-	// OnFailure says what happens when the handler fails. Default: Retry.
+	// OnFailure says what happens when the handler refuses an event. Default: Retry.
 	OnFailure Policy
 	// StartPaused makes a new read side wait until Resume is called. It has no effect later.
 	StartPaused bool

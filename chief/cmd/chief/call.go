@@ -17,7 +17,7 @@ import (
 // managerFlags say how a command reaches the manager of a running chief serve.
 type managerFlags struct {
 	Address       string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS,CHIEF_MANAGER_ADDRESS" placeholder:"HOST:PORT" help:"Where the manager of chief serve runs (default: ${default})."`
-	TLS           bool   `name:"tls" help:"Connect with TLS. The other flags for TLS include this one."`
+	TLS           bool   `name:"tls" help:"Connect with TLS. Each of the other flags for TLS implies it."`
 	TLSCA         string `name:"tls-ca" placeholder:"FILE" help:"PEM file with the authorities to trust, instead of those of the system."`
 	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"PEM file with the client certificate."`
 	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"PEM file with the private key of the client certificate."`

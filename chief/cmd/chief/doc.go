@@ -12,7 +12,9 @@
 // serve prints the addresses of all its ports when it accepts requests: for gRPC, of the HTTP API, of the manager, and last
 // the one for /ready and /alive. With --connect the events are in a real server or cluster. Without it, the program runs a
 // server of its own, which has no port. That server keeps its events in memory, or with --db in a folder. The variables
-// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY do the same as the flags. Compose files for Chief of State call this command run.
+// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY do the same as the flags.
+//
+// chief run is the same command, for the compose files of Chief of State.
 //
 // The page docs/chief/README.md of the repository lists the environment variables.
 //

@@ -18,7 +18,7 @@ import (
 
 // importCommand is the command import.
 type importCommand struct {
-	Connect string   `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"EventStore server or cluster that gets the events."`
+	Connect string   `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"Server or cluster that gets the events, as for chief serve."`
 	DB      string   `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder that gets the events, for chief serve --db. No other process may use it now."`
 	Journal string   `placeholder:"URL" help:"PostgreSQL database of Chief of State, such as postgres://user@host/database?search_path=schema. Without it, the variables COS_DB_HOST, COS_DB_PORT, COS_DB_USER, COS_DB_PASSWORD, COS_DB_NAME and COS_DB_SCHEMA say where it is."`
 	DryRun  bool     `help:"Check all events, and store nothing."`

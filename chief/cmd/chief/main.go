@@ -73,7 +73,7 @@ func run(ctx context.Context, args []string, p process) int {
 	}
 	if err != nil {
 		if text := err.Error(); strings.HasPrefix(text, "unexpected argument") && strings.Contains(text, "://") {
-			err = errors.New("a target must follow --connect, as in --connect tcp://user:password@host:1113")
+			err = errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113")
 		}
 		printError(p.err, err)
 		return exitUsage

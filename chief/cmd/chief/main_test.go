@@ -202,7 +202,7 @@ func fail(t *testing.T, want int, environ []string, args ...string) string {
 func TestWrongCommandLines(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                               `expected one of "serve", "readside"`,
-		"serve tcp://admin:s3cret@node":  "chief: a target must follow --connect, as in --connect tcp://user:password@host:1113\n",
+		"serve tcp://admin:s3cret@node":  "chief: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113\n",
 		"serve --connect http://a:s3c@b": "--connect: ",
 		"serve --db d --connect tcp://n": "--connect and --db cannot be used together",
 		"serve --db d --memory":          "--memory (CHIEF_MEMORY) cannot be used together",

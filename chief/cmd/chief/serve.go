@@ -21,7 +21,7 @@ import (
 
 // serve is the command serve.
 type serve struct {
-	Connect string `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"EventStore server or cluster for the events. Without it, the program runs a server of its own."`
+	Connect string `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"Server or cluster for the events, such as kurrentdb://user:password@host:2113 or tcp://user:password@host:1113. Without it, the program runs a server of its own."`
 	DB      string `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder in which the program's own server stores the events. Without it they are in memory only, and are lost at the end."`
 	Memory  bool   `env:"CHIEF_MEMORY" help:"Keep the events in memory, although variables such as COS_DB_HOST name a database."`
 	Health  string `placeholder:"ADDR" help:"Address for the HTTP requests /ready and /alive, or off (default: port 8558 at COS_ADDRESS)."`
