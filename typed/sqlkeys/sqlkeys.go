@@ -8,7 +8,8 @@
 // because its backups would then have both the data and the keys.
 //
 // Erase deletes a row. The database may overwrite it on the disk only later: PostgreSQL after a VACUUM, and SQLite when
-// it needs the space, or at once with PRAGMA secure_delete = ON.
+// it needs the space, or at once with PRAGMA secure_delete = ON. The write-ahead log of PostgreSQL and its archives can
+// have the key too.
 //
 // The table cannot tell an erased key from one that was never there. With a wrong table or database, all personal data look
 // erased.
