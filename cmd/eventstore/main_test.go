@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -28,7 +29,7 @@ var executable string
 const asCommand = "GOEVENTSTORE_TEST_AS_COMMAND"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(asCommand) != "" {
+	if os.Getenv(asCommand) != "" && !slices.Contains(os.Args, "-test.fuzzworker") { // go test -fuzz starts processes too
 		main()
 	}
 	var err error
