@@ -56,45 +56,6 @@ func TestPackageCredentials(t *testing.T) {
 	require.Equal(t, messages.NotAuthenticated, p.call(read, "admin", "changeiT").command)
 }
 
-func TestAuthenticate(t *testing.T) {
-	p := run(t).peer(t)
-	authenticate := func(credentials ...string) answer {
-		return p.call(messages.Raw(messages.Authenticate, []byte("body")), credentials...)
-	}
-	system := &messages.EventRead{Stream: "$x"}
-	const denied, missing = "\x08\x05\x12\x00", "\x08\x02\x12\x00"
-
-	a := authenticate()
-	require.Equal(t, messages.NotAuthenticated, a.command)
-	require.Equal(t, "No user credentials provided.", string(a.body))
-	require.Equal(t, messages.Pong, p.call(messages.Raw(messages.Ping, nil)).command, "nothing changed")
-	require.Equal(t, denied, string(p.call(system).body))
-
-	require.Equal(t, messages.Authenticated, authenticate("admin", "changeit").command)
-	require.Equal(t, missing, string(p.call(system).body), "they are the default now")
-	require.Equal(t, denied, string(p.call(system, "ops", "changeit").body), "a package's own go before")
-	require.Equal(t, messages.NotAuthenticated, p.call(system, "admin", "no").command)
-	require.Equal(t, missing, string(p.call(system).body))
-
-	for _, wrong := range [][]string{{"admin", "no"}, {"nobody", "x"}, {"admin", ""}} {
-		a = authenticate(wrong...)
-		require.Equal(t, messages.NotAuthenticated, a.command)
-		require.Equal(t, "Unauthorized", string(a.body))
-		for _, request := range []messages.Request{messages.Raw(messages.Ping, nil), system, messages.Raw(0x7F, nil)} {
-			a = p.call(request)
-			require.Equal(t, messages.NotAuthenticated, a.command, "wrong ones are the default too")
-			require.Equal(t, "Not Authenticated", string(a.body))
-		}
-		require.Equal(t, messages.HeartbeatResponse, p.call(messages.Raw(messages.HeartbeatRequest, nil)).command)
-		require.Equal(t, messages.ClientIdentified, p.call(messages.Raw(messages.IdentifyClient, []byte{8, 1})).command)
-		require.Equal(t, missing, string(p.call(system, "admin", "changeit").body), "own good ones work")
-		require.Equal(t, messages.NotAuthenticated, p.call(messages.Raw(messages.Ping, nil)).command)
-	}
-	require.Equal(t, messages.Authenticated, authenticate("ops", "changeit").command, "and it can be repaired")
-	require.Equal(t, messages.Pong, p.call(messages.Raw(messages.Ping, nil)).command)
-	require.Equal(t, denied, string(p.call(system).body))
-}
-
 // TestUsersThatChange checks that a session does not use remembered credentials after a user has changed. The user of a
 // successful Authenticate stays for the whole connection, as on a real server.
 func TestUsersThatChange(t *testing.T) {

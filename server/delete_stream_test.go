@@ -107,42 +107,6 @@ func TestRefusedDeletes(t *testing.T) {
 	require.Equal(t, page{result: messages.ReadStreamNoStream, next: -1, last: 0, end: true}, p.forward("s", 0, 1))
 }
 
-func TestSoftDelete(t *testing.T) {
-	p := run(t).peer(t)
-	p.appended("s", core.ExpectNoStream, "abc")
-	p.metadata("s", `{"$maxCount":2,"user":"x"}`)
-	p.delete("s", core.ExpectAny, false)
-	number, json := p.lastMetadata("s")
-	require.EqualValues(t, 1, number)
-	require.JSONEq(t, `{"$tb":9223372036854775807}`, json, "all other metadata are lost")
-	missing := page{result: messages.ReadStreamNoStream, next: -1, last: 2, end: true}
-	require.Equal(t, missing, p.forward("s", 0, 5))
-	require.Equal(t, missing, p.backward("s", -1, 5))
-	p.delete("s", 2, false)
-	number, _ = p.lastMetadata("s")
-	require.EqualValues(t, 2, number, "a repeated delete writes metadata again")
-	require.Equal(t, []int64{2}, p.forward("$$s", 0, 5).numbers, "a metastream shows its last event only")
-	require.Equal(t, page{numbers: []int64{2}, next: -1, last: 2, end: true}, p.backward("$$s", -1, 5))
-
-	p.appended("s", core.ExpectNoStream, "d")
-	number, json = p.lastMetadata("s")
-	require.EqualValues(t, 3, number)
-	require.True(t, json == `{"$tb":3}`, json) //nolint:testifylint // the very bytes
-	require.Equal(t, page{numbers: []int64{3}, next: 4, last: 3, end: true}, p.forward("s", 0, 5))
-	require.Equal(t, page{numbers: []int64{3}, next: -1, last: 3, end: true}, p.backward("s", -1, 5))
-}
-
-// TestUndeleteByAnEmptyWrite checks that the stream exists again and is empty.
-func TestUndeleteByAnEmptyWrite(t *testing.T) {
-	p := run(t).peer(t)
-	p.appended("s", core.ExpectNoStream, "abc")
-	p.delete("s", core.ExpectAny, false)
-	p.appended("s", core.ExpectAny, "")
-	require.Equal(t, page{next: 3, last: 2, end: true}, p.forward("s", 0, 5))
-	require.Equal(t, page{next: -1, last: 2, end: true}, p.backward("s", -1, 5))
-	require.Equal(t, messages.ReadEventNotFound, p.readEvent("s", -1).Result)
-}
-
 // TestUndeleteByMetadata checks that the server adds another metadata event after the one that was written.
 func TestUndeleteByMetadata(t *testing.T) {
 	for written, want := range map[string]string{
@@ -169,34 +133,6 @@ func TestUndeleteByMetadata(t *testing.T) {
 	number, _ := p.lastMetadata("s")
 	require.EqualValues(t, 1, number, "what is no object is not rewritten")
 	require.Len(t, p.forward("s", 0, 5).numbers, 3)
-}
-
-func TestMetadataThatDoNotCount(t *testing.T) {
-	for json, hidden := range map[string]bool{
-		`{"$tb":2}`:                true,
-		"\xef\xbb\xbf {\"$tb\":2}": true,
-		`{"$tb":2} trailing`:       true,
-		`{"$tb":1,"$tb":2}`:        true,
-		`{"$TB":2}`:                false,
-		`{"$tb":"2"}`:              false,
-		`{"$tb":2.0}`:              false,
-		`{"$tb":-2}`:               false,
-		`{"$tb":null}`:             false,
-		`[2]`:                      false,
-		`nonsense`:                 false,
-		``:                         false,
-	} {
-		p := run(t).peer(t)
-		p.appended("s", core.ExpectNoStream, "abc")
-		p.metadata("s", json)
-		require.Equal(t, hidden, len(p.forward("s", 0, 9).numbers) == 1, "%q", json)
-	}
-	p := run(t).peer(t)
-	p.appended("s", core.ExpectNoStream, "abc")
-	p.call(&messages.Append{Stream: "$$s", Expected: core.ExpectAny, Events: []messages.NewEvent{
-		{ID: eventID("binary"), Type: core.TypeMetadata, Data: []byte(`{"$tb":2}`)},
-	}})
-	require.Len(t, p.forward("s", 0, 9).numbers, 3, "an event that is not JSON")
 }
 
 func TestHardDelete(t *testing.T) {

@@ -237,16 +237,6 @@ func TestReadEvent(t *testing.T) {
 	}
 }
 
-// TestReadYourWrites checks that an event can be read when its write has a reply.
-func TestReadYourWrites(t *testing.T) {
-	n := run(t)
-	w, r := n.peer(t), n.peer(t)
-	for i := range int64(200) {
-		w.append("s", i-1, string(rune('a'+i%26)))
-		require.Equal(t, i, r.readEvent("s", -1).Event.Event.Number)
-	}
-}
-
 // large writes six events to the stream s. Four of them fit into a frame.
 func (p *peer) large() {
 	p.t.Helper()

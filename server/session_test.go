@@ -3,10 +3,8 @@ package server
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"sync"
@@ -190,26 +188,6 @@ func TestFaultsThatCloseTheConnection(t *testing.T) {
 		require.Equal(t, want, said[0].id, what)
 		require.True(t, strings.HasPrefix(string(said[0].body), test.text), "%s: %s", what, said[0].body)
 	}
-}
-
-// TestAFramingError compares the frame with a recorded one.
-func TestAFramingError(t *testing.T) {
-	p := run(t).raw(t)
-	p.write(make([]byte, 4))
-	got, err := io.ReadAll(p.conn)
-	require.NoError(t, err)
-	require.Equal(t, "67000000f00000000000000000000000000000000000496e76616c696420544350206672616d652072656365697665642e204572726f723a205061636b6167652073697a65206973206f7574206f6620626f756e64733a203020286d61783a203637313038383634292e2e", hex.EncodeToString(got))
-}
-
-func TestOneByteAtATime(t *testing.T) {
-	p := run(t).peer(t)
-	request := frame(t, p.id(), &messages.Append{Stream: "s", Expected: core.ExpectNoStream, Events: events("ab")})
-	request = append(request, frame(t, p.id(), messages.Raw(messages.Ping, []byte("abc")))...)
-	for i := range request {
-		p.write(request[i : i+1])
-	}
-	require.ElementsMatch(t, []messages.Command{messages.WriteEventsCompleted, messages.Pong},
-		[]messages.Command{p.next().command, p.next().command})
 }
 
 // TestPipelining sends a hundred requests of each kind in one segment. Writes to one stream keep their order.

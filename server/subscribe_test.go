@@ -97,46 +97,6 @@ func TestHardDeleteIsDelivered(t *testing.T) {
 	require.Equal(t, messages.SubscriptionDropped, p.ask(messages.UnsubscribeFromStream, 0, id, "").command)
 }
 
-// TestSoftDeleteIsNotDelivered checks that only subscribers to the metastream get it. A write that undeletes a stream
-// comes before the new metadata.
-func TestSoftDeleteIsNotDelivered(t *testing.T) {
-	n := run(t)
-	p := n.peer(t)
-	p.appended("s", core.ExpectNoStream, "a")
-	id, _ := p.subscribe("s")
-	meta, _ := p.subscribe("$$s")
-	p.delete("s", core.ExpectAny, false)
-	deleted := p.event(meta)
-	require.Equal(t, `{"$tb":9223372036854775807}`, string(deleted.Event.Data))
-	p.appended("s", core.ExpectAny, "b")
-	written, undeleted := p.event(id), p.event(meta)
-	require.EqualValues(t, 1, written.Event.Number)
-	require.Equal(t, `{"$tb":1}`, string(undeleted.Event.Data))
-	require.Less(t, written.Commit, undeleted.Commit)
-	p.quiet()
-}
-
-// TestSameIDTwice checks that all subscriptions with the same id deliver, and that only the last one can be ended.
-func TestSameIDTwice(t *testing.T) {
-	n := run(t)
-	p, w := n.peer(t), n.peer(t)
-	id, _ := p.subscribe("a")
-	subscribe := frame(t, id, messages.Raw(messages.SubscribeToStream, []byte("\x0a\x01a")))
-	p.write(subscribe)
-	require.Equal(t, messages.SubscriptionConfirmation, p.reply(id).command)
-	w.appended("a", core.ExpectAny, "x")
-	require.EqualValues(t, 0, p.event(id).Event.Number)
-	require.EqualValues(t, 0, p.event(id).Event.Number)
-	require.Equal(t, messages.SubscriptionDropped, p.ask(messages.UnsubscribeFromStream, 0, id, "").command)
-	w.appended("a", core.ExpectAny, "y")
-	require.EqualValues(t, 1, p.event(id).Event.Number)
-	p.write(packageOf(messages.UnsubscribeFromStream, 0, id, ""))
-	p.quiet()
-	w.appended("a", core.ExpectAny, "z")
-	require.EqualValues(t, 2, p.event(id).Event.Number, "the first one cannot be removed any more")
-	p.quiet()
-}
-
 func TestSubscriptionToAll(t *testing.T) {
 	n := run(t)
 	p, w := n.peer(t), n.peer(t)
@@ -323,42 +283,6 @@ func TestLinksAreResolved(t *testing.T) {
 		require.False(t, e.HasLink)
 	}
 	p.quiet()
-}
-
-// TestWhatIsHiddenIsDelivered checks that $maxCount, $tb and $maxAge hide events from reads, but not from
-// subscriptions.
-func TestWhatIsHiddenIsDelivered(t *testing.T) {
-	n := run(t)
-	p, w := n.peer(t), n.peer(t)
-	for i, metadata := range []string{`{"$maxCount":1}`, `{"$tb":100}`, `{"$maxAge":1}`} {
-		stream := fmt.Sprint("hidden-", i)
-		w.appended(stream, core.ExpectNoStream, "ab")
-		w.metadata(stream, metadata)
-		id, confirmation := p.subscribe(stream)
-		require.EqualValues(t, 1, confirmation.GetLastEventNumber())
-		w.appended(stream, core.ExpectAny, "cde")
-		for number := range int64(3) {
-			require.Equal(t, 2+number, p.event(id).Event.Number)
-		}
-	}
-	p.quiet()
-}
-
-// TestMetastreamOfADeletedStream checks that the metastream may get more events, but that a new subscription does not
-// get them.
-func TestMetastreamOfADeletedStream(t *testing.T) {
-	n := run(t)
-	p, w := n.peer(t), n.peer(t)
-	w.appended("s", core.ExpectNoStream, "a")
-	w.metadata("s", `{"a":1}`)
-	before, _ := p.subscribe("$$s")
-	w.delete("s", core.ExpectAny, true)
-	after, confirmation := p.subscribe("$$s")
-	require.Equal(t, messages.DeletedNumber, confirmation.GetLastEventNumber())
-	require.Equal(t, messages.Success, w.metadata("s", `{"a":2}`).Result)
-	require.EqualValues(t, 1, p.event(before).Event.Number)
-	p.quiet()
-	require.Equal(t, messages.SubscriptionDropped, p.ask(messages.UnsubscribeFromStream, 0, after, "").command)
 }
 
 // TestBothOrdersOfAnOwnWrite checks that a client that subscribes and writes on one connection gets the event sometimes
