@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // singleAttempt is a client that sends each append only once. The broken clients are built on it. All its other calls
@@ -97,9 +98,12 @@ func TestABrokenClientIsNotLinearizable(t *testing.T) {
 				if wrong := h.check(); wrong != "" {
 					require.Contains(t, wrong, "not linearizable")
 					caught = append(caught, seed)
+					if testenv.ByLane(true, false) { // the full lane also counts the plans that find the mistake
+						break
+					}
 				}
 			}
-			t.Logf("%d of %d plans found the mistake, those of the seeds %v", len(caught), plans, caught)
+			t.Logf("the plans of the seeds %v found the mistake", caught)
 			require.NotEmpty(t, caught, "no plan found the mistake of the broken client")
 		})
 	}

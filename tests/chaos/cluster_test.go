@@ -173,6 +173,7 @@ func TestClusterCheckerFindsBrokenClients(t *testing.T) {
 
 // The checker must find each mistake that is put into a correct history.
 func TestClusterCheckerFindsMistakes(t *testing.T) {
+	testenv.FullLaneOnly(t) // it repeats the run of TestAClusterUnderFire
 	sound, _ := newClusterPlan(1).run(t, realClient)
 	require.Empty(t, sound.findProblems())
 	stream := sound.streams()[0]

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/persistent"
@@ -113,6 +114,7 @@ func TestABrokenMemberIsCaught(t *testing.T) {
 
 // The checker must find the mistakes of a broken server, with the same plans that the embedded server passes.
 func TestABrokenGroupIsCaught(t *testing.T) {
+	testenv.FullLaneOnly(t)
 	for name, tt := range map[string]struct {
 		frameFilter func() frameFilter
 		want        string

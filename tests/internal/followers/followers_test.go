@@ -21,5 +21,5 @@ func TestFollowersUnderFire(t *testing.T) {
 	Test(t, Kinds(), 3)
 }
 
-// This test runs a few seeds over gRPC. The step grpc of .ci/run runs many.
-func TestOverGRPC(t *testing.T) { overgrpc.Run(t, 3, TestFollowersUnderFire) }
+// This test runs one seed over gRPC. The step grpc of .ci/run runs many.
+func TestOverGRPC(t *testing.T) { overgrpc.Run(t, 1, TestFollowersUnderFire) }
