@@ -211,7 +211,7 @@ func (s *Server) open(cfg *Config, log store.Store, now func() time.Time) (err e
 		s.projections = projections.New(s.core)
 	}
 	s.groups = groupservice.New(s.core)
-	clients := &tcp.Config{Node: s.core, Users: s.users, Groups: s.groups, Dialect: rules, Log: cfg.Logger, Stop: s.stop}
+	clients := &tcp.Config{Node: s.core, Users: s.users, Groups: s.groups, Dialect: rules, Log: cfg.Logger}
 	if s.cluster != nil {
 		clients.Refuse = s.cluster.refusal
 	}

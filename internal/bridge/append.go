@@ -261,6 +261,10 @@ func (c *batchCall) run(ctx context.Context) {
 	}
 }
 
+// LeaderQuestion is the stream that a client reads to find out whether its node is the leader. It does not exist, and
+// its name has no $, so that the read costs little and needs no special right.
+const LeaderQuestion = "leader-question"
+
 // checkNode returns an error if the node will not take appends. It asks before an append is sent, because only then it
 // is certain that none was stored.
 func (c *batchCall) checkNode(ctx context.Context) error {
@@ -273,7 +277,7 @@ func (c *batchCall) checkNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.b.cfg.Timeout)
 	defer cancel()
 	r := &request{Bridge: c.b, sender: c.sender}
-	_, err := r.readOne(ctx, "leader-question", -1, false, nil)
+	_, err := r.readOne(ctx, LeaderQuestion, -1, false, nil)
 	switch kind, _ := kindOf(err); kind {
 	case noStatus, unauthenticated, notLeader, notReady, busy:
 		return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -21,7 +22,7 @@ import (
 // Servers from 20.6 on check access first, and then whether they lead. So the stream must be one that everybody may
 // read, and the request has the credentials of the client, because servers from 23.6 on deny anonymous requests. If
 // access is denied all the same, the check has no result, and the client keeps its connection.
-var leaderCheck = messages.Request(&messages.EventRead{Stream: "leader-question", RequireLeader: true})
+var leaderCheck = messages.Request(&messages.EventRead{Stream: bridge.LeaderQuestion, RequireLeader: true})
 
 // leaderChecks returns a channel for the times of leader checks, or nil if none are necessary. The interval is the time
 // after which the client also notices a server that does not reply any more.

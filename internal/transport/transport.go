@@ -236,9 +236,6 @@ func (t *Transport) Shutdown(ctx context.Context) error {
 	return nil
 }
 
-// Draining reports whether Shutdown was called.
-func (t *Transport) Draining() bool { return t.draining.Load() }
-
 // setState is called with mu held. The caller calls logState after unlocking mu.
 func (t *Transport) setState(s State) {
 	t.state = s

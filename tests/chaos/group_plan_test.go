@@ -19,7 +19,6 @@ type groupPlan struct {
 	workers  []plannedWorker
 	steps    []managerStep
 	duration time.Duration // when the workers stop
-	events   int
 }
 
 type plannedGroup struct {
@@ -95,9 +94,6 @@ func newGroupPlan(seed uint64) *groupPlan {
 func (p *groupPlan) add(r *rand.Rand, d managerStep, before time.Duration) {
 	if before > 0 {
 		d.at = upTo(r, before)
-	}
-	if d.kind == appendEvents {
-		p.events += d.count
 	}
 	p.steps = append(p.steps, d)
 }

@@ -28,7 +28,6 @@ const (
 
 // plan is everything that depends on the seed.
 type plan struct {
-	seed     uint64
 	streams  []string
 	clients  [][]eventstore.Option
 	config   []string // describes the options of each client
@@ -56,7 +55,7 @@ type plannedFault struct {
 
 func newPlan(seed uint64) *plan {
 	r := rand.New(rand.NewPCG(seed, 0))
-	p := &plan{seed: seed, requests: make(map[int]plannedFault), replies: make(map[int]plannedFault)}
+	p := &plan{requests: make(map[int]plannedFault), replies: make(map[int]plannedFault)}
 	for i := range 1 + r.IntN(3) {
 		p.streams = append(p.streams, fmt.Sprintf("s%d", i))
 	}

@@ -20,7 +20,6 @@ type Server struct {
 	dialect *core.Rules
 	log     *slog.Logger
 	refuse  func(f *messages.Frame) *pb.NotHandled // see Config
-	stop    <-chan struct{}
 
 	subscriptions registry
 	replies       replies        // only the writer's goroutine uses it
@@ -43,16 +42,14 @@ type Config struct {
 	// Refuse returns the reply to a request that this node of a cluster does not serve, and nil if it does. Refuse is
 	// nil without a cluster.
 	Refuse func(f *messages.Frame) *pb.NotHandled
-	Stop   <-chan struct{} // closed when the server begins to end
 }
 
 // New returns a server that does not accept connections yet.
 func New(cfg *Config) *Server {
-	s := &Server{
-		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, dialect: cfg.Dialect, log: cfg.Log, refuse: cfg.Refuse, stop: cfg.Stop,
+	return &Server{
+		node: cfg.Node, users: cfg.Users, groups: cfg.Groups, dialect: cfg.Dialect, log: cfg.Log, refuse: cfg.Refuse,
 		sessions: make(map[*session]struct{}),
 	}
-	return s
 }
 
 // Committed wakes the subscriptions that have events to deliver. The writer calls it after each commit.

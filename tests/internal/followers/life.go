@@ -61,9 +61,6 @@ func (l *Life) Draw(n int) int {
 	return l.rnd.IntN(n)
 }
 
-// Calm reports whether this is the last life, in which no faults are injected.
-func (l *Life) Calm() bool { return l.noFaults }
-
 // Begin records the start of a leg.
 func (l *Life) Begin(name string, checkpoint eventstore.Checkpoint) *Leg {
 	l.tape.mu.Lock()

@@ -23,7 +23,6 @@ const (
 	saved     entryKind = "saved"   // checkpoint: the store has confirmed it
 	notified  entryKind = "notice"  // a notice of the subscription
 	missed    entryKind = "missed"  // count events up to checkpoint, according to an error
-	legEnded  entryKind = "ends"    // with the reason in text
 	owns      entryKind = "owns"    // the name from now on
 	rests     entryKind = "rests"   // with checkpoint, until it resumes
 	resumes   entryKind = "resumes"
@@ -193,6 +192,3 @@ func (l *Leg) Notice(n subscription.Notice) {
 func (l *Leg) Missed(count int64, from, until eventstore.Checkpoint) {
 	l.record(entry{kind: missed, count: count, from: from, checkpoint: until})
 }
-
-// Ended records the end of the leg.
-func (l *Leg) Ended(why string) { l.record(entry{kind: legEnded, text: why}) }

@@ -58,7 +58,7 @@ var table = []row{
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
 	{
 		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
-		tests: []string{".", "server", "internal/rpc", "internal/rpc/rpcpb"},
+		tests: []string{".", "internal/rpc", "internal/rpc/rpcpb"},
 	},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
 	{
@@ -131,7 +131,7 @@ var table = []row{
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
 			"server/internal/store", "server/internal/dotnet", "server/internal/held", "internal/wire",
 		},
-		tests: []string{".", "subscription", "persistent", "admin"}, // they see the same as a gRPC client
+		tests: []string{".", "persistent", "admin"}, // they see the same as a gRPC client
 	},
 	{pkg: "server/internal/held"},
 	{
@@ -165,7 +165,7 @@ var table = []row{
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
-	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/testkit/memnet", "internal/testkit/faultnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
+	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
 	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/bridge", "internal/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
 	{pkg: "internal/testkit/memnet"},
 	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
@@ -199,14 +199,14 @@ var table = []row{
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "atomicstore/atomicgrpc/atomicpb"},
-	{pkg: "atomicstore/atomicgrpc", imports: []string{".", "typed", "atomicstore", "atomicstore/atomicgrpc/atomicpb"}, tests: []string{"server"}},
+	{pkg: "atomicstore/atomicgrpc", imports: []string{".", "typed", "atomicstore", "atomicstore/atomicgrpc/atomicpb"}},
 	{pkg: "chief/chiefpb"},
 	{pkg: "chief/internal/subscribepb", imports: []string{"chief/chiefpb"}},
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
 		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine"},
-		tests: []string{"chief/internal/cospb", "server", "eventstoretest", "messages", "atomicstore", "eventsrc", "typed"},
+		tests: []string{"chief/internal/cospb", "atomicstore", "eventsrc", "typed"},
 	},
 	{
 		pkg: "chief/chieftyped", imports: []string{"chief/chiefpb"},
@@ -220,7 +220,7 @@ var table = []row{
 		pkg: "chief/readside", imports: []string{
 			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "chief", "chief/chiefpb", "chief/internal/unary",
 		},
-		tests: []string{"chief/internal/cospb", "eventstoretest", "server"},
+		tests: []string{"chief/internal/cospb"},
 	},
 	{pkg: "chief/deploy"},
 	{pkg: "chief/cmd/chief", imports: []string{"..."}},
