@@ -117,8 +117,6 @@ type request struct {
 	body   any    // sent as JSON; nil sends no body
 	accept string // default: application/json
 	into   any    // where the reply is decoded; nil ignores it, and a *[]byte takes it unchanged
-	// tolerate reports whether a status is accepted although it reports a failure.
-	tolerate func(status int) bool
 }
 
 // segments joins texts to a path, and escapes each of them.
@@ -159,7 +157,7 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 		return fmt.Errorf("%w after %v", eventstore.ErrTimeout, a.side.Timeout)
 	case err != nil:
 		return err
-	case status >= 200 && status < 300 || r.tolerate != nil && r.tolerate(status):
+	case status >= 200 && status < 300:
 		return decode(body, r.into)
 	}
 	failure := &StatusError{Status: status, Reason: failureText(reason, body), is: statusErrors[status]}

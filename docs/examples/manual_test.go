@@ -2,6 +2,8 @@
 package examples_test
 
 import (
+	"bufio"
+	"context"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -9,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -50,7 +53,7 @@ func pages(t *testing.T) []string {
 }
 
 // The code of each page is also in a test file of this folder. To change one, change both. The code of observability.md
-// is in plugin/otel, which is a module of its own, and the program of the README has its own test.
+// is in plugin/otel, which is a module of its own, and the programs of the README have their own test.
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	require.NoError(t, err)
@@ -80,18 +83,31 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	}
 }
 
-// The program of the README runs against a new server and prints the event that it has written.
-func TestTheProgramOfTheREADMERuns(t *testing.T) {
+// The programs of the README run against a new server. The first one writes an event, and the second one counts it.
+func TestTheProgramsOfTheREADMERun(t *testing.T) {
 	blocks := codeBlock.FindAllStringSubmatch(page(t, "../README.md"), -1)
-	require.Len(t, blocks, 1)
-	const target = "tcp://admin:changeit@127.0.0.1:1113"
-	require.Contains(t, blocks[0][1], target)
+	require.Len(t, blocks, 2)
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
-	program := filepath.Join(t.TempDir(), "main.go")
-	require.NoError(t, os.WriteFile(program, []byte(strings.Replace(blocks[0][1], target, srv.URL(), 1)), 0o600))
-	out, err := exec.CommandContext(t.Context(), "go", "run", program).CombinedOutput() // #nosec G204 -- the program of the README
-	require.NoError(t, err, string(out))
-	require.Equal(t, "0 opened {\"owner\":\"Ada\"}\n", string(out))
+	for i, want := range []string{`0 opened {"owner":"Ada"}`, "map[account-7:1]"} {
+		const address = "127.0.0.1:2113"
+		require.Contains(t, blocks[i][1], address)
+		source := filepath.Join(t.TempDir(), "main.go")
+		text := strings.Replace(blocks[i][1], address, strings.TrimPrefix(srv.HTTPURL(), "http://"), 1)
+		require.NoError(t, os.WriteFile(source, []byte(text), 0o600))
+		out, err := exec.CommandContext(t.Context(), "go", "build", "-o", source+".exe", source).CombinedOutput()
+		require.NoError(t, err, string(out))
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		program := exec.CommandContext(ctx, source+".exe")
+		program.Stderr = t.Output()
+		stdout, err := program.StdoutPipe()
+		require.NoError(t, err)
+		require.NoError(t, program.Start())
+		line, _ := bufio.NewReader(stdout).ReadString('\n')
+		cancel() // the second program does not end by itself
+		_ = program.Wait()
+		require.Equal(t, want+"\n", line)
+	}
 }
 
 // Links from one page to another lead to a file that exists.

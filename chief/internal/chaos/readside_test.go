@@ -55,7 +55,6 @@ type books struct {
 	last    map[string]uint32 // the revision of each entity after which the next call may continue
 	highest map[string]uint32
 	sender  map[string]string // the address from which the last event of each entity came
-	came    time.Time         // when the last event came
 	again   int               // events that came more than once
 	longest time.Duration
 	err     error
@@ -85,7 +84,7 @@ func (b *books) HandleReadSide(ctx context.Context, r *cospb.HandleReadSideReque
 		b.again++
 	}
 	b.last[id], b.highest[id] = last, max(revision, b.highest[id])
-	b.longest, b.came = max(b.longest, time.Since(r.GetMeta().GetRevisionDate().AsTime())), time.Now()
+	b.longest = max(b.longest, time.Since(r.GetMeta().GetRevisionDate().AsTime()))
 	return &cospb.HandleReadSideResponse{Successful: true}, nil
 }
 

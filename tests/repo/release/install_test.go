@@ -134,11 +134,12 @@ func TestARelease(t *testing.T) {
 		install(t, gitHome, append(env, "GOPRIVATE="+rootModule))
 	}))
 
-	// A module cache has the files of the proxy protocol. So the proxy serves what the first user has got from git.
+	// A module cache has the files of the proxy protocol. So the proxy serves what the first user has got from git. It has
+	// no checksum database, but the first user has checked the dependencies.
 	t.Run("module proxy", func(t *testing.T) {
 		proxy := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(gitHome, "modules/cache/download"))))
 		defer proxy.Close()
 		home, env := newUser(t)
-		install(t, home, append(env, "GOPROXY="+proxy.URL, "GONOPROXY=none", "GONOSUMDB="+rootModule, "GOVCS=*:off"))
+		install(t, home, append(env, "GOPROXY="+proxy.URL, "GONOPROXY=none", "GONOSUMDB=*", "GOVCS=*:off"))
 	})
 }
