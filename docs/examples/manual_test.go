@@ -3,6 +3,7 @@ package examples_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -110,13 +111,23 @@ func TestTheProgramsOfTheREADMERun(t *testing.T) {
 	}
 }
 
-// Links from one page to another lead to a file that exists.
+// Each link leads to a file that exists, and to a heading that this file has.
 func TestTheLinksOfTheManualLeadSomewhere(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
+	link := regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
+	heading, punctuation := regexp.MustCompile(`(?m)^#+ (.*)`), regexp.MustCompile(`[^\pL\d_ -]`)
 	for _, name := range pages(t) {
 		for _, to := range link.FindAllStringSubmatch(codeBlock.ReplaceAllString(page(t, name), ""), -1) {
-			_, err := os.Stat(filepath.Join("..", filepath.Dir(name), to[1]))
+			file := filepath.Join(filepath.Dir(name), cmp.Or(to[1], filepath.Base(name)))
+			_, err := os.Stat(filepath.Join("..", file))
 			require.NoError(t, err, "a link of %s", name)
+			if to[2] == "" {
+				continue
+			}
+			var anchors []string
+			for _, h := range heading.FindAllStringSubmatch(page(t, file), -1) {
+				anchors = append(anchors, strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-"))
+			}
+			require.Contains(t, anchors, to[2], "a link of %s to %s", name, file)
 		}
 	}
 }
