@@ -13,6 +13,7 @@ import (
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
@@ -131,6 +132,29 @@ func TestOnlyACheckpointAfterTheLogIsBeyondItsEnd(t *testing.T) {
 			require.ErrorIs(t, err, context.Canceled)
 			require.Equal(t, want, got[0])
 			require.NoError(t, s.Close())
+		}
+	})
+}
+
+// A restored backup lacks only the last event. The next event gets its position, so the listener would miss that event.
+func TestACheckpointAfterTheOnlyLostEvent(t *testing.T) {
+	onServers(t, func(t *testing.T, w *world) {
+		write(t, w.tcp, "a", 1)
+		page, err := w.tcp.ReadPage(t.Context(), es.AllStreams, es.Start, 1000)
+		require.NoError(t, err)
+		next, _ := page.Next.Position()
+		lost := es.Position{Commit: next.Commit, Prepare: next.Commit}
+		for name, c := range map[string]*es.Client{"TCP": w.tcp, "gRPC": w.grpc} {
+			cfg := listener.Config{Name: "l", Stream: es.AllStreams, Store: listener.MemoryStore()}
+			require.NoError(t, cfg.Store.Save(t.Context(), "l", es.AfterPosition(lost)))
+			l, err := listener.New(c, cfg, func(context.Context, es.ResolvedEvent) error { return nil })
+			require.NoError(t, err)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			require.ErrorIs(t, l.WaitFor(ctx, "a", 0), listener.ErrBeyondEnd, name)
+			cancel()
+			ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
+			require.ErrorIs(t, l.Run(ctx), listener.ErrBeyondEnd, name)
+			cancel()
 		}
 	})
 }

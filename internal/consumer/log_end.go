@@ -3,6 +3,8 @@ package consumer
 import (
 	"context"
 	"fmt"
+	"math"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/messages"
@@ -18,16 +20,25 @@ func EndOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.End, err
 	}
-	end := eventstore.AfterPosition(eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit})
+	next := eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}
+	if !c.Transport().GRPC() {
+		return eventstore.AtPosition(next), nil // the next event gets this position
+	}
 	at, _ := doubted.Position()
-	if !c.Transport().GRPC() || at.Commit <= page.NextCommit {
-		return end, nil
+	if at.Commit <= next.Commit {
+		return eventstore.AfterPosition(next), nil
 	}
 	page, err = readOne(ctx, c, &messages.AllRead{Commit: at.Commit, Prepare: at.Commit, Count: 1, Backward: true}, opts)
-	if err == nil && page.Result == messages.ReadAllSuccess {
-		return doubted, nil
+	if err != nil || page.Result != messages.ReadAllSuccess {
+		return eventstore.AfterPosition(next), err
 	}
-	return end, err
+	if doubted.Exclusive() { // A record must begin there. Newer servers name the end of their log when they refuse a read.
+		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)
+		if err != nil || strings.Contains(page.Error, fmt.Sprintf("writer checkpoint %d ", at.Commit)) {
+			return eventstore.AtPosition(at), err
+		}
+	}
+	return doubted, nil
 }
 
 func readOne(ctx context.Context, c *eventstore.Client, read *messages.AllRead, opts []eventstore.CallOption) (page messages.AllPage, err error) {

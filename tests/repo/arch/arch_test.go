@@ -53,7 +53,7 @@ var table = []row{
 	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
 	{
 		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause"},
-		tests: []string{".", "subscription", "persistent", "admin"},
+		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
