@@ -162,7 +162,7 @@ func (e *OpError) hint() string {
 
 // projectionHint is for users whose server does not run the system projections.
 const projectionHint = " (the projection %s writes this stream; if it stays empty, start the server with its system projections: " +
-	"RunProjections=System and StartStandardProjections=true)"
+	"RunProjections=System and StartStandardProjections=true, or eventstore serve --projections system)"
 
 // projectionOf returns the system projection that writes a stream, or "".
 func projectionOf(stream string) string {

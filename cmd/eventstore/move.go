@@ -118,15 +118,18 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 	case err == nil:
 	case errors.Is(err, transfer.ErrNothing) && job.Select.Category != "":
 		err = fmt.Errorf("%w: the source has no stream that begins with %q; for a single stream, use --stream NAME", err, job.Select.Category+"-")
+	case errors.Is(err, transfer.ErrNothing) && len(job.Select.Streams) == 0:
+		err = fmt.Errorf("%w: the source has no streams, or all of them are excluded", err)
 	case errors.Is(err, transfer.ErrNothing):
 		err = fmt.Errorf("%w: the source has no such stream; see eventstore streams list", err)
 	case errors.Is(err, transfer.ErrRefused), job.DryRun && len(r.Errors) > 0:
-		err = fmt.Errorf("%w: %d streams and %d groups cannot be copied; correct that, or leave them out with --exclude NAME",
-			transfer.ErrRefused, r.Failed, groups)
+		err = fmt.Errorf("%w: %s and %s cannot be copied; correct that, or leave them out with --exclude NAME",
+			transfer.ErrRefused, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))
 	case errors.Is(err, transfer.ErrIncomplete) && job.InUse:
 		err = fmt.Errorf("%w: %d of %d streams were not copied", err, r.Failed, r.Failed+r.Streams)
 	case errors.Is(err, transfer.ErrIncomplete):
-		err = fmt.Errorf("%w: it has stopped at %d streams and %d groups; correct that, and repeat the command", err, r.Failed, groups)
+		err = fmt.Errorf("%w: it has stopped at %s and %s; correct that, and repeat the command",
+			err, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))
 	case ctx.Err() != nil:
 		err = fmt.Errorf("%w before the copy was complete: repeat the command", errInterrupted)
 	case job.Progress.Step() != nil && job.Progress.Step().Name == "copying":
