@@ -6,12 +6,7 @@ git:
   ignore_tags: ["*/v*"] # those of the nested modules
 
 before:
-  hooks:
-    - >-
-      sh -ec 'mkdir -p completions; for folder in cmd/eventstore chief/cmd/chief; do name=${folder##*/};
-      go run ./$folder completion bash >completions/$name.bash;
-      go run ./$folder completion zsh >completions/_$name;
-      go run ./$folder completion fish >completions/$name.fish; done'
+  hooks: [.ci/archive-files]
 
 builds:
   - &program
@@ -38,11 +33,15 @@ archives:
     format_overrides:
       - goos: windows
         formats: [zip]
-    files: [LICENSE, "completions/*eventstore*"]
+    files:
+      - LICENSE
+      - {src: archive-files/eventstore, dst: .}
   - <<: *archive
     id: chief
     ids: [chief]
-    files: [LICENSE, "completions/*chief*"]
+    files:
+      - LICENSE
+      - {src: archive-files/chief, dst: .}
 
 checksum:
   name_template: checksums.txt
@@ -52,6 +51,7 @@ dockers:
   - &image
     ids: [eventstore]
     dockerfile: cmd/eventstore/Dockerfile
+    extra_files: [LICENSE, archive-files/eventstore/NOTICES]
     use: buildx
     goarch: amd64
     image_templates: ["{{ .Env.IMAGE }}:{{ .Version }}-amd64"]

@@ -2,7 +2,7 @@
 //
 //	go run ./tests/repo/release v0.1.0
 //
-// It adds commits to the current branch and tags them. It pushes nothing. It works in a temporary clone, so a failure
+// It adds commits to the branch main and tags them. It pushes nothing. It works in a temporary clone, so a failure
 // leaves the repository as it was. docs/maintainers/releasing.md has the steps before and after it.
 package main
 
@@ -14,10 +14,13 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 )
+
+const branch = "main"
 
 // validVersion matches versions that Go accepts for a module path without /v2.
 var validVersion = regexp.MustCompile(`^v[01](\.(0|[1-9][0-9]*)){2}(-[a-z]+(\.(0|[1-9][0-9]*))?)?$`)
@@ -46,12 +49,11 @@ func release(ctx context.Context, repository, version string, out io.Writer) (er
 	case changed != "":
 		return fmt.Errorf("these files are not committed; commit or remove them:\n%s", changed)
 	}
-	if tags, _ := run(ctx, repository, nil, "git", "tag", "--list", version, "*/"+version); tags != "" {
-		return fmt.Errorf("the version %s has tags already; choose a higher one:\n%s", version, tags)
+	if err := checkHighest(ctx, repository, version); err != nil {
+		return err
 	}
-	branch, err := run(ctx, repository, nil, "git", "symbolic-ref", "--short", "HEAD")
-	if err != nil {
-		return fmt.Errorf("check out the branch that gets the release: %w", err)
+	if current, _ := run(ctx, repository, nil, "git", "branch", "--show-current"); current != branch {
+		return fmt.Errorf("the current branch is %q; run git switch %s", current, branch)
 	}
 
 	temp, err := os.MkdirTemp("", "release")
@@ -70,9 +72,35 @@ func release(ctx context.Context, repository, version string, out io.Writer) (er
 	if _, err := run(ctx, repository, nil, "git", "pull", "--ff-only", "--tags", c.path, branch); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "\nNothing is published yet. To publish %s:\n\n  git push --atomic origin %s %s\n",
-		version, branch, strings.Join(tags, " "))
+	_, err = fmt.Fprintf(out, `
+Nothing is published yet. To publish the version:
+
+  git push --atomic origin %[1]s %[2]s
+
+To give it up before that:
+
+  git reset --hard %[3]s~1 && git tag --delete %[2]s
+`, branch, strings.Join(tags, " "), version)
 	return err
+}
+
+// checkHighest returns an error unless the version is higher than each one that has a tag. go get would not choose it.
+func checkHighest(ctx context.Context, repository, version string) error {
+	tags, err := run(ctx, repository, nil, "git", "tag", "--list")
+	for tag := range strings.FieldsSeq(tags) {
+		if old := path.Base(tag); validVersion.MatchString(old) && sortable(old) >= sortable(version) {
+			return fmt.Errorf("the tag %s exists; choose a higher version than %s", tag, old)
+		}
+	}
+	return err
+}
+
+// sortable returns a text with the order of the versions. A version comes after those with a suffix such as -rc.1.
+func sortable(version string) string {
+	if !strings.Contains(version, "-") {
+		version += "~"
+	}
+	return regexp.MustCompile(`\d+`).ReplaceAllStringFunc(version, func(n string) string { return fmt.Sprintf("%020s", n) })
 }
 
 // run runs a command in a folder with more environment variables, and returns its standard output.

@@ -26,9 +26,11 @@ func TestARefusedReleaseChangesNothing(t *testing.T) {
 		{"needs another module path", "v2.0.0", unreleased, "", `"v2.0.0" is not a version`},
 		{"leading zero", "v0.01.0", unreleased, "", `"v0.01.0" is not a version`},
 		{"not committed", "v0.1.0", unreleased, "touch new.go", "?? new.go"},
-		{"tag of a nested module", "v0.1.0", unreleased, "git tag plugin/otel/v0.1.0", "has tags already"},
-		{"no branch", "v0.1.0", unreleased, "git checkout --detach", "check out the branch"},
-		{"nothing new", "v0.1.0", "## v0.0.9", "", `lacks the heading "## Unreleased"`},
+		{"tag of a nested module", "v0.1.0", unreleased, "git tag plugin/otel/v0.1.0", "the tag plugin/otel/v0.1.0 exists"},
+		{"lower", "v0.9.0", unreleased, "git tag v0.10.0", "higher version than v0.10.0"},
+		{"candidate after its release", "v0.1.0-rc.2", unreleased, "git tag v0.1.0", "higher version than v0.1.0"},
+		{"no branch", "v0.1.0", unreleased, "git checkout --detach", "run git switch main"},
+		{"nothing new", "v0.1.0", "## v0.0.9", "git tag v0.0.9; git tag v0.1.0-rc.1; git tag zzz", `lacks the heading "## Unreleased"`},
 		{"a nested module does not build", "v0.1.0", unreleased, `
 			printf 'module ` + rootModule + `\n\ngo 1.25.0\n' >go.mod; echo 'package eventstore' >doc.go; mkdir chief
 			printf 'module ` + rootModule + `/chief\nrequire ` + rootModule + ` v0.0.0\n' >chief/go.mod
@@ -36,7 +38,7 @@ func TestARefusedReleaseChangesNothing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			repository := t.TempDir()
-			must(t, repository, nil, "git", "init")
+			must(t, repository, nil, "git", "init", "--initial-branch=main")
 			commitChangelog(t, repository, c.changelog)
 			must(t, repository, nil, "sh", "-ec", c.before)
 			state := func() string {
