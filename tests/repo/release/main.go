@@ -105,7 +105,7 @@ func sortable(version string) string {
 
 // run runs a command in a folder with more environment variables, and returns its standard output.
 func run(ctx context.Context, dir string, env []string, command ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, command[0], command[1:]...) // #nosec G204 -- git and go
+	cmd := exec.CommandContext(ctx, command[0], command[1:]...) // #nosec G204 G702 -- git and go, with a version that was checked
 	cmd.Dir, cmd.Env = filepath.FromSlash(dir), append(os.Environ(), env...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
