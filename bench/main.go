@@ -101,11 +101,6 @@ func run(args []string, out, progress io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if o.profile != "" {
-		if err := os.MkdirAll(o.profile, 0o750); err != nil {
-			return err
-		}
-	}
 	results, err := compare(&o, chosen, progress)
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"runtime/pprof"
 	"slices"
@@ -61,10 +62,14 @@ func (t *Task) Measure(load Load) (r Result, err error) {
 	return r, err
 }
 
-// StartProfile writes a CPU profile to the file until stop is called. It does nothing when file is empty.
+// StartProfile writes a CPU profile to the file until stop is called, and creates the folder of the file. It does
+// nothing when file is empty.
 func StartProfile(file string) (stop func(), err error) {
 	if file == "" {
 		return func() {}, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o750); err != nil {
+		return nil, err
 	}
 	f, err := os.Create(file) //nolint:gosec // the user of the program names it
 	if err != nil {
