@@ -200,15 +200,16 @@ func (c *call) next() ([]byte, error) {
 	}
 }
 
-// fill reads once. size is that of the next message with its head, as far as it is known.
+// fill reads once. size is that of the next message with its head, as far as it is known. The buffer grows only when it
+// is full, so a server must send data to make the client allocate memory.
 func (c *call) fill(size int) {
 	rest, room := c.buffer[c.start:], cap(c.buffer)
 	switch {
 	case room == 0:
 		c.pooled = replyBuffers.Get().(*[replyBuffer]byte)
 		c.buffer = c.pooled[:0]
-	case size > room, len(c.buffer) == room && room < replyBuffer, room > replyBuffer && len(rest) == 0:
-		c.buffer = append(make([]byte, 0, max(size, min(2*room, replyBuffer))), rest...)
+	case len(rest) == room, len(c.buffer) == room && room < replyBuffer, room > replyBuffer && len(rest) == 0:
+		c.buffer = append(make([]byte, 0, max(min(size, 8*room), min(2*room, replyBuffer))), rest...)
 	case c.start > 0:
 		c.buffer = append(c.buffer[:0], rest...)
 	}
