@@ -105,7 +105,7 @@ func (d *deleteGroup) isMissing(ctx context.Context, std streams) bool {
 	return err == nil && !slices.ContainsFunc(groups, func(g admin.Group) bool { return g.Stream == d.Stream && g.Name == d.Group })
 }
 
-// Run deletes the group. It needs no HTTP address. If it has one, it does not ask about a group that does not exist.
+// Run deletes the group. Before it asks for confirmation, it checks over HTTP that the group exists, if it can.
 func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 	return d.manage(ctx, std, func(c *eventstore.Client) error {
 		if !d.Yes && d.isMissing(ctx, std) {
