@@ -85,7 +85,7 @@ var likeTarget = regexp.MustCompile(`(?i)^\s*["']?(?:(?:tcp|tls|ssl|discover|gos
 // checkArguments returns an error if an argument is a target. Otherwise it would be the name of a stream or file. The
 // error does not quote the target, which may have a password. parsed may be nil.
 func checkArguments(parsed *kong.Context, err error) error {
-	misplaced := err != nil && strings.HasPrefix(err.Error(), "unexpected argument") && strings.Contains(err.Error(), "://")
+	misplaced := program.IsMisplacedTarget(err)
 	if parsed == nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"regexp"
 	"runtime/debug"
+	"strings"
 )
 
 // release is the version of a program that GoReleaser has built. The linker sets it.
@@ -21,6 +22,12 @@ func Version() (version, commit string) {
 		}
 	}
 	return cmp.Or(release, version, "(devel)"), commit
+}
+
+// IsMisplacedTarget reports whether the parser of the command line has refused an argument that looks like a target.
+// Such an error quotes the target, so the program replaces it with its own advice.
+func IsMisplacedTarget(err error) bool {
+	return err != nil && strings.HasPrefix(err.Error(), "unexpected argument") && strings.Contains(err.Error(), "://")
 }
 
 var password = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
