@@ -87,7 +87,7 @@ func run(ctx context.Context, args []string, p process) int {
 		return 0
 	}
 	if err != nil {
-		if text := err.Error(); strings.HasPrefix(text, "unexpected argument") && strings.Contains(text, "://") {
+		if program.IsMisplacedTarget(err) {
 			err = errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113")
 		}
 		printError(p.err, err)
