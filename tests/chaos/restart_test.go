@@ -1,6 +1,7 @@
 package chaos_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,10 +45,13 @@ func TestAServerThatDropsPings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		c := srv.Client(t, eventstore.WithCredentials("admin", "changeit"), eventstore.WithTimeout(3*time.Second))
-		srv.Cut()
+		var cut atomic.Bool
 		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			if f.Command == messages.Ping {
+			switch {
+			case f.Command == messages.Ping:
 				return eventstoretest.Drop
+			case f.Command == messages.WriteEvents && !cut.Swap(true): // over gRPC, net/http can replace an idle connection unnoticed
+				return eventstoretest.Cut
 			}
 			return eventstoretest.Pass
 		})
