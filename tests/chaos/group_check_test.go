@@ -257,8 +257,8 @@ func (l *period) addDelivery(s logEntry) (first bool) {
 		switch {
 		case p.number < 0 || p.replayed && s.original != l.r.parkedStream(l.group):
 			l.fail(p, "delivered, but it does not belong to this group: %v", s)
-		case s.retries == 1 && !p.replayed && l.consumerEnded(l.r.written[p.number], s.at) || s.retries == 1 && p.replayed && l.consumerEnded(0, s.at):
-			return false // the first delivery went to a consumer whose connection had just broken
+		case s.retries > 0 && s.retries <= l.unseenDeliveries(p, s.at):
+			return false
 		case s.retries != 0:
 			l.fail(p, "delivered for the first time with %d retries", s.retries)
 		case !p.replayed && p.number <= l.checkpoint && !l.r.real:
@@ -285,13 +285,10 @@ func (l *period) checkCause(p *messageState, s logEntry) {
 	if (p.again >= last.at || timedOut) && last.retries < l.settings.MaxRetries {
 		may = append(may, last.retries+1)
 	}
-	if last.m.endedAt <= s.at+l.r.clockTolerance() || len(may) > 0 && l.consumerEnded(last.at, s.at) {
+	if last.m.endedAt <= s.at+l.r.clockTolerance() || len(may) > 0 && l.consumersEnded(last.at, s.at) > 0 {
 		if l.r.bridged() { // over gRPC the count goes on, and each consumer that leaves before it gets the message adds one
-			may = append(may, last.retries+1)
-			for _, e := range l.log {
-				if e.kind == entryEnd && e.at >= last.at && e.at <= s.at {
-					may = append(may, slices.Max(may)+1)
-				}
+			for ended := range l.consumersEnded(last.at, s.at) + 1 {
+				may = append(may, last.retries+1+ended)
 			}
 		} else {
 			may = append(may, 1)
@@ -304,10 +301,30 @@ func (l *period) checkCause(p *messageState, s logEntry) {
 	}
 }
 
-// consumerEnded reports whether a consumer ended between from and to. The log does not have what the server sent to
-// it in its last instant.
-func (l *period) consumerEnded(from, to time.Duration) bool {
-	return slices.ContainsFunc(l.log, func(s logEntry) bool { return s.kind == entryEnd && s.at >= from && s.at <= to+l.r.clockTolerance() })
+// unseenDeliveries returns the highest retry count of the first delivery that the log has for a message. Earlier
+// deliveries went to consumers whose connections had just broken. Over TCP the count is then 1, and over gRPC each
+// of these consumers adds one.
+func (l *period) unseenDeliveries(p *messageState, at time.Duration) int {
+	var written time.Duration
+	if !p.replayed {
+		written = l.r.written[p.number]
+	}
+	ended := l.consumersEnded(written, at)
+	if l.r.bridged() {
+		return ended
+	}
+	return min(ended, 1)
+}
+
+// consumersEnded returns how many consumers ended between from and to. The log does not have what the server sent to
+// them in their last instant.
+func (l *period) consumersEnded(from, to time.Duration) (n int) {
+	for _, s := range l.log {
+		if s.kind == entryEnd && s.at >= from && s.at <= to+l.r.clockTolerance() {
+			n++
+		}
+	}
+	return n
 }
 
 // addResponse adds an ack or a nack.
