@@ -66,25 +66,28 @@ func TestAMissingKeyIsNotAnErasedKey(t *testing.T) {
 
 // A scavenge keeps the last event of a deleted stream, so Erase has work to do.
 func TestKeysInADeletedStream(t *testing.T) {
-	ctx := t.Context()
-	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t, eventstore.WithCredentials("admin", "changeit"))
-	keys := typed.StreamKeys(c, "person")
-	e := sealedWith(t, keys)
-	k, err := keys.Key(ctx, "7")
-	require.NoError(t, err)
-	_, err = c.Delete(ctx, "person-7", eventstore.Any)
-	require.NoError(t, err)
-	got, err := customerEvents.Personal(keys).Decode(e)
-	require.NoError(t, err)
-	require.True(t, got.Erased)
-
-	require.NoError(t, keys.Erase(ctx, "7"))
-	_, err = c.Scavenge(ctx)
-	require.NoError(t, err)
-	for e, err := range c.ReadAll(ctx, eventstore.Start, eventstore.RawLinks()) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithCredentials("admin", "changeit"))
+		keys := typed.StreamKeys(c, "person")
+		e := sealedWith(t, keys)
+		k, err := keys.Key(ctx, "7")
 		require.NoError(t, err)
-		require.NotEqual(t, k[:], e.Event.Data)
-	}
+		_, err = c.Delete(ctx, "person-7", eventstore.Any)
+		require.NoError(t, err)
+		got, err := customerEvents.Personal(keys).Decode(e)
+		require.NoError(t, err)
+		require.True(t, got.Erased)
+
+		require.NoError(t, keys.Erase(ctx, "7"))
+		_, err = c.Scavenge(ctx)
+		require.NoError(t, err)
+		synctest.Wait() // servers from 5.0 on reply when the scavenge has started
+		for e, err := range c.ReadAll(ctx, eventstore.Start, eventstore.RawLinks()) {
+			require.NoError(t, err)
+			require.NotEqual(t, k[:], e.Event.Data)
+		}
+	})
 }
 
 // The follower is cut off, and so does not know the key.

@@ -225,22 +225,25 @@ func TestCachedKeys(t *testing.T) {
 
 // A scavenge removes an erased key from the log, where administrators could still read it.
 func TestAScavengeRemovesErasedKeys(t *testing.T) {
-	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t, eventstore.WithCredentials("admin", "changeit"))
-	keys := typed.StreamKeys(c, "$person")
-	require.NoError(t, keys.Erase(t.Context(), "nobody"))
-	k, err := keys.Key(t.Context(), "7")
-	require.NoError(t, err)
-	require.NoError(t, keys.Erase(t.Context(), "7"))
-	require.NoError(t, keys.Erase(t.Context(), "7"))
-	_, err = c.Scavenge(t.Context())
-	require.NoError(t, err)
-	for e, err := range c.ReadAll(t.Context(), eventstore.Start, eventstore.RawLinks()) {
+	synctest.Test(t, func(t *testing.T) {
+		c := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t, eventstore.WithCredentials("admin", "changeit"))
+		keys := typed.StreamKeys(c, "$person")
+		require.NoError(t, keys.Erase(t.Context(), "nobody"))
+		k, err := keys.Key(t.Context(), "7")
 		require.NoError(t, err)
-		require.NotEqual(t, k[:], e.Event.Data)
-	}
-	again, err := keys.Key(t.Context(), "7")
-	require.NoError(t, err)
-	require.NotEqual(t, k, again)
+		require.NoError(t, keys.Erase(t.Context(), "7"))
+		require.NoError(t, keys.Erase(t.Context(), "7"))
+		_, err = c.Scavenge(t.Context())
+		require.NoError(t, err)
+		synctest.Wait() // servers from 5.0 on reply when the scavenge has started
+		for e, err := range c.ReadAll(t.Context(), eventstore.Start, eventstore.RawLinks()) {
+			require.NoError(t, err)
+			require.NotEqual(t, k[:], e.Event.Data)
+		}
+		again, err := keys.Key(t.Context(), "7")
+		require.NoError(t, err)
+		require.NotEqual(t, k, again)
+	})
 }
 
 func TestPersonalDataNeedKeysAndAPerson(t *testing.T) {

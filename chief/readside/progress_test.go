@@ -247,6 +247,7 @@ func TestAScavengeRemovesOldCheckpoints(t *testing.T) {
 		require.Greater(t, written(t, client, "bank~readside~processes"), 1000)
 		_, err := client.Scavenge(t.Context())
 		require.NoError(t, err)
+		synctest.Wait() // servers from 5.0 on reply when the scavenge has started
 		require.Equal(t, 1000, written(t, client, "bank~readside~processes"))
 		require.Equal(t, 10, written(t, client, "bank~readside~accounts"))
 	})
