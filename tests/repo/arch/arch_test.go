@@ -66,7 +66,7 @@ var table = []row{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{".", "messages"}},
+	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
@@ -169,6 +169,7 @@ var table = []row{
 	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
 	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/bridge", "internal/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
 	{pkg: "internal/testkit/memnet"},
+	{pkg: "internal/testkit/grpcproxy", imports: []string{"internal/testkit/memnet"}},
 	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
 	{pkg: "internal/testkit/faultnet"},
 	{pkg: "internal/testkit/kills"},
