@@ -190,7 +190,7 @@ func TestTheResultOfABatch(t *testing.T) {
 		"cut in an append":           {plain, stored("b", 1, 2), "b:done c:cut d:again [d]"},
 		"failed":                     {plain, end("b", Result{}), failed},
 		"an invalid event":           {plain, end("b", Result{Outcome: Invalid}), alone},
-		"invalid, but maybe stored":  {plain, end("b", Result{Outcome: Invalid, Unknown: true}), failed},
+		"invalid, but maybe stored":  {plain, end("b", Result{Outcome: Invalid, Unknown: true}), alone},
 		"withdrawn":                  {plain, end("b", Result{Outcome: Withdrawn}), "b:again c:again d:again [b c d]"},
 		"withdrawn, maybe stored":    {plain, end("b", Result{Outcome: Withdrawn, Unknown: true}), alone},
 		"the same, with versions":    {exact, end("b", Result{Outcome: Withdrawn, Unknown: true}), "b:again c:again d:again [b c d]"},

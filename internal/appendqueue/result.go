@@ -133,7 +133,7 @@ func (q *Queue[T]) confirm(a *Append[T], number int64) bool {
 // earlier append of the batch is sent again.
 func judgeRefused[T any](a *Append[T], offset int, again bool, r *Result) Verdict {
 	switch {
-	case r.Outcome == Invalid && !r.Unknown: // the reply does not say which event is the cause
+	case r.Outcome == Invalid: // the reply does not say which event is the cause, and a proxy may refuse only the size
 		return alone
 	case r.Outcome != WrongVersion:
 		return Done
