@@ -34,7 +34,7 @@ var (
 	ErrArgument = transport.ErrArgument
 	// ErrTooLarge says that an event, a request or a reply is larger than the protocol allows. A request that is too
 	// large is not sent. A reply that is too large stays so when the call is repeated. Over gRPC, the server also
-	// refuses an append that is larger than its option MaxAppendSize.
+	// refuses an append that is larger than its option MaxAppendSize, and a proxy may have a limit too.
 	ErrTooLarge = transport.ErrTooLarge
 	// ErrQueueFull says that as many calls wait as WithQueue allows. Nothing was sent.
 	ErrQueueFull = transport.ErrQueueFull
@@ -59,7 +59,7 @@ var (
 	// ErrEventNotFound says that the stream has no event with this number. It is not written yet, or it is truncated.
 	ErrEventNotFound = errors.New("event not found")
 	// ErrAccessDenied says that the user does not have the necessary rights.
-	ErrAccessDenied = errors.New("access denied")
+	ErrAccessDenied = bridge.ErrAccessDenied
 	// ErrNotAuthenticated says that the server does not accept the password, the token or the user certificate.
 	ErrNotAuthenticated = transport.ErrNotAuthenticated
 	// ErrNotReady says that the server or its cluster is starting or stopping, and does not accept requests.
@@ -231,11 +231,13 @@ func (e *ServerError) Error() string {
 	return fmt.Sprintf("the server refused %s: %s", e.Command, strings.TrimSpace(e.Message))
 }
 
-// Is makes the error match ErrTooLarge if a server has refused the size of an append over gRPC, and
-// errors.ErrUnsupported if the request is not possible over gRPC.
+// Is makes the error match ErrTooLarge if a server or a proxy has refused the size of a request over gRPC,
+// ErrAccessDenied if a proxy has denied it, and errors.ErrUnsupported if the request is not possible over gRPC.
 func (e *ServerError) Is(target error) bool {
 	return target == transport.ErrBadRequest && e.Command == messages.BadRequest || // for the packages of this module
+		target == transport.ErrMayPass && strings.HasPrefix(e.Message, bridge.Failed) ||
 		target == ErrTooLarge && strings.HasPrefix(e.Message, bridge.TooLarge) ||
+		target == ErrAccessDenied && strings.HasPrefix(e.Message, bridge.Denied) ||
 		target == errors.ErrUnsupported && strings.HasPrefix(e.Message, bridge.Unsupported)
 }
 

@@ -24,8 +24,8 @@ type Config struct {
 	Token func(ctx context.Context) (string, error)
 
 	Timeout      time.Duration // for a request, and for connecting
-	PingInterval time.Duration // the bridge pings a connection that has been silent for this time
-	PingTimeout  time.Duration // for the reply to a ping
+	PingInterval time.Duration // the bridge pings a connection, and probes a node, that has been silent for this time
+	PingTimeout  time.Duration // for the reply to a ping or a probe
 
 	// MaxCalls is optional. The bridge reads no frames while it serves so many requests. Each may hold a page. Appends and
 	// subscriptions do not count.
@@ -35,7 +35,9 @@ type Config struct {
 	// ExactPages is optional. A page of a stream then has only the event numbers that were requested, as over TCP. Without
 	// it, later events take the place of missing ones, which saves requests.
 	ExactPages bool
-	// Interrupted is optional. The bridge calls it instead of dropping a subscription that the client should begin again.
+	// Interrupted is optional, for a client that recovers only from a lost connection. The bridge calls it instead of
+	// dropping a subscription that the client should begin again. It also ends instead of making the client repeat appends
+	// whose call was interrupted, because later ones would overtake them.
 	Interrupted func(cause error)
 
 	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, and AppendStreams.
@@ -59,8 +61,13 @@ type Bridge struct {
 
 	name atomic.Pointer[string] // of the client, set by IdentifyClient
 
-	loop  readLoop
-	leads leadership
+	begun     time.Time
+	goAways   atomic.Int64 // how many connections have had a GOAWAY
+	callBytes atomic.Int64 // the constant, or less after a proxy has refused a call with several appends
+
+	loop   readLoop
+	leads  leadership
+	health health
 
 	mu            sync.Mutex // guards subscriptions
 	subscriptions map[messages.ID]*subscription
@@ -71,8 +78,8 @@ type readLoop struct {
 	names       messages.Names
 	append      messages.Append
 	ack         messages.PersistentAck
-	batches     map[sender]*batchCall
-	unannounced *queue // has new requests, and has not been told yet
+	batches     map[sender][]*batchCall // the last call, after those that may not be settled
+	unannounced *queue                  // has new requests, and has not been told yet
 
 	credentials, authorization string // of the last frame that had some
 	login                      string // the authorization for frames without credentials, set by Authenticate
@@ -83,11 +90,13 @@ type readLoop struct {
 func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b := &Bridge{cfg: cfg, turn: make(chan struct{}, 1), subscriptions: make(map[messages.ID]*subscription)}
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
-	b.loop.batches = make(map[sender]*batchCall)
+	b.begun, b.loop.batches = time.Now(), make(map[sender][]*batchCall)
+	b.health.wake, b.health.probing = make(chan struct{}, 1), make(chan struct{}, 1)
+	b.callBytes.Store(callBytes)
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
-	b.node = newNode(b.ctx, &b.cfg) //nolint:contextcheck // later connections outlive ctx
+	b.node = newNode(b) //nolint:contextcheck // later connections outlive ctx
 	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {
 		b.fail(err)
 		b.node.close()
@@ -104,7 +113,7 @@ func (b *Bridge) Since(major, minor, patch int) bool {
 // readBuffer is the size of the buffer for frames. Only a larger frame makes it grow.
 const readBuffer = 64 << 10
 
-// Serve serves the frames of nc until nc or a connection to the node ends. It then closes both, waits for its
+// Serve serves the frames of nc until nc ends or the node is lost. It then closes both, waits for its
 // goroutines, and returns the first cause. That is io.EOF if the client has closed nc between two frames.
 func (b *Bridge) Serve(nc net.Conn) error {
 	b.nc = nc
@@ -113,7 +122,7 @@ func (b *Bridge) Serve(nc net.Conn) error {
 		_ = nc.Close()
 		b.node.close()
 	})
-	b.goroutines.Go(b.watch)
+	b.goroutines.Go(b.monitor)
 	b.fail(b.readFrames())
 	b.goroutines.Wait()
 	return context.Cause(b.ctx)

@@ -8,18 +8,20 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/messages"
 )
 
 // The paths of the methods.
 const (
 	methodFeatures  = "/event_store.client.server_features.ServerFeatures/GetSupportedMethods"
+	methodGossip    = "/event_store.client.gossip.Gossip/Read"
 	methodScavenge  = "/event_store.client.operations.Operations/StartScavenge"
 	methodRead      = "/event_store.client.streams.Streams/Read"
 	methodAppend    = "/event_store.client.streams.Streams/Append"
@@ -40,15 +42,19 @@ type sender struct {
 //
 //	io.EOF       the call has ended with the status OK
 //	*rpc.Status  it has ended with another status
-//	errNoReply   its context has ended, or it has ended without a status, which also ends the bridge
+//	*httpError   it has ended without a status, or this is the cause of its context
+//	errNoReply   its context has ended
 type call struct {
 	b      *Bridge
 	ctx    context.Context //nolint:containedctx // the context of this call
+	link   *link
 	reply  *http.Response
 	buffer []byte
 	pooled *[replyBuffer]byte
 	start  int   // of the bytes in buffer that next has not returned
 	err    error // of reading the body
+
+	heardAt atomic.Int64 // Bridge.now at the last bytes of the reply
 }
 
 const (
@@ -85,16 +91,20 @@ func (b *Bridge) openTwoWay(ctx context.Context, s sender, method string, reques
 }
 
 func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.Reader) (*call, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, b.node.url+method, body)
+	c := &call{b: b, ctx: ctx}
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { c.link, _ = got.Conn.(*link) }}
+	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), http.MethodPost, b.node.url+method, body)
 	if err != nil {
 		return nil, err
+	}
+	if method != methodRead && method != methodFeatures && method != methodGossip {
+		request.GetBody = nil // with it, net/http repeats a request after PROTOCOL_ERROR, although it may have been carried out
 	}
 	if err := b.setHeaders(ctx, request.Header, s); err != nil {
 		return nil, err
 	}
-	c := &call{b: b, ctx: ctx}
 	if c.reply, err = b.node.transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
-		return nil, c.lost(err)
+		return nil, c.failed(errorOfTransport(err))
 	}
 	if err := c.checkHeaders(); err != nil {
 		c.close()
@@ -131,23 +141,13 @@ func (b *Bridge) setHeaders(ctx context.Context, h http.Header, s sender) error 
 	return nil
 }
 
-// errNotGRPC says that a reply is plain HTTP.
-var errNotGRPC = errors.New("the reply is not gRPC")
-
 // checkHeaders returns an error if the headers of the reply show that the call has failed.
 func (c *call) checkHeaders() error {
-	h, code := c.reply.Header, c.reply.StatusCode
-	switch s := rpc.ReadStatus(h); {
+	switch s := rpc.ReadStatus(c.reply.Header); {
 	case s != nil && s.Code != rpc.OK:
 		return c.ended(s)
-	case code == http.StatusUnauthorized:
-		return rpc.NewStatus(rpc.Unauthenticated, "Not Authenticated")
-	case code == http.StatusServiceUnavailable && h.Get("Retry-After") != "": // it has not loaded its users
-		return rpc.NewStatus(rpc.Unavailable, "Server Is Not Ready")
-	case code >= http.StatusInternalServerError: // from a proxy, which may reach the node later
-		return c.lost(fmt.Errorf("the reply has the HTTP status %d", code))
-	case code != http.StatusOK || !strings.HasPrefix(h.Get("Content-Type"), rpc.ContentType):
-		return c.lost(fmt.Errorf("%w: it has the HTTP status %d and the type %q", errNotGRPC, code, h.Get("Content-Type")))
+	case c.reply.StatusCode != http.StatusOK || !strings.HasPrefix(c.reply.Header.Get("Content-Type"), rpc.ContentType):
+		return c.failed(errorOfStatus(c.reply))
 	}
 	return nil
 }
@@ -157,18 +157,34 @@ func (c *call) ended(s *rpc.Status) error {
 	if s.Code == rpc.OK {
 		return io.EOF
 	}
-	if kind, _ := kindOf(s); kind == undecided && s.Code == rpc.Unavailable { // the node shuts down, or a proxy has lost it
-		return c.lost(s)
+	if isInterrupted(s) {
+		c.b.doubt()
 	}
 	return s
 }
 
-// lost ends the bridge, unless the context of the call is the cause.
-func (c *call) lost(cause error) error {
-	if c.ctx.Err() == nil {
-		c.b.fail(cause)
+// failed returns the error for a call that has ended without a status.
+func (c *call) failed(e *httpError) error {
+	if c.ctx.Err() != nil {
+		return c.canceled()
+	}
+	if e.kind == undecided || e.kind == notReady {
+		c.b.doubt()
+	}
+	return e
+}
+
+// canceled returns the error for a call whose context has ended.
+func (c *call) canceled() error {
+	if cause := asHTTPError(context.Cause(c.ctx)); cause != nil && c.b.ctx.Err() == nil {
+		return cause
 	}
 	return errNoReply
+}
+
+// malformed returns the error for a reply that is not valid.
+func (c *call) malformed(err error) error {
+	return c.failed(interruption(rpc.Internal, "the reply is not valid: "+err.Error()))
 }
 
 // ready reports whether next can return a message without waiting.
@@ -185,9 +201,9 @@ func (c *call) next() ([]byte, error) {
 			length := binary.BigEndian.Uint32(b[1:])
 			switch size += int(min(length, maxReply)); {
 			case b[0] != 0:
-				return nil, c.lost(rpc.ErrCompressed)
+				return nil, c.malformed(rpc.ErrCompressed)
 			case length > maxReply:
-				return nil, c.lost(fmt.Errorf("a reply has %d bytes, and at most %d are allowed", length, maxReply))
+				return nil, c.malformed(fmt.Errorf("a message has %d bytes, and at most %d are allowed", length, maxReply))
 			case len(b) >= size:
 				c.start += size
 				return b[rpc.HeadSize:size], nil
@@ -195,6 +211,9 @@ func (c *call) next() ([]byte, error) {
 		}
 		if c.err != nil {
 			return nil, c.end()
+		}
+		if c.ctx.Err() != nil { // a read would send WINDOW_UPDATE for the stream that net/http has reset
+			return nil, c.canceled()
 		}
 		c.fill(size)
 	}
@@ -215,6 +234,11 @@ func (c *call) fill(size int) {
 	}
 	n, err := c.reply.Body.Read(c.buffer[len(c.buffer):cap(c.buffer)])
 	c.buffer, c.start, c.err = c.buffer[:len(c.buffer)+n], 0, err
+	if n > 0 {
+		now := c.b.now()
+		c.heardAt.Store(now)
+		c.b.health.heardAt.Store(now)
+	}
 }
 
 // useIdleBuffer makes a call that has read nothing yet begin with a small buffer.
@@ -223,7 +247,7 @@ func (c *call) useIdleBuffer() { c.buffer = make([]byte, 0, idleBuffer) }
 // end returns the error of a call whose body has ended.
 func (c *call) end() error {
 	if c.err != io.EOF { //nolint:errorlint // a reader returns it as it is
-		return c.lost(c.err)
+		return c.failed(errorOfTransport(c.err))
 	}
 	s := rpc.ReadStatus(c.reply.Trailer)
 	if s == nil {
@@ -231,9 +255,9 @@ func (c *call) end() error {
 	}
 	switch {
 	case s == nil:
-		return c.lost(errors.New("a call has ended without a status"))
+		return c.failed(interruption(rpc.Internal, "the call has ended without a status"))
 	case s.Code == rpc.OK && c.start < len(c.buffer):
-		return c.lost(fmt.Errorf("%w: a call has ended inside a message", messages.ErrMalformed))
+		return c.malformed(errors.New("the call has ended inside a message"))
 	}
 	return c.ended(s)
 }
@@ -246,6 +270,9 @@ func (c *call) close() {
 	}
 	c.buffer, c.pooled, c.start = nil, nil, 0
 }
+
+// errNoMessage says that a call has ended with the status OK, and without the reply that it must have.
+var errNoMessage = rpc.NewStatus(rpc.Unknown, "the call has ended without a reply")
 
 // unary makes a call with one request and one reply.
 func (b *Bridge) unary(ctx context.Context, s sender, method string, request, reply proto.Message) error {
@@ -260,12 +287,12 @@ func (b *Bridge) unary(ctx context.Context, s sender, method string, request, re
 		case errors.Is(err, io.EOF) && replied:
 			return nil
 		case errors.Is(err, io.EOF):
-			return c.lost(fmt.Errorf("%w: a call has ended without a reply", messages.ErrMalformed))
+			return errNoMessage
 		case err != nil:
 			return err
 		}
 		if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(encoded, reply); err != nil {
-			return c.lost(fmt.Errorf("%w: %w", messages.ErrMalformed, err))
+			return c.malformed(err)
 		}
 	}
 }

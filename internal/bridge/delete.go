@@ -31,6 +31,9 @@ func (r *request) deleteStream(ctx context.Context) error {
 	}
 	var reply rpcpb.DeletionReply
 	err = r.unary(ctx, r.sender, method, options, &reply)
+	if mayHideError(err, m.GetEventStreamId()) {
+		err = r.explainDelete(ctx, &m, err)
+	}
 	done := &pb.DeleteStreamCompleted{Result: messages.Success.Enum(), CommitPosition: proto.Int64(-1), PreparePosition: proto.Int64(-1)}
 	var text string
 	switch kind, status := kindOf(err); {
@@ -43,7 +46,7 @@ func (r *request) deleteStream(ctx context.Context) error {
 		done.Result, text = messages.AccessDenied.Enum(), textDenied
 	case kind == deleted:
 		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
-	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal): // also from a proxy
+	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal) && !isUntouched(err):
 		done.Result, text = messages.CommitTimeout.Enum(), status.Message
 	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
 		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion

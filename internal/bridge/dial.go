@@ -35,8 +35,9 @@ type node struct {
 	closed  bool
 }
 
-// newNode returns a node without connections. ctx ends the dials of net/http.
-func newNode(ctx context.Context, cfg *Config) *node {
+// newNode returns the node of a bridge, without connections.
+func newNode(b *Bridge) *node {
+	cfg := &b.cfg
 	n := &node{cfg: cfg, addr: cfg.Addr, sockets: make(map[*socket]struct{})}
 	n.transport = &http.Transport{
 		Protocols:          new(http.Protocols),
@@ -47,13 +48,19 @@ func newNode(ctx context.Context, cfg *Config) *node {
 			MaxReceiveBufferPerStream: cfg.CallBuffer,
 		},
 	}
-	dial := func(context.Context, string, string) (net.Conn, error) { return n.nextConnection(ctx) }
-	if cfg.TLS != nil {
-		n.url, n.transport.DialTLSContext = "https://"+escapeZone(cfg.Addr), dial
-		n.transport.Protocols.SetHTTP2(true)
-	} else {
-		n.url, n.transport.DialContext = "http://"+escapeZone(cfg.Addr), dial
-		n.transport.Protocols.SetUnencryptedHTTP2(true)
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		nc, err := n.nextConnection(b.ctx)
+		if err != nil {
+			b.fail(err)
+			return nil, err
+		}
+		return newLink(b, nc), nil
+	}
+	// For net/http, a link has no TLS, because it is no *tls.Conn. Nodes still check the scheme of each request.
+	n.transport.Protocols.SetUnencryptedHTTP2(true)
+	n.transport.DialContext, n.transport.DialTLSContext = dial, dial
+	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {
+		n.url = "https://" + escapeZone(cfg.Addr)
 	}
 	return n
 }
@@ -179,22 +186,26 @@ func (b *Bridge) connect(ctx context.Context) error {
 	var features rpcpb.Features
 	err = b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
 	n.version = parseVersion(features.GetVersion())
+	e := asHTTPError(err)
 	switch kind, status := kindOf(err); {
 	case err == nil && n.version.since(22, 10, 0):
 		return nil
 	case err == nil:
 		return &refusedError{text: fmt.Sprintf("the server has the version %.40q, and gRPC needs 22.10 or later; %s", features.GetVersion(), textUseTCP)}
-	case status != nil && status.Code == rpc.Unimplemented:
-		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
-	case kind != noStatus:
-		return fmt.Errorf("ask for the version of the server: %w", err)
-	case b.ctx.Err() == nil:
+	case b.ctx.Err() != nil:
+		return n.explain(ctx, s, context.Cause(b.ctx)) //nolint:contextcheck // only the cause is read
+	case kind == noStatus:
 		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
-	}
-	if err = context.Cause(b.ctx); errors.Is(err, errNotGRPC) { //nolint:contextcheck // only the cause is read
+	case kind == denied:
+		return &refusedError{fmt.Sprintf("%v: ask for the version of the server: %v", ErrAccessDenied, err), ErrAccessDenied}
+	case e == nil && status.Code == rpc.Unimplemented:
+		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
+	case e != nil && kind == failed && (e.untouched || e.httpStatus == 0):
 		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
+	case e != nil && kind == undecided && e.httpStatus == 0:
+		return n.explain(ctx, s, err)
 	}
-	return n.explain(ctx, s, err)
+	return fmt.Errorf("ask for the version of the server: %w", err)
 }
 
 // sameNode returns the address for further connections. A name may stand for all nodes of a cluster, so this is the IP
@@ -218,11 +229,10 @@ func (n *node) explain(ctx context.Context, s *socket, err error) error {
 	if g := s.greeting.Load(); g != nil {
 		greeting = *g
 	}
-	const settings = 4 // the type of the first frame of HTTP/2
 	plain := n.cfg.TLS == nil
 	switch {
 	case ctx.Err() != nil, errors.As(err, new(*tls.CertificateVerificationError)):
-	case plain && len(greeting) > 0 && greeting[0] == 0 && (len(greeting) < 4 || greeting[3] == settings):
+	case plain && len(greeting) > 0 && greeting[0] == 0 && (len(greeting) < 4 || greeting[3] == frameSettings):
 	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && n.speaksHTTP2(ctx): // the node got only a part of the preface
 	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && !n.speaksTLS(ctx):
 		return &refusedError{textNoHTTP2, err}
@@ -261,7 +271,7 @@ func (n *node) speaksHTTP2(ctx context.Context) bool {
 	}
 	defer func() { _ = s.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
-	_, _ = s.Write([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")) // if it fails, no reply comes
+	_, _ = s.Write([]byte(preface)) // if it fails, no reply comes
 	var first [1]byte
 	_, _ = s.Read(first[:])
 	return first[0] == 0
@@ -289,20 +299,6 @@ func (e *refusedError) Error() string { return e.text }
 func (e *refusedError) Is(target error) bool { return target == conn.ErrRefused }
 
 func (e *refusedError) Unwrap() error { return e.cause }
-
-// watch keeps a call open, so that the bridge notices the loss of the node while the client is idle. The heartbeats of
-// the client do not reach the node.
-func (b *Bridge) watch() {
-	c, err := b.openTwoWay(b.ctx, sender{anonymous: true}, methodBatch, newQueue())
-	if err == nil {
-		defer c.close()
-		c.useIdleBuffer()
-		_, err = c.next()
-	}
-	if kind, _ := kindOf(err); kind != unauthenticated && kind != denied { // else only the calls of the client notice a loss
-		b.fail(fmt.Errorf("the server ended an idle call: %v", err)) //nolint:errorlint // io.EOF would stand for the client
-	}
-}
 
 // version has the first three numbers of the version of a server.
 type version [3]int

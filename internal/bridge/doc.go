@@ -1,18 +1,22 @@
 // Package bridge serves the frames of the TCP protocol with gRPC calls to one node. The client reaches it through a
 // pipe in memory, and the gateway through a socket. docs/maintainers/grpc.md has the rules and their reasons.
 //
-// A bridge has no retries and no discovery. When a call ends without a gRPC status, the bridge closes its net.Conn, and
-// the client recovers as it does after any lost connection.
+// A bridge has no backoff and no discovery. A call that fails gets the reply with which a TCP server would make the client
+// repeat it or give up. Only when the node is lost, the bridge closes its net.Conn, and the client connects again.
 //
 // # Files
 //
 //	bridge.go     Bridge: its settings, its read loop and its end
 //	commands.go   the table of commands, and the small ones
 //	dial.go       the connections to the node, its version, and what a wrong port speaks
+//	link.go       the HTTP/2 frames of a connection: GOAWAY, and resets
+//	monitor.go    whether the node is lost
 //	relay.go      how tests see the frames of a client
 //	call.go       one gRPC call
 //	queue.go      the requests of a two-way call
 //	status.go     what a gRPC status means
+//	http_error.go what an HTTP status or a reset means
+//	names.go      errors that nodes cannot send for names that are not ASCII
 //	append*.go    appends, on calls of BatchAppend
 //	delete.go     deletes
 //	read.go       pages and events of a stream
@@ -20,9 +24,11 @@
 //	read_all.go   pages of $all, and their positions
 //	filter.go     filtered pages
 //	subscribe.go  subscriptions
+//	follow.go     replacing the call of a subscription
 //	group.go      persistent subscriptions
-//	foreign.go    what only the gateway needs
 //	group_all.go  those on $all
+//	consumer.go   the messages that a client of a group holds
+//	foreign.go    what only the gateway needs
 //	several*.go   appends to several streams
 //
 // # Goroutines

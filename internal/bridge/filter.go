@@ -99,6 +99,22 @@ func afterEvent(event Position, resolve bool, filter *rpcpb.Filter) *readOptions
 	return o
 }
 
+// startFor returns the event for afterEvent, for a subscription that needs all events from a position on. The
+// subscription may get some earlier events too.
+func (r *request) startFor(ctx context.Context, from Position) (Position, error) {
+	if from == (Position{}) {
+		return endOfAll, nil
+	}
+	return r.eventBefore(ctx, from.forServer())
+}
+
+// afterCheckpoint returns the position before which the node has examined all events, according to the checkpoint in
+// r.got. A checkpoint in a transaction does not say whether the event there was examined.
+func (r *request) afterCheckpoint() (next Position, ok bool) {
+	at := Position{r.got.Commit, r.got.Prepare}
+	return at.Marker(), at.Prepare == 0 || at.Prepare == at.Commit
+}
+
 // searchForward fills a filtered page from a subscription. A filtered read reports no progress, so it would time out
 // again and again in a long part of the log without a match.
 func (r *request) searchForward(ctx context.Context, p *allPage) error {
@@ -106,20 +122,17 @@ func (r *request) searchForward(ctx context.Context, p *allPage) error {
 	if p.end = last.before(p.from); err != nil || p.end {
 		return err
 	}
-	start := endOfAll
-	if p.from != (Position{}) {
-		if start, err = r.eventBefore(ctx, p.from.forServer()); err != nil {
-			return err
-		}
+	start, err := r.startFor(ctx, p.from)
+	if err != nil {
+		return err
 	}
 	ended, err := r.read(ctx, afterEvent(start, p.ResolveLinks, p.filter), subscribing, func() bool {
 		switch r.got.Content {
 		case rpc.HasEvent:
 			return r.position().before(p.from) || r.add(p) && p.events < p.Count
 		case rpc.HasCheckpoint:
-			// Other checkpoints are in a transaction, and do not say whether the event there was examined.
-			if at := (Position{r.got.Commit, r.got.Prepare}); at.Prepare == 0 || at.Prepare == at.Commit {
-				p.moveTo(at.Marker())
+			if next, ok := r.afterCheckpoint(); ok {
+				p.moveTo(next)
 			}
 			return p.next == p.from || !r.isFull(p.slowAt)
 		case rpc.HasCaughtUp:

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/pause"
@@ -39,13 +40,13 @@ func (r *request) changeGroup(ctx context.Context) error {
 		change.Options.OldStream, change.Options.Source = nil, &rpcpb.GroupChange_Options_All{All: all}
 	}
 	if r.command == messages.CreatePersistentSubscription {
-		return r.answerChange(r.unary(ctx, r.sender, serviceGroups+"Create", change, &rpcpb.Empty{}))
+		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() { // the node would set another one
 		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, Unsupported+"an update with the strategy "+name+"; delete the group and create it again"))
 	}
 	settings.StrategyName = ""
-	return r.answerChange(r.unary(ctx, r.sender, serviceGroups+"Update", change, &rpcpb.Empty{}))
+	return r.change(ctx, "Update", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 }
 
 func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
@@ -75,7 +76,16 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	if r.isAll(m.GetEventStreamId()) {
 		options.Source = &rpcpb.GroupDelete_Options_All{}
 	}
-	return r.answerChange(r.unary(ctx, r.sender, serviceGroups+"Delete", &rpcpb.GroupDelete{Options: options}, &rpcpb.Empty{}))
+	return r.change(ctx, "Delete", m.GetEventStreamId(), m.GetSubscriptionGroupName(), &rpcpb.GroupDelete{Options: options})
+}
+
+// change calls a method that changes a group, and sends its result.
+func (r *request) change(ctx context.Context, method, stream, group string, m proto.Message) error {
+	err := r.unary(ctx, r.sender, serviceGroups+method, m, &rpcpb.Empty{})
+	if mayHideError(err, stream, group) {
+		err = r.explainChange(ctx, stream, group, err)
+	}
+	return r.answerChange(err)
 }
 
 // answerChange sends the result of creating, updating or deleting a group. The three replies have the same fields and
@@ -103,52 +113,75 @@ func (r *request) joinGroup(ctx context.Context) error {
 	if err := r.unmarshal(&m); err != nil {
 		return err
 	}
-	stream, group := m.GetEventStreamId(), m.GetSubscriptionId()
-	if r.isAll(stream) {
-		return r.joinAll(ctx, group, m.GetAllowedInFlightMessages())
+	s, stream, group := r.subscription, m.GetEventStreamId(), m.GetSubscriptionId()
+	isAll := r.isAll(stream)
+	f := &feed{stream: stream}
+	if isAll {
+		f.stream = ""
 	}
-	c, err := r.openGroup(ctx, &rpcpb.GroupRead_Options{
-		Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: m.GetAllowedInFlightMessages(),
-	})
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
-	if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
-		confirmation.LastEventNumber = &last
-	}
-	r.confirm(messages.PersistentSubscriptionConfirmation, confirmation)
-	return r.forward(c, func() bool {
-		if r.got.Content == rpc.HasEvent {
-			event, link := r.records()
-			r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-				return messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries)
-			})
+	f.open = func(ctx context.Context) (*call, error) {
+		c, err := r.openGroup(ctx, stream, group, m.GetAllowedInFlightMessages())
+		if err != nil || s.confirmed {
+			return c, err
 		}
+		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
+		if isAll {
+			end, _ := r.endOf(ctx, "")
+			f.end.Store(end)
+		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
+			f.end.Store(last)
+			confirmation.LastEventNumber = &last
+		}
+		r.confirm(messages.PersistentSubscriptionConfirmation, confirmation)
+		return c, nil
+	}
+	f.push = func() bool {
+		if r.got.Content != rpc.HasEvent || !s.consumer.deliver(r.got.Event.Original()) {
+			return true
+		}
+		at, end := r.position(), r.got.Event.Original().Number
+		event, link := r.records()
+		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
+			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); isAll {
+				b, end = appendPosition(b, at), at.Commit
+			}
+			return b
+		})
+		f.end.Store(end)
 		return true
-	})
+	}
+	return r.follow(ctx, f)
 }
 
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
-func (r *request) openGroup(ctx context.Context, o *rpcpb.GroupRead_Options) (*call, error) {
-	r.waitForLeavers(ctx)
-	o.Ids = idsAsNumbers
+func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
+	s := r.subscription
+	if r.waitForLeavers(ctx); s.confirmed {
+		_ = waitForNode(ctx, time.Now()) // it removes the consumer of the last call. If ctx ends, so does the next one
+	}
+	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
+	if r.isAll(stream) {
+		o.Source = &rpcpb.GroupRead_Options_All{}
+	}
 	first, err := rpc.AppendMessage(nil, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Options_{Options: o}})
 	if err != nil {
 		return nil, err
 	}
-	r.subscription.acks.sending = first // nothing reads the queue yet, and it is no ack to wait for
-	c, err := r.openTwoWay(ctx, r.sender, serviceGroups+"Read", r.subscription.acks)
-	if err != nil {
-		return nil, err
+	var acks *queue
+	open := func() (*call, error) {
+		acks = newQueue()
+		acks.sending = first // it is no ack to wait for
+		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
-	if err := r.awaitConfirmation(c); err != nil {
-		c.close()
-		return nil, err
+	c, err := open()
+	if mayHideError(err, stream, group) {
+		c, err = r.explainJoin(ctx, stream, group, open)
 	}
-	r.subscription.joined.Store(true)
-	return c, nil
+	if err == nil {
+		s.consumer.join(acks, window)
+		s.joined.Store(true)
+	}
+	return c, err
 }
 
 // waitForLeavers waits for the end of the consumers that the client has closed, because a group may have no room for
@@ -178,12 +211,16 @@ func (b *Bridge) ack(f *messages.Frame) error {
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
-	return b.sendToGroup(f.ID, func(out []byte) []byte {
+	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
 		for ids := range slices.Chunk(m.IDs, ackCount) {
-			out = rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
+			out = appendAck(out, ids)
 		}
 		return out
 	})
+}
+
+func appendAck(out []byte, ids []uuid.UUID) []byte {
+	return rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
 }
 
 // maxReason is how many bytes of the reason of a nack the node gets.
@@ -195,7 +232,7 @@ func (b *Bridge) nack(f *messages.Frame) error {
 		return err
 	}
 	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
-	return b.sendToGroup(f.ID, func(out []byte) []byte {
+	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
 		for ids := range slices.Chunk(m.IDs, ackCount) {
 			nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
 			for _, id := range ids {
@@ -207,18 +244,22 @@ func (b *Bridge) nack(f *messages.Frame) error {
 	})
 }
 
-// sendToGroup lets encode append requests to the call of a subscription. It drops those for one that has ended, as
-// servers do.
-func (b *Bridge) sendToGroup(id messages.ID, encode func([]byte) []byte) error {
-	s := b.findSubscription(id)
-	if s == nil || !s.joined.Load() {
+// sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
+// that has ended, as servers do.
+func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte) []byte) error {
+	s := b.findSubscription(f.ID)
+	if s == nil {
 		return nil
 	}
-	if err := s.acks.waitForRoom(b.ctx); err != nil {
+	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
+	if acks == nil {
+		return nil
+	}
+	if err := acks.waitForRoom(b.ctx); err != nil {
 		return err
 	}
-	s.acks.add(encode)
-	b.announce(s.acks)
+	acks.add(encode)
+	b.announce(acks)
 	return nil
 }
 
@@ -226,9 +267,9 @@ func (b *Bridge) sendToGroup(id messages.ID, encode func([]byte) []byte) error {
 // the call is cancelled.
 const ackTime = 50 * time.Millisecond
 
-// waitForAcks waits until the node has had time to read the acks so far.
-func (s *subscription) waitForAcks(ctx context.Context) error {
-	written, err := s.acks.flush(ctx)
+// waitForAcks waits until the node has had time to read the acks so far. acks may be nil.
+func waitForAcks(ctx context.Context, acks *queue) error {
+	written, err := acks.flush(ctx)
 	if err != nil {
 		return err
 	}
@@ -251,7 +292,7 @@ func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Unlock()
 	var last time.Time
 	for _, s := range all {
-		written, err := s.acks.flush(ctx)
+		written, err := s.consumer.requests().flush(ctx)
 		if err != nil {
 			return err
 		}

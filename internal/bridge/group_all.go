@@ -1,13 +1,11 @@
 package bridge
 
 import (
-	"context"
 	"fmt"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/wire"
 	"github.com/goeventstore/eventstore/messages"
@@ -82,26 +80,4 @@ func (b *Bridge) startAndFilter(m proto.Message) (*rpcpb.GroupChange_OnAll, erro
 		all.From = &rpcpb.GroupChange_OnAll_Position{Position: &rpcpb.Position{Commit: uint64(from.Commit), Prepare: uint64(from.Prepare)}}
 	}
 	return all, f.Err
-}
-
-// joinAll is joinGroup for a group on $all.
-func (r *request) joinAll(ctx context.Context, group string, window int32) error {
-	c, err := r.openGroup(ctx, &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_All{}, Group: group, Window: window})
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	r.confirm(messages.PersistentSubscriptionConfirmation, &pb.PersistentSubscriptionConfirmation{
-		LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String("$all::" + group),
-	})
-	return r.forward(c, func() bool {
-		if r.got.Content == rpc.HasEvent {
-			at := r.position()
-			event, link := r.records()
-			r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-				return appendPosition(messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries), at)
-			})
-		}
-		return true
-	})
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
@@ -32,6 +33,7 @@ import (
 // world is an embedded server on a network in memory, with a client for each protocol.
 type world struct {
 	network   *memnet.Network
+	dialect   server.Dialect
 	server    *server.Server
 	grpc, tcp *es.Client
 }
@@ -47,7 +49,7 @@ func onServers(t *testing.T, test func(*testing.T, *world)) {
 
 func newWorld(t *testing.T, dialect server.Dialect) *world {
 	t.Helper()
-	w := &world{network: memnet.New()}
+	w := &world{network: memnet.New(), dialect: dialect}
 	var err error
 	w.server, err = server.Start(server.Config{Listen: w.network.Listen, Dialect: dialect})
 	require.NoError(t, err)
@@ -68,6 +70,29 @@ func connect(t *testing.T, n *memnet.Network, target string, opts ...es.Option) 
 	c, err := es.Connect(t.Context(), target, append([]es.Option{es.WithDialer(n.Dial), es.WithLogger(slog.New(slog.DiscardHandler))}, opts...)...)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// startAnother starts an empty server on the same network, and returns its HTTP address.
+func (w *world) startAnother(t *testing.T) string {
+	t.Helper()
+	s, err := server.Start(server.Config{Listen: w.network.Listen, Dialect: w.dialect})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	return hostOf(s.HTTPURL())
+}
+
+// proxy starts a proxy in front of the server.
+func (w *world) proxy(t *testing.T, limits grpcproxy.Limits) *grpcproxy.Proxy {
+	t.Helper()
+	return grpcproxy.Start(t, w.network.Dial, hostOf(w.server.HTTPURL()), limits)
+}
+
+// behind returns a client that is connected to a proxy.
+func behind(t *testing.T, p *grpcproxy.Proxy, opts ...es.Option) *es.Client {
+	t.Helper()
+	c := connect(t, nil, scriptedTarget, append(opts, es.WithDialer(p.Dial))...)
+	synctest.Wait()
 	return c
 }
 
@@ -133,7 +158,7 @@ const (
 	scriptedTarget = "kurrentdb://admin:changeit@node:2113?tls=false"
 )
 
-// startScripted starts a node with a version. Its calls of BatchAppend without credentials only stay open.
+// startScripted starts a node with a version.
 func startScripted(t *testing.T, version string, s script) *memnet.Network {
 	t.Helper()
 	n := memnet.New()
@@ -141,8 +166,8 @@ func startScripted(t *testing.T, version string, s script) *memnet.Network {
 		w.Header().Set("Content-Type", rpc.ContentType)
 		c, status := scriptedCall{r, w}, new(rpc.Status)
 		switch method := path.Base(r.URL.Path); {
-		case method == "BatchAppend" && r.Header.Get("Authorization") == "":
-			<-r.Context().Done()
+		case r.URL.Path == "/event_store.client.gossip.Gossip/Read":
+			c.send(&rpcpb.Gossip{})
 		case s[method] != nil:
 			if ended := s[method](c); ended != nil {
 				status = ended

@@ -12,7 +12,7 @@ const maxQueued = 4 << 20
 
 // queue is the body of a two-way call. The read loop adds requests, and net/http reads them.
 //
-// It never returns io.EOF. A server that sees the end of the requests stores the remaining appends without replies.
+// It returns io.EOF only after end. A server that sees the end of the requests stores the remaining appends without replies.
 type queue struct {
 	more chan struct{} // has room for one value, which tells Read to look again
 
@@ -22,6 +22,8 @@ type queue struct {
 	mu      sync.Mutex // guards the fields below
 	added   []byte
 	closed  bool
+	ended   bool
+	readAt  time.Time     // when Read last returned requests
 	busy    bool          // some requests are not written to the connection yet
 	idleAt  time.Time     // when busy became false
 	changed chan struct{} // made by a goroutine that waits, and closed when Read has taken requests or is idle
@@ -53,19 +55,41 @@ func (q *queue) Read(b []byte) (int, error) {
 		if len(q.sending) == 0 && q.busy { // net/http writes what it has read before it reads again
 			q.busy, q.idleAt = false, time.Now()
 		}
-		closed := q.closed
+		closed, ended := q.closed, q.ended
 		q.notify()
 		q.mu.Unlock()
 		if closed {
 			return 0, io.ErrClosedPipe
 		}
+		if len(q.sending) == 0 && ended {
+			return 0, io.EOF
+		}
 		if len(q.sending) == 0 {
 			<-q.more
 		}
 	}
+	q.mu.Lock()
+	q.readAt = time.Now()
+	q.mu.Unlock()
 	n := copy(b, q.sending[q.sent:])
 	q.sent += n
 	return n, nil
+}
+
+// lastRead returns when net/http last took requests. It is zero if it has taken none.
+func (q *queue) lastRead() time.Time {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.readAt
+}
+
+// end says that there are no further requests. Unlike Close, it lets the call end with a status, which proxies and
+// nodes do not log as an error.
+func (q *queue) end() {
+	q.mu.Lock()
+	q.ended = true
+	q.mu.Unlock()
+	q.announce()
 }
 
 // Close drops the requests that wait, and makes net/http cancel the call.
@@ -91,8 +115,11 @@ func (q *queue) waitForRoom(ctx context.Context) error {
 	return q.waitUntil(ctx, func() bool { return len(q.added) < maxQueued })
 }
 
-// flush waits until all requests are written to the connection, and returns when the last one was.
+// flush waits until all requests are written to the connection, and returns when the last one was. q may be nil.
 func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
+	if q == nil {
+		return written, nil
+	}
 	err = q.waitUntil(ctx, func() bool {
 		written = q.idleAt
 		return !q.busy

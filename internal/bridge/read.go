@@ -52,7 +52,14 @@ func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*c
 	if o.Selection == nil {
 		o.Selection = noFilter
 	}
-	return r.open(ctx, s, methodRead, &rpcpb.ReadRequest{Options: o})
+	open := func() (*call, error) { return r.open(ctx, s, methodRead, &rpcpb.ReadRequest{Options: o}) }
+	c, err := open()
+	if err != nil {
+		if stream := string(o.GetStream().GetName().GetName()); mayHideError(err, stream) {
+			return r.openAgain(ctx, open, stream, errDeleted)
+		}
+	}
+	return c, err
 }
 
 // receive decodes the next reply into r.got.
@@ -62,7 +69,7 @@ func (r *request) receive(c *call) error {
 		return err
 	}
 	if err := r.got.Decode(encoded, &r.names); err != nil {
-		return c.lost(err)
+		return c.malformed(err)
 	}
 	if e := &r.got.Event; r.got.Content == rpc.HasEvent && !e.HasEvent && !e.HasLink {
 		r.got.Content = 0

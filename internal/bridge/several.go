@@ -87,11 +87,11 @@ func (r *request) appendStreams(ctx context.Context) error {
 		return errors.New(Unsupported + "appends to several streams on servers before 26.1; update the server, or append to each stream")
 	}
 	if r.needsLeader = true; !r.leads.checked.Load() {
-		question := batchCall{b: r.Bridge, sender: r.sender}
+		var before handover
 		if s := r.leads.refusal.Swap(nil); s != nil {
-			question.refusal = s
+			before.refusal = s
 		}
-		if err := question.checkNode(ctx); err != nil {
+		if err := r.checkNode(ctx, r.sender, before); err != nil {
 			return err
 		}
 		r.leads.checked.Store(true)
@@ -103,7 +103,7 @@ func (r *request) appendStreams(ctx context.Context) error {
 	defer c.close()
 	reply, err := c.next()
 	if errors.Is(err, io.EOF) {
-		return c.lost(fmt.Errorf("%w: a call has ended without a reply", messages.ErrMalformed))
+		err = errNoMessage
 	}
 	if err != nil {
 		return r.answerFailed(err)
@@ -119,7 +119,7 @@ func (r *request) answerSeveral(result messages.OperationResult, rest []byte) er
 // answerFailed replies to an append to several streams whose call has failed.
 func (r *request) answerFailed(err error) error {
 	kind, s := kindOf(err)
-	if kind == noStatus || kind == unauthenticated || kind == tooLarge {
+	if kind == noStatus || kind == unauthenticated || kind == tooLarge || isUntouched(err) && kind != denied {
 		return err
 	}
 	var reason rpcpb.ErrorReason

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
@@ -18,6 +19,7 @@ import (
 	es "github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server"
@@ -199,11 +201,7 @@ func throughProxy(t *testing.T, w *world, fault func(n int64, store func()) *rpc
 		}
 		out.Header().Set("Content-Type", rpc.ContentType)
 		var status *rpc.Status
-		switch path.Base(r.URL.Path) {
-		case "BatchAppend":
-			<-r.Context().Done()
-			return
-		case "AppendRecords":
+		if path.Base(r.URL.Path) == "AppendRecords" {
 			status = fault(calls.Add(1), func() { _ = pass(io.Discard) })
 		}
 		if status == nil {
@@ -297,24 +295,26 @@ func (f beforeAppend) OnCallStart(info es.CallStartInfo) {
 // The node of a new connection may have what the search on the old one has not found.
 func TestAppendStreamsSearchesAgainOnANewConnection(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
-		parts, attempts := []es.StreamAppend{part("a", es.Any, 1)}, 0
-		var c *es.Client
-		c, calls := throughProxy(t, w, func(n int64, _ func()) *rpc.Status {
-			if n == 1 {
-				return rpc.NewStatus(rpc.DeadlineExceeded, "timeout")
+		parts, attempts, calls := []es.StreamAppend{part("a", es.Any, 1)}, 0, new(atomic.Int64)
+		p := w.proxy(t, grpcproxy.Limits{})
+		p.OnCall(func(c *grpcproxy.Call) {
+			if c.Method == "StreamsService/AppendRecords" {
+				calls.Add(1)
+				c.End(http.StatusGatewayTimeout)
 			}
-			panic(http.ErrAbortHandler)
-		}, es.WithHooks(beforeAppend(func() {
+		})
+		c := behind(t, p, es.WithHooks(beforeAppend(func() {
 			if attempts++; attempts == 2 {
 				_, err := appendParts(t, w.grpc, parts...)
 				require.NoError(t, err)
-				_, err = c.Call(t.Context(), messages.Raw(bridge.AppendStreams, nil))
-				require.ErrorIs(t, err, es.ErrConnectionLost)
+				p.Crash()
+				time.Sleep(time.Second)
 			}
 		})))
 		_, err := appendParts(t, c, parts...)
 		require.NoError(t, err)
-		require.EqualValues(t, 2, calls.Load(), "the first attempt, and the call that ends the connection")
+		require.EqualValues(t, 1, calls.Load())
+		require.EqualValues(t, 1, c.Stats().Reconnects)
 	})
 }
 

@@ -12,18 +12,24 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// The TCP protocol has no results for these two refusals. So their texts have a fixed beginning, by which the client
-// knows them.
+// The TCP protocol has no results for these refusals. So their texts have a fixed beginning, by which the client knows
+// them.
 const (
 	Unsupported = "not supported over gRPC: "
 	TooLarge    = "too large: "
+	Denied      = "access denied: "
+	// Failed is for a subscription that has failed for another reason than its request, so that a later one may work.
+	Failed = "the subscription has failed: "
 )
+
+// ErrAccessDenied is the error of the client with this name. Dial returns it if a proxy denies access.
+var ErrAccessDenied = errors.New("access denied")
 
 // kind says what the end of a call means.
 type kind uint8
 
 const (
-	noStatus  kind = iota // there is no error, or it is not from the node
+	noStatus  kind = iota // there is no error, or it is from the bridge
 	failed                // the node has refused the request, and its text says why
 	undecided             // the node may have carried out the request
 	unauthenticated
@@ -42,6 +48,9 @@ const textException = "Exception was thrown by handler."
 func kindOf(err error) (kind, *rpc.Status) {
 	if err == nil {
 		return noStatus, nil
+	}
+	if e := asHTTPError(err); e != nil {
+		return e.kind, &e.status
 	}
 	var s *rpc.Status
 	if !errors.As(err, &s) {
@@ -83,10 +92,17 @@ func refusalOf(err error) messages.Request {
 		return messages.Raw(messages.NotAuthenticated, []byte(s.Message))
 	case notLeader:
 		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: leaderInfo(s)})
-	case notReady:
-		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()})
-	case busy, undecided:
-		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()})
+	case notReady, busy, undecided:
+		m := &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}
+		if kind == notReady || kind == undecided && s.Code == rpc.Unavailable { // a client of a cluster looks for another node
+			m.Reason = pb.NotHandled_NotReady.Enum()
+		}
+		if kind == undecided || asHTTPError(err) != nil { // servers send information only about a leader
+			m.AdditionalInfo = []byte(s.Message)
+		}
+		return messages.Of(messages.NotHandled, m)
+	case denied:
+		return messages.Raw(messages.BadRequest, []byte(Denied+s.Message))
 	case tooLarge:
 		return messages.Raw(messages.BadRequest, []byte(TooLarge+s.Message))
 	default:

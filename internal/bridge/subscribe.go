@@ -19,7 +19,8 @@ import (
 type subscription struct {
 	cancel    context.CancelFunc
 	done      chan struct{} // closed when its call has ended
-	acks      *queue        // the requests of a group; other subscriptions leave it empty
+	consumer  consumer
+	pushed    atomic.Uint64 // how many frames the client has got after the confirmation
 	joined    atomic.Bool   // a group reads acks
 	confirmed bool          // only for the goroutine of the request
 	leaving   atomic.Bool   // the client has unsubscribed
@@ -28,7 +29,7 @@ type subscription struct {
 // startSubscription serves a lasting request in a new goroutine.
 func (r *request) startSubscription(serve func(*request, context.Context) error) {
 	ctx, cancel := context.WithCancel(r.ctx)
-	s := &subscription{cancel: cancel, done: make(chan struct{}), acks: newQueue()}
+	s := &subscription{cancel: cancel, done: make(chan struct{})}
 	r.subscription = s
 	r.mu.Lock()
 	if previous := r.subscriptions[r.id]; previous != nil {
@@ -64,10 +65,13 @@ func (r *request) endSubscription(err error) {
 	case kind == denied:
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.subscription.confirmed:
-	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == "persistent-subscription-does-not-exist":
+	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
 		reason = pb.SubscriptionDropped_NotFound
-	case status != nil && status.Trailer("exception") == "maximum-subscribers-reached":
+	case status != nil && status.Trailer("exception") == exceptionGroupFull:
 		reason = pb.SubscriptionDropped_SubscriberMaxCountReached
+	case kind == failed && !isAboutRequest(err):
+		r.refuse(r.id, errors.New(Failed+status.Message))
+		return
 	default:
 		r.refuse(r.id, err)
 		return
@@ -77,6 +81,13 @@ func (r *request) endSubscription(err error) {
 		m.Reason = &reason
 	}
 	_ = r.answer(messages.SubscriptionDropped, &m)
+}
+
+// isAboutRequest reports whether an error of the kind failed says that the request is wrong. The others come from a
+// proxy, or from a node that is in trouble.
+func isAboutRequest(err error) bool {
+	_, s := kindOf(err)
+	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
 func (b *Bridge) findSubscription(id messages.ID) *subscription {
@@ -91,24 +102,28 @@ func (b *Bridge) unsubscribe(f *messages.Frame) error {
 		b.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
 			defer cancel()
-			_ = s.waitForAcks(ctx) // if they are lost, the node delivers the events again
+			_ = waitForAcks(ctx, s.consumer.requests()) // if they are lost, the node delivers the events again
 			s.cancel()
 		})
 	}
 	return nil
 }
 
-// awaitConfirmation reads the first reply of a subscription.
-func (r *request) awaitConfirmation(c *call) error {
+// awaitConfirmation reads the first reply of a subscription whose call was opened with these results. It closes the call
+// after an error.
+func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
+	if err != nil {
+		return nil, err
+	}
 	c.useIdleBuffer()
-	err := r.receive(c)
+	if err = r.receive(c); err == nil && r.got.Content == rpc.HasConfirmation {
+		return c, nil
+	}
+	c.close()
 	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, errNoReply) {
-		return err
+		return nil, err
 	}
-	if err != nil || r.got.Content != rpc.HasConfirmation {
-		return errEndedEarly
-	}
-	return nil
+	return nil, errEndedEarly
 }
 
 // confirm tells the client that the subscription has begun.
@@ -123,12 +138,15 @@ const idleKept = 64 << 10
 // forward calls push when r.got has a reply, until the call ends or push returns false. It sends the frames that push
 // adds to r.out before it waits.
 func (r *request) forward(c *call, push func() bool) error {
-	defer func() { r.send(r.out) }()
+	flush := func() {
+		r.send(r.out)
+		r.out, r.event, r.link = emptied(r.out, idleKept), emptied(r.event, idleKept), emptied(r.link, idleKept)
+		r.got = rpc.ReadReply{}
+	}
+	defer flush()
 	for {
 		if !c.ready() {
-			r.send(r.out)
-			r.out, r.event, r.link = emptied(r.out, idleKept), emptied(r.event, idleKept), emptied(r.link, idleKept)
-			r.got = rpc.ReadReply{}
+			flush()
 		}
 		if err := r.receive(c); err != nil {
 			return err
@@ -142,6 +160,7 @@ func (r *request) forward(c *call, push func() bool) error {
 // pushFrame adds a frame to r.out. appendBody appends its body.
 func (r *request) pushFrame(c messages.Command, appendBody func([]byte) []byte) {
 	r.out, _ = messages.EndFrame(appendBody(messages.AppendFrameStart(r.out, c, r.id, nil)), len(r.out)) // see maxReply
+	r.subscription.pushed.Add(1)
 }
 
 func (r *request) pushEvent() {
@@ -168,66 +187,104 @@ func (r *request) subscribe(ctx context.Context) error {
 	}
 	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
 	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
-	if kind, _ := kindOf(err); kind == failed && r.isIndex(filter) { // after BadRequest the client would filter, and find nothing
+	if kind, _ := kindOf(err); kind == failed && asHTTPError(err) == nil && r.isIndex(filter) { // after BadRequest the client would filter, and find nothing
 		return errNoIndex
 	}
 	return err
 }
 
-// subscribeToStream subscribes first, and then asks for the last number. In the other order, an event between the two
-// would be neither in the confirmation nor among the new events.
 func (r *request) subscribeToStream(ctx context.Context, stream string, resolve bool) error {
-	last := messages.DeletedNumber
-	c, err := r.openRead(ctx, inStream(stream, -1, false, resolve), subscribing)
-	if err == nil {
-		defer c.close()
-		err = r.awaitConfirmation(c)
+	var last int64
+	f := &feed{stream: stream}
+	f.open = func(ctx context.Context) (c *call, err error) {
+		if !r.subscription.confirmed {
+			c, last, err = r.subscribeToEnd(ctx, stream, resolve)
+			f.end.Store(last)
+			return c, err
+		}
+		if last == messages.DeletedNumber {
+			return nil, errDeleted
+		}
+		after := inStream(stream, last, false, resolve)
+		if last < 0 {
+			after.GetStream().From = &rpcpb.ReadRequest_Stream_Start{}
+		}
+		return r.awaitConfirmation(r.openRead(ctx, after, subscribing))
 	}
-	if err == nil {
-		last, err = r.lastNumber(ctx, stream)
-	}
-	if kind, _ := kindOf(err); err != nil && kind != deleted {
-		return err
-	}
-	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), LastEventNumber: proto.Int64(last)})
-	if err != nil {
-		return err
-	}
-	return r.forward(c, func() bool {
+	f.push = func() bool {
 		switch number := r.got.Event.Original().Number; {
 		case r.got.Content != rpc.HasEvent || number <= last:
 		case number > last+1 && number != messages.DeletedNumber: // the client must read the events in between
 			return false
 		default:
 			last = number
+			f.end.Store(last)
 			r.pushEvent()
 		}
 		return true
-	})
+	}
+	err := r.follow(ctx, f)
+	if last == messages.DeletedNumber { // for a name that is not ASCII, the node resets the call instead of saying so
+		return errDeleted
+	}
+	return err
+}
+
+// subscribeToEnd subscribes first, and then asks for the last number. In the other order, an event between the two
+// would be neither in the confirmation nor among the new events. The caller must close the call.
+func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
+	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, false, resolve), subscribing))
+	switch kind, _ := kindOf(err); {
+	case kind == deleted:
+		last = messages.DeletedNumber
+	case err != nil:
+		return nil, -1, err
+	default:
+		if last, err = r.lastNumber(ctx, stream); err != nil {
+			c.close()
+			return nil, -1, err
+		}
+	}
+	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), LastEventNumber: &last})
+	return c, last, err
 }
 
 func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter) error {
-	reading, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
-	last, err := r.eventBefore(reading, endOfAll)
-	if cancel(); err != nil {
-		return err
+	next := endOfAll // the client has all events before it
+	f := new(feed)
+	f.open = func(ctx context.Context) (*call, error) {
+		reading, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+		start, err := r.startFor(reading, next)
+		if cancel(); err != nil {
+			return nil, err
+		}
+		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
+		if err == nil && !r.subscription.confirmed {
+			if next = start.Marker(); start == endOfAll {
+				next = Position{}
+			}
+			f.end.Store(start.Commit)
+			r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &start.Commit})
+		}
+		return c, err
 	}
-	c, err := r.openRead(ctx, afterEvent(last, resolve, filter), subscribing)
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	if err := r.awaitConfirmation(c); err != nil {
-		return err
-	}
-	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &last.Commit})
-	return r.forward(c, func() bool {
+	f.push = func() bool {
 		switch got := &r.got; {
-		case got.Content == rpc.HasEvent && last.before(r.position()):
+		case got.Content == rpc.HasEvent && !r.position().before(next):
+			next = r.position().Marker()
+			f.end.Store(r.position().Commit)
 			r.pushEvent()
-		case got.Content == rpc.HasCheckpoint && got.Commit == got.Prepare && got.Commit > last.Commit: // others name no event
-			r.pushFrame(messages.CheckpointReached, func(b []byte) []byte { return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare) })
+		case got.Content == rpc.HasCheckpoint:
+			after, ok := r.afterCheckpoint()
+			if !ok || !next.before(after) {
+				break
+			}
+			if next = after; got.Commit == got.Prepare { // others name no event
+				f.end.Store(got.Commit)
+				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte { return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare) })
+			}
 		}
 		return true
-	})
+	}
+	return r.follow(ctx, f)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/transport"
 )
 
 // renewalTime is how long a server may reject credentials before a subscription ends that the server has accepted
@@ -18,7 +19,8 @@ const renewalTime = 10 * time.Minute
 type Trouble struct{ rejected time.Time }
 
 // MayPass reports whether the error can end by itself. That is so for ErrNotAuthenticated during the first 10 minutes,
-// and for a ServerError that is not BadRequest: the server could not read its own data at that moment.
+// and for a ServerError that is not BadRequest: the server could not read its own data at that moment. Over gRPC it is
+// also so when a proxy has refused the call, or the server has failed on it.
 func (t *Trouble) MayPass(err error) bool {
 	if errors.Is(err, eventstore.ErrNotAuthenticated) {
 		if t.rejected.IsZero() {
@@ -27,7 +29,7 @@ func (t *Trouble) MayPass(err error) bool {
 		return time.Since(t.rejected) < renewalTime
 	}
 	var refused *eventstore.ServerError
-	return errors.As(err, &refused) && refused.Command.String() != "BadRequest"
+	return errors.As(err, &refused) && refused.Command.String() != "BadRequest" || errors.Is(err, transport.ErrMayPass)
 }
 
 // Over notes that the server has done what it was asked for.

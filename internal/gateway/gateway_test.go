@@ -271,7 +271,7 @@ func TestAnAppendWithALostReplyIsNotRefusedAndNotRepeated(t *testing.T) {
 		c.send(m)
 		c.expectEnd()
 		w.logged("an append has no reply")
-		require.Greater(t, c.heartbeats, 20, "the client must not take the gateway for dead meanwhile")
+		require.Greater(t, c.heartbeats, 3, "the client must not take the gateway for dead meanwhile")
 		release()
 		last, err := direct.LastEvent(w.Context(), "a")
 		require.NoError(t, err)

@@ -34,6 +34,9 @@ var (
 // ErrBadRequest matches the errors that Errors.Refused returns.
 var ErrBadRequest = errors.New("bad request")
 
+// ErrMayPass matches the ErrBadRequest of a subscription whose request is not the cause, so that a later one may work.
+var ErrMayPass = errors.New("the failure may pass")
+
 // Argument returns an ErrArgument with a text.
 func Argument(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrArgument, fmt.Errorf(format, args...))
@@ -60,15 +63,23 @@ func notHandled(body []byte) error {
 	}
 	switch m.GetReason() {
 	case pb.NotHandled_NotReady:
-		return ErrNotReady
+		return withReason(ErrNotReady, m.GetAdditionalInfo())
 	case pb.NotHandled_TooBusy:
-		return ErrBusy
+		return withReason(ErrBusy, m.GetAdditionalInfo())
 	case pb.NotHandled_NotLeader:
 		return newLeaderHint(ErrNotLeader, m.GetAdditionalInfo())
 	case pb.NotHandled_IsReadOnly:
 		return newLeaderHint(ErrServerReadOnly, m.GetAdditionalInfo())
 	}
 	return fmt.Errorf("%w: NotHandled with reason %d", ErrProtocol, m.GetReason())
+}
+
+// withReason adds the text with which a bridge says why a call has ended. Servers send none.
+func withReason(err error, reason []byte) error {
+	if len(reason) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %.300q", err, reason)
 }
 
 // isNotHandled reports whether err stands for NotHandled. The server has then not carried out the request.

@@ -38,6 +38,7 @@ type Window struct{ Frames, Bytes int }
 //	any      the server sends BadRequest                 ended  ErrBadRequest
 //	any      the server sends NotAuthenticated           ended  ErrNotAuthenticated
 //	open     the same, and Config.Supply may have others ended  conn.ErrLost
+//	open     NotHandled                                  ended  conn.ErrLost
 //	any      the window is full                          ended  ErrOverflow
 //	any      a reply is larger than a frame may be       ended  ErrTooLarge
 //	any      the connection is lost                      ended  conn.ErrLost
@@ -294,14 +295,18 @@ func (x *Exchange) Replies(all []messages.Frame) {
 	n, size := 0, 0
 	for ; n < len(all); n++ {
 		f := &all[n]
-		if f.Command != messages.NotHandled {
+		isLater := n > 0 || x.received.frames.Load() > 0
+		if f.Command != messages.NotHandled || isLater { // Open handles the first one
 			err = x.t.refusal(f.Command, f.Body)
 		}
-		// The server refuses a later frame, such as an acknowledgement, because the password has changed. It still has the
-		// subscription, and would go on to send messages to it.
-		dismissed = errors.Is(err, ErrNotAuthenticated) && x.received.frames.Load() > 0
-		if dismissed && x.renewable {
-			// Opening the exchange again gets the new password.
+		// The server refuses a later frame, such as an acknowledgement, because the password has changed or because it
+		// shuts down. It still has the subscription, and would go on to send messages to it.
+		dismissed = isLater && (f.Command == messages.NotAuthenticated || f.Command == messages.NotHandled)
+		switch {
+		case dismissed && f.Command == messages.NotHandled:
+			x.t.reportHint(err)
+			err = fmt.Errorf("%w: %s: %w", conn.ErrLost, x.Addr(), err)
+		case dismissed && x.renewable: // opening the exchange again gets the new password
 			err = fmt.Errorf("%w: %s: the server no longer accepts the credentials", conn.ErrLost, x.Addr())
 		}
 		if full = x.isFull(n, size, len(f.Body)); err == nil && full {
@@ -315,7 +320,7 @@ func (x *Exchange) Replies(all []messages.Frame) {
 	x.store(all[:n], size)
 	switch {
 	case dismissed:
-		x.end(err, true, nil) // without credentials, because the server refuses them
+		x.end(err, true, nil) // without credentials, because the server may refuse them
 	case full:
 		x.end(err, true, x.currentCredentials())
 	case err != nil:

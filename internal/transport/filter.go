@@ -21,7 +21,7 @@ func (t *Transport) WithFilter(do func(serverFilters bool) error) error {
 	c := t.live.Load()
 	if c == nil || t.unfiltered.Load() != c {
 		err := do(true)
-		if !errors.Is(err, ErrBadRequest) {
+		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) {
 			return err
 		}
 		if !t.GRPC {

@@ -135,6 +135,9 @@ func (w *Write) decode(body []byte) {
 		w.t.noteCluster()
 	}
 	if err := ResultTimeout(w.Completed.Result); err != nil {
+		if w.t.GRPC { // the bridge has the same result for each call that ends without a reply
+			err = withReason(err, []byte(w.Completed.Message))
+		}
 		w.retry(err, true, true)
 		return
 	}

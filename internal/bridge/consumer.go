@@ -1,0 +1,142 @@
+package bridge
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/rpc"
+)
+
+// consumer is the state of a group's subscription that outlives its calls. When a call ends, the node delivers the
+// unacknowledged messages again. The client still has them, so the bridge drops one copy of each. Nodes take an ack by
+// the event id, whichever call it comes on. The zero value is that of a subscription without a group.
+type consumer struct {
+	mu        sync.Mutex // guards the fields below
+	acks      *queue     // the requests of the present call; nil between two calls
+	limit     int        // of held
+	delivered uint64     // how many messages the client has got
+	held      map[uuid.UUID]delivery
+	copies    map[uuid.UUID]delivery // held when the last call ended
+}
+
+// delivery is a message that the client has got and not answered.
+type delivery struct {
+	number, prepare int64 // different events can have the same id
+	order           uint64
+}
+
+// join makes a call the present one.
+func (c *consumer) join(acks *queue, window int32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.acks, c.limit = acks, 2*int(min(window, 1<<20))+16; c.held == nil {
+		c.held = make(map[uuid.UUID]delivery)
+	}
+}
+
+// leave ends the present call, if there is one, and returns its requests.
+func (c *consumer) leave() (acks *queue) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if acks, c.acks = c.acks, nil; acks != nil {
+		c.copies = maps.Clone(c.held)
+	}
+	return acks
+}
+
+// requests returns the queue of the present call, or nil.
+func (c *consumer) requests() *queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.acks
+}
+
+// deliver reports whether the client gets a message.
+func (c *consumer) deliver(e *rpc.Record) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.acks == nil { // the call is about to end, and the next one gets the message again
+		return false
+	}
+	if first, ok := c.copies[e.ID]; ok && first.number == e.Number && first.prepare == e.Prepare {
+		delete(c.copies, e.ID)
+		if _, held := c.held[e.ID]; !held { // the ack came while the node was not waiting for it
+			c.ack(e.ID)
+		}
+		return false
+	}
+	if len(c.held) >= c.limit { // the client leaves messages to their timeout
+		clear(c.held)
+		clear(c.copies)
+	}
+	c.delivered++
+	c.held[e.ID] = delivery{e.Number, e.Prepare, c.delivered}
+	return true
+}
+
+// ack is called with mu held, and with a present call.
+func (c *consumer) ack(ids ...uuid.UUID) {
+	c.acks.add(func(out []byte) []byte { return appendAck(out, ids) })
+	c.acks.announce()
+}
+
+// answer notes that the client has answered messages, and returns the queue for the answer, or nil. After a nack the
+// client must get the next copy.
+func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, id := range ids {
+		if delete(c.held, id); isNack {
+			delete(c.copies, id)
+		}
+	}
+	return c.acks
+}
+
+// keepAlive reports whether the client works on a message. The call is then silent for a good reason, and a new one
+// would cost the message a retry. So keepAlive sends an ack without ids, which restarts the idle timers of some proxies.
+func (c *consumer) keepAlive() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.held) > 0 && c.acks != nil {
+		c.ack()
+	}
+	return len(c.held) > 0
+}
+
+const (
+	// finishTime is how long a busy consumer waits for a moment without messages before it leaves its connection.
+	finishTime = 30 * time.Second
+	finishStep = 250 * time.Millisecond
+)
+
+// finish waits for a good moment to end the present call, and lets the node read its acks. It waits at least for the
+// messages that the client has now, so a message meets at most one such end.
+func (c *consumer) finish(ctx context.Context) error {
+	c.mu.Lock()
+	last := c.delivered
+	c.mu.Unlock()
+	for begun := time.Now(); c.holdsUpTo(last, time.Since(begun) < finishTime); {
+		if err := pause.For(ctx, finishStep); err != nil {
+			return err
+		}
+	}
+	return waitForAcks(ctx, c.leave())
+}
+
+// holdsUpTo reports whether the client has one of its first n messages or, with orLater, any message.
+func (c *consumer) holdsUpTo(n uint64, orLater bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, d := range c.held {
+		if orLater || d.order <= n {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,133 @@
+package bridge
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+)
+
+// link is an HTTP/2 connection to the node, above TLS. It follows the frame headers in both directions, because
+// net/http reports neither a GOAWAY nor the end of an idle connection, and may send WINDOW_UPDATE after RST_STREAM.
+type link struct {
+	net.Conn
+	b      *Bridge
+	gone   chan struct{} // closed at the first GOAWAY
+	closed atomic.Bool   // net/http has closed the connection
+
+	in frameScanner // only for Read
+
+	// Only for Write, which net/http calls from one goroutine at a time.
+	out               frameScanner
+	reset, resetEarly map[uint32]bool // the last streams that the bridge has reset, in two generations
+}
+
+// The parts of HTTP/2 that a link knows. See RFC 9113.
+const (
+	preface           = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	frameHeaderSize   = 9
+	frameReset        = 0x3
+	frameSettings     = 0x4
+	frameGoAway       = 0x7
+	frameWindowUpdate = 0x8
+)
+
+// maxResets is the size of a generation of link.reset. A call does not begin to read after it was canceled, so a late
+// WINDOW_UPDATE closely follows its reset.
+const maxResets = 1024
+
+func newLink(b *Bridge, nc net.Conn) *link {
+	return &link{Conn: nc, b: b, gone: make(chan struct{}), out: frameScanner{skip: len(preface)}, reset: make(map[uint32]bool)}
+}
+
+func (l *link) Read(b []byte) (int, error) {
+	n, err := l.Conn.Read(b)
+	l.in.scan(b[:n], func(frameType byte, _ uint32, _, _ int) {
+		if frameType == frameGoAway && !l.isGone() {
+			close(l.gone)
+			l.b.goAways.Add(1)
+			l.b.doubt()
+		}
+	})
+	return n, l.failed(err)
+}
+
+// Write leaves out each WINDOW_UPDATE for a stream that was reset. Kestrel before October 2025, the web server of real
+// nodes, answers one by closing the connection. net/http flushes each frame, so these small ones are never split.
+func (l *link) Write(b []byte) (int, error) {
+	var kept []byte
+	done := 0 // bytes of b that are in kept or left out
+	l.out.scan(b, func(frameType byte, stream uint32, start, end int) {
+		switch {
+		case frameType == frameReset:
+			if len(l.reset) >= maxResets {
+				l.reset, l.resetEarly = make(map[uint32]bool), l.reset
+			}
+			l.reset[stream] = true
+		case frameType == frameWindowUpdate && (l.reset[stream] || l.resetEarly[stream]) && start >= 0 && end <= len(b):
+			kept, done = append(kept, b[done:start]...), end
+		}
+	})
+	if done == 0 {
+		return l.Conn.Write(b)
+	}
+	if kept = append(kept, b[done:]...); len(kept) > 0 {
+		if _, err := l.Conn.Write(kept); err != nil {
+			return 0, err
+		}
+	}
+	return len(b), nil
+}
+
+// Close is called by net/http, for example after a ping without a reply.
+func (l *link) Close() error {
+	if !l.closed.Swap(true) && !l.isGone() {
+		l.b.doubt()
+	}
+	return l.Conn.Close()
+}
+
+func (l *link) isGone() bool {
+	select {
+	case <-l.gone:
+		return true
+	default:
+		return false
+	}
+}
+
+// failed ends the bridge if the connection has ended without a GOAWAY. It returns err.
+func (l *link) failed(err error) error {
+	switch {
+	case err == nil, l.closed.Load(), l.isGone():
+	case errors.Is(err, io.EOF): // io.EOF would stand for the client
+		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
+	default:
+		l.b.fail(err)
+	}
+	return err
+}
+
+// frameScanner finds the frame headers in one direction of a connection.
+type frameScanner struct {
+	skip   int // bytes up to the next header
+	header [frameHeaderSize]byte
+	filled int // bytes of header
+}
+
+// scan calls found for each header that ends in b, which has the next bytes of the connection. start and end are the
+// bounds of the whole frame, and may be outside of b.
+func (s *frameScanner) scan(b []byte, found func(frameType byte, stream uint32, start, end int)) {
+	for at := 0; ; {
+		skipped := min(s.skip, len(b)-at)
+		at, s.skip = at+skipped, s.skip-skipped
+		copied := copy(s.header[s.filled:], b[at:])
+		if at, s.filled = at+copied, s.filled+copied; s.filled < frameHeaderSize {
+			return
+		}
+		s.filled, s.skip = 0, int(binary.BigEndian.Uint32(s.header[:])>>8)
+		found(s.header[3], binary.BigEndian.Uint32(s.header[5:]), at-frameHeaderSize, at+s.skip)
+	}
+}

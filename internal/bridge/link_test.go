@@ -1,0 +1,60 @@
+package bridge
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+	"net"
+	"slices"
+	"testing"
+	"testing/iotest"
+
+	"github.com/stretchr/testify/require"
+)
+
+func http2Frame(frameType byte, stream uint32, payload ...byte) []byte {
+	header := binary.BigEndian.AppendUint32(nil, uint32(len(payload))<<8|uint32(frameType))
+	return append(binary.BigEndian.AppendUint32(append(header, 0), stream), payload...)
+}
+
+// recordedConn reads from a reader, and keeps what is written.
+type recordedConn struct {
+	net.Conn
+	from    io.Reader
+	written bytes.Buffer
+}
+
+func (c *recordedConn) Read(b []byte) (int, error)  { return c.from.Read(b) }
+func (c *recordedConn) Write(b []byte) (int, error) { return c.written.Write(b) }
+
+func TestNoWindowUpdateFollowsAReset(t *testing.T) {
+	update := func(stream uint32) []byte { return http2Frame(frameWindowUpdate, stream, 0, 0, 1, 0) }
+	reset, data := http2Frame(frameReset, 3, 0, 0, 0, 8), http2Frame(0, 5, update(3)...)
+	nc := new(recordedConn)
+	l := newLink(new(Bridge), nc)
+	for _, b := range [][]byte{[]byte(preface), update(3), reset, update(3), data[:4], data[4:9], data[9:], slices.Concat(update(0), update(3), update(5))} {
+		n, err := l.Write(b)
+		require.NoError(t, err)
+		require.Equal(t, len(b), n)
+	}
+	require.Equal(t, slices.Concat([]byte(preface), update(3), reset, data, update(0), update(5)), nc.written.Bytes())
+
+	for stream := range uint32(10 * maxResets) {
+		_, _ = l.Write(http2Frame(frameReset, stream, 0, 0, 0, 8))
+	}
+	require.LessOrEqual(t, len(l.reset)+len(l.resetEarly), 2*maxResets)
+}
+
+func TestALinkFindsAGoAwayInPiecesOfEachSize(t *testing.T) {
+	goAway := http2Frame(frameGoAway, 0, make([]byte, 8)...)
+	data := http2Frame(0, 1, goAway...)
+	for _, split := range []func(io.Reader) io.Reader{iotest.OneByteReader, iotest.HalfReader} {
+		l := newLink(new(Bridge), &recordedConn{from: split(bytes.NewReader(slices.Concat(data, goAway)))})
+		_, err := io.ReadFull(l, make([]byte, len(data)))
+		require.NoError(t, err)
+		require.False(t, l.isGone())
+		_, err = io.ReadAll(l)
+		require.NoError(t, err)
+		require.True(t, l.isGone())
+	}
+}
