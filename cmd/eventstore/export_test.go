@@ -74,6 +74,34 @@ func TestImportOfTheSampleAsPeopleSaveIt(t *testing.T) {
 	}
 }
 
+// This sample has a checksum in each line of a state or a group. It covers the keys of the line, so the import fails if one
+// of them is renamed or removed.
+func TestImportOfTheSampleWithChecksums(t *testing.T) {
+	sample, err := os.ReadFile("../../testdata/formats/e639e7a/export/export.jsonl")
+	require.NoError(t, err)
+	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
+	connect := "--connect=" + strings.Replace(to.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
+	code, _, stderr := runWith(t, strings.Replace(string(sample), "^paid$", "^other$", 1), "import", "-", connect)
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "was changed after the export")
+	code, stdout, stderr := runWith(t, string(sample), "import", "-", connect)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stdout, `"streams":6,"deleted":2,"events":5,"present":0,"fillers":2,"groups":4`)
+
+	c := to.Client(t)
+	for stream, metadata := range map[string]string{"account-1": `{ "user": "ada" }`, "scan-1": "\xfe\x01"} {
+		e, err := c.ReadEvent(t.Context(), stream, eventstore.Start)
+		require.NoError(t, err)
+		require.Equal(t, metadata, string(e.Event.Metadata), stream)
+	}
+	e, err := c.LastEvent(t.Context(), "$$scan-1")
+	require.NoError(t, err)
+	require.Equal(t, "{\"owner\":\"Zo\xeb\"}", string(e.Event.Data)) //nolint:testifylint // it is not UTF-8
+	g, err := to.Admin(t).Group(t.Context(), "$ce-account", "search")
+	require.NoError(t, err)
+	require.Equal(t, int64(2), g.Settings.StartFrom, "it has handled an event and a link")
+}
+
 func TestImportOfADamagedFileWritesNothing(t *testing.T) {
 	sample, to := sampleExport(t), target(t)
 	lines := strings.SplitAfter(sample, "\n")

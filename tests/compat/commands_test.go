@@ -3,6 +3,7 @@ package compat
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -26,8 +27,10 @@ import (
 )
 
 // The files of commands have command lines of cmd/eventstore. Together with those of earlier commits, they use every
-// command and every flag of the commit that the file is named after. The test replaces the words in capitals. After a
-// tab, a line can have a regular expression that the output must match.
+// command, flag and variable of the commit that the file is named after. The test replaces the words in capitals. NODE is
+// the host and port for HTTP and gRPC. A line can begin with variables, as in a shell. After a tab, it can have a regular
+// expression that the output must match, and after another tab the standard input. The first line can name a dialect.
+// The server then also runs projections.
 func TestCommandLines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -44,53 +47,61 @@ func TestCommandLines(t *testing.T) {
 	for _, name := range files(t, "commands") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			srv, err := server.Start(server.Config{DB: t.TempDir()}) // a log in memory has no backup
+			commands := lines(t, "commands/"+name)
+			cfg := server.Config{DB: t.TempDir()} // a log in memory has no backup
+			if dialect, ok := strings.CutPrefix(commands[0], "dialect "); ok {
+				cfg.Dialect, cfg.Projections, commands = withoutTLS(t, dialect), true, commands[1:]
+			}
+			srv, err := server.Start(cfg)
 			require.NoError(t, err)
 			defer func() { require.NoError(t, srv.Close()) }()
 			other, _ := connect(t)
 			admin := strings.NewReplacer("//", "//admin:changeit@").Replace
-			words := strings.NewReplacer("DIR", t.TempDir(), "CERT", cert, "KEY", key,
+			words := strings.NewReplacer("DIR", t.TempDir(), "CERT", cert, "KEY", key, "NODE", strings.TrimPrefix(srv.HTTPURL(), "http://"),
 				"SERVER", admin(srv.URL()), "WEB", admin(srv.HTTPURL()), "OTHER", admin(other.URL()))
-			for _, line := range lines(t, "commands/"+name) {
+			for _, line := range commands {
 				line, want, _ := strings.Cut(line, "\t")
+				want, input, _ := strings.Cut(want, "\t")
 				args := strings.Fields(line)
 				for i := range args {
 					args[i] = words.Replace(args[i])
 				}
+				first := slices.IndexFunc(args, func(arg string) bool { return !strings.Contains(arg, "=") })
+				variables, args := args[:first], args[first:]
 				runs := slices.ContainsFunc(args, func(arg string) bool { return arg == "-f" || arg == "--follow" })
-				if args[0] == "serve" && args[1] != "--help" || runs {
-					require.Regexp(t, want, firstLine(t, program, args), "eventstore %s", line)
+				if slices.Contains([]string{"serve", "gateway", "page"}, args[0]) && args[1] != "--help" || runs {
+					require.Regexp(t, want, firstLine(t, program, variables, args), "eventstore %s", line)
 					continue
 				}
-				code, output := run(t, program, args)
+				code, output := run(t, program, variables, args, cmp.Or(input, `{"by":"hand"}`))
 				require.Equal(t, 0, code, "eventstore %s\n%s", line, output)
 				require.Regexp(t, want, output, "eventstore %s", line)
 			}
 		})
 	}
-	code, _ := run(t, program, []string{"ping", "--no-such-flag"})
+	code, _ := run(t, program, nil, []string{"ping", "--no-such-flag"}, "")
 	require.Equal(t, 2, code)
 }
 
-// run runs the program to its end. An event is on its standard input.
-func run(t *testing.T, program string, args []string) (code int, output string) {
+// run runs the program to its end. input is the line on its standard input.
+func run(t *testing.T, program string, variables, args []string, input string) (code int, output string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stdin = strings.NewReader(`{"by":"hand"}` + "\n")
+	cmd.Env, cmd.Stdin = append(os.Environ(), variables...), strings.NewReader(input+"\n")
 	out, _ := cmd.CombinedOutput() // the exit code says whether it has failed
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
 // firstLine runs a program that goes on until it is stopped, and returns the first line that it prints.
-func firstLine(t *testing.T, program string, args []string) string {
+func firstLine(t *testing.T, program string, variables, args []string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
+	cmd.Env, cmd.Stderr = append(os.Environ(), variables...), &stderr
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())

@@ -30,6 +30,15 @@ func connectTo(t *testing.T, srv *server.Server, opts ...eventstore.Option) *eve
 	return client
 }
 
+// withoutTLS returns the dialect with this name, for a server that has no certificate.
+func withoutTLS(t *testing.T, name string) server.Dialect {
+	t.Helper()
+	dialect, err := server.ParseDialect(name)
+	require.NoError(t, err)
+	dialect.TLS = false
+	return dialect
+}
+
 // write appends one event of each type.
 func write(ctx context.Context, t *testing.T, c *eventstore.Client, stream string, types ...string) {
 	t.Helper()

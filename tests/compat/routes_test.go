@@ -25,12 +25,9 @@ func TestRoutes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			requests := lines(t, "routes/"+name)
 			cfg := server.Config{Projections: true, DB: t.TempDir()}
-			var err error
 			if dialect, ok := strings.CutPrefix(requests[0], "dialect "); ok {
 				dialect, cfg.EnableAtomPubOverHTTP = strings.CutSuffix(dialect, " with AtomPub")
-				cfg.Dialect, err = server.ParseDialect(dialect)
-				require.NoError(t, err)
-				cfg.Dialect.TLS, requests = false, requests[1:]
+				cfg.Dialect, requests = withoutTLS(t, dialect), requests[1:]
 			}
 			srv, err := server.Start(cfg)
 			require.NoError(t, err)

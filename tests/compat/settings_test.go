@@ -2,6 +2,7 @@ package compat
 
 import (
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,7 @@ import (
 )
 
 // The files of targets have a target in each line, then a setting of the client and the value that the target gives it.
+// A key without an effect must only be accepted, so its line has the address.
 func TestKeysOfTargets(t *testing.T) {
 	for _, name := range files(t, "targets") {
 		for _, line := range lines(t, "targets/"+name) {
@@ -40,6 +42,10 @@ func settingsOf(t *testing.T, text string) map[string]any {
 		"failFast": o.FailFast, "readOnly": o.ReadOnly, "authenticate": o.Authenticate,
 		"preference": o.Preference, "gossip": o.GossipScheme, "gossipTimeout": o.GossipTimeout,
 		"tls": o.TargetTLS.On, "tlsCA": o.TargetTLS.CA, "tlsServerName": o.TargetTLS.ServerName, "tlsInsecureSkipVerify": o.TargetTLS.SkipVerify,
+		"userCertFile": o.TargetTLS.UserCert, "userKeyFile": o.TargetTLS.UserKey, "grpc": o.GRPC,
+	}
+	if o.Batches != nil {
+		settings["batches"] = *o.Batches
 	}
 	if o.RequireLeader != nil {
 		settings["requireLeader"] = *o.RequireLeader
@@ -70,6 +76,18 @@ func TestVariablesOfEventstoretest(t *testing.T) {
 					write(t.Context(), t, eventstoretest.Run(t).Client(t), t.Name(), "noted")
 					_, err := client.ReadEvent(t.Context(), t.Name(), eventstore.At(0))
 					require.NoError(t, err)
+				case "server over gRPC":
+					t.Setenv(name, strings.Replace(srv.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1)+"?tls=false")
+					write(t.Context(), t, eventstoretest.Run(t).Client(t), t.Name(), "noted")
+					_, err := client.ReadEvent(t.Context(), t.Name(), eventstore.At(0))
+					require.NoError(t, err)
+				case "gRPC with 23.10", "gRPC with 26.1":
+					version := strings.TrimPrefix(effect, "gRPC with ")
+					t.Setenv(name, version)
+					s := eventstoretest.Run(t)
+					require.Regexp(t, "^kurrentdb://", s.URL())
+					_, info := ask(t, s.HTTPURL(), http.MethodGet, "/info", "-", "")
+					require.Contains(t, info, `"`+version+".")
 				case "http":
 					t.Setenv("GOEVENTSTORE_TEST_TCP", url)
 					t.Setenv(name, srv.HTTPURL())

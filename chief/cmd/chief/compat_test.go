@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -63,6 +64,14 @@ func startWithEverything(t *testing.T) *node {
 	return n
 }
 
+// startManager runs the program with a folder and the read side bank, and returns the address of its manager. The
+// program shows the certificate of id, and wants the same one from its clients.
+func startManager(t *testing.T, id identity) string {
+	t.Helper()
+	return start(t, withReadSide(t, "CHIEF_MANAGER_ADDRESS=127.0.0.1:0", "CHIEF_TLS_CERT="+id.cert, "CHIEF_TLS_KEY="+id.key,
+		"CHIEF_TLS_CLIENT_CA="+id.cert), "--db", t.TempDir()).addresses[2]
+}
+
 // A line has arguments, the exit code, and a regular expression for the output. The test replaces the words in capitals.
 // The database of chief import closes each connection, so the command only gets as far as its attempt to sign in.
 func TestReleasedCommandLines(t *testing.T) {
@@ -77,7 +86,9 @@ func TestReleasedCommandLines(t *testing.T) {
 		host, port, err := net.SplitHostPort(database.Listener.Addr().String())
 		require.NoError(t, err)
 		environ := append(serveHandler(t, &texts{}), "COS_ADDRESS=127.0.0.1", "COS_PORT=0", "LOG_LEVEL=off")
+		id := newIdentity(t, "chief")
 		words := strings.NewReplacer("ADDRESS", startWithEverything(t).addresses[0], "DIR", t.TempDir(), "SERVER", store.AdminURL(),
+			"MANAGER", startManager(t, id), "CERT", id.cert, "KEY", id.key,
 			"JOURNAL", "postgres://ada:secret@"+database.Listener.Addr().String()+"/old")
 		for _, row := range rows {
 			args := strings.Fields(row[0])
@@ -87,7 +98,7 @@ func TestReleasedCommandLines(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			out := &stoppingWriter{stop: func() {}}
 			environ := environ
-			if args[0] == "serve" {
+			if args[0] == "serve" || args[0] == "run" {
 				out.stop = cancel
 			} else { // with these and without a store, serve refuses to start
 				environ = append(environ, "COS_DB_HOST="+host, "COS_DB_PORT="+port)
@@ -113,12 +124,14 @@ func (w *stoppingWriter) Write(p []byte) (int, error) {
 }
 
 // A line has a variable, values that it adds to the settings or removes from them, and other variables that it needs.
-// Durations are in nanoseconds.
+// Durations are in nanoseconds. The values CERT and KEY stand for the files of a certificate.
 func TestReleasedVariables(t *testing.T) {
 	eachRelease(t, "variables.txt", func(t *testing.T, rows [][3]string) {
+		id := newIdentity(t, "chief")
+		files := strings.NewReplacer("=CERT", "="+id.cert, "=KEY", "="+id.key)
 		for _, row := range rows {
 			others := "COS_WRITE_SIDE_HOST=handler COS_WRITE_SIDE_PORT=50051 " + row[2]
-			before, after := valuesOfSettings(t, others), valuesOfSettings(t, others+" "+row[0])
+			before, after := valuesOfSettings(t, files, others), valuesOfSettings(t, files, others+" "+row[0])
 			require.NotEmpty(t, row[1])
 			for value := range strings.FieldsSeq(row[1]) {
 				require.NotEqual(t, before[value], after[value], "%s does not add or remove the value %s", row[0], value)
@@ -130,14 +143,21 @@ func TestReleasedVariables(t *testing.T) {
 var settingValue = regexp.MustCompile(`[^\s\[\]{}]+`)
 
 // valuesOfSettings counts the values in the settings of all commands. It runs none of the commands.
-func valuesOfSettings(t *testing.T, variables string) map[string]int {
+func valuesOfSettings(t *testing.T, files *strings.Replacer, variables string) map[string]int {
 	t.Helper()
-	e := newEnvironment(strings.Fields(variables))
+	pairs := strings.Fields(variables)
+	for i := range pairs {
+		pairs[i] = files.Replace(pairs[i])
+	}
+	e := newEnvironment(pairs)
 	s, err := readSettings(e)
 	require.NoError(t, err, variables)
 	db, err := new(importCommand).database(e)
 	require.NoError(t, err, variables)
 	text := fmt.Sprintln(s, db.Host, db.Port, db.User, db.Password, db.Database, db.RuntimeParams["search_path"])
+	if s.tls.clients != nil { // the text has only their pointers
+		text += fmt.Sprintf("clients=%v manager=%v\n", s.tls.clients.ClientAuth, s.tls.manager.ClientAuth)
+	}
 
 	for name, value := range e.values { // kong reads the environment of the process
 		if strings.HasPrefix(name, "CHIEF_") {
@@ -149,6 +169,8 @@ func valuesOfSettings(t *testing.T, variables string) map[string]int {
 	_, err = kong.Must(&line).Parse([]string{"readside", "list"})
 	require.NoError(t, err, variables)
 	require.Equal(t, line.Serve.Connect, line.Import.Connect, variables)
+	require.Equal(t, line.Serve.DB, line.Import.DB, variables)
+	text += fmt.Sprintf("%s memory=%t", line.Serve.DB, line.Serve.Memory)
 	counts := make(map[string]int)
 	for _, value := range append(settingValue.FindAllString(text, -1), line.Serve.Connect, line.Readside.Address) {
 		counts[value]++
@@ -177,19 +199,34 @@ func TestReleasedRoutes(t *testing.T) {
 }
 
 // A line has a gRPC method, an encoded request, and a part of the first encoded response or the code of an error. The
-// bytes are Go strings, so the test does not depend on the generated code.
+// bytes are Go strings, so the test does not depend on the generated code. MANAGER before a method sends it to the port of
+// the manager. A response that begins with "later" is the one to a command for the entity 7, which the test sends after the call
+// has begun.
 func TestReleasedMethods(t *testing.T) {
 	eachRelease(t, "methods.txt", func(t *testing.T, rows [][3]string) {
-		n := startWithEverything(t)
+		n, id := startWithEverything(t), newIdentity(t, "chief")
+		manager := dial(t, startManager(t, id), credentials.NewTLS(id.trusting(id.pair)))
 		for _, row := range rows {
 			var sent, want string
 			_, err := fmt.Sscanf(row[1]+" "+row[2], "%q %q", &sent, &want)
 			require.NoError(t, err, row[0])
 			var request, response emptypb.Empty // all fields are unknown ones
 			request.ProtoReflect().SetUnknown([]byte(sent))
-			stream, err := n.conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, row[0])
+			conn := n.conn
+			method, toManager := strings.CutPrefix(row[0], "MANAGER")
+			if toManager {
+				conn = manager
+			}
+			stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, method)
 			require.NoError(t, err, row[0])
 			require.NoError(t, stream.SendMsg(&request), row[0])
+			want, later := strings.CutPrefix(want, "later ")
+			if later {
+				_, err = stream.Header()
+				require.NoError(t, err, row[0])
+				_, err = n.process(t.Context(), "7", "text")
+				require.NoError(t, err, row[0])
+			}
 			err = stream.RecvMsg(&response)
 			if code, ok := strings.CutPrefix(want, "error "); ok {
 				require.Equal(t, code, status.Code(err).String(), "%s: %v", row[0], err)
