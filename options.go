@@ -278,6 +278,7 @@ func configure(t Target, opts []Option) (*options, error) {
 		o.User, o.Password, o.Supply = "", "", nil
 	}
 	o.Logger = o.Workers.Logger(o.Logger)
+	o.TargetTLS.Logger = o.Logger
 	var err error
 	if o.TLS == nil && o.TargetTLS.On {
 		o.TLS, err = o.TargetTLS.Config()

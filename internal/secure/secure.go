@@ -1,4 +1,5 @@
-// Package secure makes TLS connections that can be closed in one direction, and that work in virtual time.
+// Package secure makes TLS connections that can be closed in one direction, and that work in virtual time. It also
+// follows the files of certificates when they are renewed.
 package secure
 
 import (

@@ -109,7 +109,7 @@ func (t *Target) check() error {
 // Apply writes the settings of the target to the options. It ignores errors, because the values of a parsed or
 // validated target are valid.
 func (t *Target) Apply(o *Options) {
-	o.GRPC, o.TargetTLS.On = t.isGRPC(), t.TLS
+	o.GRPC, o.TargetTLS.On, o.TargetTLS.Logger = t.isGRPC(), t.TLS, o.Logger
 	if t.User != "" || t.Password != "" {
 		o.User, o.Password = t.User, t.Password
 	}

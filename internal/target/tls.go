@@ -4,10 +4,9 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"io"
-	"os"
-	"sync"
+	"log/slog"
 
+	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
@@ -19,30 +18,31 @@ type TLS struct {
 	SkipVerify bool
 	UserCert   string // a file with the certificate of the client
 	UserKey    string // a file with its private key
+
+	Logger *slog.Logger // gets the warnings of Loader. It may be nil
+
+	files *secure.Renewable[*tls.Config] // Config sets it
 }
 
-// maxFileSize is how many bytes a file with certificates or with a key may have.
-const maxFileSize = 1 << 20
-
-// Loader returns a function that reads the files with the certificates again, for clients that run when they change.
-// If that fails, the function returns the last configuration. Without a file, Loader returns nil.
-func (t *TLS) Loader(last *tls.Config) func() *tls.Config {
-	if t.CA == "" && t.UserCert == "" {
+// Loader returns a function that returns the configuration for the files as they are now, for clients that run when
+// they change. While the files cannot be used, the function returns the last configuration, and logs a warning. Without
+// a file, Loader returns nil. first is the result of Config, and is nil if that has failed.
+func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
+	if first == nil || t.CA == "" && t.UserCert == "" {
 		return nil
 	}
-	var mu sync.Mutex
-	return func() *tls.Config {
-		mu.Lock()
-		defer mu.Unlock()
-		if c, err := t.Config(); err == nil {
-			last = c
-		}
-		return last
-	}
+	return func() *tls.Config { return t.files.Current(t.Logger) }
 }
 
 // Config returns the TLS configuration for the settings.
-func (t *TLS) Config() (*tls.Config, error) {
+func (t *TLS) Config() (_ *tls.Config, err error) {
+	if t.files, err = secure.NewRenewable(t.load); err != nil {
+		return nil, err
+	}
+	return t.files.Current(nil), nil
+}
+
+func (t *TLS) load(read secure.ReadFunc) (*tls.Config, error) {
 	c := &tls.Config{
 		MinVersion:         tls.VersionTLS12,
 		ServerName:         t.ServerName,
@@ -50,10 +50,10 @@ func (t *TLS) Config() (*tls.Config, error) {
 	}
 	var err error
 	if t.CA != "" {
-		c.RootCAs, err = t.trusted()
+		c.RootCAs, err = t.trusted(read)
 	}
 	if err == nil && t.UserCert != "" {
-		c.Certificates, err = t.userCertificate()
+		c.Certificates, err = t.userCertificate(read)
 	}
 	if err != nil {
 		return nil, err
@@ -61,8 +61,8 @@ func (t *TLS) Config() (*tls.Config, error) {
 	return c, nil
 }
 
-func (t *TLS) trusted() (*x509.CertPool, error) {
-	b, err := readFile("tlsCA", t.CA)
+func (t *TLS) trusted(read secure.ReadFunc) (*x509.CertPool, error) {
+	b, err := readFile(read, "tlsCA", t.CA)
 	if err != nil {
 		return nil, err
 	}
@@ -75,12 +75,12 @@ func (t *TLS) trusted() (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func (t *TLS) userCertificate() ([]tls.Certificate, error) {
-	certificate, err := readFile("userCertFile", t.UserCert)
+func (t *TLS) userCertificate(read secure.ReadFunc) ([]tls.Certificate, error) {
+	certificate, err := readFile(read, "userCertFile", t.UserCert)
 	if err != nil {
 		return nil, err
 	}
-	key, err := readFile("userKeyFile", t.UserKey)
+	key, err := readFile(read, "userKeyFile", t.UserKey)
 	if err != nil {
 		return nil, err
 	}
@@ -93,18 +93,11 @@ func (t *TLS) userCertificate() ([]tls.Certificate, error) {
 }
 
 // readFile returns the file that a key of the target names, without a byte-order mark.
-func readFile(key, name string) ([]byte, error) {
-	f, err := os.Open(name) // #nosec G304 -- the target names it
-	if err != nil {
-		return nil, transport.Argument("key %s: %w", key, err)
-	}
-	defer f.Close() //nolint:errcheck // it was only read
-	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+func readFile(read secure.ReadFunc, key, name string) ([]byte, error) {
+	b, err := read(name)
 	switch {
 	case err != nil:
 		return nil, transport.Argument("key %s: %w", key, err)
-	case len(b) > maxFileSize:
-		return nil, transport.Argument("key %s: %s has more than %d bytes", key, name, maxFileSize)
 	case bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")):
 		return nil, transport.Argument("key %s: %s is in UTF-16: save it in UTF-8", key, name)
 	}

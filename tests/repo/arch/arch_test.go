@@ -61,7 +61,7 @@ var table = []row{
 		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
 		tests: []string{".", "internal/rpc", "internal/rpc/rpcpb"},
 	},
-	{pkg: "internal/target", imports: []string{"cluster", "internal/transport"}},
+	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
 	{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
@@ -171,6 +171,7 @@ var table = []row{
 	{pkg: "internal/testkit/memnet"},
 	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
 	{pkg: "internal/testkit/faultnet"},
+	{pkg: "internal/testkit/certs"},
 	{pkg: "internal/testkit/kills"},
 	{pkg: "internal/testkit/shapes"},
 	{pkg: "internal/testkit/apicheck"},

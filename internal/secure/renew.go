@@ -1,0 +1,124 @@
+package secure
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+)
+
+// maxFileSize is how many bytes a file with certificates or with a key may have.
+const maxFileSize = 1 << 20
+
+// ReadFunc returns the content of a file. The caller must not change it.
+type ReadFunc func(path string) ([]byte, error)
+
+// ReadFile is the ReadFunc for files that are needed only once.
+func ReadFile(path string) ([]byte, error) {
+	f, err := os.Open(path) // #nosec G304 -- the user names it
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // it was only read
+	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
+	if err == nil && len(b) > maxFileSize {
+		err = fmt.Errorf("%s has more than %d bytes", path, maxFileSize)
+	}
+	return b, err
+}
+
+// Renewable is a value that is made from files with certificates or keys, and that follows these files when they are
+// replaced. It compares their content, because a renewal can keep the size and the modification time, or change only a
+// symbolic link. It is safe for concurrent use.
+type Renewable[T any] struct {
+	load func(ReadFunc) (T, error)
+
+	mu     sync.Mutex
+	value  T               // from the last load that has succeeded
+	seen   map[string]file // what the last load has read, by path
+	warned string          // the error of the last load, or ""
+}
+
+// file is the result of reading a file.
+type file struct {
+	data    []byte
+	err     error
+	regular bool
+}
+
+// NewRenewable calls load for the first value. load must always read the same files, with the function that it gets. Its
+// errors must name the file.
+func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) {
+	r := &Renewable[T]{load: load, seen: make(map[string]file)}
+	var err error
+	r.value, err = load(func(path string) ([]byte, error) {
+		f, found := r.seen[path]
+		if !found {
+			f.data, f.err = ReadFile(path)
+			info, err := os.Stat(path)
+			f.regular = err == nil && info.Mode().IsRegular()
+			r.seen[path] = f
+		}
+		return f.data, f.err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// Current returns the value for the files as they are now. It reads each file, and calls load only after a change. If
+// that fails, as in the middle of a renewal, Current returns the previous value, and logs one warning for each cause.
+// log may be nil.
+func (r *Renewable[T]) Current(log *slog.Logger) T {
+	value, err := r.renew()
+	if err != nil && log != nil {
+		log.Warn("the files for TLS cannot be used, so the previous ones stay in use: complete the renewal", slog.Any("error", err))
+	}
+	return value
+}
+
+// renew returns the current value, and an error if the load before has not had the same one.
+func (r *Renewable[T]) renew() (T, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	changed := false
+	for path, old := range r.seen {
+		if !old.regular { // a pipe has its content only once, and opening it again can wait for ever
+			continue
+		}
+		f := file{regular: true}
+		f.data, f.err = readAgain(path)
+		if !bytes.Equal(f.data, old.data) || (f.err == nil) != (old.err == nil) {
+			r.seen[path], changed = f, true
+		}
+	}
+	if !changed {
+		return r.value, nil
+	}
+	value, err := r.load(func(path string) ([]byte, error) {
+		f := r.seen[path]
+		// Package pem skips a block without an end, so a chain that is still being written would lose its last certificate.
+		if f.err == nil && bytes.Count(f.data, []byte("-----BEGIN")) > bytes.Count(f.data, []byte("-----END")) {
+			return nil, fmt.Errorf("%s is not complete", path)
+		}
+		return f.data, f.err
+	})
+	switch {
+	case err == nil:
+		r.value, r.warned = value, ""
+	case err.Error() != r.warned:
+		r.warned = err.Error()
+		return r.value, err
+	}
+	return r.value, nil
+}
+
+func readAgain(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	}
+	return ReadFile(path)
+}
