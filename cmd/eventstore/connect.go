@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -59,6 +60,8 @@ type remote struct {
 	target  eventstore.Target
 	httpURL string        // of the HTTP API, without a login. "" if the user has not given it
 	wait    time.Duration // for a server that refuses connections. 0 means refusedLimit
+
+	loadTLS func() *tls.Config // returns the configuration for HTTPS. It is nil unless followAuthorities has set it
 
 	dial func(ctx context.Context, network, addr string) (net.Conn, error) // nil, except in tests
 }

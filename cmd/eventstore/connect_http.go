@@ -74,6 +74,9 @@ func (r *remote) httpTarget(ctx context.Context, std streams) (string, []eventst
 	if r.target.User != "" {
 		opts = append(opts, eventstore.WithCredentials(r.target.User, r.target.Password))
 	}
+	if r.loadTLS != nil && !strings.HasPrefix(text, "http://") {
+		opts = append(opts, eventstore.WithTLS(r.loadTLS()))
+	}
 	return text, opts, nil
 }
 

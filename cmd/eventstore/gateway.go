@@ -56,7 +56,8 @@ func (c *gatewayCommand) Validate() error {
 
 // Run runs the gateway until ctx ends.
 func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
-	secure, err := loadCertificate(c.TLSCert, c.TLSKey)
+	log := logger(c.Log, std.err, slog.LevelInfo)
+	secure, err := loadCertificate(c.TLSCert, c.TLSKey, log)
 	if err != nil {
 		return err
 	}
@@ -65,8 +66,7 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 		scheme = "tls"
 	}
 	g, err := gateway.New(gateway.Config{
-		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure,
-		Logger: logger(c.Log, std.err, slog.LevelInfo),
+		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure, Logger: log,
 	})
 	if err == nil {
 		err = g.Check(ctx)

@@ -55,11 +55,15 @@ func (p *showPage) Validate() error {
 
 // Run serves the page until ctx ends.
 func (p *showPage) Run(ctx context.Context, std streams) error {
-	secure, err := loadCertificate(p.TLSCert, p.TLSKey)
+	log := logger("text", std.err, slog.LevelWarn)
+	secure, err := loadCertificate(p.TLSCert, p.TLSKey, log)
 	if err != nil {
 		return err
 	}
 	p.target = withoutLogin(p.target)
+	if err := p.followAuthorities(log); err != nil {
+		return err
+	}
 	return p.withClient(ctx, std, func(client *eventstore.Client) error {
 		url, stop, err := startPage(ctx, p.Listen, secure, page.Config{
 			Server: p.target.Addr, Hosts: p.Host,

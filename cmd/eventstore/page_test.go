@@ -88,11 +88,11 @@ func TestServeHasThePage(t *testing.T) {
 	requirePage(t, runUntil(t, false, pageURL, append(args, "--cluster", "1", "--advertise-host", "localhost")...), nil)
 
 	cert, key := certificate(t)
-	pair, err := tls.LoadX509KeyPair(cert, key)
+	own, err := loadCertificate(cert, key, nil)
 	require.NoError(t, err)
 	address := runUntil(t, false, pageURL, append(args, "--page", "127.0.0.1:0", "--log", "off", "--dialect", "23.10", "--tls-cert", cert, "--tls-key", key)...)
 	require.Regexp(t, "^https:", address)
-	requirePage(t, address, trustOnly(pair))
+	requirePage(t, address, trustOnly(own))
 
 	require.Empty(t, (&serve{Log: "off"}).pageAddress(streams{}), "nobody would learn the address")
 	require.Empty(t, (&serve{Page: "off"}).pageAddress(streams{}))

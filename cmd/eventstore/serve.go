@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -83,13 +82,14 @@ func (s *serve) Validate() (err error) {
 
 // Run runs the server until ctx ends or the server is shut down over HTTP.
 func (s *serve) Run(ctx context.Context, std streams) error {
-	secure, err := loadCertificate(s.TLSCert, s.TLSKey)
+	log := logger(s.Log, std.err, slog.LevelInfo)
+	secure, err := loadCertificate(s.TLSCert, s.TLSKey, log)
 	if err != nil {
 		return err
 	}
 	cfg := server.Config{
 		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
-		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: logger(s.Log, std.err, slog.LevelInfo),
+		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: log,
 	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err
@@ -118,18 +118,6 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		}
 	}
 	return errors.Join(err, stopPage(), srv.Close())
-}
-
-// loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them.
-func loadCertificate(cert, key string) (*tls.Config, error) {
-	if cert == "" {
-		return nil, nil
-	}
-	pair, err := tls.LoadX509KeyPair(cert, key)
-	if err != nil {
-		return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
-	}
-	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }
 
 // logAccess logs the target for official clients, and a warning if rights are off. The target has no password.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -51,7 +50,7 @@ func (s *serve) startPage(ctx context.Context, std streams, cfg *server.Config, 
 		}))
 	}
 	if s.dialect.TLS {
-		own.opts = append(own.opts, eventstore.WithTLS(trustOnly(cfg.TLS.Certificates[0])))
+		own.opts = append(own.opts, eventstore.WithTLS(trustOnly(cfg.TLS)))
 	}
 	var secure *tls.Config
 	if s.Page != "" { // the certificate may not be valid for the default address
@@ -72,19 +71,6 @@ func (s *serve) startPage(ctx context.Context, std streams, cfg *server.Config, 
 		line = address
 	}
 	return line, func() error { return errors.Join(stopPage(), own.close()) }, nil
-}
-
-// trustOnly returns the TLS settings of a client that accepts one certificate, whatever names it has.
-func trustOnly(own tls.Certificate) *tls.Config {
-	return &tls.Config{
-		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
-		VerifyConnection: func(state tls.ConnectionState) error {
-			if !bytes.Equal(state.PeerCertificates[0].Raw, own.Certificate[0]) {
-				return errors.New("the server has another certificate than --tls-cert")
-			}
-			return nil
-		},
-	}
 }
 
 // ownServer connects the page to the server of this process. It connects when somebody opens the page, so that the

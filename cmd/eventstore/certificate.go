@@ -1,0 +1,67 @@
+package main
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/goeventstore/eventstore/internal/secure"
+	targets "github.com/goeventstore/eventstore/internal/target"
+)
+
+// loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them. Each handshake gets
+// the certificate that the files have then. log may be nil.
+func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
+	if cert == "" {
+		return nil, nil
+	}
+	files, err := secure.NewRenewable(func(read secure.ReadFunc) (*tls.Certificate, error) {
+		certText, err := read(cert)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-cert: %w", err)
+		}
+		keyText, err := read(key)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-key: %w", err)
+		}
+		pair, err := tls.X509KeyPair(certText, keyText)
+		if err != nil {
+			return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
+		}
+		return &pair, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return files.Current(log), nil
+	}}, nil
+}
+
+// trustOnly returns the TLS settings of a client that accepts only the current certificate of a result of
+// loadCertificate, whatever names it has.
+func trustOnly(server *tls.Config) *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS12, InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate
+		VerifyConnection: func(state tls.ConnectionState) error {
+			own, err := server.GetCertificate(nil)
+			if err == nil && !bytes.Equal(state.PeerCertificates[0].Raw, own.Certificate[0]) {
+				err = errors.New("the server has another certificate than --tls-cert")
+			}
+			return err
+		},
+	}
+}
+
+// followAuthorities makes all later clients for the HTTP API share the file of the key tlsCA. Otherwise each new one
+// would read it, and fail in the middle of a renewal.
+func (r *remote) followAuthorities(log *slog.Logger) error {
+	var o targets.Options
+	o.Logger = log
+	(*targets.Target)(&r.target).Apply(&o)
+	first, err := o.TargetTLS.Config()
+	r.loadTLS = o.TargetTLS.Loader(first)
+	return err
+}
