@@ -34,7 +34,7 @@ type listeners struct {
 
 func (s *serve) listen(ctx context.Context, cfg *settings) (*listeners, error) {
 	l := &listeners{scheme: "http://"}
-	if cfg.tls.clients != nil {
+	if cfg.tls.pair != nil {
 		l.scheme = "https://"
 	}
 	if s.Health == "" {
@@ -106,16 +106,16 @@ type api struct {
 func newAPI(service *chief.Service, state *health.Server, cfg *settings, reports *telemetry, log *slog.Logger) *api {
 	a := &api{service: service}
 	limit := grpc.MaxRecvMsgSize(messageLimit(maxCommand, cfg.maxState))
-	a.grpc = newGRPCServer(state, cfg.tls.clients, append(slices.Concat(reports.server, service.ServerOptions()), limit))
+	a.grpc = newGRPCServer(state, cfg.tls.port(cfg.tls.clientCA, log), append(slices.Concat(reports.server, service.ServerOptions()), limit))
 	service.Register(a.grpc) // with reflection
 	if cfg.managerAddress != "" {
-		a.manager = newGRPCServer(state, cfg.tls.manager, slices.Clone(reports.server))
+		a.manager = newGRPCServer(state, cfg.tls.port(cfg.tls.managerCA, log), slices.Clone(reports.server))
 		service.Register(onlyReflection{a.manager})
 	}
 	resolvConf, _ := os.ReadFile("/etc/resolv.conf") // not every system has it
 	allowed := slices.Concat(privateHosts, serviceHosts(resolvConf), cfg.httpHosts, hosts{strings.ToLower(cfg.httpAddress)})
 	a.http = &http.Server{
-		Handler: allowed.check(reports.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.clients,
+		Handler: allowed.check(reports.traceRequests(service.HTTPHandler())), TLSConfig: cfg.tls.port(cfg.tls.clientCA, log),
 		ReadHeaderTimeout: 5 * time.Second, IdleTimeout: 2 * time.Minute, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}
 	return a

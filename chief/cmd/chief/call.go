@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +11,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
 // managerFlags say how a command reaches the manager of a running chief serve.
@@ -36,23 +37,15 @@ func (f *managerFlags) usesTLS() bool {
 	return f.TLS || f.TLSCA+f.TLSCert+f.TLSKey+f.TLSServerName != ""
 }
 
-func (f *managerFlags) credentials() (_ credentials.TransportCredentials, err error) {
+func (f *managerFlags) credentials() (credentials.TransportCredentials, error) {
 	if !f.usesTLS() {
 		return insecure.NewCredentials(), nil
 	}
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: f.TLSServerName}
-	if f.TLSCA != "" {
-		if c.RootCAs, err = (pemFile{"--tls-ca", f.TLSCA}).authorities(); err != nil {
-			return nil, err
-		}
+	c, err := clientTLS(secure.ReadFile, pemFile{"--tls-ca", f.TLSCA}, pemFile{"--tls-cert", f.TLSCert}, pemFile{"--tls-key", f.TLSKey})
+	if err != nil {
+		return nil, err
 	}
-	if f.TLSCert+f.TLSKey != "" {
-		pair, err := keyPair(pemFile{"--tls-cert", f.TLSCert}, pemFile{"--tls-key", f.TLSKey})
-		if err != nil {
-			return nil, err
-		}
-		c.Certificates = []tls.Certificate{*pair}
-	}
+	c.ServerName = f.TLSServerName
 	return credentials.NewTLS(c), nil
 }
 

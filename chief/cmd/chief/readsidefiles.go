@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v4/plugin/tabindent"
 )
 
-// maxFile is the size of the largest file with settings. It has room for thousands of read sides or certificates.
+// maxFile is the size of the largest file with settings. It has room for thousands of read sides.
 const maxFile = 1 << 20
 
 // readFiles reads the read sides in a file, or in all files of a folder and of the folders in it.
@@ -35,7 +35,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	}
 	var skipped []string
 	for _, file := range files.paths {
-		data, err := readLimited(file, "a file with read sides")
+		data, err := readLimited(file)
 		// A folder can have other files too, such as a README.
 		if file != path && !isYAML(file) && (isCopy(file) || !errors.Is(err, fs.ErrPermission) && !namesReadSide(data)) {
 			skipped = append(skipped, file)
@@ -128,8 +128,8 @@ func (s *readSidesSettings) readDocuments(path string, data []byte) (found []fou
 	}
 }
 
-// readLimited reads a file of at most maxFile bytes. kind names it in an error.
-func readLimited(path, kind string) ([]byte, error) {
+// readLimited reads a file of at most maxFile bytes.
+func readLimited(path string) ([]byte, error) {
 	file, err := os.Open(path) // #nosec G304 -- the variable names the file
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func readLimited(path, kind string) ([]byte, error) {
 	defer func() { _ = file.Close() }()
 	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
 	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("%s: %s cannot be larger than %d MiB", path, kind, maxFile>>20)
+		err = fmt.Errorf("%s: a file with read sides cannot be larger than %d MiB", path, maxFile>>20)
 	}
 	return data, err
 }

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
@@ -20,8 +22,10 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace"
 	oteltrace "go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/secure"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
 
@@ -48,11 +52,19 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
 		log.LogAttrs(ctx, slog.LevelWarn, "telemetry was not sent", slog.Any("error", err))
 	}))
-	spans, err := otlptracegrpc.New(ctx)
+	var forSpans []otlptracegrpc.Option
+	if security := collectorTLS("TRACES", log); security != nil {
+		forSpans = append(forSpans, otlptracegrpc.WithTLSCredentials(security))
+	}
+	var forFigures []otlpmetricgrpc.Option
+	if security := collectorTLS("METRICS", log); security != nil {
+		forFigures = append(forFigures, otlpmetricgrpc.WithTLSCredentials(security))
+	}
+	spans, err := otlptracegrpc.New(ctx, forSpans...)
 	if err != nil {
 		return t, err
 	}
-	figures, err := otlpmetricgrpc.New(ctx)
+	figures, err := otlpmetricgrpc.New(ctx, forFigures...)
 	if err != nil {
 		return t, errors.Join(err, spans.Shutdown(ctx))
 	}
@@ -74,6 +86,27 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 		return errors.Join(traces.Shutdown(ctx), metrics.Shutdown(ctx))
 	}
 	return t, nil
+}
+
+// collectorTLS returns the TLS for a signal such as TRACES, if the variables of OpenTelemetry name files for it. The
+// exporters would read these only once. It returns nil for files that cannot be used, which the exporters then report.
+func collectorTLS(signal string, log *slog.Logger) credentials.TransportCredentials {
+	var ca, cert, key pemFile
+	for _, prefix := range []string{"OTEL_EXPORTER_OTLP_", "OTEL_EXPORTER_OTLP_" + signal + "_"} { // the second replaces the first
+		file := func(name string) pemFile { return pemFile{prefix + name, os.Getenv(prefix + name)} }
+		if f := file("CERTIFICATE"); f.path != "" {
+			ca = f
+		}
+		if c, k := file("CLIENT_CERTIFICATE"), file("CLIENT_KEY"); c.path != "" && k.path != "" {
+			cert, key = c, k
+		}
+	}
+	files, err := secure.NewRenewable(func(read secure.ReadFunc) (*tls.Config, error) { return clientTLS(read, ca, cert, key) })
+	if err != nil || ca.path+cert.path == "" {
+		return nil
+	}
+	current := func() *tls.Config { return files.Current(log) }
+	return renewedClient{credentials.NewTLS(current()), current}
 }
 
 // traceRequests gives each request of the HTTP API a span, which continues the trace of the client.

@@ -2,21 +2,29 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"log/slog"
 	"maps"
+	"net"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+	"google.golang.org/grpc/credentials"
+
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
-// tlsSettings have the TLS of the ports. Both are nil without TLS.
-type tlsSettings struct{ clients, manager *tls.Config }
+// tlsSettings have the TLS of the ports. All are nil without TLS.
+type tlsSettings struct {
+	pair                *secure.Renewable[*tls.Certificate]
+	clientCA, managerCA *secure.Renewable[*x509.CertPool] // nil if the clients of the port need no certificate
+}
 
 // readTLS reads the variables for TLS and their files. ownPort says whether the manager has a port of its own.
 func readTLS(e *environment, ownPort bool) (s tlsSettings) {
@@ -32,14 +40,17 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 	if cert.path+key.path+clientCA.path+managerCA.path == "" {
 		return s
 	}
-	if managerCA.path == "" {
-		managerCA = clientCA
-	} else if !ownPort {
+	if managerCA.path != "" && !ownPort {
 		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.setting+" is for a port that only the manager has")
 	}
 	var err error
-	if s.clients, err = serverTLS(cert, key, clientCA); err == nil {
-		s.manager, err = serverTLS(cert, key, managerCA)
+	s.pair, err = secure.NewRenewable(func(read secure.ReadFunc) (*tls.Certificate, error) { return keyPair(read, cert, key) })
+	if err == nil && clientCA.path != "" {
+		s.clientCA, err = secure.NewRenewable(clientCA.authorities)
+	}
+	s.managerCA = s.clientCA
+	if err == nil && managerCA.path != "" {
+		s.managerCA, err = secure.NewRenewable(managerCA.authorities)
 	}
 	if err != nil {
 		e.errs = append(e.errs, err)
@@ -47,25 +58,61 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 	return s
 }
 
-// serverTLS returns the configuration of a port. If clientCA has a path, each client needs a certificate from it.
-func serverTLS(cert, key, clientCA pemFile) (*tls.Config, error) {
-	first, err := keyPair(cert, key)
-	if err != nil {
-		return nil, err
+// port returns the configuration of a port, or nil without TLS. Unless authorities is nil, each client needs a
+// certificate from them.
+func (s tlsSettings) port(authorities *secure.Renewable[*x509.CertPool], log *slog.Logger) *tls.Config {
+	if s.pair == nil {
+		return nil
 	}
-	var last atomic.Pointer[tls.Certificate]
-	last.Store(first)
 	c := &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if renewed, err := keyPair(cert, key); err == nil { // it fails while only one of the two files is renewed
-			last.Store(renewed)
-		}
-		return last.Load(), nil
+		return s.pair.Current(log), nil
 	}}
-	if clientCA.path != "" {
-		c.ClientAuth = tls.RequireAndVerifyClientCert
-		c.ClientCAs, err = clientCA.authorities()
+	if authorities == nil {
+		return c
 	}
-	return c, err
+	c.ClientAuth = tls.RequireAndVerifyClientCert
+	c.SessionTicketsDisabled = true // a resumed session could outlive the authority that has admitted it
+	outer := c.Clone()
+	outer.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		now := c.Clone()
+		now.ClientCAs = authorities.Current(log)
+		return now, nil
+	}
+	return outer
+}
+
+// renewedClient is the TLS of a gRPC client whose files can be renewed.
+type renewedClient struct {
+	credentials.TransportCredentials // of the start
+	current                          func() *tls.Config
+}
+
+// ClientHandshake implements credentials.TransportCredentials.
+func (c renewedClient) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return credentials.NewTLS(c.current()).ClientHandshake(ctx, authority, raw)
+}
+
+// Clone implements credentials.TransportCredentials.
+func (c renewedClient) Clone() credentials.TransportCredentials {
+	return renewedClient{c.TransportCredentials.Clone(), c.current}
+}
+
+// clientTLS returns the configuration of a client. Files without a path are not used.
+func clientTLS(read secure.ReadFunc, ca, cert, key pemFile) (c *tls.Config, err error) {
+	c = &tls.Config{MinVersion: tls.VersionTLS12}
+	if ca.path != "" {
+		if c.RootCAs, err = ca.authorities(read); err != nil {
+			return nil, err
+		}
+	}
+	if cert.path+key.path != "" {
+		pair, err := keyPair(read, cert, key)
+		if err != nil {
+			return nil, err
+		}
+		c.Certificates = []tls.Certificate{*pair}
+	}
+	return c, nil
 }
 
 // pemFile is a file with certificates or a key, and the variable or flag that names it.
@@ -75,16 +122,16 @@ func (f pemFile) errorf(format string, args ...any) error {
 	return fmt.Errorf("%s: %s %w", f.setting, f.path, fmt.Errorf(format, args...))
 }
 
-// read returns the text of the file, which must have a block of a kind such as CERTIFICATE. It removes what editors add
+// text returns the text of the file, which must have a block of a kind such as CERTIFICATE. It removes what editors add
 // and package pem does not accept: a byte-order mark, UTF-16, indentation and blank lines.
-func (f pemFile) read(kind string) ([]byte, error) {
+func (f pemFile) text(read secure.ReadFunc, kind string) ([]byte, error) {
 	if f.path == "" {
 		return nil, fmt.Errorf("%s is not set, it must be a PEM file with the %s", f.setting, strings.ToLower(kind))
 	}
 	if strings.Contains(f.path, "-----BEGIN") { // an error of the file system would print the key
 		return nil, fmt.Errorf("%s must be the path of a file, and not its content", f.setting)
 	}
-	data, err := readLimited(f.path, "a PEM file")
+	data, err := read(f.path)
 	if err == nil {
 		data, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	}
@@ -113,8 +160,8 @@ func (f pemFile) read(kind string) ([]byte, error) {
 }
 
 // authorities returns the certificates in the file.
-func (f pemFile) authorities() (*x509.CertPool, error) {
-	text, err := f.read("CERTIFICATE")
+func (f pemFile) authorities(read secure.ReadFunc) (*x509.CertPool, error) {
+	text, err := f.text(read, "CERTIFICATE")
 	if err != nil {
 		return nil, err
 	}
@@ -126,12 +173,12 @@ func (f pemFile) authorities() (*x509.CertPool, error) {
 }
 
 // keyPair reads a certificate and its private key. Both can be in the same file.
-func keyPair(cert, key pemFile) (*tls.Certificate, error) {
-	certText, err := cert.read("CERTIFICATE")
+func keyPair(read secure.ReadFunc, cert, key pemFile) (*tls.Certificate, error) {
+	certText, err := cert.text(read, "CERTIFICATE")
 	if err != nil {
 		return nil, err
 	}
-	keyText, err := key.read("PRIVATE KEY")
+	keyText, err := key.text(read, "PRIVATE KEY")
 	if err != nil {
 		return nil, err
 	}

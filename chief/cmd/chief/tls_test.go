@@ -1,21 +1,16 @@
 package main
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/binary"
-	"encoding/pem"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf16"
 
 	"github.com/stretchr/testify/require"
@@ -27,6 +22,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
+	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/testkit/certs"
 )
 
 // identity is a certificate for 127.0.0.1 that is its own authority.
@@ -38,19 +35,10 @@ type identity struct {
 
 func newIdentity(t *testing.T, name string) (id identity) {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotAfter: time.Now().AddDate(1, 0, 0), IsCA: true, BasicConstraintsValid: true,
-	}
-	certBytes, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	require.NoError(t, err)
-	keyBytes, err := x509.MarshalPKCS8PrivateKey(key)
-	require.NoError(t, err)
-	id.certText = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certBytes}))
-	id.keyText = string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyBytes}))
+	cert, key := certs.New(t, name)
+	id.certText, id.keyText = string(cert), string(key)
 	id.cert, id.key = fileWith(t, id.certText), fileWith(t, id.keyText)
+	var err error
 	id.pair, err = tls.LoadX509KeyPair(id.cert, id.key)
 	require.NoError(t, err)
 	return id
@@ -106,6 +94,45 @@ func TestTLS(t *testing.T) {
 	require.Equal(t, [2]bool{true, true}, n.accepts(server.trusting(tls.Certificate{})), "the key is not renewed yet")
 	require.NoError(t, os.Rename(renewed.key, server.key))
 	require.Equal(t, [2]bool{true, true}, n.accepts(renewed.trusting(tls.Certificate{})))
+	require.Len(t, renewalWarning.FindAllString(n.end(), -1), 1)
+}
+
+var renewalWarning = regexp.MustCompile(`the previous ones stay in use.*file\.pem`)
+
+func TestRenewedAuthoritiesOfClients(t *testing.T) {
+	server, old, renewed := newIdentity(t, "server"), newIdentity(t, "old"), newIdentity(t, "renewed")
+	n := start(t, withReadSide(t, "CHIEF_TLS_CERT="+server.cert, "CHIEF_TLS_KEY="+server.key, "CHIEF_TLS_CLIENT_CA="+old.cert, "CHIEF_MANAGER_ADDRESS=127.0.0.1:0"))
+	resuming := server.trusting(old.pair)
+	resuming.ClientSessionCache = tls.NewLRUClientSessionCache(0)
+	require.NoError(t, os.Truncate(old.cert, 0))
+	require.Equal(t, [2]bool{true, true}, n.accepts(resuming))
+
+	require.NoError(t, os.WriteFile(old.cert, []byte(renewed.certText), 0o600))
+	require.Equal(t, [2]bool{true, true}, n.accepts(server.trusting(renewed.pair)))
+	require.Equal(t, [2]bool{}, n.accepts(resuming))
+	require.Contains(t, succeed(t, "readside", "list", "--address", n.addresses[2], "--tls-ca", server.cert, "--tls-cert", renewed.cert, "--tls-key", renewed.key), "bank")
+	require.Len(t, renewalWarning.FindAllString(n.end(), -1), 1)
+}
+
+func TestRenewedCertificatesForTheCollector(t *testing.T) {
+	require.Nil(t, collectorTLS("TRACES", nil))
+	old, renewed := newIdentity(t, "old"), newIdentity(t, "renewed")
+	t.Setenv("OTEL_EXPORTER_OTLP_CERTIFICATE", old.cert)
+	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE", old.cert)
+	t.Setenv("OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY", old.key)
+	security := collectorTLS("TRACES", nil).Clone()
+	require.NoError(t, os.Rename(renewed.cert, old.cert))
+	require.NoError(t, os.Rename(renewed.key, old.key))
+
+	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	collector := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
+		Certificates: []tls.Certificate{renewed.pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: renewed.trusting(renewed.pair).RootCAs,
+	})))
+	go func() { _ = collector.Serve(listener) }()
+	defer collector.Stop()
+	_, err = cospb.NewChiefOfStateServiceClient(dial(t, listener.Addr().String(), security)).GetState(t.Context(), &cospb.GetStateRequest{})
+	require.Equal(t, codes.Unimplemented, status.Code(err), err)
 }
 
 func TestClientCertificates(t *testing.T) {
@@ -164,10 +191,10 @@ func TestPEMFilesAsPeopleSaveThem(t *testing.T) {
 		"other text":       "Bag Attributes\n  name: f\xfcr\n" + text,
 	} {
 		file := pemFile{"NAME", fileWith(t, text)}
-		pair, err := keyPair(file, file)
+		pair, err := keyPair(secure.ReadFile, file, file)
 		require.NoError(t, err, name)
 		require.Equal(t, id.pair.Certificate, pair.Certificate, name)
-		_, err = file.authorities()
+		_, err = file.authorities(secure.ReadFile)
 		require.NoError(t, err, name)
 	}
 }
