@@ -8,6 +8,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"log/slog"
 	"math/big"
 	"net"
 	"os"
@@ -80,4 +81,18 @@ func TestTheFileOfTrustedCertificatesIsReadAgain(t *testing.T) {
 			require.NoError(t, c.Ping(ctx))
 		})
 	}
+}
+
+func TestAnEmptyFileOfTrustedCertificatesIsLoggedOnce(t *testing.T) {
+	_, trusted := newCertificate(t)
+	file := filepath.Join(t.TempDir(), "ca.pem")
+	require.NoError(t, os.WriteFile(file, trusted, 0o600))
+	var log strings.Builder
+	side, err := eventstore.ParseHTTPSide("tls://node?tlsCA="+file, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+	require.NoError(t, err)
+	require.NoError(t, os.Truncate(file, 0))
+	for range 2 {
+		require.True(t, side.TLS.RootCAs.Equal(side.LoadTLS().RootCAs))
+	}
+	require.Regexp(t, `^.*WARN.*ca\.pem.*\n$`, log.String())
 }
