@@ -65,7 +65,8 @@ func Connect(ctx context.Context, target string, opts ...Option) (*Client, error
 	if err != nil {
 		return nil, &OpError{Op: "connect", Err: err}
 	}
-	return connect(ctx, t, opts)
+	c, err := connect(ctx, t, opts)
+	return c, hideUnknownHost(target, err)
 }
 
 // ConnectTarget is Connect with a parsed target, whose fields the program may have changed.
@@ -74,7 +75,8 @@ func ConnectTarget(ctx context.Context, t Target, opts ...Option) (*Client, erro
 	if err != nil {
 		return nil, &OpError{Op: "connect", Err: err}
 	}
-	return connect(ctx, Target(valid), opts)
+	c, err := connect(ctx, Target(valid), opts)
+	return c, hideUnknownHost(valid.String(), err)
 }
 
 func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {

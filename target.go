@@ -1,6 +1,12 @@
 package eventstore
 
-import "github.com/goeventstore/eventstore/internal/target"
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/goeventstore/eventstore/internal/target"
+)
 
 // The default ports of a target.
 const (
@@ -53,6 +59,23 @@ func ParseTarget(s string) (Target, error) {
 
 // String returns the target without its password, in a form that ParseTarget accepts.
 func (t Target) String() string { return target.Target(t).String() }
+
+// GoString keeps the password out of the format %#v.
+func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", t.String()) }
+
+// LogValue keeps the password out of logs. A handler for JSON would write all fields.
+func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
+
+// hideUnknownHost returns the error of connecting to the target of a text. It removes an address that was not found and
+// that may be a part of a password.
+func hideUnknownHost(text string, err error) error {
+	if failed := (*OpError)(nil); errors.As(err, &failed) {
+		if hidden := target.UnknownHost(text, failed.Err); hidden != nil {
+			failed.Addr, failed.Err = "", hidden
+		}
+	}
+	return err
+}
 
 // DefaultHTTPPort is the default port of the HTTP API of a server.
 const DefaultHTTPPort = target.DefaultHTTPPort

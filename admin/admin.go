@@ -59,6 +59,8 @@ const maxReply = 16 << 20
 type Admin struct {
 	side   target.HTTPSide
 	scheme string
+
+	unknownHost func(error) error // target.UnknownHost for the text of New. As a function, it cannot be printed
 }
 
 // New returns an Admin. text is a target as for eventstore.Connect, or http(s)://[user:password@]host[:port]. New does
@@ -68,7 +70,7 @@ func New(text string, opts ...eventstore.Option) (*Admin, error) {
 	if err != nil {
 		return nil, &eventstore.OpError{Op: "admin", Err: err}
 	}
-	a := &Admin{side: side, scheme: "http://"}
+	a := &Admin{side: side, scheme: "http://", unknownHost: func(err error) error { return target.UnknownHost(text, err) }}
 	if side.TLS != nil {
 		a.scheme = "https://"
 	}
@@ -141,6 +143,9 @@ func (a *Admin) do(ctx context.Context, r request) error {
 }
 
 func (a *Admin) failed(op, stream string, err error) error {
+	if hidden := a.unknownHost(err); hidden != nil {
+		return &eventstore.OpError{Op: op, Stream: stream, Attempts: 1, Err: hidden}
+	}
 	return &eventstore.OpError{Op: op, Stream: stream, Addr: strings.Join(a.side.Addrs, ","), Attempts: 1, Err: err}
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
@@ -90,7 +89,7 @@ func attempts(v string) (string, error) {
 }
 
 func preference(v string) (string, error) {
-	p, err := cluster.ParsePreference(v)
+	p, err := parsePreference(v)
 	return p.String(), err
 }
 
@@ -147,7 +146,7 @@ func parseConnectionString(s string) (Target, error) {
 			return Target{}, transport.Argument("connection string: a key is not valid; keys have only letters and spaces")
 		}
 		if k == nil {
-			return Target{}, transport.Argument("connection string: unknown key %q, did you mean %q?", name, nearest(removeSpaces(name), netKeyNames()))
+			return Target{}, transport.Argument("connection string: %w", unknownKey(name, netKeyNames()))
 		}
 		if _, twice := given[k.name]; twice {
 			return Target{}, transport.Argument("connection string: key %s is given twice", k.name)
@@ -217,7 +216,7 @@ func gossipPort(given map[string]string) (int, error) {
 		if v, found := given[name]; found {
 			n, err := strconv.Atoi(v)
 			if err != nil || n < 1 || n > 65535 {
-				return 0, fmt.Errorf("%s must be 1 to 65535, got %q", name, v)
+				return 0, fmt.Errorf("%s must be 1 to 65535", name)
 			}
 			return n, nil
 		}

@@ -49,7 +49,7 @@ var keys = []key{
 		return err
 	}},
 	{"preference", func(o *Options, v string) (err error) {
-		o.Preference, err = cluster.ParsePreference(v)
+		o.Preference, err = parsePreference(v)
 		return err
 	}},
 	{"gossip", func(o *Options, v string) error {
@@ -122,6 +122,15 @@ func parseBool(v string) (bool, error) {
 		return false, nil
 	}
 	return false, errors.New("want true or false")
+}
+
+// parsePreference is cluster.ParsePreference with an error that quotes only a short value.
+func parsePreference(v string) (cluster.Preference, error) {
+	p, err := cluster.ParsePreference(v)
+	if err != nil && !shortValue.MatchString(v) {
+		err = errors.New("want leader, follower, readOnlyReplica or random")
+	}
+	return p, err
 }
 
 // nearest returns the most similar name, for the hint in an error.

@@ -2,7 +2,6 @@ package target
 
 import (
 	"errors"
-	"fmt"
 	"net/url"
 	"regexp"
 	"strconv"
@@ -105,7 +104,7 @@ func (t *Target) setOfficial(settings []setting) error {
 		value, err := k.value(s.value)
 		switch {
 		case err != nil:
-			return fmt.Errorf("key %s=%s: %w", k.name, s.value, err)
+			return invalidValue(k.name, s.value, err)
 		case k.name == "dnsDiscover" && value == "true":
 			t.Scheme = grpcCluster
 		case k.key != "" && value != "":

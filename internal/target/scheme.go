@@ -1,6 +1,7 @@
 package target
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 )
@@ -31,7 +32,11 @@ func schemeNamed(name string) (scheme, error) {
 	case "kurrentdb+discover", "kurrent+discover", "kdb+discover", "esdb+discover":
 		return scheme{name: grpcCluster, port: DefaultHTTPPort, several: true}, nil
 	}
-	return scheme{}, fmt.Errorf("unknown scheme %q, want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover", name)
+	const want = "want tcp, tls, discover, gossip, kurrentdb or kurrentdb+discover"
+	if !likeName.MatchString(name) { // a program may have put a whole target there
+		return scheme{}, errors.New("unknown scheme, " + want)
+	}
+	return scheme{}, fmt.Errorf("unknown scheme %q, %s", name, want)
 }
 
 // isOfficial reports whether a scheme is one of the official gRPC clients.

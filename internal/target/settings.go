@@ -23,7 +23,7 @@ func (t *Target) parseQuery(raw string) error {
 			value, err = url.QueryUnescape(value)
 		}
 		if err != nil {
-			return errors.New("invalid escape sequence in the query")
+			return errors.New("invalid escape sequence in the query: write %25 for %")
 		}
 		settings = append(settings, setting{name, value})
 	}
@@ -55,7 +55,7 @@ func (t *Target) setNamed(name, value string) error {
 		if t.isGRPC() {
 			names = append(names, officialKeyNames()...)
 		}
-		return fmt.Errorf("unknown key %q, did you mean %q? (docs/settings.md lists all keys)", name, nearest(name, names))
+		return fmt.Errorf("%w (docs/settings.md lists all keys)", unknownKey(name, names))
 	}
 	return t.set(k, value)
 }
@@ -67,7 +67,7 @@ func (t *Target) set(k *key, value string) error {
 	}
 	var scratch Options
 	if err := k.set(&scratch, value); err != nil {
-		return fmt.Errorf("key %s=%s: %w", k.name, value, err)
+		return invalidValue(k.name, value, err)
 	}
 	if t.Settings == nil {
 		t.Settings = make(map[string]string)

@@ -2,7 +2,6 @@ package target
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -13,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
@@ -32,7 +32,8 @@ type Target struct {
 }
 
 // Parse parses a target: a URL, or a connection string of the official gRPC clients or of the .NET client for TCP. Its
-// errors never contain the password.
+// errors never contain the password. In a mistyped target it can be anywhere, so they quote only parts that are clearly
+// something else.
 func Parse(s string) (Target, error) {
 	s = officialToURL(trim(s))
 	t, err := parse(s)
@@ -47,10 +48,7 @@ func parse(s string) (Target, error) {
 		return parseConnectionString(s)
 	}
 	if !strings.Contains(s, "://") {
-		example, err := hostPort(s, DefaultPort)
-		if err != nil {
-			example = net.JoinHostPort("host", strconv.Itoa(DefaultPort))
-		}
+		example := exampleHost(s, DefaultPort)
 		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) { // this port has gRPC, and no TCP protocol
 			return Target{}, transport.Argument("the target has no scheme; want kurrentdb://%s", example)
 		}
@@ -58,53 +56,43 @@ func parse(s string) (Target, error) {
 	}
 	u, err := url.Parse(withFirstSeed(s))
 	if err != nil {
-		cause := err
-		if wrapped := new(url.Error); errors.As(err, &wrapped) {
-			cause = wrapped.Err // err contains the whole target, and so the password
-		}
-		return Target{}, transport.Argument("the target is not a valid URL: %w; want %s", cause, exampleFor(s))
+		return Target{}, transport.Argument("the target is not a valid URL: %w; want %s", urlProblem(err), exampleFor(s))
 	}
 	scheme, unknown := schemeNamed(u.Scheme)
-	seeds := u.Host
-	if scheme.several {
-		seeds = seedsOf(s)
-	}
-	shown := (&url.URL{Scheme: u.Scheme, User: hidePassword(u.User), Host: seeds, Path: u.Path}).Redacted()
-	if u.Host == "" { // url.URL writes tcp: and not tcp://
-		shown = u.Scheme + "://"
-	}
 	switch {
 	case u.Scheme == "http" || u.Scheme == "https":
-		return Target{}, transport.Argument("target %s: want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
-			shown, net.JoinHostPort(u.Hostname(), strconv.Itoa(DefaultPort)), u.Host, u.Scheme == "https")
+		example := exampleHost(u.Host, DefaultHTTPPort)
+		host, _, _ := net.SplitHostPort(example)
+		return Target{}, transport.Argument("target %s://: want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
+			u.Scheme, net.JoinHostPort(host, strconv.Itoa(DefaultPort)), example, u.Scheme == "https")
 	case u.Scheme == "":
-		return Target{}, transport.Argument("target %s: want tcp://host:%d", shown, DefaultPort)
+		return Target{}, transport.Argument("the target has no scheme; want tcp://host:%d", DefaultPort)
 	case unknown != nil:
-		return Target{}, transport.Argument("target %s: %w", shown, unknown)
+		return Target{}, transport.Argument("target: %w", unknown)
 	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
-		return Target{}, transport.Argument("target %s: a path is not allowed", shown)
+		return Target{}, transport.Argument("target: a path is not allowed; want %s", exampleFor(s))
 	}
 	hosts := []string{u.Host}
 	if scheme.several {
-		hosts = strings.Split(seeds, ",")
+		hosts = strings.Split(seedsOf(s), ",")
 		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
 			if err != nil {
-				return Target{}, transport.Argument("target %s: %q is not a valid host:port", shown, h)
+				return Target{}, transport.Argument("target: address %d is not a valid host:port: %w; want %s", i+1, urlProblem(err), exampleFor(s))
 			}
 			hosts[i] = one.Host
 		}
 	}
 	var t Target
 	if err := t.setHosts(scheme, hosts); err != nil {
-		return Target{}, transport.Argument("target %s: %w", shown, err)
+		return Target{}, transport.Argument("target: %w; want %s", err, exampleFor(s))
 	}
 	if u.User != nil {
 		t.User = u.User.Username()
 		t.Password, _ = u.User.Password()
 	}
 	if err := t.parseQuery(u.RawQuery); err != nil {
-		return Target{}, transport.Argument("target %s: %w", shown, err)
+		return Target{}, transport.Argument("target: %w", err)
 	}
 	return t, nil
 }
@@ -135,14 +123,6 @@ func (t Target) Validate() (Target, error) {
 		return Target{}, transport.Argument("target: %w", err)
 	}
 	return valid, nil
-}
-
-// hidePassword returns u with a replacement for the password.
-func hidePassword(u *url.Userinfo) *url.Userinfo {
-	if u == nil {
-		return nil
-	}
-	return url.UserPassword(u.Username(), "xxxxx")
 }
 
 // withFirstSeed returns a URL without all seeds but the first one, because net/url does not accept a list of hosts with
@@ -200,13 +180,13 @@ func hostPort(s string, port int) (string, error) {
 	host, p := strings.TrimSpace(s), ""
 	if inside, rest, found := strings.Cut(strings.TrimPrefix(host, "["), "]"); strings.HasPrefix(host, "[") {
 		if !found || !isAddress(inside) || rest != "" && rest[0] != ':' {
-			return "", fmt.Errorf("%q is not a valid host: want host:port, or [address]:port for an IPv6 address", s)
+			return "", errHost
 		}
 		host, p = inside, strings.TrimPrefix(rest, ":")
 	} else if i := strings.LastIndexByte(host, ':'); i >= 0 {
 		host, p = host[:i], host[i+1:]
 		if strings.Contains(host, ":") {
-			return "", fmt.Errorf("%q is not a valid host: want host:port, or [address]:port for an IPv6 address", s)
+			return "", errHost
 		}
 	}
 	if p == "" {
@@ -214,19 +194,21 @@ func hostPort(s string, port int) (string, error) {
 	}
 	n, err := strconv.Atoi(p)
 	switch {
+	case p == "0":
+		return "", errors.New(`port must be 1 to 65535, got "0"`)
 	case err != nil || n < 1 || n > 65535:
-		return "", fmt.Errorf("port must be 1 to 65535, got %q", p)
+		return "", errPort
 	case host == "":
-		return "", errors.New("the host is missing")
+		return "", errors.New("the host is missing: write it after the login, as in user:password@host:port")
 	case !isAddress(host) && (!utf8.ValidString(host) || strings.ContainsFunc(host, isInvalidInHost)):
-		return "", fmt.Errorf("%q is not a valid host", host)
+		return "", errHost
 	}
 	return net.JoinHostPort(host, strconv.Itoa(n)), nil
 }
 
 // isInvalidInHost reports whether a character cannot be in the name of a host, or has another meaning in a URL.
 func isInvalidInHost(r rune) bool {
-	return unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("/?#@,%[]<>\"\\^`{|}:", r)
+	return unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("/?#@,%[]<>\"\\^`{|}:!$&'()*+;=", r)
 }
 
 func isAddress(host string) bool {
@@ -237,6 +219,12 @@ func isAddress(host string) bool {
 // String returns the target without its password, in a form that Parse accepts.
 func (t Target) String() string {
 	u := url.URL{Scheme: t.Scheme, Host: t.Addr}
+	for addr := range strings.SplitSeq(t.Addr, ",") {
+		if _, err := hostPort(addr, DefaultPort); err != nil && t.Addr != "" { // a program may have put a whole target there
+			u.Host = "xxxxx"
+		}
+	}
+	u.Scheme = secure.HidePassword(u.Scheme)
 	var query []string
 	switch {
 	case t.TLS && t.Scheme == "tcp":
@@ -249,6 +237,9 @@ func (t Target) String() string {
 		u.User = url.UserPassword(t.User, "xxxxx")
 	}
 	for name, value := range t.Settings {
+		if keyNamed(name) == nil && officialKeyNamed(name) == nil { // such as password
+			value = "xxxxx"
+		}
 		query = append(query, url.QueryEscape(name)+"="+url.QueryEscape(value))
 	}
 	slices.Sort(query)

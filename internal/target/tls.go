@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
+	"slices"
 
 	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/internal/transport"
@@ -37,6 +38,10 @@ func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
 // Config returns the TLS configuration for the settings.
 func (t *TLS) Config() (_ *tls.Config, err error) {
 	if t.files, err = secure.NewRenewable(t.load); err != nil {
+		if slices.ContainsFunc([]string{t.CA, t.UserCert, t.UserKey}, func(name string) bool { return secure.FindPassword(name) != "" }) {
+			err = transport.Argument("a file for TLS cannot be used, and its name may have a password: give only a path " +
+				"in tlsCA, userCertFile and userKeyFile, and separate keys with &")
+		}
 		return nil, err
 	}
 	return t.files.Current(nil), nil

@@ -163,7 +163,7 @@ func TestConnectTargetChecksTheTarget(t *testing.T) {
 		{eventstore.Target{Scheme: "http", Addr: "a:1"}, `unknown scheme "http"`},
 		{eventstore.Target{Scheme: "tcp"}, "the host is missing"},
 		{eventstore.Target{Scheme: "tcp", Addr: "a:0"}, `port must be 1 to 65535, got "0"`},
-		{eventstore.Target{Scheme: "tcp", Addr: "a:1,b:1"}, "a:1,b:1"},
+		{eventstore.Target{Scheme: "tcp", Addr: "a:1,b:1"}, "want host:port"},
 		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"timeout": "soon"}}, "key timeout=soon"},
 		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"timeuot": "1s"}}, `did you mean "timeout"`},
 		{eventstore.Target{Scheme: "tcp", Addr: "a:1", Settings: map[string]string{"gossip": "http"}}, "key gossip"},

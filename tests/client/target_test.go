@@ -68,7 +68,7 @@ func TestInvalidTargets(t *testing.T) {
 		"tcp://:1113":                 "the host is missing",
 		"tcp://::":                    "want host:port, or [address]:port",
 		"tcp://node:0":                `port must be 1 to 65535, got "0"`,
-		"tcp://node:99999":            `port must be 1 to 65535, got "99999"`,
+		"tcp://node:99999":            "port must be 1 to 65535",
 		"tcp://node/path":             "a path is not allowed",
 		"tcp://node?namee=x":          `unknown key "namee", did you mean "name"?`,
 		"tcp://admin:s3cret@node:bad": "not a valid URL",
@@ -93,7 +93,7 @@ func TestInvalidTargets(t *testing.T) {
 		"tls://node?tlsCA=doc.go":                 "contains no certificate in PEM format",
 		"discover://a:1:2":                        "is not a valid host",
 
-		"ConnectTo=tcp://admin:s3cret@a;Colour=red":               `unknown key "Colour", did you mean "`,
+		"ConnectTo=tcp://admin:s3cret@a;Colour=red":               "unknown key, which is not shown",
 		"ConnectTo=tcp://admin:s3cret@a;HeartbeatTimout=5":        `did you mean "HeartbeatTimeout"?`,
 		"ConnectTo=tcp://a;ConnectTo=tcp://b":                     "key ConnectTo is given twice",
 		"ConnectTo=tcp://admin:s3;cret@a":                         "%3B for ;",

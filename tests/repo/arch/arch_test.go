@@ -40,7 +40,6 @@ var table = []row{
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
 	{pkg: "internal/newfile"},
-	{pkg: "internal/program"},
 	{pkg: "internal/gossipdoc"},
 	{pkg: "internal/wire"},
 	// protocol
@@ -62,6 +61,7 @@ var table = []row{
 		tests: []string{".", "internal/rpc", "internal/rpc/rpcpb"},
 	},
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
+	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
 	{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
 	},
@@ -173,6 +173,7 @@ var table = []row{
 	{pkg: "internal/testkit/faultnet"},
 	{pkg: "internal/testkit/certs"},
 	{pkg: "internal/testkit/kills"},
+	{pkg: "internal/testkit/mistyped"},
 	{pkg: "internal/testkit/shapes"},
 	{pkg: "internal/testkit/apicheck"},
 	{pkg: "internal/testkit/testenv"},

@@ -1,0 +1,63 @@
+package secure
+
+import (
+	"regexp"
+	"strings"
+)
+
+var (
+	// afterKey matches the value of a key for a password. It takes all the rest, because a password can have the
+	// character that separates keys.
+	afterKey = regexp.MustCompile(`(?is)(?:password|passwd|pwd|credentials)["']?\s*[=:]\s*(.+)`)
+	// beforeLogin matches a text up to where a login can begin: after a scheme, also a mistyped one. Without a scheme, only
+	// the users that each server has tell a login from other texts with a colon.
+	beforeLogin = regexp.MustCompile(`^((?:[^:]*[=\s"'])?)(?:admin|ops):|^([^:]*[:/]/)`)
+	// address matches a host with a port that is clearly not a user with a password of digits.
+	address = regexp.MustCompile(`(?:\[[^]]*](?::\d+)?|(?:\.\w+|localhost):\d{1,5}|:\d{0,2}(?:113|431[78]|5432))(?:$|[/?,;"'])`)
+	// hosts matches the text after an @ if it is clearly not the rest of a password.
+	hosts = regexp.MustCompile(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
+)
+
+// FindPassword returns the part of a text that may be a password, or "". The text is one value, such as an argument. It
+// may be a URL or a connection string of any kind, also a mistyped one. In doubt, the result is too long.
+func FindPassword(text string) string {
+	start, end := passwordRange(text)
+	return text[start:end]
+}
+
+// HidePassword returns a text with a replacement for the result of FindPassword.
+func HidePassword(text string) string {
+	if start, end := passwordRange(text); start < end {
+		return text[:start] + "..." + text[end:]
+	}
+	return text
+}
+
+func passwordRange(text string) (start, end int) {
+	start, end = loginRange(text)
+	if found := afterKey.FindStringSubmatchIndex(text); found != nil {
+		return min(start, found[2]), len(text)
+	}
+	return start, end
+}
+
+// loginRange returns where the password of user:password is. Without one, both results are the length of the text.
+func loginRange(text string) (start, end int) {
+	if i := strings.IndexByte(text, ':'); i >= 0 && strings.HasPrefix(text[i:], "://") {
+		start = i + len("://")
+	}
+	if colon, at := strings.IndexByte(text[start:], ':'), strings.LastIndexByte(text, '@'); colon >= 0 && at > start+colon {
+		if hosts.MatchString(text[at+1:]) {
+			return start + colon + 1, at
+		}
+		return start + colon + 1, len(text)
+	}
+	if found := beforeLogin.FindStringSubmatch(text); found != nil {
+		before := found[1] + found[2]
+		rest := address.ReplaceAllStringFunc(text[len(before):], func(s string) string { return strings.ReplaceAll(s, ":", " ") })
+		if colon := strings.IndexByte(rest, ':'); colon >= 0 {
+			return len(before) + colon + 1, len(text)
+		}
+	}
+	return len(text), len(text)
+}

@@ -1,0 +1,56 @@
+package target
+
+import (
+	"fmt"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+)
+
+// failedLookup matches the text of a *net.DNSError. The errors of gossip have only this text.
+var failedLookup = regexp.MustCompile(`\blookup ([^\s:]+)(?: on \S+)?: `)
+
+// UnknownHost returns a replacement for an error that says that the host of a target was not found, if the address may
+// be a part of a password. Otherwise it returns nil. text is what the target was parsed from.
+//
+// Some targets are valid although their host is missing. In tcp://admin:1234 the password has become the port, and in
+// tcp://admin:p@ssword a part of it has become the host. Only the failure of the lookup shows that.
+func UnknownHost(text string, err error) error {
+	lookup := failedLookup.FindStringSubmatch(err.Error())
+	if lookup == nil {
+		return nil
+	}
+	text, _ = FromHTTP(text)
+	t, invalid := Parse(text)
+	if invalid != nil {
+		return nil
+	}
+	addrs := strings.Split(t.Addr, ",")
+	host, port, _ := net.SplitHostPort(addrs[0])
+	last, _, _ := net.SplitHostPort(addrs[len(addrs)-1])
+	own := strings.Contains(t.Addr, lookup[1]) || strings.HasPrefix(lookup[1], "xn--") // package http converts other letters than ASCII
+	if !own || strings.ContainsAny(host, ".:") {
+		return nil
+	}
+	hasLogin, hasPorts := strings.Contains(text, "@"+host), strings.Contains(text, last+":")
+	usualPort := port == strconv.Itoa(DefaultPort) || port == strconv.Itoa(DefaultHTTPPort)
+	switch {
+	case hasLogin && !strings.Contains(text, "@"+host+":"):
+		return hiddenError{fmt.Sprintf("the host of the target was not found, and is not shown because it may be a part of "+
+			"the password; want %s, with %%40 for an @ in the password", exampleFor(text)), err}
+	case !usualPort && (!hasLogin && len(addrs) == 1 || !hasPorts || host == "admin"):
+		return hiddenError{fmt.Sprintf("the host %q was not found; if this is a user, want %s", host, exampleFor(text)), err}
+	}
+	return nil
+}
+
+// hiddenError has another text than its cause.
+type hiddenError struct {
+	text  string
+	cause error
+}
+
+func (e hiddenError) Error() string { return e.text }
+
+func (e hiddenError) Unwrap() error { return e.cause }
