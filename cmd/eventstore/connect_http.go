@@ -65,7 +65,7 @@ func (r *remote) httpTarget(ctx context.Context, std streams) (string, []eventst
 	}
 	if host, port, _ := net.SplitHostPort(r.target.Addr); r.httpURL == "" && r.target.Scheme == "tcp" && port != "1113" {
 		return "", nil, fmt.Errorf("%w for the server at %s: give its address, as in --http http://%s",
-			errNoHTTP, r.target.Addr, net.JoinHostPort(host, "PORT"))
+			errNoHTTP, host, net.JoinHostPort(host, "PORT"))
 	}
 	if err := r.login(ctx, std); err != nil {
 		return "", nil, err

@@ -18,6 +18,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/newfile"
+	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
@@ -48,7 +50,7 @@ func contextFolder() (string, error) {
 
 func contextPath(name string) (string, error) {
 	if !contextName.MatchString(name) {
-		return "", fmt.Errorf("the name of a context has 1 to 64 letters, digits, - and _, got %q", name)
+		return "", errors.New("the name of a context has 1 to 64 letters, digits, - and _")
 	}
 	folder, err := contextFolder()
 	return filepath.Join(folder, name+".json"), err
@@ -61,6 +63,8 @@ func findContext(name string) (saved savedContext, err error) {
 		info, err = os.Stat(path)
 	}
 	switch {
+	case errors.Is(err, fs.ErrNotExist) && !program.IsPlainWord(name):
+		return saved, errors.New("no context has this name: see eventstore context list, or give a target such as kurrentdb://host:2113 or tcp://host:1113")
 	case errors.Is(err, fs.ErrNotExist):
 		return saved, fmt.Errorf("no context is called %q: see eventstore context list, or give a target such as kurrentdb://%[1]s:2113 or tcp://%[1]s:1113", name)
 	case err != nil:
@@ -151,7 +155,7 @@ func (l *listContexts) Run(std streams) error {
 			saved, err := findContext(name)
 			target, invalid := eventstore.ParseTarget(saved.Target)
 			if err = cmp.Or(err, invalid); err == nil {
-				rows = append(rows, row{name, withoutPassword(target), saved.HTTP})
+				rows = append(rows, row{name, withoutPassword(target), secure.HidePassword(saved.HTTP)})
 			}
 			failed = errors.Join(failed, err)
 		}
@@ -170,7 +174,7 @@ func (d *deleteContext) Run() error {
 		err = os.Remove(path)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("no context is called %q: see eventstore context list", d.Name)
+		return errors.New("no context has this name: see eventstore context list")
 	}
 	return err
 }

@@ -94,7 +94,7 @@ func checkArguments(parsed *kong.Context, err error) error {
 	}
 	switch {
 	case !misplaced:
-		return err
+		return program.CheckCommandLine(parsed, err)
 	case strings.HasPrefix(parsed.Command(), "backup"):
 		return errors.New("a target must follow --connect, as in --connect http://user:password@host:2113")
 	}
@@ -125,8 +125,10 @@ func run(ctx context.Context, args []string, std streams) int {
 	if failed := (*kong.ParseError)(nil); errors.As(err, &failed) {
 		parsed = failed.Context
 	}
+	passwords := program.FindPasswords(parsed, args, os.Environ())
+	std.err = passwords.Writer(std.err)
 	if err := checkArguments(parsed, err); err != nil {
-		printError(std.err, err)
+		printError(std.err, passwords.Hide(err))
 		return exitUsage
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
@@ -136,13 +138,12 @@ func run(ctx context.Context, args []string, std streams) int {
 	case errors.Is(err, errClosedPipe):
 		return exitPipe
 	case err != nil:
-		printError(std.err, err)
+		printError(std.err, passwords.Hide(err))
 		return exitFailed
 	}
 	return 0
 }
 
 func printError(stderr io.Writer, err error) {
-	text := program.HidePasswords(err.Error())
-	_, _ = fmt.Fprintf(stderr, "eventstore: %s\n", printable(strings.ReplaceAll(text, "\n", "; ")))
+	_, _ = fmt.Fprintf(stderr, "eventstore: %s\n", printable(strings.ReplaceAll(err.Error(), "\n", "; ")))
 }

@@ -231,7 +231,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"serve --dialect 6", `--dialect: no dialect is called "6": there are 3.9.3, `},
 		{"read", "expected \"<stream>\""},
 		{"read s --from here", `an age such as 15m, start or end, got "here"`},
-		{"read s --from tcp://admin:s3c/r@t@node", `got "tcp://admin:...@node"`},
+		{"read s --from tcp://admin:s3c/r@t@node", `got "tcp://admin:..."`},
 		{"serve --tcp tls://admin:s3cret@node:1113", "tls://admin:...@node"},
 		{"serve --db d tcp://admin:s3cret@node", "eventstore: a target must follow --connect"},
 		{"read s --count=-1", "--count must not be negative, got -1"},

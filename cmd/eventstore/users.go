@@ -98,7 +98,7 @@ type createUser struct {
 // Validate is called by kong.
 func (c *createUser) Validate() error {
 	if strings.Contains(c.Login, ":") { // servers create such a user, but the header Authorization ends a login at its first colon
-		return fmt.Errorf("nobody can log in as %q over gRPC or HTTP: choose a login without a colon", c.Login)
+		return errors.New("nobody can use this login over gRPC or HTTP: choose a login without a colon. The command asks for the password")
 	}
 	return c.oneUser.Validate()
 }

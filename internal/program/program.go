@@ -3,7 +3,6 @@ package program
 
 import (
 	"cmp"
-	"regexp"
 	"runtime/debug"
 	"strings"
 )
@@ -28,16 +27,4 @@ func Version() (version, commit string) {
 // Such an error quotes the target, so the program replaces it with its own advice.
 func IsMisplacedTarget(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "unexpected argument") && strings.Contains(err.Error(), "://")
-}
-
-var password = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
-
-// HidePasswords returns a message without the passwords of the targets in it.
-func HidePasswords(message string) string {
-	return password.ReplaceAllStringFunc(message, func(found string) string {
-		if found == "://user:password@" { // an example
-			return found
-		}
-		return password.ReplaceAllString(found, "$1...@")
-	})
 }

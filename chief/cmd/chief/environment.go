@@ -13,6 +13,8 @@ import (
 	"unicode"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
 // environment reads variables, and collects what is wrong with them. An empty variable counts as one that is not set.
@@ -118,7 +120,7 @@ func (e *environment) invalid(name, allowed string) {
 	if strings.HasPrefix(value, "tcp://") && strings.HasSuffix(name, "_PORT") {
 		hint = ". Kubernetes sets it like this for a service that is called cos, unless the pod sets it"
 	}
-	e.errs = append(e.errs, fmt.Errorf("%s must be %s, got %q%s", name, allowed, value, hint))
+	e.errs = append(e.errs, fmt.Errorf("%s must be %s, got %q%s", name, allowed, secure.HidePassword(value), hint))
 }
 
 func (e *environment) err() error { return errors.Join(e.errs...) }

@@ -5,15 +5,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"log/slog"
 	"net"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // importCommand is the command import.
@@ -44,7 +48,7 @@ func (c *importCommand) Validate() error {
 // database returns how to connect to the database of Chief of State.
 func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 	if c.Journal != "" {
-		return pgx.ParseConfig(c.Journal)
+		return parseJournal(c.Journal)
 	}
 	// The defaults are those of Chief of State.
 	source := url.URL{
@@ -55,6 +59,27 @@ func (c *importCommand) database(e *environment) (*pgx.ConnConfig, error) {
 		RawQuery: url.Values{"search_path": {e.get("COS_DB_SCHEMA", "public")}}.Encode(),
 	}
 	return pgx.ParseConfig(source.String())
+}
+
+// otherURL matches the beginning of a URL, also a mistyped one. pgx would read it as the name of a setting.
+var otherURL = regexp.MustCompile(`^[^=]*[:/@]`)
+
+// parseJournal parses the value of --journal. The errors of pgx quote it, and do not find the password in a mistyped one.
+func parseJournal(text string) (*pgx.ConnConfig, error) {
+	const want = "want postgres://user:password@host:5432/database, with special characters escaped as in any URL, such as %40 for @"
+	if !strings.HasPrefix(text, "postgres://") && !strings.HasPrefix(text, "postgresql://") && otherURL.MatchString(text) {
+		return nil, errors.New("--journal: unknown scheme; " + want)
+	}
+	config, err := pgx.ParseConfig(text)
+	if failed := (*pgconn.ParseConfigError)(nil); errors.As(err, &failed) {
+		failed.ConnString = ""
+		problem, _, _ := strings.Cut(strings.TrimPrefix(failed.Error(), "cannot parse ``: "), " (") // the cause can quote a part
+		if file := (*fs.PathError)(nil); errors.As(err, &file) {
+			problem += ": " + file.Error()
+		}
+		return nil, fmt.Errorf("cannot parse --journal: %s; %s", problem, want)
+	}
+	return config, err
 }
 
 // importMaxStateBytes is the default of chief.Config.MaxStateBytes.

@@ -86,17 +86,22 @@ func run(ctx context.Context, args []string, p process) int {
 	if helped {
 		return 0
 	}
-	if err != nil {
-		if program.IsMisplacedTarget(err) {
-			err = errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113")
-		}
-		printError(p.err, err)
+	if failed := (*kong.ParseError)(nil); errors.As(err, &failed) {
+		parsed = failed.Context
+	}
+	stderr, passwords := p.err, program.FindPasswords(parsed, args, p.environ)
+	if program.IsMisplacedTarget(err) {
+		err = errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113")
+	}
+	if err := program.CheckCommandLine(parsed, err); err != nil {
+		printError(stderr, passwords.Hide(err))
 		return exitUsage
 	}
+	p.err = passwords.Writer(stderr)
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	parsed.Bind(p)
 	if err := parsed.Run(); err != nil {
-		printError(p.err, err)
+		printError(stderr, passwords.Hide(err))
 		return exitFailed
 	}
 	return 0
@@ -104,7 +109,7 @@ func run(ctx context.Context, args []string, p process) int {
 
 // printError prints one line for each error that was joined.
 func printError(stderr io.Writer, err error) {
-	for line := range strings.Lines(program.HidePasswords(err.Error())) {
+	for line := range strings.Lines(err.Error()) {
 		_, _ = fmt.Fprintf(stderr, "chief: %s\n", strings.TrimSpace(line))
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/goeventstore/eventstore/chief"
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
 // settings are what the variables say.
@@ -130,7 +132,11 @@ func readSettings(e *environment) (settings, error) {
 		s.httpHosts = e.hosts("CHIEF_HTTP_HOSTS")
 	}
 	for _, name := range []string{"OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT"} {
-		s.telemetry = s.telemetry || e.get(name, "") != ""
+		endpoint := e.get(name, "")
+		s.telemetry = s.telemetry || endpoint != ""
+		if _, err := url.Parse(endpoint); err != nil && secure.FindPassword(endpoint) != "" { // the exporters would print it
+			e.invalid(name, "a URL such as http://collector:4317")
+		}
 	}
 	if on, off := e.yes("OTEL_JAVAAGENT_ENABLED", true), e.yes("OTEL_SDK_DISABLED", false); off || !on {
 		s.telemetry = false
