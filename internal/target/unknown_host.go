@@ -24,7 +24,7 @@ func UnknownHost(text string, err error) error {
 	text, _ = FromHTTP(text)
 	t, invalid := Parse(text)
 	if invalid != nil {
-		return nil
+		return nil //nolint:nilerr // nothing was looked up for a target that is not valid
 	}
 	addrs := strings.Split(t.Addr, ",")
 	host, port, _ := net.SplitHostPort(addrs[0])

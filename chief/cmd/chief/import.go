@@ -66,7 +66,7 @@ var otherURL = regexp.MustCompile(`^[^=]*[:/@]`)
 
 // parseJournal parses the value of --journal. The errors of pgx quote it, and do not find the password in a mistyped one.
 func parseJournal(text string) (*pgx.ConnConfig, error) {
-	const want = "want postgres://user:password@host:5432/database, with special characters escaped as in any URL, such as %40 for @"
+	const want = "want postgres://user:password@host:5432/database, with special characters escaped as in any URL, such as %40 for @" //nolint:gosec // an example
 	if !strings.HasPrefix(text, "postgres://") && !strings.HasPrefix(text, "postgresql://") && otherURL.MatchString(text) {
 		return nil, errors.New("--journal: unknown scheme; " + want)
 	}

@@ -40,7 +40,7 @@ func TestNoErrorHasThePasswordOfAMistypedJournal(t *testing.T) {
 		_, err := parseJournal(text)
 		if err != nil { // some passwords make a valid URL with another meaning
 			assert.NotRegexp(t, mistyped.Password, err.Error(), text)
-			assert.ErrorContains(t, err, "want postgres://user:password@host", text)
+			require.ErrorContains(t, err, "want postgres://user:password@host", text)
 		}
 	}
 	_, err := parseJournal("postgres://ada:zqxwvk@node?sslmode=verify-ca&sslrootcert=missing.pem")
