@@ -16,19 +16,21 @@ import (
 // unacknowledged messages again. The client still has them, so the bridge drops one copy of each. Nodes take an ack by
 // the event id, whichever call it comes on. The zero value is that of a subscription without a group.
 type consumer struct {
-	mu        sync.Mutex // guards the fields below
-	acks      *queue     // the requests of the present call; nil between two calls
-	limit     int        // of held
-	delivered uint64     // how many messages the client has got
-	held      map[uuid.UUID]delivery
-	copies    map[uuid.UUID]delivery // held when the last call ended
+	mu     sync.Mutex // guards the fields below
+	acks   *queue     // the requests of the present call; nil between two calls
+	limit  int        // of held
+	held   map[uuid.UUID]delivery
+	copies map[uuid.UUID]delivery // held when the last call ended
 }
 
 // delivery is a message that the client has got and not answered.
 type delivery struct {
 	number, prepare int64 // different events can have the same id
-	order           uint64
+	at              time.Time
 }
+
+// maxHoldTime is how long the bridge assumes that the client works on a message. The client may never answer it.
+const maxHoldTime = time.Hour
 
 // join makes a call the present one.
 func (c *consumer) join(acks *queue, window int32) {
@@ -74,8 +76,7 @@ func (c *consumer) deliver(e *rpc.Record) bool {
 		clear(c.held)
 		clear(c.copies)
 	}
-	c.delivered++
-	c.held[e.ID] = delivery{e.Number, e.Prepare, c.delivered}
+	c.held[e.ID] = delivery{e.Number, e.Prepare, time.Now()}
 	return true
 }
 
@@ -101,12 +102,13 @@ func (c *consumer) answer(ids []uuid.UUID, isNack bool) *queue {
 // keepAlive reports whether the client works on a message. The call is then silent for a good reason, and a new one
 // would cost the message a retry. So keepAlive sends an ack without ids, which restarts the idle timers of some proxies.
 func (c *consumer) keepAlive() bool {
+	busy := c.holdsFrom(time.Now())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.held) > 0 && c.acks != nil {
+	if busy && c.acks != nil {
 		c.ack()
 	}
-	return len(c.held) > 0
+	return busy
 }
 
 const (
@@ -118,10 +120,7 @@ const (
 // finish waits for a good moment to end the present call, and lets the node read its acks. It waits at least for the
 // messages that the client has now, so a message meets at most one such end.
 func (c *consumer) finish(ctx context.Context) error {
-	c.mu.Lock()
-	last := c.delivered
-	c.mu.Unlock()
-	for begun := time.Now(); c.holdsUpTo(last, time.Since(begun) < finishTime); {
+	for begun := time.Now(); c.holdsFrom(begun) || time.Since(begun) < finishTime && c.holdsFrom(time.Now()); {
 		if err := pause.For(ctx, finishStep); err != nil {
 			return err
 		}
@@ -129,12 +128,12 @@ func (c *consumer) finish(ctx context.Context) error {
 	return waitForAcks(ctx, c.leave())
 }
 
-// holdsUpTo reports whether the client has one of its first n messages or, with orLater, any message.
-func (c *consumer) holdsUpTo(n uint64, orLater bool) bool {
+// holdsFrom reports whether the client works on a message that it has got at this time or earlier.
+func (c *consumer) holdsFrom(t time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range c.held {
-		if orLater || d.order <= n {
+		if !d.at.After(t) && time.Since(d.at) < maxHoldTime {
 			return true
 		}
 	}

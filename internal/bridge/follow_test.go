@@ -217,3 +217,16 @@ func TestASilentConsumerIsReplaced(t *testing.T) {
 		})
 	}
 }
+
+func TestAMessageThatIsNeverAnsweredKeepsNoConnectionForever(t *testing.T) {
+	on261(t, func(t *testing.T, w *world) {
+		p := w.proxy(t, grpcproxy.Limits{})
+		worker := join(t, behind(t, p), "a")
+		write(t, w.tcp, "a", 1)
+		receive(t, worker)
+		time.Sleep(59 * time.Minute)
+		p.Reload()
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, 1, p.Connections())
+	})
+}

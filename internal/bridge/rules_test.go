@@ -338,7 +338,7 @@ func TestFurtherConnectionsReachTheSameNode(t *testing.T) {
 				nc, err := n.Dial(ctx, network, scriptedAddr)
 				return remoteAt{nc, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2), Port: port}}, err
 			}, scriptedAddr)
-			for i := range 100 {
+			for i := range 101 { // a connection carries 100 calls
 				p.send(i, subscribeTo("a"))
 			}
 			synctest.Wait()

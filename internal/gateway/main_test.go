@@ -64,8 +64,12 @@ func (w *world) startServer() {
 func (w *world) startGateway(cfg Config) {
 	cfg.MaxConnections, cfg.MaxSubscriptions = 12, 3
 	cfg.Logger = slog.New(slog.NewTextHandler(&w.log, nil))
+	dial := cfg.Dial
+	if dial == nil {
+		dial = w.network.Dial
+	}
 	cfg.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		nc, err := w.network.Dial(ctx, network, addr)
+		nc, err := dial(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}

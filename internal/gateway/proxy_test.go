@@ -5,7 +5,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"strings"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -21,10 +20,6 @@ func (w *world) abortingProxy() string {
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: protocols, DialContext: w.network.Dial}
 	proxy := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/BatchAppend") { // the idle call of the bridge
-			<-r.Context().Done()
-			return
-		}
 		body, _ := io.ReadAll(r.Body)
 		var read rpcpb.ReadRequest
 		_ = proto.Unmarshal(body[rpc.HeadSize:], &read)
