@@ -20,6 +20,8 @@
 //   - Steps that the package rapid generates (model_test.go): one client changes and reads one stream. When a run
 //     fails, rapid looks for a shorter one that fails too.
 //
+// The tests in proxy_test.go put a gRPC proxy in front of the server, which refuses, ends and silences calls at random.
+//
 // Other tests need no seed, because they try all faults of a kind. TestCutEverywhere breaks the connection once at
 // each frame boundary and at three places inside each frame. TestAmbiguousAppends and TestAmbiguousChanges list the
 // faults that can hit a write, and the result that the caller must get. The package followers, in the folder below,
@@ -61,6 +63,7 @@
 //     ambiguous_test.go.
 //   - A fault of bytes on a connection is a faultnet.Kind. Add it to TestCutEverywhere and to addWorker in
 //     group_plan_test.go.
+//   - A fault of a gRPC proxy is a function in proxyFaults in proxy_test.go.
 //   - A fault of a node is a constant in cluster_test.go. Add it to newClusterPlan and to the method inject in
 //     cluster_run_test.go.
 //   - A change of a group is a stepKind in group_plan_test.go. Carry it out in the method runStep in

@@ -37,6 +37,8 @@ const (
 	Full Variable = "GOEVENTSTORE_TEST_FULL"
 	// Postgres makes the tests that start PostgreSQL run. Otherwise they are skipped.
 	Postgres Variable = "GOEVENTSTORE_TEST_POSTGRES"
+	// Proxies makes the test that starts nginx and HAProxy run. Otherwise it is skipped.
+	Proxies Variable = "GOEVENTSTORE_TEST_PROXIES"
 	// Node makes the tests that need the program node fail if it is missing. Otherwise they are skipped.
 	Node Variable = "GOEVENTSTORE_TEST_NODE"
 )
