@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/held"
 )
 
@@ -245,11 +247,25 @@ const maxIdleBuffer = 4 << 10
 // end sends the remaining replies and the status.
 func (c *call) end(err error) {
 	_ = c.write() // if it fails, the client is gone
-	prefix := ""
-	if c.replied {
-		prefix = http.TrailerPrefix
+	status := c.statusOf(err)
+	switch fails := c.Node.Dialect.Generation >= core.Generation20 && slices.ContainsFunc(status.Trailers, invalidInHeader); {
+	case fails && c.replied:
+		_ = c.control.Flush()       // a reset would discard the replies
+		panic(http.ErrAbortHandler) // resets the call with INTERNAL_ERROR
+	case fails:
+		c.w.Header().Del("Content-Type")
+		c.w.WriteHeader(http.StatusInternalServerError)
+	case c.replied:
+		status.Write(c.w.Header(), http.TrailerPrefix)
+	default:
+		status.Write(c.w.Header(), "")
 	}
-	c.statusOf(err).Write(c.w.Header(), prefix)
+}
+
+// invalidInHeader reports whether the web server of a real server refuses a text as the value of a header or a trailer.
+// Real servers put names there without escaping them, and the call then ends without a status.
+func invalidInHeader(text string) bool {
+	return strings.ContainsFunc(text, func(r rune) bool { return r != '\t' && (r < ' ' || r > '~') })
 }
 
 // release waits for the goroutine of receiveBeside, and frees the memory of the call.

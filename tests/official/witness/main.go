@@ -30,7 +30,7 @@ type scenario struct {
 // On one server, the scenarios that do not disturb each other run at the same time. The others follow one by one.
 var (
 	together = slices.Concat(properties, persistent, consumers, users, projections, appends, batches,
-		reads, subscriptions, deletions, features, multis)
+		reads, subscriptions, deletions, names, features, multis)
 	alone = slices.Concat(alls, roles, limits, multisAlone, operations)
 )
 
