@@ -22,5 +22,9 @@
 // It understands the state names and JSON keys of all server versions, such as Master before 20.6 and Leader from 20.6
 // on. A member in an unknown state is picked only if there is no other.
 //
+// With Config.GRPC, Gossip reads the members with a gRPC call over HTTP/2, as the official clients do. It then requests
+// the document on the same connection, for the versions and TCP ports of the members, and does without them if that
+// fails. If the call fails or takes half of the timeout, it requests the document over HTTP/1.1.
+//
 // With Config.TLS, Gossip uses HTTPS, and without it HTTP. It never falls back from one to the other.
 package cluster

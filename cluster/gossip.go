@@ -25,7 +25,8 @@ type Config struct {
 	DNS string
 	// Preference is the kind of node to pick. The default is Leader.
 	Preference Preference
-	// GRPC picks the HTTP address of a node, where it serves gRPC, instead of a TCP port.
+	// GRPC picks the HTTP address of a node, where it serves gRPC, instead of a TCP port. Gossip then asks the nodes over
+	// gRPC too.
 	GRPC bool
 	// Secure picks the TLS port of a node instead of the plain one. It has no effect with GRPC.
 	Secure bool
@@ -195,6 +196,7 @@ func (g *Gossip) TCPNeedsOption() bool { return !g.cfg.GRPC && g.tcpNeedsOption.
 // WriteGuarantees reports how the cluster handles writes, according to the last gossip. whole says that a request is
 // stored completely or not at all, also when the leader fails. That is so from 23.10 on. ordered says that the requests
 // of a connection are handled in their order. That is so up to 5.0. Both are false before a node has replied.
+// If only gRPC reaches the nodes, their versions are unknown, and whole is true only for a single node.
 func (g *Gossip) WriteGuarantees() (whole, ordered bool) { return g.whole.Load(), g.ordered.Load() }
 
 // Members returns the members of the cluster, including dead ones, as the first node that replies describes them.

@@ -42,10 +42,12 @@ func TestARecordedClusterOf261(t *testing.T) {
 
 // Official clients send the name of the cluster as the host, so proxies may rely on it.
 func TestGossipForGRPCHasTheNameAsItsHost(t *testing.T) {
-	hosts := make(chan string, 1) // gets the one request
+	hosts := make(chan string, 1) // gets the one request over HTTP/1.1
 	serve := serving(t, "kurrentdb-26.1.0.json")
 	ip, port, err := net.SplitHostPort(node(t, func(w http.ResponseWriter, r *http.Request) {
-		hosts <- r.Host
+		if r.Method == http.MethodGet { // not the preface of HTTP/2
+			hosts <- r.Host
+		}
 		serve(w, r)
 	}))
 	require.NoError(t, err)

@@ -52,11 +52,8 @@ func parse(b []byte) ([]Member, guarantees, error) {
 	if err := json.Unmarshal(b, &d); err != nil {
 		return nil, guarantees{}, fmt.Errorf("the reply is not a gossip document: %w", err)
 	}
-	switch {
-	case len(d.Members) == 0:
-		return nil, guarantees{}, errors.New("the reply has no members")
-	case len(d.Members) > maxMembers:
-		return nil, guarantees{}, fmt.Errorf("the reply has %d members, at most %d are allowed", len(d.Members), maxMembers)
+	if err := checkCount(len(d.Members)); err != nil {
+		return nil, guarantees{}, err
 	}
 	members := make([]Member, len(d.Members))
 	for i, m := range d.Members {
@@ -69,6 +66,17 @@ func parse(b []byte) ([]Member, guarantees, error) {
 		}
 	}
 	return members, d.writeGuarantees(), nil
+}
+
+// checkCount returns an error if no cluster has so many members.
+func checkCount(members int) error {
+	switch {
+	case members == 0:
+		return errors.New("the reply has no members")
+	case members > maxMembers:
+		return fmt.Errorf("the reply has %d members, at most %d are allowed", members, maxMembers)
+	}
+	return nil
 }
 
 func (d *gossipDocument) writeGuarantees() guarantees {

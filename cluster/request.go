@@ -16,30 +16,44 @@ import (
 	"strings"
 )
 
-// askNode reads the gossip document of one node.
+// view is what a node says about its cluster.
+type view struct {
+	members        []Member
+	writes         guarantees
+	tcpNeedsOption bool
+}
+
+// askNode reads the gossip of one node.
 func (g *Gossip) askNode(ctx context.Context, s seed) reply {
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout)
 	defer cancel()
-	u := url.URL{Scheme: "http", Host: s.addr, Path: "/gossip", RawQuery: "format=json"}
-	if g.cfg.TLS != nil {
-		u.Scheme = "https"
+	fetch := g.fetchOverHTTP1
+	if g.cfg.GRPC {
+		fetch = g.fetchForGRPC
 	}
-	members, err := g.fetchMembers(ctx, s, u.String())
+	v, err := fetch(ctx, s)
 	if err != nil {
-		return reply{err: fmt.Errorf("gossip from %s over %s: %w", s.addr, u.Scheme, g.explainError(err))}
+		return reply{err: fmt.Errorf("gossip from %s over %s: %w", s.addr, g.scheme(), err)}
 	}
-	return reply{members: members}
+	if !errors.Is(ctx.Err(), context.Canceled) { // otherwise another node has replied, and v may lack the versions
+		g.tcpNeedsOption.Store(v.tcpNeedsOption)
+		g.whole.Store(v.writes.whole)
+		g.ordered.Store(v.writes.ordered)
+	}
+	return reply{members: v.members}
 }
 
-// newClient returns a client for one request, since the next request may be hours away. Dialling ends with ctx. The
-// context that http.Transport passes to DialContext would not end it, because the transport may use the connection for
-// later requests.
-func (g *Gossip) newClient(ctx context.Context, s seed) *http.Client {
+func (g *Gossip) scheme() string {
+	if g.cfg.TLS != nil {
+		return "https"
+	}
+	return "http"
+}
+
+// newTransport returns a transport whose connections come from dial.
+func (g *Gossip) newTransport(s seed, dial func() (net.Conn, error)) *http.Transport {
 	t := &http.Transport{
-		DialContext: func(_ context.Context, network, _ string) (net.Conn, error) {
-			return g.cfg.Dial(ctx, network, s.dial)
-		},
-		DisableKeepAlives:      true,
+		DialContext:            func(context.Context, string, string) (net.Conn, error) { return dial() },
 		MaxResponseHeaderBytes: 64 << 10,
 	}
 	if g.cfg.TLS != nil {
@@ -48,7 +62,20 @@ func (g *Gossip) newClient(ctx context.Context, s seed) *http.Client {
 			t.TLSClientConfig.ServerName = s.name // "" stands for the host of the URL
 		}
 	}
-	return &http.Client{Transport: t, CheckRedirect: sameHost}
+	return t
+}
+
+// fetchOverHTTP1 keeps no connection, since the next request may be hours away. Dialling ends with ctx. The context that
+// http.Transport passes to DialContext would not end it, because the transport may use the connection for later
+// requests.
+func (g *Gossip) fetchOverHTTP1(ctx context.Context, s seed) (view, error) {
+	t := g.newTransport(s, func() (net.Conn, error) { return g.cfg.Dial(ctx, "tcp", s.dial) })
+	t.DisableKeepAlives = true
+	v, err := g.fetchDocument(ctx, s, (&http.Client{Transport: t, CheckRedirect: sameHost}).Do)
+	if err != nil {
+		return view{}, g.explainError(err)
+	}
+	return v, nil
 }
 
 // sameHost allows redirects to the same node only.
@@ -63,45 +90,54 @@ func sameHost(req *http.Request, via []*http.Request) error {
 	return nil
 }
 
-func (g *Gossip) fetchMembers(ctx context.Context, s seed, address string) ([]Member, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
-	if err != nil {
-		return nil, err
-	}
-	if g.cfg.GRPC && s.name != "" { // a proxy in front of the nodes may choose them by the name
+// newRequest returns a request to a node. u has the path and the query.
+func (g *Gossip) newRequest(ctx context.Context, s seed, method string, u url.URL, body io.Reader) (*http.Request, error) {
+	u.Scheme, u.Host = g.scheme(), s.addr
+	req, err := http.NewRequestWithContext(ctx, method, u.String(), body)
+	if err == nil && g.cfg.GRPC && s.name != "" { // a proxy in front of the nodes may choose them by the name
 		req.Host = net.JoinHostPort(s.name, req.URL.Port())
 	}
+	return req, err
+}
+
+// fetchDocument requests the gossip document with do.
+func (g *Gossip) fetchDocument(ctx context.Context, s seed, do func(*http.Request) (*http.Response, error)) (view, error) {
+	req, err := g.newRequest(ctx, s, http.MethodGet, url.URL{Path: "/gossip", RawQuery: "format=json"}, nil)
+	if err != nil {
+		return view{}, err
+	}
 	req.Header.Set("Accept", "application/json")
-	resp, err := g.newClient(ctx, s).Do(req)
+	resp, err := do(req)
 	if err != nil {
 		if wrapped := new(url.Error); errors.As(err, &wrapped) {
 			err = wrapped.Err // the caller adds the address
 		}
-		return nil, err
+		return view{}, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // nothing was written
 	switch resp.StatusCode {
 	case http.StatusOK:
 	case http.StatusRequestTimeout:
-		return nil, fmt.Errorf("%s: a single node before 21.2 has no gossip unless GossipOnSingleNode is set; use its TCP port instead", resp.Status)
+		return view{}, fmt.Errorf("%s: a single node before 21.2 has no gossip unless GossipOnSingleNode is set; use its TCP port instead", resp.Status)
 	default:
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // on an error, use what has arrived
-		return nil, fmt.Errorf("%s %q", resp.Status, text)
+		return view{}, fmt.Errorf("%s %q", resp.Status, text)
 	}
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxDocument+1))
-	switch {
-	case err != nil:
-		return nil, err
-	case len(b) > maxDocument:
-		return nil, fmt.Errorf("the reply has more than %d bytes", maxDocument)
+	b, err := readDocument(resp.Body)
+	if err != nil {
+		return view{}, err
 	}
 	members, writes, err := parse(b)
-	if err == nil {
-		g.tcpNeedsOption.Store(bytes.Contains(b, []byte(`"httpEndPointIp"`))) // servers before 20.6 do not have this key
-		g.whole.Store(writes.whole)
-		g.ordered.Store(writes.ordered)
+	return view{members, writes, bytes.Contains(b, []byte(`"httpEndPointIp"`))}, err // servers before 20.6 do not have this key
+}
+
+// readDocument reads a body of at most maxDocument bytes.
+func readDocument(body io.Reader) ([]byte, error) {
+	b, err := io.ReadAll(io.LimitReader(body, maxDocument+1))
+	if err == nil && len(b) > maxDocument {
+		err = fmt.Errorf("the reply has more than %d bytes", maxDocument)
 	}
-	return members, err
+	return b, err
 }
 
 // dialError is an error of dialling. Its text does not repeat the address, which askNode adds.
@@ -147,6 +183,8 @@ func (g *Gossip) explainError(err error) error {
 		return &refusedError{"the node speaks HTTPS on this port; remove tls=false from the target", err}
 	case g.cfg.TLS == nil && speaksTLS(err):
 		return &refusedError{"the node speaks HTTPS on this port; add tls=true to the target", err}
+	case strings.Contains(err.Error(), "malformed HTTP") && strings.Contains(err.Error(), `\x00`) && g.cfg.GRPC:
+		return errors.New("the reply is binary, as from a port that speaks only HTTP/2") // gRPC may work at the next attempt
 	case strings.Contains(err.Error(), "malformed HTTP"):
 		return &refusedError{"this port does not speak HTTP; the HTTP port of a node is usually 2113", err}
 	case g.cfg.TLS == nil && errors.Is(err, io.EOF):

@@ -48,7 +48,7 @@ var table = []row{
 	{pkg: "messages", imports: []string{"messages/pb", "internal/wire"}},
 	{pkg: "internal/rpc/rpcpb"},
 	{pkg: "internal/rpc", imports: []string{"messages", "internal/wire", "internal/rpc/rpcpb"}},
-	{pkg: "cluster", imports: []string{"internal/gossipdoc"}},
+	{pkg: "cluster", imports: []string{"internal/gossipdoc", "internal/rpc", "internal/rpc/rpcpb"}},
 	// connection
 	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
 	{

@@ -1,0 +1,177 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+)
+
+const methodGossip = "/event_store.client.gossip.Gossip/Read"
+
+// fetchForGRPC asks a node over gRPC. If that fails, or takes half of the timeout, it also asks over HTTP/1.1, because a
+// proxy may pass on nothing else. The first success counts.
+func (g *Gossip) fetchForGRPC(ctx context.Context, s seed) (view, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	nc, err := g.cfg.Dial(ctx, "tcp", s.dial)
+	if err != nil {
+		return view{}, g.explainError(err)
+	}
+	var overGRPC view
+	var errGRPC error
+	ended := make(chan struct{}) // closed when the two variables are set
+	go func() {
+		defer close(ended)
+		if overGRPC, errGRPC = g.fetchOverHTTP2(ctx, s, nc); errGRPC == nil {
+			cancel()
+		}
+	}()
+	slow := time.NewTimer(g.cfg.Timeout / 2)
+	defer slow.Stop()
+	select {
+	case <-ended:
+	case <-slow.C:
+	}
+	var overHTTP view
+	errHTTP := ctx.Err()
+	if errHTTP == nil {
+		if overHTTP, errHTTP = g.fetchOverHTTP1(ctx, s); errHTTP == nil {
+			cancel()
+		}
+	}
+	<-ended
+	switch {
+	case errHTTP == nil:
+		return overHTTP, nil
+	case errGRPC == nil:
+		return overGRPC, nil
+	case errors.Is(errHTTP, ErrRefused): // it says what the port speaks
+		return view{}, errHTTP
+	}
+	return view{}, fmt.Errorf("gRPC: %w; HTTP/1.1: %w", errGRPC, errHTTP)
+}
+
+// fetchOverHTTP2 reads the members over gRPC, and closes the connection. That reply has neither versions nor TCP ports,
+// so it then tries to get the document too.
+func (g *Gossip) fetchOverHTTP2(ctx context.Context, s seed, nc net.Conn) (view, error) {
+	var taken atomic.Bool
+	c := http2Conn{socket: nc, transport: g.newTransport(s, func() (net.Conn, error) {
+		if taken.Swap(true) {
+			return nil, errors.New("the connection has ended")
+		}
+		return nc, nil
+	})}
+	c.transport.Protocols = new(http.Protocols)
+	c.transport.Protocols.SetHTTP2(g.cfg.TLS != nil)
+	c.transport.Protocols.SetUnencryptedHTTP2(g.cfg.TLS == nil)
+	defer c.close()
+	members, err := g.callGossip(ctx, s, c)
+	if err != nil {
+		return view{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timeout/2)
+	defer cancel()
+	document, err := g.fetchDocument(ctx, s, c.do)
+	if err != nil { // without versions, only a leader without other members is known to lose no part of a request
+		document.writes.whole = len(members) == 1 && members[0].State == "Leader"
+	}
+	for i, m := range members {
+		if j := slices.IndexFunc(document.members, func(d Member) bool { return d.HTTP == m.HTTP }); j >= 0 {
+			members[i].TCP, members[i].Secure = document.members[j].TCP, document.members[j].Secure
+		}
+	}
+	document.members = members
+	return document, nil
+}
+
+func (g *Gossip) callGossip(ctx context.Context, s seed, c http2Conn) ([]Member, error) {
+	req, err := g.newRequest(ctx, s, http.MethodPost, url.URL{Path: methodGossip}, bytes.NewReader(rpc.BeginMessage(nil))) // an empty message
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", rpc.ContentType)
+	req.Header.Set("Te", "trailers")
+	resp, err := c.do(req) //nolint:bodyclose // the body is in memory
+	if err != nil {
+		return nil, err
+	}
+	status := rpc.ReadStatus(resp.Trailer)
+	if status == nil {
+		status = rpc.ReadStatus(resp.Header)
+	}
+	switch {
+	case status == nil:
+		return nil, fmt.Errorf("%s without a gRPC status", resp.Status)
+	case status.Code != rpc.OK:
+		return nil, status
+	}
+	return parseGRPC(resp.Body)
+}
+
+// parseGRPC returns the members in the reply to a gossip call.
+func parseGRPC(body io.Reader) ([]Member, error) {
+	size, err := rpc.ReadHead(body, new([rpc.HeadSize]byte))
+	if err != nil {
+		return nil, fmt.Errorf("the reply has no message: %w", err)
+	}
+	b, err := io.ReadAll(body)
+	if err != nil || int64(len(b)) != size {
+		return nil, fmt.Errorf("the reply has %d bytes after a head that announces %d", len(b), size)
+	}
+	var gossip rpcpb.Gossip
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, &gossip); err != nil {
+		return nil, fmt.Errorf("the reply is not gossip: %w", err)
+	}
+	if err := checkCount(len(gossip.GetMembers())); err != nil {
+		return nil, err
+	}
+	members := make([]Member, len(gossip.GetMembers()))
+	for i, m := range gossip.GetMembers() {
+		members[i] = Member{State: m.GetState().String(), Alive: m.GetAlive(), HTTP: address(m.GetHttp().GetHost(), int(m.GetHttp().GetPort()))}
+	}
+	return members, nil
+}
+
+// http2Conn makes requests on one connection. It never cancels a request, and closes the connection instead. net/http
+// can send WINDOW_UPDATE after RST_STREAM, which real servers take for a protocol error.
+type http2Conn struct {
+	socket    net.Conn
+	transport *http.Transport
+}
+
+func (c http2Conn) close() { _ = c.socket.Close() }
+
+// do returns a reply with its trailers, and with its body in memory.
+func (c http2Conn) do(req *http.Request) (_ *http.Response, err error) {
+	ctx := req.Context()
+	defer context.AfterFunc(ctx, c.close)()
+	defer func() {
+		if err != nil && ctx.Err() != nil {
+			err = ctx.Err()
+		}
+	}()
+	resp, err := c.transport.RoundTrip(req.WithContext(context.WithoutCancel(ctx)))
+	if err != nil {
+		return nil, err
+	}
+	b, err := readDocument(resp.Body)
+	if err != nil {
+		c.close()
+	}
+	_ = resp.Body.Close()
+	resp.Body = io.NopCloser(bytes.NewReader(b))
+	return resp, err
+}
