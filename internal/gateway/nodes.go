@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -61,13 +62,30 @@ func newNodes(cfg *Config) (*nodes, error) {
 }
 
 // dial connects to the leader, as far as it is known, and returns its address. interrupted is for the bridge.
+//
+// A leader that a node has named gets a quarter of the timeout. Only the nodes may be able to reach that address, while
+// the target is a load balancer that leads to the leader.
 func (n *nodes) dial(ctx context.Context, interrupted func(error)) (b *bridge.Bridge, addr string, err error) {
-	o, named := &n.options, n.leader.Load()
-	if named != nil {
-		addr = *named
-	} else if addr, err = o.Resolver.Resolve(ctx); err != nil {
+	if named := n.leader.Load(); named != nil {
+		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
+		defer cancel()
+		if b, err = n.dialAddr(limited, *named, interrupted); err == nil || ctx.Err() != nil {
+			return b, *named, err
+		}
+		n.leader.CompareAndSwap(named, nil)
+		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "the named leader cannot be reached, so the target is dialled", slog.Any("error", err))
+	}
+	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err
 	}
+	if b, err = n.dialAddr(ctx, addr, interrupted); err != nil && ctx.Err() == nil && n.gossip != nil {
+		n.gossip.Failed(addr, false)
+	}
+	return b, addr, err
+}
+
+func (n *nodes) dialAddr(ctx context.Context, addr string, interrupted func(error)) (*bridge.Bridge, error) {
+	o := &n.options
 	cfg := bridge.Config{
 		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
 		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, Interrupted: interrupted,
@@ -75,16 +93,11 @@ func (n *nodes) dial(ctx context.Context, interrupted func(error)) (b *bridge.Br
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()
 	}
-	if b, err = bridge.Dial(ctx, cfg); err == nil {
-		return b, addr, nil
+	b, err := bridge.Dial(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	if ctx.Err() == nil {
-		n.leader.CompareAndSwap(named, nil)
-		if n.gossip != nil {
-			n.gossip.Failed(addr, false)
-		}
-	}
-	return nil, addr, fmt.Errorf("connect to %s: %w", addr, err)
+	return b, nil
 }
 
 // notLeader records that a node does not lead. leader is the one that it has named, or "".

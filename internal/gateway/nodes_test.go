@@ -1,0 +1,46 @@
+package gateway
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+)
+
+func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
+	const balancer = "127.0.0.1:7000"
+	for _, hangs := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := &world{T: t, network: memnet.New()}
+			nodes := w.startCluster()
+			leader, _ := nodes.Leader()
+			w.startGateway(Config{Target: "kurrentdb://" + balancer + "?tls=false"})
+			var dials atomic.Int64
+			w.gateway.nodes.options.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if addr == balancer { // round robin, from a follower on
+					return w.network.Dial(ctx, network, hostOf(nodes, (leader+int(dials.Add(1)))%3))
+				}
+				if hangs {
+					<-ctx.Done()
+				}
+				return nil, syscall.ECONNREFUSED
+			}
+			begun := time.Now()
+			for range 2 {
+				c := w.dial(admin)
+				c.send(appendOf("a", 1))
+				c.expectEnd()
+			}
+			require.EqualValues(t, 0, w.dial(admin).stores(appendOf("a", 1)))
+			require.Less(t, time.Since(begun), w.gateway.nodes.options.Timeout)
+			w.logged("the named leader cannot be reached")
+		})
+	}
+}
