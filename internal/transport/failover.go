@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/cenkalti/backoff/v4"
+
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/messages"
@@ -56,6 +58,8 @@ func newLeaderHint(verdict error, info []byte) error {
 type hint struct {
 	addr        string     // of the leader; "" if the node does not know it
 	needsLeader bool       // a call needs the leader, whatever Config.Preference is
+	notLeader   bool       // the node has said that it does not lead, and not only that it is not ready
+	lasting     bool       // the first hint about this connection is at least stableAfter older; the supervisor sets it
 	leader      *conn.Conn // the connection whose node has confirmed that it leads; nil in all other hints
 }
 
@@ -66,7 +70,7 @@ func (t *Transport) reportHint(err error) {
 	switch {
 	case errors.As(err, &leader):
 		t.noteCluster()
-		h = hint{addr: leader.tcp, needsLeader: true}
+		h = hint{addr: leader.tcp, needsLeader: true, notLeader: true}
 		if t.TLS != nil {
 			h.addr = leader.secure // even if it is "": a client with TLS never dials a plain port
 		}
@@ -92,10 +96,10 @@ func (t *Transport) postHint(h hint) {
 	}
 }
 
-// moveToNode connects to another node: the one in the hint, or one that the cluster names. It makes the new connection
-// the present one and returns it. The old connection stays open until its calls have their replies. If there is no
-// better node, moveToNode returns nil.
-func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *conn.Conn {
+// moveToNode connects to another node: the one in the hint, one that the cluster names, or the one to which the target
+// leads now. It makes the new connection the present one and returns it. The old connection stays open until its calls
+// have their replies. If there is no better node, moveToNode returns nil. waits has the pauses between attempts to move.
+func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint, waits backoff.BackOff) *conn.Conn {
 	trying, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t.Workers.Go(func() { // when the old connection ends, the supervisor must reconnect instead
@@ -105,15 +109,12 @@ func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *con
 		case <-trying.Done():
 		}
 	})
-	if h.addr == old.Addr() {
-		h.addr = ""
-	}
-	var next *conn.Conn
-	if t.members != nil {
-		next = t.dialHintOrMember(trying, old.Addr(), h)
-	} else {
-		next = t.dialHint(trying, old.Addr(), h)
-	}
+	next := t.dialHintOr(trying, h, func(ctx context.Context, hintFailed <-chan struct{}) *conn.Conn {
+		if t.members != nil {
+			return t.dialNamedMember(ctx, hintFailed, old.Addr(), h)
+		}
+		return t.redialTarget(ctx, hintFailed, old, h, waits)
+	})
 	if next == nil || t.probeAfterReconnect(trying, next) != nil {
 		return nil
 	}
@@ -131,29 +132,14 @@ func (t *Transport) moveToNode(ctx context.Context, old *conn.Conn, h hint) *con
 	return next
 }
 
-// dialHint dials the address in the hint. If that fails, it dials the address that the resolver returns.
-func (t *Transport) dialHint(ctx context.Context, from string, h hint) *conn.Conn {
-	if h.addr != "" {
-		if c, err := t.dialAdvertised(ctx, h.addr); err == nil {
-			return c
-		}
-	}
-	addr, err := t.resolve(ctx)
-	if err != nil || addr == from || addr == h.addr {
-		return nil
-	}
-	c, _ := t.dialAddr(ctx, addr, t.Dial) // on an error, the client keeps its connection
-	return c
-}
-
-// dialHintOrMember dials the address in the hint and, at the same time, the member that the cluster names. It returns
-// the first connection. Neither source is reliable alone. A node may name a leader that has died a second ago, or one
-// that is suspended. Gossip may also be outdated.
-func (t *Transport) dialHintOrMember(ctx context.Context, from string, h hint) *conn.Conn {
+// dialHintOr dials the address in the hint and, at the same time, calls other. It returns the first connection. The hint
+// alone is not reliable. A node may name a leader that has died a second ago, one that is suspended, or an address that
+// only the nodes can reach.
+func (t *Transport) dialHintOr(ctx context.Context, h hint, other func(ctx context.Context, hintFailed <-chan struct{}) *conn.Conn) *conn.Conn {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	dialled := make(chan *conn.Conn, 2) // each goroutine sends one connection, or nil
-	hintDone := make(chan struct{})     // closed when the address in the hint was dialled
+	hintFailed := make(chan struct{})   // closed when the hint has given no connection
 	go func() {
 		var c *conn.Conn
 		if h.addr != "" {
@@ -164,10 +150,12 @@ func (t *Transport) dialHintOrMember(ctx context.Context, from string, h hint) *
 				t.reportFailure(h.addr, false)
 			}
 		}
-		close(hintDone)
+		if c == nil {
+			close(hintFailed)
+		}
 		dialled <- c
 	}()
-	go func() { dialled <- t.dialNamedMember(ctx, hintDone, from, h) }()
+	go func() { dialled <- other(ctx, hintFailed) }()
 	var next *conn.Conn
 	for range 2 {
 		switch c := <-dialled; {
@@ -182,12 +170,58 @@ func (t *Transport) dialHintOrMember(ctx context.Context, from string, h hint) *
 	return next
 }
 
+// redialTarget calls dialTarget when dialling the hint has failed. If that dial hangs, redialTarget begins after a
+// moment, and tries again with pauses while it lasts.
+func (t *Transport) redialTarget(ctx context.Context, hintFailed <-chan struct{}, old *conn.Conn, h hint, waits backoff.BackOff) *conn.Conn {
+	select {
+	case <-hintFailed:
+		return t.dialTarget(ctx, old, h)
+	case <-ctx.Done():
+		return nil
+	case <-time.After(t.GossipTimeout / 4):
+	}
+	for {
+		if c := t.dialTarget(ctx, old, h); c != nil {
+			return c
+		}
+		select {
+		case <-hintFailed:
+			return nil
+		case <-ctx.Done():
+			return nil
+		case <-time.After(nextInterval(waits)):
+		}
+	}
+}
+
+// dialTarget dials the address that the resolver returns, even if it is that of the old connection: a load balancer may
+// lead to another node each time. It returns no connection to a node that says that it does not lead, unless the client
+// has no other way to learn where the leader is.
+func (t *Transport) dialTarget(ctx context.Context, old *conn.Conn, h hint) *conn.Conn {
+	addr, err := t.resolve(ctx)
+	if err != nil || addr == h.addr && t.Translate == nil || addr == old.Addr() && !t.anotherMayLead(ctx, old, h) {
+		return nil
+	}
+	c, err := t.dialAddr(ctx, addr, t.Dial)
+	if err != nil {
+		return nil // the client keeps its connection
+	}
+	if addr != old.Addr() && h.addr == "" {
+		return c
+	}
+	if err := t.ask(ctx, c, leaderCheck, t.Timeout); err != nil && !errors.Is(err, errLeaderUnknown) {
+		c.Close()
+		return nil
+	}
+	return c
+}
+
 // errNoOtherMember says that the cluster names only nodes that the client has tried already.
 var errNoOtherMember = errors.New("the cluster names no other member")
 
 // dialNamedMember dials the member that the cluster names. It asks the cluster again until there is one, or until
-// dialling the hint has ended.
-func (t *Transport) dialNamedMember(ctx context.Context, hintDone <-chan struct{}, from string, h hint) *conn.Conn {
+// dialling the hint has failed.
+func (t *Transport) dialNamedMember(ctx context.Context, hintFailed <-chan struct{}, from string, h hint) *conn.Conn {
 	findMember := func(ctx context.Context) (string, error) {
 		if h.needsLeader {
 			return t.members.Leader(ctx, from, h.addr)
@@ -210,13 +244,13 @@ func (t *Transport) dialNamedMember(ctx context.Context, hintDone <-chan struct{
 			return t.dropNonLeader(ctx, c, h)
 		}
 		select {
-		case <-hintDone:
+		case <-hintFailed:
 			return nil
 		case <-ctx.Done():
 			return nil
 		case <-again.C:
-			select { // the hint may have ended at the same time
-			case <-hintDone:
+			select { // the hint may have failed at the same time
+			case <-hintFailed:
 				return nil
 			default:
 			}

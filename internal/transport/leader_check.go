@@ -53,24 +53,47 @@ func (t *Transport) dropNonLeader(ctx context.Context, c *conn.Conn, h hint) *co
 	if !h.needsLeader {
 		return c
 	}
-	result := make(chan error, 1) // has room for the one result
-	if c.Call(c.NextTicket(), leaderCheck, t.Credentials(), leaderCheckWaiter{func(err error) { result <- err }}, false) != nil {
-		return c // c has ended, and the caller will notice it
-	}
-	timeout := time.NewTimer(t.GossipTimeout)
-	defer timeout.Stop()
-	select {
-	case err := <-result:
-		if !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrNotReady) {
-			return c
-		}
+	switch err := t.ask(ctx, c, leaderCheck, t.GossipTimeout); {
+	case errors.Is(err, ErrNotLeader), errors.Is(err, ErrNotReady):
 		t.reportFailure(c.Addr(), true)
-	case <-timeout.C:
-		return c
-	case <-ctx.Done(): // the client has another connection, or needs none
+	case ctx.Err() == nil: // otherwise the client has another connection, or needs none
+		return c // if c has ended, the caller will notice it
 	}
 	c.Close()
 	return nil
+}
+
+// localRead is leaderCheck for any node.
+var localRead = messages.Request(&messages.EventRead{Stream: bridge.LeaderQuestion})
+
+// anotherMayLead reports whether the node of the present connection belongs to a cluster, and still does not lead. A
+// node that has lost its leader only says that it is not ready, like a single node that starts or shuts down. But unlike
+// that one, it serves reads that do not need the leader.
+func (t *Transport) anotherMayLead(ctx context.Context, c *conn.Conn, h hint) bool {
+	if h.addr == "" && !h.lasting { // most elections and starts are over sooner
+		return false
+	}
+	err := t.ask(ctx, c, leaderCheck, t.GossipTimeout)
+	if errors.Is(err, ErrNotReady) && !h.notLeader {
+		return t.ask(ctx, c, localRead, t.GossipTimeout) == nil
+	}
+	return err != nil && h.notLeader
+}
+
+// ask sends leaderCheck or localRead, and returns what leaderCheckWaiter reports, or why there is no reply.
+func (t *Transport) ask(ctx context.Context, c *conn.Conn, r messages.Request, timeout time.Duration) error {
+	result := make(chan error, 1) // has room for the one result
+	if err := c.Call(c.NextTicket(), r, t.Credentials(), leaderCheckWaiter{func(err error) { result <- err }}, false); err != nil {
+		return err
+	}
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(timeout):
+		return conn.ErrTimeout
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // leaderCheckWaiter receives the reply to a leader check. It calls done with nil if the node leads, with the error of

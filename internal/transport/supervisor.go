@@ -43,7 +43,7 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 	waits, moveWaits := t.Backoff(), t.Backoff()
 	connected := time.Now()
 	var lastHint hint
-	var lastHintAt, pauseEnd time.Time
+	var firstHintAt, lastHintAt, pauseEnd time.Time
 	pauseTimer, isPausing := time.NewTimer(time.Hour), false
 	pauseTimer.Stop() // until the first pause
 	defer pauseTimer.Stop()
@@ -51,6 +51,10 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 	apply := func(h hint) {
 		switch h.leader {
 		case nil:
+			if firstHintAt.Before(connected) {
+				firstHintAt = time.Now()
+			}
+			h.lasting = time.Since(firstHintAt) >= stableAfter
 			lastHint, lastHintAt = h, time.Now()
 		case c:
 			lastHintAt = time.Time{}
@@ -105,7 +109,7 @@ func (t *Transport) supervise(ctx context.Context, c *conn.Conn) {
 			moveWaits = t.Backoff()
 		}
 		begun := time.Now()
-		if next := t.moveToNode(ctx, c, lastHint); next != nil {
+		if next := t.moveToNode(ctx, c, lastHint, moveWaits); next != nil {
 			c, connected, lastHintAt = next, time.Now(), time.Time{}
 		}
 		isPausing, pauseEnd = true, begun.Add(nextInterval(moveWaits))
