@@ -21,12 +21,12 @@ func (m *memberPeer) refusesAllReads() {
 		reason, _ := m.notHandled(a)
 		require.Equal(m.t, pb.NotHandled_NotReady, reason)
 	}
+	notReady(m.call(&messages.StreamRead{Stream: "s", Count: 1})) // first, because waiting for a missing reply would hang
 	m.ack(uuid.New())
 	notReady(m.reply(m.id))
 	m.park("why", uuid.New())
 	notReady(m.reply(m.id))
 	notReady(m.call(messages.Raw(messages.UnsubscribeFromStream, nil)))
-	notReady(m.call(&messages.StreamRead{Stream: "s", Count: 1}))
 	notReady(m.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: ptr("s"), ResolveLinkTos: ptr(false)})))
 	require.Equal(m.t, messages.Pong, m.call(messages.Raw(messages.Ping, nil)).command)
 }

@@ -147,7 +147,7 @@ func TestReadsAndWorkersFindTheLeaderBehindOneAddress(t *testing.T) {
 			require.NoError(t, persistent.Create(t.Context(), b.client, "a", "g", persistent.DefaultSettings()))
 			worker, err := persistent.Join(t.Context(), b.client, persistent.Config{Stream: "a", Group: "g"})
 			require.NoError(t, err)
-			defer worker.Close()
+			defer func() { require.NoError(t, worker.Close()) }()
 			b.depose(true)
 			_, err = worker.Recv(b.within(time.Minute))
 			require.ErrorIs(t, err, context.DeadlineExceeded, "there is no event yet")
