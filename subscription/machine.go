@@ -92,7 +92,8 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 }
 
 // checkDeleted returns ErrStreamDeleted if the stream is hard-deleted. Servers from 24.2 on refuse a subscription to
-// such a stream with a frame that does not say to which request it belongs.
+// such a stream with a frame that does not say to which request it belongs. If ctx ends meanwhile, checkDeleted returns
+// its error, because a bare timeout would end the subscription for good.
 func (s *Subscription) checkDeleted(ctx context.Context) error {
 	if s.all {
 		return nil
@@ -101,7 +102,7 @@ func (s *Subscription) checkDeleted(ctx context.Context) error {
 	if errors.Is(err, eventstore.ErrStreamDeleted) {
 		return eventstore.ErrStreamDeleted
 	}
-	return nil // subscribing again shows any other error
+	return ctx.Err() // subscribing again shows any other error
 }
 
 func (s *Subscription) openOnce(ctx context.Context, session transport.Session) (*transport.Exchange, eventstore.Checkpoint, error) {
