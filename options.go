@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -126,9 +127,12 @@ func WithTimeout(d time.Duration) Option { return option(func(o *options) { o.Ti
 // WithHeartbeat sets the interval and the timeout of heartbeats. When the client has received nothing for the interval,
 // it sends a heartbeat. When the server does not reply within the timeout, the client opens a new connection. The sum
 // of both is also how often the client checks that its node still leads the cluster, if it prefers the leader. Default:
-// 2 s and 1.5 s.
+// 2 s and 1.5 s over TCP, and 10 s and 10 s over gRPC, as in the official clients. The check of the leader runs every
+// 3.5 s with both.
 func WithHeartbeat(interval, timeout time.Duration) Option {
-	return option(func(o *options) { o.HeartbeatInterval, o.HeartbeatTimeout = interval, timeout })
+	return option(func(o *options) {
+		o.HeartbeatInterval, o.HeartbeatTimeout, o.LeaderCheckInterval = interval, timeout, interval+timeout
+	})
 }
 
 // WithMaxAttempts limits how often the client sends the request of a call. Default: 0, which means no limit except the
@@ -244,19 +248,28 @@ func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, 
 func defaultOptions() *options {
 	o := new(options)
 	o.Config = transport.Config{
-		Name:              filepath.Base(os.Args[0]),
-		Timeout:           7 * time.Second,
-		HeartbeatInterval: 2 * time.Second,
-		HeartbeatTimeout:  1500 * time.Millisecond,
-		Backoff:           func() backoff.BackOff { return target.Doubling(100 * time.Millisecond) },
-		MaxInFlight:       5000,
-		MaxInFlightBytes:  64 << 20,
-		MaxWaiting:        -1,
-		GossipTimeout:     time.Second,
-		Logger:            transport.DefaultLogger(),
-		Workers:           new(transport.Workers),
+		Name:             filepath.Base(os.Args[0]),
+		Timeout:          7 * time.Second,
+		Backoff:          func() backoff.BackOff { return target.Doubling(100 * time.Millisecond) },
+		MaxInFlight:      5000,
+		MaxInFlightBytes: 64 << 20,
+		MaxWaiting:       -1,
+		GossipTimeout:    time.Second,
+		Logger:           transport.DefaultLogger(),
+		Workers:          new(transport.Workers),
 	}
 	return o
+}
+
+// completeHeartbeat sets the times of the heartbeat that the target has left out. The leader check takes the defaults of
+// TCP with both protocols, because a late reply to it does not end the connection.
+func (o *options) completeHeartbeat() {
+	interval, timeout := 2*time.Second, 1500*time.Millisecond
+	o.LeaderCheckInterval = cmp.Or(o.HeartbeatInterval, interval) + cmp.Or(o.HeartbeatTimeout, timeout)
+	if o.GRPC {
+		interval, timeout = target.KeepAlive, target.KeepAlive
+	}
+	o.HeartbeatInterval, o.HeartbeatTimeout = cmp.Or(o.HeartbeatInterval, interval), cmp.Or(o.HeartbeatTimeout, timeout)
 }
 
 // configure returns the options of a client: the defaults, then the settings of the target, then opts.
@@ -265,6 +278,7 @@ func configure(t Target, opts []Option) (*options, error) {
 	o := defaultOptions()
 	o.Target, o.Addr = parsed.String(), t.Addr
 	parsed.Apply(&o.Options)
+	o.completeHeartbeat()
 	for _, option := range opts {
 		if option == nil {
 			return nil, argument("an option is nil")

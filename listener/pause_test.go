@@ -301,7 +301,8 @@ func TestTheRateIsOfTheLastSeconds(t *testing.T) {
 
 func TestTheLagIsWhatIsNotHandled(t *testing.T) {
 	for _, parallel := range []int{1, 3} {
-		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
+			c := srv.Client(t, eventstore.WithHeartbeat(2*time.Second, 1500*time.Millisecond)) // for Heard
 			write(t, c, 0, 20)
 			l, err := listener.New(c, listener.Config{Stream: "s", Parallel: parallel, Key: by(1)}, sleepy(time.Second))
 			require.NoError(t, err)

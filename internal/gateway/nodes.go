@@ -35,7 +35,7 @@ func newNodes(cfg *Config) (*nodes, error) {
 	n := new(nodes)
 	o := &n.options
 	o.Target, o.Dial, o.Logger = t.String(), cfg.Dial, cfg.Logger
-	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, 2*time.Second, 3*time.Second
+	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, target.KeepAlive, target.KeepAlive
 	switch t.Apply(o); {
 	case !o.GRPC:
 		return nil, errors.New("the gateway needs a server with gRPC, such as kurrentdb://host:2113")

@@ -44,3 +44,18 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 		})
 	}
 }
+
+func TestTheServerMayBeSilentFor20Seconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, network: memnet.New()}
+		w.startServer()
+		w.startGateway(Config{Target: "kurrentdb://127.0.0.1:2113?tls=false"})
+		c := w.dial(admin)
+		c.ping()
+		synctest.Wait()
+		w.line.hold()
+		begun := time.Now()
+		c.expectEnd()
+		require.InDelta(t, 20, time.Since(begun).Seconds(), 1)
+	})
+}

@@ -10,6 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
+// KeepAlive is the default for both the interval and the timeout of pings over gRPC, as in the official clients.
+const KeepAlive = 10 * time.Second
+
 // Options has everything that a target and the options of a client can set. An option replaces the setting of the
 // target.
 type Options struct {

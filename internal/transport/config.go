@@ -49,6 +49,9 @@ type Config struct {
 	Authenticate      bool
 	Preference        cluster.Preference
 
+	// LeaderCheckInterval is how often a client of a cluster asks its node whether it leads.
+	LeaderCheckInterval time.Duration
+
 	// FindStored looks for appends among the last events of their stream, which is the same for all. The credentials are
 	// those of the first append.
 	FindStored func(ctx context.Context, credentials []byte, appends []*Write) []Found

@@ -24,13 +24,12 @@ import (
 // access is denied all the same, the check has no result, and the client keeps its connection.
 var leaderCheck = messages.Request(&messages.EventRead{Stream: bridge.LeaderQuestion, RequireLeader: true})
 
-// leaderChecks returns a channel for the times of leader checks, or nil if none are necessary. The interval is the time
-// after which the client also notices a server that does not reply any more.
+// leaderChecks returns a channel for the times of leader checks, or nil if none are necessary.
 func (t *Transport) leaderChecks() <-chan time.Time {
 	if t.members == nil || t.Preference != cluster.Leader {
 		return nil
 	}
-	return time.Tick(t.HeartbeatInterval + t.HeartbeatTimeout)
+	return time.Tick(t.LeaderCheckInterval)
 }
 
 // checkLeader asks the node of a connection whether it leads. It sends the reply to the supervisor as a hint.

@@ -213,6 +213,7 @@ const callTimeout = 20 * time.Second
 func ambiguities() []ambiguity {
 	noHeartbeats := []eventstore.Option{eventstore.WithHeartbeat(time.Minute, time.Minute)}
 	fastHeartbeats := []eventstore.Option{eventstore.WithHeartbeat(time.Second/2, time.Second/2)}
+	tcpHeartbeats := []eventstore.Option{eventstore.WithHeartbeat(2*time.Second, 1500*time.Millisecond)}
 	timedOut := replaceWith(&messages.AppendCompleted{Result: messages.CommitTimeout})
 	denied := []error{eventstore.ErrAccessDenied}
 	exhausted := []error{eventstore.ErrRetriesExhausted}
@@ -227,7 +228,7 @@ func ambiguities() []ambiguity {
 		ambiguity{name: "reply sent twice", reply: first(eventstoretest.Duplicate)}.forAllVersions(stored(ours)),
 		ambiguity{name: "late reply on the same connection", reply: first(eventstoretest.Delay(8 * time.Second)), opts: noHeartbeats}.
 			forAllVersions(stored(ours).after(8 * time.Second)),
-		ambiguity{name: "late reply on a connection that the client has closed", reply: first(eventstoretest.Delay(8 * time.Second))}.
+		ambiguity{name: "late reply on a connection that the client has closed", reply: first(eventstoretest.Delay(8 * time.Second)), opts: tcpHeartbeats}.
 			forAllVersions(stored(ours).after(3500 * time.Millisecond)), // 2 s without any frame, and 1.5 s for the heartbeat
 		ambiguity{name: "late request on a connection that the client has closed", request: first(eventstoretest.Delay(2 * time.Second)), opts: fastHeartbeats}.
 			forAllVersions(stored(ours).after(time.Second)), // the first copy arrives one second later
