@@ -61,32 +61,37 @@ type pendingAppend struct {
 
 // enterBatch makes an append pending in a call of its sender, and returns its number there.
 func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (c *batchCall, number uint64, err error) {
-	line := b.loop.batches[s]
-	var previous *batchCall
-	if len(line) > 0 {
-		previous = line[len(line)-1]
-		if number := previous.enter(a, size); number > 0 {
-			return previous, number, nil
+	if line := b.loop.batches[s]; len(line) > 0 {
+		c = line[len(line)-1]
+		if number = c.enter(a, size); number > 0 {
+			return c, number, nil
 		}
 	}
+	c, err = b.beginBatch(s, c, a, size)
+	return c, 1, err
+}
+
+// beginBatch adds a call with its first append after the previous one, which may be nil.
+func (b *Bridge) beginBatch(s sender, previous *batchCall, a pendingAppend, size int) (*batchCall, error) {
+	line := b.loop.batches[s]
 	if len(line) == maxCallsInLine {
 		b.announce(nil)
 		select {
 		case <-line[0].settled:
 		case <-b.ctx.Done():
-			return nil, 0, errNoReply
+			return nil, errNoReply
 		}
 	}
 	if len(b.loop.batches) >= maxSenders {
 		maps.DeleteFunc(b.loop.batches, func(_ sender, line []*batchCall) bool { return line[len(line)-1].sealIfIdle() })
 	}
-	c = &batchCall{
+	c := &batchCall{
 		b: b, sender: s, requests: newQueue(), goAways: b.goAways.Load(), settled: make(chan struct{}),
 		last: 1, size: size, pending: map[uint64]pendingAppend{1: a},
 	}
 	b.loop.batches[s] = append(slices.DeleteFunc(line, (*batchCall).isSettled), c)
 	b.goroutines.Go(func() { c.run(previous) })
-	return c, 1, nil
+	return c, nil
 }
 
 // enter returns the number of an append. If the call does not take it, enter seals the call and returns 0.
