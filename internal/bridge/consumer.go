@@ -120,7 +120,11 @@ const (
 // finish waits for a good moment to end the present call, and lets the node read its acks. It waits at least for the
 // messages that the client has now, so a message meets at most one such end.
 func (c *consumer) finish(ctx context.Context) error {
+	var keptAlive time.Time
 	for begun := time.Now(); c.holdsFrom(begun) || time.Since(begun) < finishTime && c.holdsFrom(time.Now()); {
+		if time.Since(keptAlive) >= silenceTime/2 && c.keepAlive() {
+			keptAlive = time.Now()
+		}
 		if err := pause.For(ctx, finishStep); err != nil {
 			return err
 		}

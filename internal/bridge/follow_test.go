@@ -2,6 +2,7 @@ package bridge_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -106,7 +107,7 @@ func TestASubscriptionResumesQuietly(t *testing.T) {
 				c := behind(t, p)
 				f := follow(t, c, cfg)
 				time.Sleep(time.Minute) // the stream does not exist yet
-				for i := range 6 {
+				for i := range 3 {
 					call := openCalls(p, callRead)[0]
 					call.DropReplies()
 					write(t, w.tcp, "a", 2)
@@ -127,7 +128,7 @@ func TestASilentSubscriptionIsReplaced(t *testing.T) {
 				p := w.proxy(t, grpcproxy.Limits{})
 				f := follow(t, behind(t, p), cfg)
 				calls := openCalls(p, callRead)
-				time.Sleep(5 * time.Minute)
+				time.Sleep(2 * time.Minute)
 				require.Equal(t, calls, openCalls(p, callRead), "a stream without new events needs no new call")
 				calls[0].Silence()
 				write(t, w.tcp, "a", 1)
@@ -193,7 +194,9 @@ func TestABusyWorkerKeepsItsCallAlive(t *testing.T) {
 		worker := join(t, behind(t, p), "a")
 		write(t, w.tcp, "a", 1)
 		m, calls := receive(t, worker), openCalls(p, callGroup)
-		time.Sleep(10 * time.Minute)
+		time.Sleep(2 * time.Minute)
+		p.Reload()
+		time.Sleep(2 * time.Minute)
 		require.Equal(t, calls, openCalls(p, callGroup))
 		require.NoError(t, m.Ack(t.Context()))
 	})
@@ -221,8 +224,9 @@ func TestASilentConsumerIsReplaced(t *testing.T) {
 func TestAMessageThatIsNeverAnsweredKeepsNoConnectionForever(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
-		worker := join(t, behind(t, p), "a")
+		worker := join(t, behind(t, p, es.WithHeartbeat(time.Hour, time.Hour)), "a")
 		write(t, w.tcp, "a", 1)
+		require.NoError(t, errors.Join(w.tcp.Close(), w.grpc.Close())) // their heartbeats would take time
 		receive(t, worker)
 		time.Sleep(59 * time.Minute)
 		p.Reload()

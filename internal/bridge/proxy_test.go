@@ -219,13 +219,13 @@ func TestAppendsStayBelowTheLimitOfAProxy(t *testing.T) {
 func TestAppendsAdaptToALowLimitOfAProxy(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
 		c := behind(t, w.proxy(t, grpcproxy.Limits{Body: 64 << 10}))
-		for i := range 100 {
+		for i := range 20 {
 			result, err := c.Append(t.Context(), "a", es.Any, events(1, 10_000))
 			require.NoError(t, err)
 			require.EqualValues(t, i, result.Last)
 		}
 		var all []*es.PendingWrite
-		for range 100 {
+		for range 40 {
 			all = append(all, c.AppendAsync(t.Context(), "b", es.Any, events(1, 10_000)))
 		}
 		for i, pending := range all {

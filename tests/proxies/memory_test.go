@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -37,6 +38,6 @@ func TestBehindAProxy(t *testing.T) {
 		network := memnet.New()
 		addr, direct := startServer(t, server.Config{Listen: network.Listen}, eventstore.WithDialer(network.Dial))
 		p := grpcproxy.Start(t, network.Dial, addr, grpcproxy.Strict)
-		runApplication(t, direct, p.Reload, 4, 7*time.Second, "kurrentdb://admin:changeit@db.example:2113?tls=false", eventstore.WithDialer(p.Dial))
+		runApplication(t, direct, p.Reload, testenv.ByLane(2, 8), 14*time.Second, "kurrentdb://admin:changeit@db.example:2113?tls=false", eventstore.WithDialer(p.Dial))
 	})
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
+	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -33,7 +34,7 @@ type program struct {
 	reload   syscall.Signal
 	around   string // the rest of the file, with %s for the part that a user writes
 	defaults string // the least part that passes gRPC
-	timedOut string // matches its output after it has ended a silent call
+	timedOut string // is in its output after it has ended a silent call
 }
 
 var nginx = program{
@@ -64,7 +65,7 @@ var haproxy = program{
 	defaults: `listen kurrentdb
 	bind :2113 proto h2
 	server node kurrentdb.internal:2113 proto h2`,
-	timedOut: " [cs]D-- ",
+	timedOut: " sD-- ",
 }
 
 func TestBehindRealProxies(t *testing.T) {
@@ -73,10 +74,22 @@ func TestBehindRealProxies(t *testing.T) {
 	}
 	var running sync.WaitGroup // t.Parallel would run only as many as there are processors, and they mostly wait
 	defer running.Wait()
-	for _, p := range []program{nginx, haproxy} {
-		running.Go(func() { t.Run(p.name+" with its defaults", func(t *testing.T) { p.test(t, false) }) })
-		running.Go(func() { t.Run(p.name+" as in the manual", func(t *testing.T) { p.test(t, true) }) })
+	for name, s := range map[string]setup{
+		"nginx with its defaults":   {program: nginx},
+		"nginx without pings":       {program: nginx, withoutPings: true, timesOut: true},
+		"nginx as in the manual":    {program: nginx, asInManual: true},
+		"haproxy with its defaults": {program: haproxy, timesOut: true},
+		"haproxy as in the manual":  {program: haproxy, asInManual: true},
+	} {
+		running.Go(func() { t.Run(name, s.test) })
 	}
+}
+
+type setup struct {
+	program
+	asInManual   bool // with TLS on both sides
+	withoutPings bool // of the server, which restart the timers of nginx. A service mesh does not pass them on
+	timesOut     bool // the proxy ends calls
 }
 
 // fromManual returns the block of docs/proxy.md whose language is the name of the program.
@@ -90,17 +103,21 @@ func (p program) fromManual(t *testing.T) string {
 	return block
 }
 
-func (p program) test(t *testing.T, asInManual bool) {
+func (s setup) test(t *testing.T) {
 	t.Helper()
+	p := s.program
 	config, folder, front := p.defaults, t.TempDir(), freeAddress(t)
 	target := "kurrentdb://admin:changeit@" + front + "?tls=false"
 	var cfg server.Config
 	var opts []eventstore.Option
-	if asInManual {
+	if s.asInManual {
 		config, cfg.TLS = p.fromManual(t), writeCertificate(t, folder)
 		target, opts = strings.Replace(target, "tls=false", "tlsCAFile="+filepath.Join(folder, "ca.crt"), 1), append(opts, eventstore.WithTLS(cfg.TLS))
 	}
 	back, direct := startServer(t, cfg, opts...)
+	if s.withoutPings {
+		back = startMesh(t, back)
+	}
 	config = strings.NewReplacer(
 		"kurrentdb.internal:2113", back, "listen 2113", "listen "+front, "bind :2113", "bind "+front, "/etc/kurrentdb", folder, "FOLDER", folder,
 	).Replace(fmt.Sprintf(p.around, config))
@@ -111,11 +128,7 @@ func (p program) test(t *testing.T, asInManual bool) {
 		return err == nil && nc.Close() == nil
 	}, 30*time.Second, 50*time.Millisecond)
 	runApplication(t, direct, func() { assert.NoError(t, process.Signal(p.reload)) }, 20, 250*time.Millisecond, target)
-	if asInManual {
-		require.NotRegexp(t, p.timedOut, output.String())
-	} else {
-		require.Regexp(t, p.timedOut, output.String())
-	}
+	require.Equal(t, s.timesOut, strings.Contains(output.String(), p.timedOut))
 }
 
 // start starts the proxy, and ends it with the test.
@@ -139,6 +152,21 @@ func (p program) start(t *testing.T, folder, config string) (*os.Process, *locke
 		}
 	})
 	return cmd.Process, output
+}
+
+// startMesh returns the address of a further proxy for the server, which has no limits and sends no pings.
+func startMesh(t *testing.T, addr string) string {
+	t.Helper()
+	mesh := grpcproxy.Start(t, new(net.Dialer).DialContext, addr, grpcproxy.Limits{})
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	go func() {
+		for nc, err := l.Accept(); err == nil; nc, err = l.Accept() {
+			mesh.Serve(nc)
+		}
+	}()
+	return l.Addr().String()
 }
 
 func freeAddress(t *testing.T) string {

@@ -63,12 +63,19 @@ func plainHTTP2() *http.Protocols {
 
 // Dial connects to the proxy, whatever the address is. Pass it to eventstore.WithDialer.
 func (p *Proxy) Dial(context.Context, string, string) (net.Conn, error) {
+	client, served := memnet.Pipe()
+	p.Serve(served)
+	return client, nil
+}
+
+// Serve begins to serve a connection, and returns at once.
+func (p *Proxy) Serve(served net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		return nil, net.ErrClosed
+		_ = served.Close()
+		return
 	}
-	client, served := memnet.Pipe()
 	s := &http.Server{Protocols: plainHTTP2(), ReadHeaderTimeout: time.Minute, ErrorLog: log.New(io.Discard, "", 0)}
 	calls := 0 // guarded by mu
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -88,7 +95,6 @@ func (p *Proxy) Dial(context.Context, string, string) (net.Conn, error) {
 		defer p.mu.Unlock()
 		delete(p.servers, s)
 	})
-	return client, nil
 }
 
 // goAway sends GOAWAY, and lets the open calls go on.
