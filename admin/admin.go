@@ -160,6 +160,8 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 	switch {
 	case err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w after %v", eventstore.ErrTimeout, a.side.Timeout)
+	case err != nil && strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`): // the first frame of HTTP/2
+		return errors.New("this port accepts only HTTP/2, like a proxy for gRPC; use an address that passes HTTP/1.1 to the server")
 	case err != nil:
 		return err
 	case status >= 200 && status < 300:

@@ -288,6 +288,17 @@ func TestProjections(t *testing.T) {
 	require.Equal(t, []string{"/projection/$by_category/command/enable", "/projection/a%2Fb/command/disable"}, commands)
 }
 
+func TestAPortWithOnlyHTTP2IsNamed(t *testing.T) {
+	a := canned(t, func(w http.ResponseWriter, _ *http.Request) {
+		if nc, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			_, _ = nc.Write([]byte("\x00\x00\x00\x04\x00\x00\x00\x00\x00")) // SETTINGS, which nginx sends at once
+			_ = nc.Close()
+		}
+	})
+	_, err := a.Users(t.Context())
+	require.ErrorContains(t, err, "accepts only HTTP/2")
+}
+
 // Credentials are never sent to another server, also when a reply is a redirect.
 func TestRedirectsAreNotFollowed(t *testing.T) {
 	var called atomic.Bool
