@@ -171,6 +171,9 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 	case messages.WrongExpectedVersion:
 		return nil, cmp.Or(a.conflicts(m.Failed), ErrWrongExpectedVersion)
 	}
+	if err := transport.ResultTimeout(m.Result, m.Message); err != nil {
+		return nil, err
+	}
 	return nil, fmt.Errorf("%w: the server says %q", resultError(m.Result, ""), m.Message)
 }
 

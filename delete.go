@@ -108,7 +108,7 @@ func (c *Client) deleteOnce(
 		err = wrongVersion(stream, expected, m.CurrentVersion != nil, m.GetCurrentVersion())
 	}
 	e := callError(call, op, stream, err)
-	e.Unknown = e.Unknown || transport.ResultTimeout(m.GetResult()) != nil
+	e.Unknown = e.Unknown || transport.ResultTimeout(m.GetResult(), m.GetMessage()) != nil
 	return WriteResult{}, e
 }
 

@@ -298,7 +298,7 @@ func resultError(r messages.OperationResult, message string) error {
 		}
 		return fmt.Errorf("%w: %s", ErrInvalidTransaction, message)
 	}
-	if err := transport.ResultTimeout(r); err != nil {
+	if err := transport.ResultTimeout(r, message); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: result %s %s", ErrProtocol, r, message)

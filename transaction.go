@@ -167,6 +167,6 @@ func (c *Client) transact(ctx context.Context, op, stream string, expected Expec
 		err = wrongVersion(stream, expected, false, 0)
 	}
 	e := callError(call, op, stream, err)
-	e.Unknown = e.Unknown || transport.ResultTimeout(m.GetResult()) != nil
+	e.Unknown = e.Unknown || transport.ResultTimeout(m.GetResult(), m.GetMessage()) != nil
 	return e
 }

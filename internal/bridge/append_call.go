@@ -218,7 +218,7 @@ func (c *batchCall) end(err error, refused bool) {
 func refusalOfAppend(err error, refused bool) messages.Request {
 	switch kind, _ := kindOf(err); {
 	case !refused || kind == noStatus:
-		return failedAppend(messages.CommitTimeout, fmt.Sprintf("the call has ended: %v", err))
+		return failedAppend(messages.CommitTimeout, fmt.Sprint(Ended, err))
 	case kind == denied:
 		return failedAppend(messages.AccessDenied, textDenied)
 	}

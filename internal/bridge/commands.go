@@ -249,11 +249,11 @@ func (r *request) scavenge(ctx context.Context) error {
 	var started rpcpb.ScavengeReply
 	err := r.unary(ctx, r.sender, methodScavenge, &rpcpb.ScavengeRequest{Options: &rpcpb.ScavengeRequest_Options{Threads: 1}}, &started)
 	result := pb.ScavengeDatabaseResponse_Started
-	switch kind, _ := kindOf(err); {
+	switch kind, status := kindOf(err); {
 	case kind == denied:
 		result = pb.ScavengeDatabaseResponse_Unauthorized
 	case kind == undecided:
-		return errNoReply
+		return r.unknownOutcome(status)
 	case err != nil:
 		return err
 	case started.GetResult() == rpcpb.ScavengeReply_InProgress:

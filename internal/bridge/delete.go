@@ -47,7 +47,7 @@ func (r *request) deleteStream(ctx context.Context) error {
 	case kind == deleted:
 		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
 	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal) && !isUntouched(err):
-		done.Result, text = messages.CommitTimeout.Enum(), status.Message
+		done.Result, text = messages.CommitTimeout.Enum(), Ended+status.Message
 	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
 		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion
 		if current, err := strconv.ParseInt(status.Trailer("actual-version"), 10, 64); err == nil {

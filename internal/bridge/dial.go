@@ -196,10 +196,12 @@ func (b *Bridge) connect(ctx context.Context) error {
 		return n.explain(ctx, s, context.Cause(b.ctx)) //nolint:contextcheck // only the cause is read
 	case kind == noStatus:
 		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
-	case kind == denied:
+	case kind == denied, kind == forbidden:
 		return &refusedError{fmt.Sprintf("%v: ask for the version of the server: %v", ErrAccessDenied, err), ErrAccessDenied}
 	case e == nil && status.Code == rpc.Unimplemented:
 		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
+	case e != nil && e.httpStatus == http.StatusRequestHeaderFieldsTooLarge:
+		return &refusedError{"ask for the version of the server: " + err.Error(), err}
 	case e != nil && kind == failed && (e.untouched || e.httpStatus == 0):
 		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
 	case e != nil && kind == undecided && e.httpStatus == 0:

@@ -13,7 +13,7 @@ import (
 
 // A subscription outlives its gRPC calls. When a proxy ends the call, the bridge opens another one that continues after
 // the last event, and the client notices nothing. The bridge replaces the call itself after a GOAWAY, and when it is
-// silent although the stream has new events. If the new call fails, the client gets SubscriptionDropped, and subscribes
+// silent although the stream has new events. If the new calls fail, the client gets SubscriptionDropped, and subscribes
 // again with its own pauses.
 
 // feed has what differs between the kinds of subscriptions.
@@ -32,8 +32,10 @@ type feed struct {
 }
 
 const (
-	// minCallAge is how long a call without events must last for the bridge to replace it, so that it needs no backoff.
-	minCallAge = time.Second
+	// A call has failed if it has had no event, and has lasted less than minCallAge. The bridge gives up after maxFailures in
+	// a row, so that it needs no backoff of its own.
+	minCallAge  = time.Second
+	maxFailures = 3
 	// silenceTime is how long a call may be silent before the bridge looks at the end of its stream. The time doubles up to
 	// maxSilenceTime while new calls get no events either, because a filter or other consumers may take all of them.
 	silenceTime    = 20 * time.Second
@@ -49,21 +51,27 @@ var (
 
 // follow serves a subscription until it ends.
 func (r *request) follow(ctx context.Context, f *feed) error {
-	for f.patience = silenceTime; ; {
-		pushed := r.subscription.pushed.Load()
+	f.patience = silenceTime
+	for s, failures := r.subscription, 0; ; {
+		pushed := s.pushed.Load()
 		age, err := r.followCall(ctx, f)
-		if ctx.Err() != nil || r.subscription.leaving.Load() || age < 0 || !isInterrupted(err) ||
-			age < minCallAge && r.subscription.pushed.Load() == pushed {
-			return err
+		if failures++; age >= minCallAge || s.pushed.Load() != pushed {
+			failures = 0
 		}
-		if err := r.checkHealth(ctx); err != nil {
+		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !isInterrupted(err) || failures == maxFailures ||
+			pause.For(ctx, time.Duration(failures)*probePause) != nil {
 			return err
 		}
 	}
 }
 
-// followCall serves a subscription with one call. age is how long the call was open, or -1 if the node has not confirmed it.
+// followCall serves a subscription with one call. age is how long the call was open after the node had confirmed it.
 func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, err error) {
+	if r.subscription.confirmed {
+		if err := r.checkHealth(ctx); err != nil {
+			return 0, err
+		}
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(errSilent) })
@@ -72,7 +80,7 @@ func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, e
 	}
 	c, err := f.open(ctx)
 	if late.Stop(); err != nil {
-		return -1, err
+		return 0, err
 	}
 	begun, guarded := time.Now(), make(chan struct{})
 	r.goroutines.Go(func() {

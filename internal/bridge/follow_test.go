@@ -188,6 +188,23 @@ func TestAnAckBetweenTwoCallsIsNotLost(t *testing.T) {
 	})
 }
 
+func TestAWorkerResumesQuietlyAfterAFailedAttempt(t *testing.T) {
+	on261(t, func(t *testing.T, w *world) {
+		p := w.proxy(t, grpcproxy.Limits{})
+		worker := join(t, behind(t, p), "a")
+		time.Sleep(time.Second)
+		var joins atomic.Int64
+		p.OnCall(func(c *grpcproxy.Call) {
+			if c.Method == callGroup && joins.Add(1) <= 2 {
+				c.End(http.StatusTooManyRequests)
+			}
+		})
+		openCalls(p, callGroup)[0].End(http.StatusGatewayTimeout)
+		write(t, w.tcp, "a", 1)
+		receive(t, worker)
+	})
+}
+
 func TestABusyWorkerKeepsItsCallAlive(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{Idle: 50 * time.Second})

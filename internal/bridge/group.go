@@ -101,7 +101,7 @@ func (r *request) answerChange(err error) error {
 	case kind == failed, kind == undecided && status.Message == textException: // it says so for settings that it refuses
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	case kind == undecided:
-		return errNoReply
+		return r.unknownOutcome(status)
 	default:
 		return err
 	}

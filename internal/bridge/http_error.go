@@ -44,7 +44,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 	case http.StatusUnauthorized:
 		e.kind, code = unauthenticated, rpc.Unauthenticated
 	case http.StatusForbidden:
-		e.kind, code = denied, rpc.PermissionDenied
+		e.kind, code = forbidden, rpc.PermissionDenied
 	case http.StatusNotFound:
 		code, advice = rpc.Unimplemented, "; check that the proxy routes all gRPC methods to the server"
 	case http.StatusRequestEntityTooLarge: // the earlier requests of a two-way call may have passed
@@ -77,10 +77,12 @@ func errorOfTransport(err error) *httpError {
 	text := err.Error()
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
-	case strings.Contains(text, "REFUSED_STREAM"), strings.Contains(text, "graceful shutdown GOAWAY"):
+	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
+		e.status.Code = rpc.Unavailable
+	case strings.Contains(text, "graceful shutdown GOAWAY"):
 		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):
-		e.kind, e.status.Code = denied, rpc.PermissionDenied
+		e.kind, e.status.Code = forbidden, rpc.PermissionDenied
 	case strings.Contains(text, "header list larger"):
 		e.kind, e.untouched, e.status.Message = failed, true, "the request headers are larger than the server allows; use a shorter token"
 	}

@@ -167,7 +167,7 @@ func (b *Bridge) compareInstances(ctx context.Context) error {
 
 // unlessRefused returns nil for a final refusal of a probe. The node is there, although it does not say who it is.
 func unlessRefused(err error) error {
-	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == failed {
+	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == forbidden || kind == failed {
 		return nil
 	}
 	return err

@@ -2,7 +2,10 @@ package bridge_test
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -17,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -123,9 +127,8 @@ func TestAPermanentRefusalEndsOnlyItsCall(t *testing.T) {
 				begun, err := time.Now(), do()
 				if want != nil {
 					require.ErrorIs(t, err, want)
-				} else {
-					require.ErrorContains(t, err, fmt.Sprint("HTTP status ", status))
 				}
+				require.ErrorContains(t, err, fmt.Sprint("HTTP status ", status))
 				require.False(t, es.MaybeApplied(err), err)
 				require.Zero(t, time.Since(begun), "the client must not wait for another attempt")
 			})
@@ -146,12 +149,84 @@ func TestAnInterruptedCallIsRepeated(t *testing.T) {
 	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout} {
 		forOperations(t, func(t *testing.T, p *grpcproxy.Proxy, do func() error) {
 			refuse(p, status, 1)
-			if err := do(); err != nil { // a second attempt of some changes would have another result
+			begun, err := time.Now(), do()
+			require.Less(t, time.Since(begun), time.Second)
+			if err != nil { // a second attempt of some changes would have another result
 				require.True(t, es.MaybeApplied(err), err)
+				require.ErrorContains(t, err, fmt.Sprint("HTTP status ", status))
 				require.NoError(t, do())
 			}
 		})
 	}
+}
+
+// refusingConn turns each reset that the client gets into REFUSED_STREAM.
+type refusingConn struct {
+	net.Conn
+	frame []byte // what the client has not read of the last frame
+}
+
+func (c *refusingConn) Read(b []byte) (int, error) {
+	if len(c.frame) == 0 {
+		head := make([]byte, 9)
+		if _, err := io.ReadFull(c.Conn, head); err != nil {
+			return 0, err
+		}
+		c.frame = append(head, make([]byte, binary.BigEndian.Uint32(head)>>8)...)
+		if _, err := io.ReadFull(c.Conn, c.frame[9:]); err != nil {
+			return 0, err
+		}
+		if head[3] == 0x3 {
+			c.frame[12] = 0x7
+		}
+	}
+	n := copy(b, c.frame)
+	c.frame = c.frame[n:]
+	return n, nil
+}
+
+// REFUSED_STREAM should mean that the request was not processed. HAProxy sends it for each call that has had no reply yet.
+func TestARefusedStreamMayBeApplied(t *testing.T) {
+	for _, name := range []string{"append", "append to several", "delete", "create a group"} {
+		synctest.Test(t, func(t *testing.T) {
+			reset := func(scriptedCall) *rpc.Status { panic(http.ErrAbortHandler) }
+			n := startScripted(t, "26.1.0", script{
+				"BatchAppend": reset, "AppendRecords": reset, "Delete": reset, "Create": reset,
+				"Read": func(c scriptedCall) *rpc.Status {
+					c.send(event(0, ""), lastNumber(0))
+					return nil
+				},
+			})
+			c := connect(t, n, scriptedTarget, es.WithMaxAttempts(1), es.WithDialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
+				nc, err := n.Dial(ctx, network, addr)
+				return &refusingConn{Conn: nc}, err
+			}))
+			err := operations[name](t.Context(), c)
+			require.ErrorContains(t, err, "REFUSED_STREAM", name)
+			require.True(t, es.MaybeApplied(err), err)
+		})
+	}
+}
+
+func TestADenialOfAProxyMakesNoDeletedStreamLookNew(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dialect := server.Dialect2310()
+		dialect.TLS = false
+		w := newWorld(t, dialect)
+		write(t, w.tcp, "a", 1)
+		_, err := w.tcp.Delete(t.Context(), "a", es.Any)
+		require.NoError(t, err)
+		p := w.proxy(t, grpcproxy.Limits{})
+		c := behind(t, p)
+		var calls atomic.Int64
+		p.OnCall(func(c *grpcproxy.Call) {
+			if calls.Add(1) > 1 { // those that ask for the last number
+				c.End(http.StatusForbidden)
+			}
+		})
+		_, err = c.ReadPage(t.Context(), "a", es.Start, 1)
+		require.ErrorIs(t, err, es.ErrAccessDenied)
+	})
 }
 
 func TestConnectWaitsForABusyProxy(t *testing.T) {

@@ -119,7 +119,7 @@ func (r *request) answerSeveral(result messages.OperationResult, rest []byte) er
 // answerFailed replies to an append to several streams whose call has failed.
 func (r *request) answerFailed(err error) error {
 	kind, s := kindOf(err)
-	if kind == noStatus || kind == unauthenticated || kind == tooLarge || isUntouched(err) && kind != denied {
+	if kind == noStatus || kind == unauthenticated || kind == tooLarge || isUntouched(err) {
 		return err
 	}
 	var reason rpcpb.ErrorReason
@@ -144,7 +144,7 @@ func (r *request) answerFailed(err error) error {
 		return r.answerSeveral(Malfunction, []byte(s.Message))
 	}
 	r.leads.checked.Store(false)
-	return r.answerSeveral(messages.CommitTimeout, []byte(s.Message))
+	return r.answerSeveral(messages.CommitTimeout, []byte(Ended+s.Message))
 }
 
 // detailOf returns the encoded detail of a status whose type has this name, or nil.

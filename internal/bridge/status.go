@@ -20,6 +20,8 @@ const (
 	Denied      = "access denied: "
 	// Failed is for a subscription that has failed for another reason than its request, so that a later one may work.
 	Failed = "the subscription has failed: "
+	// Ended is for a change whose call has ended without a reply, so that it may be applied.
+	Ended = "the call has ended: "
 )
 
 // ErrAccessDenied is the error of the client with this name. Dial returns it if a proxy denies access.
@@ -33,8 +35,9 @@ const (
 	failed                // the node has refused the request, and its text says why
 	undecided             // the node may have carried out the request
 	unauthenticated
-	denied
-	deleted // the stream is hard-deleted
+	denied    // by the node
+	forbidden // by a proxy, which says nothing about the user's permissions for a stream
+	deleted   // the stream is hard-deleted
 	notLeader
 	notReady
 	busy
@@ -101,7 +104,7 @@ func refusalOf(err error) messages.Request {
 			m.AdditionalInfo = []byte(s.Message)
 		}
 		return messages.Of(messages.NotHandled, m)
-	case denied:
+	case denied, forbidden:
 		return messages.Raw(messages.BadRequest, []byte(Denied+s.Message))
 	case tooLarge:
 		return messages.Raw(messages.BadRequest, []byte(TooLarge+s.Message))
@@ -123,6 +126,15 @@ func leaderInfo(s *rpc.Status) []byte {
 		HttpAddress: &host, HttpPort: &port,
 	})
 	return info
+}
+
+// unknownOutcome returns the error for an undecided change whose reply has no result for that. Other clients than ours
+// would take any reply for a refusal.
+func (b *Bridge) unknownOutcome(s *rpc.Status) error {
+	if !b.cfg.OwnClient {
+		return errNoReply
+	}
+	return errors.New(Ended + s.Message)
 }
 
 // refuse replies to a request that has failed.

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -346,6 +348,10 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 	c.received = len(body)
 	on := c.conn
 	c.mu.Unlock()
+	if command == messages.BadRequest && c.t.GRPC && bytes.HasPrefix(body, []byte(bridge.Ended)) {
+		c.retry(callEnded(string(body)), true, true)
+		return
+	}
 	if err := c.t.refusal(command, body); err != nil {
 		switch command {
 		case messages.NotHandled:

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -89,12 +90,20 @@ func isNotHandled(err error) bool {
 
 // ResultTimeout returns an ErrTimeout for the results of a write that do not say whether it was stored. It returns nil
 // for all others.
-func ResultTimeout(r messages.OperationResult) error {
+func ResultTimeout(r messages.OperationResult, message string) error {
 	switch r {
 	case messages.PrepareTimeout, messages.CommitTimeout, messages.ForwardTimeout:
+		if strings.HasPrefix(message, bridge.Ended) {
+			return callEnded(message)
+		}
 		return &shortError{fmt.Sprintf("timeout: the server replied %s", r), conn.ErrTimeout}
 	}
 	return nil
+}
+
+// callEnded returns the error for a text that begins with bridge.Ended.
+func callEnded(text string) error {
+	return &shortError{fmt.Sprintf("no reply, because %s%.300q", bridge.Ended, strings.TrimPrefix(text, bridge.Ended)), conn.ErrTimeout}
 }
 
 // tooLarge adds ErrTooLarge to an error about the size of a frame.

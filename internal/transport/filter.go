@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -21,7 +22,7 @@ func (t *Transport) WithFilter(do func(serverFilters bool) error) error {
 	c := t.live.Load()
 	if c == nil || t.unfiltered.Load() != c {
 		err := do(true)
-		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) {
+		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) || errors.Is(err, bridge.ErrAccessDenied) {
 			return err
 		}
 		if !t.GRPC {

@@ -134,10 +134,7 @@ func (w *Write) decode(body []byte) {
 	if w.Completed.Result == messages.ForwardTimeout {
 		w.t.noteCluster()
 	}
-	if err := ResultTimeout(w.Completed.Result); err != nil {
-		if w.t.GRPC { // the bridge has the same result for each call that ends without a reply
-			err = withReason(err, []byte(w.Completed.Message))
-		}
+	if err := ResultTimeout(w.Completed.Result, w.Completed.Message); err != nil {
 		w.retry(err, true, true)
 		return
 	}
