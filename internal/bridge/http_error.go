@@ -78,8 +78,8 @@ func errorOfTransport(err error) *httpError {
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
 	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
-		e.status.Code = rpc.Unavailable
-	case strings.Contains(text, "graceful shutdown GOAWAY"):
+		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy has reset the call with REFUSED_STREAM"
+	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // it had the GOAWAY before it wrote
 		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):
 		e.kind, e.status.Code = forbidden, rpc.PermissionDenied

@@ -393,6 +393,23 @@ func TestAfterAGoAwayAllWorkMovesToANewConnection(t *testing.T) {
 	})
 }
 
+// nginx sends GOAWAY after 1,000 calls. Those that begin at that moment are not sent, so the client can repeat them.
+func TestNoChangeFailsBecauseOfAGoAway(t *testing.T) {
+	on261(t, func(t *testing.T, w *world) {
+		c := behind(t, w.proxy(t, grpcproxy.Limits{Calls: 10}))
+		var callers sync.WaitGroup
+		for n := range 8 {
+			callers.Go(func() {
+				for i := range 20 {
+					assert.NoError(t, persistent.Create(t.Context(), c, "a", fmt.Sprint(n, "-", i), persistent.DefaultSettings()))
+				}
+			})
+		}
+		callers.Wait()
+		require.Zero(t, c.Stats().Reconnects)
+	})
+}
+
 func TestANodeIsLostBehindAProxy(t *testing.T) {
 	on261(t, func(t *testing.T, w *world) {
 		p := w.proxy(t, grpcproxy.Limits{})
