@@ -105,11 +105,6 @@ func isLeaderOnly(c messages.Command) bool {
 	return false
 }
 
-// isRead reports whether real servers count a command as a read. That includes subscriptions and all about groups.
-func isRead(c messages.Command) bool {
-	return !isWrite(c) && c != messages.Ping && c != messages.ScavengeDatabase
-}
-
 // refusal returns the reply to a request that this node does not serve, and nil if it serves or forwards it.
 func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	s := n.role.Load()
@@ -122,8 +117,7 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	field := requireLeaderField[f.Command]
 	requires := isLeaderOnly(f.Command) || (field != 0 && requiresLeader(f.Body, field))
 	switch {
-	case s.state == quorum.PreMaster && isRead(f.Command) && n.server.core.Dialect.Generation < core.Generation2310,
-		s.leader == nil && (requires || isWrite(f.Command)):
+	case s.leader == nil && (requires || isWrite(f.Command)):
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
 	case s.leader != nil && s.state == quorum.ReadOnlyReplica && isWrite(f.Command):
 		return notHandled(pb.NotHandled_IsReadOnly, n.hint(s))

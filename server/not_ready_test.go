@@ -3,14 +3,12 @@ package server
 import (
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server/internal/quorum"
 )
 
 // refusesAllReads checks the requests that real servers count as reads, although some have no reply otherwise.
@@ -42,37 +40,4 @@ func TestAServerThatShutsDownRefusesAcks(t *testing.T) {
 		require.Equal(t, messages.SubscriptionDropped, member.reply(member.id).command)
 		member.refusesAllReads()
 	})
-}
-
-func TestAnElectedNodeRefusesReadsUntilItLeadsBefore2310(t *testing.T) {
-	newer := Dialect2310()
-	newer.TLS, newer.NoAnonymous = false, false
-	for refuses, dialect := range map[bool]Dialect{true: {}, false: newer} {
-		runClusterOf(t, 3, Config{Dialect: dialect}, func(t *testing.T, c *testCluster) {
-			leader, others := c.roles()
-			require.NoError(t, c.Kill(leader))
-			p := c.to(c.nextElected(others))
-			if refuses {
-				(&memberPeer{p, messages.ID(uuid.New()), "s"}).refusesAllReads()
-			} else {
-				require.Equal(t, messages.ReadStreamEventsForwardCompleted, p.call(&messages.StreamRead{Stream: "s", Count: 1}).command)
-			}
-		})
-	}
-}
-
-// nextElected waits until one of the nodes is elected and does not lead yet.
-func (c *testCluster) nextElected(ids []int) int {
-	for range 60_000 {
-		for _, id := range ids {
-			n, err := c.node(id)
-			require.NoError(c.tb, err)
-			if n.role.Load().state == quorum.PreMaster {
-				return id
-			}
-		}
-		time.Sleep(time.Millisecond)
-	}
-	require.FailNow(c.tb, "no node was elected")
-	return -1
 }
