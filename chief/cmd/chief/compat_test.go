@@ -155,8 +155,8 @@ func valuesOfSettings(t *testing.T, files *strings.Replacer, variables string) m
 	db, err := new(importCommand).database(e)
 	require.NoError(t, err, variables)
 	text := fmt.Sprintln(s, db.Host, db.Port, db.User, db.Password, db.Database, db.RuntimeParams["search_path"])
-	if s.tls.clients != nil { // the text has only their pointers
-		text += fmt.Sprintf("clients=%v manager=%v\n", s.tls.clients.ClientAuth, s.tls.manager.ClientAuth)
+	if s.tls.pair != nil { // the text has only their pointers
+		text += fmt.Sprintf("clients=%v manager=%v\n", s.tls.port(s.tls.clientCA, nil).ClientAuth, s.tls.port(s.tls.managerCA, nil).ClientAuth)
 	}
 
 	for name, value := range e.values { // kong reads the environment of the process
