@@ -96,7 +96,7 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
-	b.node = newNode(b) //nolint:contextcheck // later connections outlive ctx
+	b.node = newNode(b)
 	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {
 		b.fail(err)
 		b.node.close()

@@ -49,7 +49,7 @@ func newNode(b *Bridge) *node {
 		},
 	}
 	dial := func(context.Context, string, string) (net.Conn, error) {
-		nc, err := n.nextConnection(b.ctx)
+		nc, err := n.nextConnection(b.ctx) //nolint:contextcheck // the connection outlives the call that needs it
 		if err != nil {
 			b.fail(err)
 			return nil, err

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -172,7 +173,7 @@ func (c *refusingConn) Read(b []byte) (int, error) {
 		if _, err := io.ReadFull(c.Conn, head); err != nil {
 			return 0, err
 		}
-		c.frame = append(head, make([]byte, binary.BigEndian.Uint32(head)>>8)...)
+		c.frame = slices.Concat(head, make([]byte, binary.BigEndian.Uint32(head)>>8))
 		if _, err := io.ReadFull(c.Conn, c.frame[9:]); err != nil {
 			return 0, err
 		}
@@ -278,8 +279,9 @@ func TestAppendsStayBelowTheLimitOfAProxy(t *testing.T) {
 				}
 				for i, pending := range all {
 					result, err := pending.Wait(t.Context())
-					assert.NoError(t, err)
-					assert.EqualValues(t, i, result.Last)
+					if assert.NoError(t, err) {
+						assert.EqualValues(t, i, result.Last)
+					}
 				}
 			})
 		}

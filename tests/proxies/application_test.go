@@ -113,8 +113,9 @@ func (a *application) work(rounds int, pause time.Duration) {
 func (a *application) increment() {
 	for range 4 {
 		_, err := a.counters.Update(a.t.Context(), "hot", func(int64) ([]incremented, error) { return []incremented{{}}, nil })
-		assert.NoError(a.t, err)
-		a.increments.Add(1)
+		if assert.NoError(a.t, err) {
+			a.increments.Add(1)
+		}
 	}
 }
 
@@ -126,8 +127,8 @@ func (a *application) addDocuments() {
 	}
 	for _, pending := range all {
 		result, err := pending.Wait(a.t.Context())
-		assert.NoError(a.t, err)
-		assert.EqualValues(a.t, a.documents, result.Last)
+		require.NoError(a.t, err)
+		require.EqualValues(a.t, a.documents, result.Last)
 		a.documents++
 	}
 }
@@ -139,7 +140,7 @@ func numberOf(document eventstore.ResolvedEvent) int64 {
 
 func (a *application) addJob(kind string) {
 	_, err := a.client.AppendOne(a.t.Context(), "jobs", eventstore.Any, eventstore.JSONEvent(kind, a.jobs))
-	assert.NoError(a.t, err)
+	require.NoError(a.t, err)
 	a.jobs++
 }
 
@@ -164,7 +165,7 @@ func (a *application) startWorker(ctx context.Context, background *sync.WaitGrou
 	worker, err := persistent.Join(ctx, a.client, persistent.Config{Stream: "jobs", Group: group, MessageTimeout: settings.MessageTimeout})
 	require.NoError(a.t, err)
 	background.Go(func() {
-		defer func() { assert.NoError(a.t, worker.Close()) }()
+		defer func() { assert.NoError(a.t, worker.Close()) }() //nolint:contextcheck // Close has no context
 		err := worker.RunEvents(ctx, 4, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 			if e.Event.Type == "slow" {
 				select {

@@ -141,7 +141,7 @@ func (p program) start(t *testing.T, folder, config string) (*os.Process, *locke
 	require.NoError(t, err, "install the package %s", p.name)
 	file := filepath.Join(folder, p.name+".conf")
 	require.NoError(t, os.WriteFile(file, []byte(config), 0o600))
-	cmd, output := exec.Command(path, append(slices.Clone(p.args), file)...), new(lockedText) //nolint:gosec,noctx // the cleanup ends it
+	cmd, output := exec.Command(path, append(slices.Clone(p.args), file)...), new(lockedText) //nolint:noctx // the cleanup ends it
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = output, output, &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {

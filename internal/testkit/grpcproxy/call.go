@@ -82,7 +82,7 @@ func (c *Call) passReply(ctx context.Context, w http.ResponseWriter, reply *http
 	for {
 		_ = http.NewResponseController(w).Flush()
 		n, err := reply.Body.Read(buffer)
-		if c.waitIfSilent(ctx); ctx.Err() != nil || err != nil && err != io.EOF { //nolint:errorlint // a reader returns it as it is
+		if c.waitIfSilent(ctx); ctx.Err() != nil || err != nil && err != io.EOF {
 			panic(http.ErrAbortHandler)
 		}
 		idle.restart()

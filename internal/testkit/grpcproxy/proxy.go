@@ -5,8 +5,7 @@ package grpcproxy
 
 import (
 	"context"
-	"io"
-	"log"
+	"log/slog"
 	"maps"
 	"net"
 	"net/http"
@@ -76,12 +75,12 @@ func (p *Proxy) Serve(served net.Conn) {
 		_ = served.Close()
 		return
 	}
-	s := &http.Server{Protocols: plainHTTP2(), ReadHeaderTimeout: time.Minute, ErrorLog: log.New(io.Discard, "", 0)}
+	s := &http.Server{Protocols: plainHTTP2(), ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelWarn)}
 	calls := 0 // guarded by mu
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p.mu.Lock()
 		if calls++; calls == p.limits.Calls {
-			goAway(s)
+			goAway(s) //nolint:contextcheck // it does not wait
 		}
 		p.mu.Unlock()
 		p.serve(w, r)
