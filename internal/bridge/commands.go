@@ -252,7 +252,7 @@ func (r *request) scavenge(ctx context.Context) error {
 	switch kind, status := kindOf(err); {
 	case kind == denied:
 		result = pb.ScavengeDatabaseResponse_Unauthorized
-	case kind == undecided:
+	case kind == undecided, mayBeApplied(err):
 		return r.unknownOutcome(status)
 	case err != nil:
 		return err

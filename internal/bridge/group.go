@@ -98,10 +98,10 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AccessDenied, status.Message
 	case kind == failed && (status.Code == rpc.AlreadyExists || status.Code == rpc.NotFound):
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
-	case kind == failed, kind == undecided && status.Message == textException: // it says so for settings that it refuses
-		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
-	case kind == undecided:
+	case kind == undecided && status.Message != textException, mayBeApplied(err):
 		return r.unknownOutcome(status)
+	case kind == failed, kind == undecided: // the node says textException for settings that it refuses
+		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err
 	}

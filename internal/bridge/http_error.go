@@ -102,6 +102,12 @@ func isInterrupted(err error) bool {
 	return s.Code == rpc.Unavailable || s.Code == rpc.DeadlineExceeded || s.Code == rpc.Canceled || s.Code == rpc.Internal
 }
 
+// mayBeApplied reports whether a proxy has failed on a request that it may have passed on, as with the status 500.
+func mayBeApplied(err error) bool {
+	e := asHTTPError(err)
+	return e != nil && e.kind == failed && !e.untouched
+}
+
 // isUntouched reports whether a request has certainly not reached the node.
 func isUntouched(err error) bool {
 	e := asHTTPError(err)
