@@ -303,6 +303,7 @@ func TestADropWithoutAReasonIsRepaired(t *testing.T) {
 		require.NoError(t, err)
 		defer func() { require.NoError(t, s.Close()) }()
 		write(t, c, "s", 0, 10)
+		synctest.Wait() // otherwise a page may have the events first
 		want(t, s, 0, 10)
 		require.True(t, dropped)
 	})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"sync/atomic"
 )
 
@@ -71,11 +72,12 @@ func (l *link) Write(b []byte) (int, error) {
 		}
 	})
 	if done == 0 {
-		return l.Conn.Write(b)
+		n, err := l.Conn.Write(b)
+		return n, l.failed(err)
 	}
 	if kept = append(kept, b[done:]...); len(kept) > 0 {
 		if _, err := l.Conn.Write(kept); err != nil {
-			return 0, err
+			return 0, l.failed(err)
 		}
 	}
 	return len(b), nil
@@ -102,6 +104,7 @@ func (l *link) isGone() bool {
 func (l *link) failed(err error) error {
 	switch {
 	case err == nil, l.closed.Load(), l.isGone():
+	case errors.Is(err, os.ErrDeadlineExceeded): // net/http goes on after a slow write
 	case errors.Is(err, io.EOF): // io.EOF would stand for the client
 		l.b.fail(fmt.Errorf("the server closed the connection: %w", io.ErrUnexpectedEOF))
 	default:

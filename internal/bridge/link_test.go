@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"testing"
 	"testing/iotest"
@@ -43,6 +44,23 @@ func TestNoWindowUpdateFollowsAReset(t *testing.T) {
 		_, _ = l.Write(http2Frame(frameReset, stream, 0, 0, 0, 8))
 	}
 	require.LessOrEqual(t, len(l.reset)+len(l.resetEarly), 2*maxResets)
+}
+
+// failingConn fails each write.
+type failingConn struct {
+	net.Conn
+	err error
+}
+
+func (c failingConn) Write([]byte) (int, error) { return 0, c.err }
+
+// net/http closes the connection after a failed write, and then no read shows that it was lost.
+func TestAFailedWriteEndsTheBridge(t *testing.T) {
+	for err, want := range map[error]error{io.ErrClosedPipe: io.ErrClosedPipe, os.ErrDeadlineExceeded: nil} {
+		var cause error
+		_, _ = newLink(&Bridge{fail: func(err error) { cause = err }}, failingConn{err: err}).Write([]byte(preface))
+		require.Equal(t, want, cause)
+	}
 }
 
 func TestALinkFindsAGoAwayInPiecesOfEachSize(t *testing.T) {
