@@ -630,6 +630,7 @@ func TestLinksWithoutATargetAreDelivered(t *testing.T) {
 		f := fanOut(t, c)
 		all, gone := f.Attach(listener.AttachOptions{}), f.Attach(listener.AttachOptions{Stream: "gone"})
 		at := f.Attach(listener.AttachOptions{Stream: "a@b"})
+		synctest.Wait() // until it has caught up, because newer servers return a malformed link as an event in pages
 		var links []eventstore.EventData
 		for _, data := range []string{"0@gone", "no link", "@", "1@a@b", "2@gone", ""} {
 			links = append(links, eventstore.EventData{Type: "$>", Data: []byte(data)})
