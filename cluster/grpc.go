@@ -19,8 +19,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 )
 
-const methodGossip = "/event_store.client.gossip.Gossip/Read"
-
 // fetchForGRPC asks a node over gRPC. If that fails, or takes half of the timeout, it also asks over HTTP/1.1, because a
 // proxy may pass on nothing else. The first success counts.
 func (g *Gossip) fetchForGRPC(ctx context.Context, s seed) (view, error) {
@@ -98,7 +96,7 @@ func (g *Gossip) fetchOverHTTP2(ctx context.Context, s seed, nc net.Conn) (view,
 }
 
 func (g *Gossip) callGossip(ctx context.Context, s seed, c http2Conn) ([]Member, error) {
-	req, err := g.newRequest(ctx, s, http.MethodPost, url.URL{Path: methodGossip}, bytes.NewReader(rpc.BeginMessage(nil))) // an empty message
+	req, err := g.newRequest(ctx, s, http.MethodPost, url.URL{Path: rpc.MethodGossip}, bytes.NewReader(rpc.BeginMessage(nil))) // an empty message
 	if err != nil {
 		return nil, err
 	}
@@ -108,11 +106,7 @@ func (g *Gossip) callGossip(ctx context.Context, s seed, c http2Conn) ([]Member,
 	if err != nil {
 		return nil, err
 	}
-	status := rpc.ReadStatus(resp.Trailer)
-	if status == nil {
-		status = rpc.ReadStatus(resp.Header)
-	}
-	switch {
+	switch status := rpc.FinalStatus(resp); {
 	case status == nil:
 		return nil, fmt.Errorf("%s without a gRPC status", resp.Status)
 	case status.Code != rpc.OK:

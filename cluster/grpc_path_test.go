@@ -65,7 +65,7 @@ func (p path) gossip(t *testing.T) *Gossip {
 	srv := &httptest.Server{Listener: l, EnableHTTP2: p.http2, Config: &http.Server{
 		Protocols: new(http.Protocols), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == methodGossip && r.ProtoMajor == 2 && r.Host == "example.com:2113" && r.Header.Get("Content-Type") == rpc.ContentType {
+			if r.URL.Path == rpc.MethodGossip && r.ProtoMajor == 2 && r.Host == "example.com:2113" && r.Header.Get("Content-Type") == rpc.ContentType {
 				p.call(w, r)
 			} else {
 				p.other(w, r)

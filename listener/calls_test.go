@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -102,7 +103,7 @@ func TestAHandlerThatHangsIsReported(t *testing.T) {
 
 // The listener looks at its handler each minute. A call that has just begun then was taken for one that hangs.
 func TestACallThatHasJustBegunDoesNotHang(t *testing.T) {
-	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		l, err := listener.New(c, listener.Config{Stream: "s"}, sleepy(2*time.Second))
 		require.NoError(t, err)
 		stop := start(t, l)

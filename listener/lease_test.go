@@ -1,7 +1,6 @@
 package listener_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,6 +20,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
@@ -346,28 +345,10 @@ func TestAnInstanceWaitsForItsStore(t *testing.T) {
 	})
 }
 
-// logBuffer holds a log that a test reads while the client writes it.
-type logBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
 // A process was killed, and the next one has to wait for the lease. Its status says why it does nothing.
 func TestAListenerThatWaitsForALeaseSaysWhy(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
-		var log logBuffer
+		var log locked.Text
 		c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		s := listener.StreamStore(c, "checkpoint-")
 		_, err := s.(listener.Leaser).Acquire(t.Context(), "l", "killed", 15*time.Second)
@@ -404,7 +385,7 @@ func TestAnInstanceThatWaitsForHoursIsLoggedRarely(t *testing.T) {
 		owner, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: s}, new(seen).handle)
 		require.NoError(t, err)
 		stopOwner := start(t, owner)
-		var log logBuffer
+		var log locked.Text
 		waits, err := listener.New(srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))),
 			listener.Config{Name: "l", Stream: "s", Store: s}, new(seen).handle)
 		require.NoError(t, err)

@@ -14,15 +14,16 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // bubbleWithLog is bubble with a client whose warnings the test gets.
-func bubbleWithLog(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client, log *logBuffer)) {
+func bubbleWithLog(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client, log *locked.Text)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		log := new(logBuffer)
+		log := new(locked.Text)
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
 		test(t, srv, srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})))), log)
 	})
@@ -59,7 +60,7 @@ const givenUp = `msg="a listener has given up on an event" listener=s event=0@s 
 func TestEachKindLogsASkippedEvent(t *testing.T) {
 	for name, kind := range kinds {
 		t.Run(name, func(t *testing.T) {
-			bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+			bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 				write(t, c, 0, 1)
 				l, err := kind(c, listener.Config{Stream: "s", OnFailure: listener.RetryThenSkip(2)}, panicking)
 				require.NoError(t, err)
@@ -74,7 +75,7 @@ func TestEachKindLogsASkippedEvent(t *testing.T) {
 }
 
 func TestAPatchAndAReplayLogTheirFailures(t *testing.T) {
-	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		write(t, c, 0, 1)
 		cfg := listener.Config{Stream: "s", OnFailure: listener.RetryThenSkip(2)}
 		l, err := listener.New(c, cfg, succeed)
@@ -95,7 +96,7 @@ func TestAPatchAndAReplayLogTheirFailures(t *testing.T) {
 }
 
 func TestTheErrorOfRunIsLogged(t *testing.T) {
-	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		_, err := c.HardDelete(t.Context(), "s", eventstore.Any)
 		require.NoError(t, err)
 		l, err := listener.New(c, listener.Config{Stream: "s"}, succeed)
@@ -124,7 +125,7 @@ func (s *stuckStore) Save(ctx context.Context, name string, at eventstore.Checkp
 
 func TestAStoreThatHangsIsLoggedButAStopDuringASaveIsNot(t *testing.T) {
 	for _, wait := range []time.Duration{2 * time.Second, 2*time.Minute + time.Second} {
-		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 			write(t, c, 0, 1)
 			l, err := listener.New(c, listener.Config{Stream: "s", Store: &stuckStore{Store: listener.MemoryStore()}}, succeed)
 			require.NoError(t, err)
@@ -141,7 +142,7 @@ func TestAStoreThatHangsIsLoggedButAStopDuringASaveIsNot(t *testing.T) {
 }
 
 func TestAFailedRenewalIsLogged(t *testing.T) {
-	bubbleWithLog(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+	bubbleWithLog(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		l, err := listener.New(c, listener.Config{Stream: "s", Store: listener.StreamStore(c, "checkpoint-")}, succeed)
 		require.NoError(t, err)
 		stop := start(t, l)
@@ -164,7 +165,7 @@ func TestAFailedRenewalIsLogged(t *testing.T) {
 }
 
 func TestAFailedSaveBeforeAPauseIsLogged(t *testing.T) {
-	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 		write(t, c, 0, 1)
 		store := &counting{Store: listener.MemoryStore(), fail: eventstore.ErrAccessDenied}
 		l, err := listener.New(c, listener.Config{Stream: "s", Store: store}, succeed)
@@ -179,7 +180,7 @@ func TestAFailedSaveBeforeAPauseIsLogged(t *testing.T) {
 
 func TestAFanoutThatSubscribesAgainLogsWhy(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
-		var log logBuffer
+		var log locked.Text
 		fanOut(t, srv.Client(t, eventstore.WithMaxAttempts(1), eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 		synctest.Wait()
 		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -28,7 +29,7 @@ func TestTheFiguresOfEachKind(t *testing.T) {
 	for name, kind := range kinds {
 		for _, stream := range []string{"s", eventstore.AllStreams} {
 			t.Run(name+" on "+stream, func(t *testing.T) {
-				bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *logBuffer) {
+				bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 					var fails atomic.Bool
 					cfg := listener.Config{Stream: stream, Where: eventstore.StreamPrefix("s"), Backoff: constant, SaveAfter: time.Millisecond}
 					l, err := kind(c, cfg, func(context.Context, eventstore.ResolvedEvent) error {

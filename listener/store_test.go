@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -128,7 +129,7 @@ func TestCheckpointFilesOfEditors(t *testing.T) {
 func TestAMissingCheckpointIsLogged(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "checkpoints")
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, _ *eventstore.Client) {
-		var log logBuffer
+		var log locked.Text
 		c := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: listener.FileStore(dir)}, new(seen).handle)
 		require.NoError(t, err)

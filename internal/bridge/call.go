@@ -21,7 +21,6 @@ import (
 // The paths of the methods.
 const (
 	methodFeatures  = "/event_store.client.server_features.ServerFeatures/GetSupportedMethods"
-	methodGossip    = "/event_store.client.gossip.Gossip/Read"
 	methodScavenge  = "/event_store.client.operations.Operations/StartScavenge"
 	methodRead      = "/event_store.client.streams.Streams/Read"
 	methodAppend    = "/event_store.client.streams.Streams/Append"
@@ -97,7 +96,7 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 	if err != nil {
 		return nil, err
 	}
-	if method != methodRead && method != methodFeatures && method != methodGossip {
+	if method != methodRead && method != methodFeatures && method != rpc.MethodGossip {
 		request.GetBody = nil // with it, net/http repeats a request after PROTOCOL_ERROR, although it may have been carried out
 	}
 	if err := b.setHeaders(ctx, request.Header, s); err != nil {
@@ -249,10 +248,7 @@ func (c *call) end() error {
 	if c.err != io.EOF { //nolint:errorlint // a reader returns it as it is
 		return c.failed(errorOfTransport(c.err))
 	}
-	s := rpc.ReadStatus(c.reply.Trailer)
-	if s == nil {
-		s = rpc.ReadStatus(c.reply.Header)
-	}
+	s := rpc.FinalStatus(c.reply)
 	switch {
 	case s == nil:
 		return c.failed(interruption(rpc.Internal, "the call has ended without a status"))

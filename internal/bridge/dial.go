@@ -56,7 +56,7 @@ func newNode(b *Bridge) *node {
 		}
 		return newLink(b, nc), nil
 	}
-	// For net/http, a link has no TLS, because it is no *tls.Conn. Nodes still check the scheme of each request.
+	// net/http treats a link as unencrypted, because it is not a *tls.Conn. The URL keeps https, because nodes check the scheme.
 	n.transport.Protocols.SetUnencryptedHTTP2(true)
 	n.transport.DialContext, n.transport.DialTLSContext = dial, dial
 	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {

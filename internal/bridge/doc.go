@@ -1,8 +1,8 @@
 // Package bridge serves the frames of the TCP protocol with gRPC calls to one node. The client reaches it through a
 // pipe in memory, and the gateway through a socket. docs/maintainers/grpc.md has the rules and their reasons.
 //
-// A bridge has no backoff and no discovery. A call that fails gets the reply with which a TCP server would make the client
-// repeat it or give up. Only when the node is lost, the bridge closes its net.Conn, and the client connects again.
+// Backoff and discovery are left to the client. When a call fails, the bridge sends the TCP reply that makes the client
+// repeat the request or give up. It closes its net.Conn only when the node is lost, and the client then connects again.
 //
 // # Files
 //

@@ -108,15 +108,12 @@ func (r *request) guard(ctx context.Context, f *feed, c *call) error {
 		}
 		// The jitter spreads the reads of subscriptions that began together.
 		if wait := f.patience - r.since(max(checkedAt, c.heardAt.Load())); wait > silenceTime/4 {
-			timer := time.NewTimer(min(wait, silenceTime) - rand.N(silenceTime/4))
 			select {
-			case <-timer.C:
+			case <-time.After(min(wait, silenceTime) - rand.N(silenceTime/4)):
 				continue
 			case <-ctx.Done():
-				timer.Stop()
 				return nil
 			case <-c.link.gone:
-				timer.Stop()
 				return r.leaveConnection(ctx)
 			}
 		}

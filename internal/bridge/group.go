@@ -140,10 +140,13 @@ func (r *request) joinGroup(ctx context.Context) error {
 			return true
 		}
 		at, end := r.position(), r.got.Event.Original().Number
+		if isAll {
+			end = at.Commit
+		}
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
 			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); isAll {
-				b, end = appendPosition(b, at), at.Commit
+				b = appendPosition(b, at)
 			}
 			return b
 		})
@@ -170,7 +173,7 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	var acks *queue
 	open := func() (*call, error) {
 		acks = newQueue()
-		acks.sending = first // it is no ack to wait for
+		acks.sending = first // not through add, so that flush does not wait for it as for an ack
 		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
 	}
 	c, err := open()

@@ -79,7 +79,7 @@ func errorOfTransport(err error) *httpError {
 	switch {
 	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
 		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy has reset the call with REFUSED_STREAM"
-	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // it had the GOAWAY before it wrote
+	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // the GOAWAY came before the request was written
 		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):
 		e.kind, e.status.Code = forbidden, rpc.PermissionDenied

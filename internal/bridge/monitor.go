@@ -145,12 +145,12 @@ func (b *Bridge) compareVersion(ctx context.Context) error {
 // compareInstances ends the bridge if all nodes of the last gossip have ended. A restore needs that.
 func (b *Bridge) compareInstances(ctx context.Context) error {
 	var gossip rpcpb.Gossip
-	if err := b.unary(ctx, sender{anonymous: true}, methodGossip, &rpcpb.Empty{}, &gossip); err != nil {
+	if err := b.unary(ctx, sender{anonymous: true}, rpc.MethodGossip, &rpcpb.Empty{}, &gossip); err != nil {
 		return unlessRefused(err)
 	}
 	var alive []uuid.UUID
 	for _, m := range gossip.GetMembers() {
-		if id := rpc.ParseUUID(m.GetInstance()); m.GetAlive() && id != uuid.Nil { // a seed that has not replied has no id
+		if id := rpc.ParseUUID(m.GetInstance()); m.GetAlive() && id != uuid.Nil { // the id of a seed is zero until it replies
 			alive = append(alive, id)
 		}
 	}

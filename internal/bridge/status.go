@@ -128,8 +128,8 @@ func leaderInfo(s *rpc.Status) []byte {
 	return info
 }
 
-// unknownOutcome returns the error for an undecided change whose reply has no result for that. Other clients than ours
-// would take any reply for a refusal.
+// unknownOutcome returns the error for a change that may be applied, when its TCP reply cannot express that. The gateway's
+// clients would read any reply as a refusal, so they are left to time out.
 func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return errNoReply

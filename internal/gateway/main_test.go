@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -35,9 +35,9 @@ type world struct {
 	network *memnet.Network
 	server  *server.Server // nil with a cluster
 	gateway *Gateway
-	stop    func()     // stops the gateway and waits for it
-	log     lockedText // of the gateway
-	line    line       // between the gateway and the server
+	stop    func()      // stops the gateway and waits for it
+	log     locked.Text // of the gateway
+	line    line        // between the gateway and the server
 }
 
 // inWorld runs a test in virtual time, with a gateway in front of one server.
@@ -106,23 +106,6 @@ func (w *world) logged(text string) {
 	w.Helper()
 	synctest.Wait()
 	require.Contains(w, w.log.String(), text)
-}
-
-type lockedText struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *lockedText) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *lockedText) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }
 
 // line can hold back the replies of the server.

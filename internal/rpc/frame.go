@@ -17,6 +17,9 @@ import (
 // ContentType is the media type of requests and replies.
 const ContentType = "application/grpc"
 
+// MethodGossip is the path of the method that returns the members of a cluster.
+const MethodGossip = "/event_store.client.gossip.Gossip/Read"
+
 // HeadSize is the size of what precedes each message: a flag for compression, and the length.
 const HeadSize = 5
 

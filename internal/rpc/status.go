@@ -124,3 +124,12 @@ func (s *Status) Trailer(name string) string {
 	}
 	return ""
 }
+
+// FinalStatus returns the status of a reply whose body was read to its end, or nil. A reply without messages may have it
+// in its headers.
+func FinalStatus(reply *http.Response) *Status {
+	if s := ReadStatus(reply.Trailer); s != nil {
+		return s
+	}
+	return ReadStatus(reply.Header)
+}

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
 	"github.com/goeventstore/eventstore/typed"
@@ -39,7 +39,7 @@ type application struct {
 	documents, jobs int // appended so far
 	increments      atomic.Int64
 	seen            [2]atomic.Int64 // documents that each listener has got
-	warnings        lockedText
+	warnings        locked.Text
 
 	mu      sync.Mutex
 	handled map[groupJob]int // how often a worker has finished each job
@@ -216,21 +216,4 @@ func (a *application) check(direct *eventstore.Client) {
 		require.NoError(t, err)
 		require.Equal(t, events-1, last.Event.Number, stream)
 	}
-}
-
-type lockedText struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (l *lockedText) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *lockedText) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
 }

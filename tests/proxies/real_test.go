@@ -23,6 +23,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/server"
 )
@@ -51,7 +52,7 @@ http {
 
 var haproxy = program{
 	name: "haproxy", args: []string{"-W", "-db", "-f"}, reload: syscall.SIGUSR2,
-	// HAProxy has no timeouts of its own. These are the ones in the file of Debian's package.
+	// HAProxy sets no timeouts by default, so these come from the configuration in Debian's package.
 	around: `defaults
 	mode http
 	timeout connect 5000
@@ -132,7 +133,7 @@ func (s setup) test(t *testing.T) {
 }
 
 // start starts the proxy, and ends it with the test.
-func (p program) start(t *testing.T, folder, config string) (*os.Process, *lockedText) {
+func (p program) start(t *testing.T, folder, config string) (*os.Process, *locked.Text) {
 	t.Helper()
 	path, err := exec.LookPath(p.name)
 	if err != nil {
@@ -141,7 +142,7 @@ func (p program) start(t *testing.T, folder, config string) (*os.Process, *locke
 	require.NoError(t, err, "install the package %s", p.name)
 	file := filepath.Join(folder, p.name+".conf")
 	require.NoError(t, os.WriteFile(file, []byte(config), 0o600))
-	cmd, output := exec.Command(path, append(slices.Clone(p.args), file)...), new(lockedText) //nolint:noctx // the cleanup ends it
+	cmd, output := exec.Command(path, append(slices.Clone(p.args), file)...), new(locked.Text) //nolint:noctx // the cleanup ends it
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = output, output, &syscall.SysProcAttr{Setpgid: true}
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {

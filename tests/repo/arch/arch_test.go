@@ -174,6 +174,7 @@ var table = []row{
 	{pkg: "internal/testkit/faultnet"},
 	{pkg: "internal/testkit/certs"},
 	{pkg: "internal/testkit/kills"},
+	{pkg: "internal/testkit/locked"},
 	{pkg: "internal/testkit/mistyped"},
 	{pkg: "internal/testkit/shapes"},
 	{pkg: "internal/testkit/apicheck"},
