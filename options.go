@@ -69,7 +69,7 @@ func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err
 // WithCredentialsFunc and the credentials of the target. The option As replaces it for one call. The client calls the
 // function for each request to the server, also from several goroutines at the same time. So the function should keep a
 // token until it expires. If the function returns an error or panics, the request fails. Over gRPC, appends share a
-// request for about a minute, or until none is pending.
+// request for up to 5 s.
 //
 // Tokens work only with gRPC and with package admin. Without TLS they are sent only to a loopback address.
 func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option {
