@@ -73,47 +73,6 @@ func (s *Subscription) confirmedEnd(m *pb.SubscriptionConfirmation, numbers32 bo
 	return afterNumber(last), nil
 }
 
-// requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
-func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
-	if s.shared == nil {
-		return s.requestOwnPage(ctx, eventstore.MaxPageSize)
-	}
-	return s.shared(ctx, s.next, s.requestOwnPage)
-}
-
-func (s *Subscription) requestOwnPage(ctx context.Context, most int) (eventstore.Page, error) {
-	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
-	if s.cfg.RawLinks {
-		opts = append(opts, eventstore.RawLinks())
-	}
-	if s.all && s.filter != nil {
-		opts = append(opts, *s.filter)
-	}
-	p, err := s.client.ReadPage(ctx, s.cfg.Stream, s.next, min(s.cfg.PageSize, s.maxCount, most), opts...)
-	if next, isNumber := p.Next.Number(); err == nil && isNumber && next > p.Last+1 {
-		// The stream is truncated before an event that does not exist yet. New events have lower numbers than that, and
-		// must be delivered.
-		p.Next, p.End = eventstore.At(p.Last+1), true
-	}
-	return p, err
-}
-
-// endOfPage returns the checkpoint after a page. It can be after the last event of the page, when the page left out
-// events that are deleted or not picked. It is Start when the checkpoint of the last event is enough.
-func (s *Subscription) endOfPage(p *eventstore.Page) eventstore.Checkpoint {
-	number, isNumber := p.Next.Number()
-	switch {
-	case isNumber:
-		return afterNumber(number - 1)
-	case s.filter == nil:
-		return eventstore.Start
-	case before(s.confirmed, p.Next):
-		// There may be no event at Next yet, and a checkpoint must be at an event that exists. See isPastEnd.
-		return s.confirmed
-	}
-	return p.Next
-}
-
 // isPastEnd reports whether the checkpoint is after an event that does not exist. The checkpoint At(n) of a stream is
 // valid before event n exists: the subscription then waits for it.
 func (s *Subscription) isPastEnd(ctx context.Context) (bool, error) {

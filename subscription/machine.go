@@ -11,7 +11,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
-	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -185,68 +184,6 @@ func (s *Subscription) useExchange(x *transport.Exchange) {
 	}
 }
 
-// readNextPage reads one page, and changes the state when the pages have reached the confirmed event.
-func (s *Subscription) readNextPage(ctx context.Context) error {
-	ctx, cancel, err := s.makeCancelable(ctx)
-	if err != nil {
-		return err
-	}
-	defer cancel()
-	if !s.pastEndChecked {
-		return s.checkPastEnd(ctx)
-	}
-	p, err := s.requestPage(ctx)
-	last := afterNumber(p.Last)
-	switch {
-	case errors.Is(err, eventstore.ErrStreamNotFound):
-		if before(s.next, last) && !s.rechecked {
-			// The first new event of a soft-deleted stream is written shortly before the metadata that makes the stream
-			// readable again. Read once more.
-			s.rechecked = true
-			return pause.For(ctx, recheckDelay)
-		}
-		if before(last, s.confirmed) {
-			return s.waitForNode(ctx)
-		}
-		s.handleAbsentStream(err)
-		return nil
-	case errors.Is(err, eventstore.ErrStreamDeleted) && !before(s.from, s.confirmed):
-		s.startReceiving() // it was deleted after the confirmation, and the server has sent its last events and the tombstone
-		return nil
-	case err != nil:
-		return err
-	}
-	s.endTrouble()
-	moved := before(s.next, p.Next)
-	s.events, s.pageEnd = p.Events, s.endOfPage(&p)
-	if s.next = p.Next; p.NextCount > s.maxCount { // the page was small, so the client knows how many events fit
-		s.maxCount = max(p.NextCount, s.client.Transport().FirstPage(s.cfg.Stream))
-	} else {
-		s.maxCount = p.NextCount
-	}
-	s.mu.Lock()
-	s.stats.Pages++
-	s.stats.Buffered = len(p.Events)
-	if before(s.end, last) {
-		s.end = last
-	}
-	s.mu.Unlock()
-	switch reached := !before(p.Next, s.confirmed); {
-	case p.End && (reached || s.all && s.rechecked):
-		s.startReceiving()
-	case p.End && s.all:
-		// The pages end before the confirmed position. Either the log has no event there, as after an empty
-		// transaction, or the page came from another node that does not have all events yet. Read once more. If it was
-		// another node, the connection that confirmed is lost or will be soon, and the subscription then subscribes
-		// again.
-		s.rechecked = true
-		return pause.For(ctx, recheckDelay)
-	case !moved && len(p.Events) == 0:
-		return s.waitForNode(ctx)
-	}
-	return nil
-}
-
 // waitForNode waits before the next read when a node does not have the confirmed events yet. If these events were
 // rolled back, the node never gets them. The connection that confirmed them is then lost sooner or later, and the
 // subscription subscribes again.
@@ -314,23 +251,6 @@ func (s *Subscription) setState(to state) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.state = to
-}
-
-// nextFromPage returns the next event of the last page that is to be delivered. After the last one it moves the
-// checkpoint to the end of the page.
-func (s *Subscription) nextFromPage() (eventstore.ResolvedEvent, bool) {
-	events := s.events
-	for i := range events {
-		e := events[i]
-		events[i] = eventstore.ResolvedEvent{}
-		s.events = events[i+1:]
-		if s.advance(&e) {
-			return e, true
-		}
-	}
-	s.skipTo(s.pageEnd)
-	s.events, s.pageEnd = nil, eventstore.Start
-	return eventstore.ResolvedEvent{}, false
 }
 
 // skipTo moves the checkpoint over events that will not be delivered. It never moves it back.

@@ -1,0 +1,129 @@
+package subscription
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// readNextPage reads one page, and changes the state when the pages have reached the confirmed event.
+func (s *Subscription) readNextPage(ctx context.Context) error {
+	ctx, cancel, err := s.makeCancelable(ctx)
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	if !s.pastEndChecked {
+		return s.checkPastEnd(ctx)
+	}
+	p, err := s.requestPage(ctx)
+	last := afterNumber(p.Last)
+	switch {
+	case errors.Is(err, eventstore.ErrStreamNotFound):
+		if before(s.next, last) && !s.rechecked {
+			// The first new event of a soft-deleted stream is written shortly before the metadata that makes the stream
+			// readable again. Read once more.
+			s.rechecked = true
+			return pause.For(ctx, recheckDelay)
+		}
+		if before(last, s.confirmed) {
+			return s.waitForNode(ctx)
+		}
+		s.handleAbsentStream(err)
+		return nil
+	case errors.Is(err, eventstore.ErrStreamDeleted) && !before(s.from, s.confirmed):
+		s.startReceiving() // it was deleted after the confirmation, and the server has sent its last events and the tombstone
+		return nil
+	case err != nil:
+		return err
+	}
+	s.endTrouble()
+	moved := before(s.next, p.Next)
+	s.events, s.pageEnd = p.Events, s.endOfPage(&p)
+	if s.next = p.Next; p.NextCount > s.maxCount { // the page was small, so the client knows how many events fit
+		s.maxCount = max(p.NextCount, s.client.Transport().FirstPage(s.cfg.Stream))
+	} else {
+		s.maxCount = p.NextCount
+	}
+	s.mu.Lock()
+	s.stats.Pages++
+	s.stats.Buffered = len(p.Events)
+	if before(s.end, last) {
+		s.end = last
+	}
+	s.mu.Unlock()
+	switch reached := !before(p.Next, s.confirmed); {
+	case p.End && (reached || s.all && s.rechecked):
+		s.startReceiving()
+	case p.End && s.all:
+		// The pages end before the confirmed position. Either the log has no event there, as after an empty
+		// transaction, or the page came from another node that does not have all events yet. Read once more. If it was
+		// another node, the connection that confirmed is lost or will be soon, and the subscription then subscribes
+		// again.
+		s.rechecked = true
+		return pause.For(ctx, recheckDelay)
+	case !moved && len(p.Events) == 0:
+		return s.waitForNode(ctx)
+	}
+	return nil
+}
+
+// requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
+func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
+	if s.shared == nil {
+		return s.requestOwnPage(ctx, eventstore.MaxPageSize)
+	}
+	return s.shared(ctx, s.next, s.requestOwnPage)
+}
+
+func (s *Subscription) requestOwnPage(ctx context.Context, most int) (eventstore.Page, error) {
+	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
+	if s.cfg.RawLinks {
+		opts = append(opts, eventstore.RawLinks())
+	}
+	if s.all && s.filter != nil {
+		opts = append(opts, *s.filter)
+	}
+	p, err := s.client.ReadPage(ctx, s.cfg.Stream, s.next, min(s.cfg.PageSize, s.maxCount, most), opts...)
+	if next, isNumber := p.Next.Number(); err == nil && isNumber && next > p.Last+1 {
+		// The stream is truncated before an event that does not exist yet. New events have lower numbers than that, and
+		// must be delivered.
+		p.Next, p.End = eventstore.At(p.Last+1), true
+	}
+	return p, err
+}
+
+// endOfPage returns the checkpoint after a page. It can be after the last event of the page, when the page left out
+// events that are deleted or not picked. It is Start when the checkpoint of the last event is enough.
+func (s *Subscription) endOfPage(p *eventstore.Page) eventstore.Checkpoint {
+	number, isNumber := p.Next.Number()
+	switch {
+	case isNumber:
+		return afterNumber(number - 1)
+	case s.filter == nil:
+		return eventstore.Start
+	case before(s.confirmed, p.Next):
+		// There may be no event at Next yet, and a checkpoint must be at an event that exists. See isPastEnd.
+		return s.confirmed
+	}
+	return p.Next
+}
+
+// nextFromPage returns the next event of the last page that is to be delivered. After the last one it moves the
+// checkpoint to the end of the page.
+func (s *Subscription) nextFromPage() (eventstore.ResolvedEvent, bool) {
+	events := s.events
+	for i := range events {
+		e := events[i]
+		events[i] = eventstore.ResolvedEvent{}
+		s.events = events[i+1:]
+		if s.advance(&e) {
+			return e, true
+		}
+	}
+	s.skipTo(s.pageEnd)
+	s.events, s.pageEnd = nil, eventstore.Start
+	return eventstore.ResolvedEvent{}, false
+}
