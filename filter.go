@@ -2,8 +2,10 @@ package eventstore
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
@@ -17,13 +19,37 @@ import (
 // only syntax that means the same in both.
 type Filter struct {
 	byType   bool
+	category bool      // the only prefix is a category and a dash
 	prefixes *[]string // a pointer, so that programs can compare persistent.Settings with ==
 	pattern  *regexp.Regexp
 	err      error
 }
 
 // StreamPrefix selects the events of streams whose names begin with one of the prefixes.
-func StreamPrefix(prefixes ...string) Filter { return prefixFilter(false, prefixes) }
+//
+// A prefix that begins with "$idx-", such as "$idx-ce-account", selects a secondary index of KurrentDB instead, and must be
+// the only prefix. Indexes need gRPC and version 25.1 or later. With other servers, the error matches errors.ErrUnsupported.
+func StreamPrefix(prefixes ...string) Filter {
+	f := prefixFilter(false, prefixes)
+	if i := slices.IndexFunc(prefixes, index.IsName); i >= 0 && len(prefixes) > 1 {
+		f.err = argument("the index %q must be the only prefix of its filter, got %d prefixes", prefixes[i], len(prefixes))
+	}
+	return f
+}
+
+// Category selects the events of the streams whose names begin with the category and a dash, such as account-7 for
+// "account". It leaves out links and other events whose types begin with $.
+//
+// It selects the same events on every server, and its checkpoints stay valid after an upgrade. Subscriptions and listeners use
+// the server's index of the category if there is one, which saves scanning the log. Reads always scan the log, because an
+// index can lack the latest events.
+func Category(name string) Filter {
+	f := prefixFilter(false, []string{name + "-"})
+	if f.category = true; name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
+		f.err = argument("a category must not be empty, contain a dash or begin with $, got %q; use StreamPrefix for such streams", name)
+	}
+	return f
+}
 
 // EventTypePrefix selects events whose types begin with one of the prefixes.
 func EventTypePrefix(prefixes ...string) Filter { return prefixFilter(true, prefixes) }
@@ -65,7 +91,7 @@ func (f Filter) applyRead(o *readOptions) {
 
 func (f *Filter) check() error {
 	if f.IsZero() {
-		return argument("the Filter is empty: make it with StreamPrefix, EventTypePrefix, StreamRegexp, EventTypeRegexp or ExcludeSystemEvents")
+		return argument("the Filter is empty: make it with Category, StreamPrefix, EventTypePrefix, StreamRegexp, EventTypeRegexp or ExcludeSystemEvents")
 	}
 	return f.err
 }
@@ -73,10 +99,16 @@ func (f *Filter) check() error {
 // IsZero reports whether the filter is the zero value, which reads reject.
 func (f Filter) IsZero() bool { return f.err == nil && f.pattern == nil && f.prefixes == nil }
 
-// Match reports whether the filter selects an event.
+// Match reports whether the filter selects an event. Only the server can evaluate a user-defined index, so for that, Match
+// returns true for every event that an index can have.
 func (f Filter) Match(e *Event) bool {
 	name := e.Stream
-	if f.byType {
+	switch indexName := f.indexName(); {
+	case indexName != "":
+		return index.MayHave(indexName, e.Stream, e.Type)
+	case f.category && index.IsLeftOut(e.Stream, e.Type):
+		return false
+	case f.byType:
 		name = e.Type
 	}
 	if f.pattern != nil {
@@ -88,6 +120,14 @@ func (f Filter) Match(e *Event) bool {
 		}
 	}
 	return false
+}
+
+// indexName returns the name of the index that the filter selects, or "".
+func (f *Filter) indexName() string {
+	if prefixes := f.prefixList(); !f.byType && len(prefixes) == 1 && index.IsName(prefixes[0]) {
+		return prefixes[0]
+	}
+	return ""
 }
 
 func (f *Filter) prefixList() []string {

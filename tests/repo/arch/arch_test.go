@@ -45,6 +45,7 @@ var table = []row{
 	// protocol
 	{pkg: "messages/pb"},
 	{pkg: "messages", imports: []string{"messages/pb", "internal/wire"}},
+	{pkg: "internal/index", imports: []string{"messages/pb"}},
 	{pkg: "internal/rpc/rpcpb"},
 	{pkg: "internal/rpc", imports: []string{"messages", "internal/wire", "internal/rpc/rpcpb"}},
 	{pkg: "cluster", imports: []string{"internal/gossipdoc", "internal/rpc", "internal/rpc/rpcpb"}},
@@ -63,7 +64,7 @@ var table = []row{
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
 	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
 	{
-		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue"},
+		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index"},
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport"}},

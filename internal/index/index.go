@@ -1,0 +1,56 @@
+// Package index knows the names of KurrentDB's secondary indexes, and which events they have. A client reads an index as
+// $all, with the name of the index as the only stream prefix of its filter.
+package index
+
+import (
+	"strings"
+
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+const (
+	prefix         = "$idx-"
+	all            = "$idx-all"
+	categoryPrefix = "$idx-ce-"
+	typePrefix     = "$idx-et-"
+)
+
+// IsName reports whether a stream prefix is the name of an index.
+func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
+
+// OfCategory returns the name of the index that has the streams of a category.
+func OfCategory(category string) string { return categoryPrefix + category }
+
+// Of returns the name of the index that a filter selects, or "" for an ordinary filter. m may be nil.
+func Of(m *pb.Filter) string {
+	if names := m.GetData(); m.GetContext() == pb.Filter_StreamId && m.GetType() == pb.Filter_Prefix && len(names) == 1 && IsName(names[0]) {
+		return names[0]
+	}
+	return ""
+}
+
+// IsUserDefined reports whether only the server knows which events an index has.
+func IsUserDefined(name string) bool {
+	return name != all && !strings.HasPrefix(name, categoryPrefix) && !strings.HasPrefix(name, typePrefix)
+}
+
+// MayHave reports whether an event belongs into an index. For a user-defined index it returns false only for the events
+// that no index has.
+func MayHave(name, stream, eventType string) bool {
+	if IsLeftOut(stream, eventType) {
+		return false
+	}
+	if category, ok := strings.CutPrefix(name, categoryPrefix); ok {
+		own, _, _ := strings.Cut(stream, "-")
+		return own == category
+	}
+	if indexed, ok := strings.CutPrefix(name, typePrefix); ok {
+		return eventType == indexed
+	}
+	return true
+}
+
+// IsLeftOut reports whether an event is in no index. That includes links, whose type is $>.
+func IsLeftOut(stream, eventType string) bool {
+	return strings.HasPrefix(stream, "$") || strings.HasPrefix(eventType, "$")
+}
