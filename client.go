@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/paging"
 	"github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -19,6 +20,7 @@ import (
 // To follow a stream, use package subscription, listener (stores checkpoints) or persistent (shares the work).
 type Client struct {
 	transport *transport.Transport
+	paging    *paging.Shared
 	hooks     *hooks
 	anyNode   bool // any node may handle calls without the option RequireLeader
 }
@@ -100,6 +102,7 @@ func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 		}
 		return nil, err
 	}
+	c.paging = paging.NewShared(c.transport)
 	c.hooks.start(ctx)
 	return c, nil
 }

@@ -87,7 +87,7 @@ func (e *Event) Version() ExpectedVersion { return ExpectedVersion(e.Number) }
 type ResolvedEvent struct {
 	Event    *Event   // the event, or the target of the link. nil if the link was not resolved
 	Link     *Event   // nil if the event was read without a link
-	Position Position // in the log. Known for events from AllStreams, and for new events of a subscription
+	Position Position // in the log. Over TCP, it is zero for the stored events of a stream, and for groups
 	All      bool     // read from AllStreams, so that the checkpoint is the position
 }
 

@@ -40,9 +40,9 @@ func StreamPrefix(prefixes ...string) Filter {
 // Category selects the events of the streams whose names begin with the category and a dash, such as account-7 for
 // "account". It leaves out links and other events whose types begin with $.
 //
-// It selects the same events on every server, and its checkpoints stay valid after an upgrade. Subscriptions and listeners use
-// the server's index of the category if there is one, which saves scanning the log. Reads always scan the log, because an
-// index can lack the latest events.
+// It selects the same events on every server, and its checkpoints stay valid after an upgrade. Forward reads and subscriptions
+// take the stored events from the server's index of the category if there is one, which saves scanning the log. Where the
+// index ends, they continue in the log, so they do not depend on how far the index is behind.
 func Category(name string) Filter {
 	f := prefixFilter(false, []string{name + "-"})
 	if f.category = true; name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
@@ -128,6 +128,12 @@ func (f *Filter) indexName() string {
 		return prefixes[0]
 	}
 	return ""
+}
+
+// indexMessage returns the filter for the index of a Category.
+func (f *Filter) indexMessage() *pb.Filter {
+	ofIndex := StreamPrefix(index.OfCategory(strings.TrimSuffix(f.prefixList()[0], "-")))
+	return ofIndex.message()
 }
 
 func (f *Filter) prefixList() []string {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -218,9 +219,16 @@ func (h *hooks) observer(tls bool) transport.Observer {
 	return o
 }
 
+func streamOf(r messages.Request) string {
+	if page, ok := r.(*bridge.PageRequest); ok {
+		r = page.Request
+	}
+	return messages.StreamOf(r)
+}
+
 // callStarted returns the context for the rest of the call.
 func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Context {
-	info := CallStartInfo{Command: r.Command(), Stream: messages.StreamOf(r)}
+	info := CallStartInfo{Command: r.Command(), Stream: streamOf(r)}
 	for _, hook := range h.traceCall {
 		if traced := hook.TraceCallStart(ctx, info); traced != nil {
 			ctx = traced //nolint:fatcontext // each tracer adds to the context of the one before
@@ -234,7 +242,7 @@ func (h *hooks) callStarted(ctx context.Context, r messages.Request) context.Con
 
 func (h *hooks) callEnded(ctx context.Context, r messages.Request, end transport.CallEnd) {
 	info := CallEndInfo{
-		Command: r.Command(), Stream: messages.StreamOf(r), Addr: end.Addr, Attempts: end.Attempts,
+		Command: r.Command(), Stream: streamOf(r), Addr: end.Addr, Attempts: end.Attempts,
 		Sent: end.Sent, Received: end.Received, Took: end.Took, Err: end.Err,
 	}
 	for _, hook := range h.onCallEnd {

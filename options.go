@@ -361,8 +361,7 @@ type readOptions struct {
 	callOptions
 	backward bool
 	limit    int64
-	pageSize int32
-	sized    bool // the caller has set pageSize
+	pageSize int32 // 0 for the default
 	rawLinks bool
 	borrowed bool
 	filter   *Filter
@@ -412,15 +411,16 @@ func Limit(n int64) ReadOption {
 // MaxPageSize is the largest number of events that a server returns in one page.
 const MaxPageSize = 4096
 
-// PageSize sets how many events the client requests at a time, from 1 to MaxPageSize. Default: 500, and fewer if the
-// events are large. The first page of a category that the client has not read yet has 40.
+// PageSize sets how many events the client requests at a time, from 1 to MaxPageSize. Default: 500, more while a long
+// read is fast, and fewer if the events are large. Over TCP, the first page of a category that the client has not read yet has
+// 40. A filter that leaves out most events makes the server or the client examine more than n at a time.
 func PageSize(n int) ReadOption {
 	return readOption(func(o *readOptions) {
 		if n < 1 || n > MaxPageSize {
 			o.err = argument("PageSize must be 1 to %d, got %d", MaxPageSize, n)
 			return
 		}
-		o.pageSize, o.sized = int32(n), true
+		o.pageSize = int32(n)
 	})
 }
 
@@ -462,11 +462,9 @@ func (c *Client) callOptions(opts []CallOption) (callOptions, error) {
 	return o, o.err
 }
 
-const defaultPageSize = 500
-
 // readOptions returns the options for a read of a stream.
 func (c *Client) readOptions(stream string, opts []ReadOption) (readOptions, error) {
-	o := readOptions{callOptions: c.defaultCall(), pageSize: defaultPageSize}
+	o := readOptions{callOptions: c.defaultCall()}
 	if len(opts) == 0 {
 		return o, nil
 	}

@@ -3,8 +3,8 @@ package eventstore
 import (
 	"fmt"
 	"sync"
-	"time"
 
+	"github.com/goeventstore/eventstore/internal/paging"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -17,70 +17,31 @@ func Borrowed() ReadOption { return readOption(func(o *readOptions) { o.borrowed
 // pageMemory has the memory for the pages of a sequence. With the option Borrowed all pages use the same memory.
 // Otherwise each page has its own.
 type pageMemory struct {
-	reused bool            // the sequence has the option Borrowed
+	reused bool // the sequence has the option Borrowed
+	pages  paging.Reader
 	call   *transport.Call // its reply is the current page
-	count  int             // how many events the current page has
 	rest   messages.Events // the events of the current page that are not decoded yet
+	left   int             // how many these are
 	record messages.ResolvedEvent
 	events slab
 	names  *messages.Names
 
 	stream messages.StreamPage
 	log    messages.AllPage
-
-	maxCount int32 // how many events the next page may have, after one that was too large. 0: no limit
-	first    bool  // maxCount is a guess for the first page of a stream whose events may be large
-	halved   bool  // the current page was too large or too slow, and was requested again with fewer events
-	fits     bool  // the next page may have twice as many events
-	careful  bool  // a page was halved, and maxCount has not grown back since, so no page is requested in advance
-
-	request      messages.StreamRead // for a page that was not prefetched
-	prefetched   []*prefetched       // the next pages, in their order
-	unused       []*prefetched
-	pages        int      // how many pages the sequence has read
-	guessedWrong bool     // a prefetched page did not begin where the next page begins
-	spare        [][]byte // buffers for the next pages, if memory is reused
-}
-
-// limitCount returns how many events to request when the caller wants so many.
-func (m *pageMemory) limitCount(wanted int32) int32 {
-	if m.maxCount == 0 {
-		return wanted
-	}
-	return min(wanted, m.maxCount)
-}
-
-// adjustMaxCount sets the limit for the next page. asked is how many events were requested for the current page at
-// first, and got how many in the last attempt. A page that had to be halved sets the limit. A page that was small and
-// fast doubles it, until it is no less than the usual size of a page.
-func (m *pageMemory) adjustMaxCount(asked, got, usual int32, took, timeout time.Duration) {
-	m.halved = got < asked
-	m.fits = !m.halved && len(m.call.Answer.Body) <= transport.PageBytes/2 && took <= timeout/4
-	switch {
-	case m.halved:
-		m.maxCount, m.careful = got, true
-	case m.fits && m.maxCount == asked:
-		if m.maxCount *= 2; m.maxCount >= usual {
-			m.maxCount, m.careful = 0, false
-		}
-	}
-}
-
-// limitBytes lowers the limit for the next page if the current one is larger than transport.PageBytes. count is how
-// many events had so many bytes.
-func (m *pageMemory) limitBytes(count int) {
-	if size := len(m.call.Answer.Body); size > transport.PageBytes {
-		m.maxCount = int32(max(1, int64(count)*transport.PageBytes/int64(size)))
-	}
 }
 
 // useMemory gives the reader memory for its pages. The caller must call release at the end.
-func (r *pageReader) useMemory(reused bool) {
+func (r *pageReader) useMemory(reused bool, use paging.Use) {
 	r.memory = &r.own
 	if reused {
 		r.memory = reusedMemory.Get().(*pageMemory)
 	}
 	r.memory.names = names.Get().(*messages.Names)
+	o := &r.options
+	r.memory.pages.Begin(r.c.paging, paging.Query{
+		Stream: r.stream, ResolveLinks: !o.rawLinks, RequireLeader: !o.anyNode, Credentials: o.credentials, Nested: o.nested,
+		Filtered: o.filter != nil, PageSize: o.pageSize, Reuse: reused, Use: use,
+	})
 }
 
 // reusedMemory has the memory of earlier sequences with the option Borrowed.
@@ -90,45 +51,24 @@ var reusedMemory = sync.Pool{New: func() any { return &pageMemory{reused: true} 
 var names = sync.Pool{New: func() any { return new(messages.Names) }}
 
 // maxKeptPages is how many bytes of buffers are kept for the next sequence.
-const maxKeptPages = 4 << 20
+const maxKeptPages = 8 << 20
 
 // release ends the use of the memory. If the sequence has reached its end, the last event is not valid any more, and
 // another sequence may use the memory. If the caller has left the loop before, the last event stays valid, and the
 // memory is not reused.
 func (m *pageMemory) release(ended bool) {
-	m.dropPrefetched()
+	m.pages.Close()
 	m.setPage(nil)
 	names.Put(m.names)
 	m.names = nil
-	size := 0
-	for _, b := range m.spare {
-		size += cap(b)
-	}
-	if ended && m.reused && size <= maxKeptPages {
-		m.maxCount, m.first, m.careful, m.pages, m.guessedWrong = 0, false, false, 0, false
+	if ended && m.reused && m.pages.Kept() <= maxKeptPages {
 		reusedMemory.Put(m)
 	}
 }
 
-// setPage makes the reply of a call the current page. It ends the use of the last page.
+// setPage makes the reply of a call the current page.
 func (m *pageMemory) setPage(call *transport.Call) {
-	if m.call != nil {
-		if m.reused {
-			m.spare = append(m.spare, m.call.Answer.Body)
-		}
-		m.call.Recycle()
-	}
-	m.call, m.rest, m.count = call, messages.Events{}, 0
-}
-
-// buffer returns a buffer for the reply with a page, or nil. The buffer can be reused only after the page has arrived.
-// When the call has failed, a late reply may still be written there.
-func (m *pageMemory) buffer() (b []byte) {
-	if n := len(m.spare); n > 0 {
-		b, m.spare[n-1] = m.spare[n-1][:0], nil
-		m.spare = m.spare[:n-1]
-	}
-	return b
+	m.call, m.rest, m.left = call, messages.Events{}, 0
 }
 
 // wrapError returns the error of a read whose reply is the current page, and nil for nil.
@@ -139,17 +79,14 @@ func (m *pageMemory) wrapError(stream string, err error) error {
 	return callError(m.call, "read", stream, err)
 }
 
-// open prepares the events of the current page for next. It rejects a page with more than atMost events, because memory
-// is allocated for count events.
-func (m *pageMemory) open(events messages.Events, count, atMost int) error {
-	if count > atMost {
-		return fmt.Errorf("%w: the page has %d events, but %d were requested", ErrProtocol, count, atMost)
+// open prepares the events of the current page for next. It rejects a page with more events than were requested, because
+// memory is allocated for them.
+func (m *pageMemory) open(events messages.Events, count int) error {
+	if asked := m.pages.Asked(); count > asked {
+		return fmt.Errorf("%w: the page has %d events, but %d were requested", ErrProtocol, count, asked)
 	}
-	m.rest, m.count = events, count
-	if m.reused {
-		m.events.chunk = 2 // for an event and its link
-	} else {
-		m.events = slab{chunk: count}
+	if m.rest, m.left = events, count; !m.reused {
+		m.events = slab{}
 	}
 	return nil
 }
@@ -163,9 +100,10 @@ func (m *pageMemory) next(e *ResolvedEvent) (bool, error) {
 			}
 			return false, err
 		}
-		if m.reused {
-			m.events.events = m.events.events[:0]
+		if m.events.chunk = min(m.left, paging.UsualCount); m.reused {
+			m.events.events, m.events.chunk = m.events.events[:0], 2 // for an event and its link
 		}
+		m.left--
 		if m.events.decode(&m.record, e); !e.empty() { // servers send empty records for events that do not exist
 			return true, nil
 		}

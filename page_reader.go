@@ -4,13 +4,14 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"time"
 
+	"github.com/goeventstore/eventstore/internal/paging"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// pageReader reads a stream or AllStreams, page by page. The requests differ: those for streams are here, and those for
-// AllStreams in page_reader_all.go.
+// pageReader reads a stream or AllStreams, page by page. It turns checkpoints into the places of pages, and replies into
+// events: for streams here, and for AllStreams in page_reader_all.go. Package paging decides about the requests.
 type pageReader struct {
 	c       *Client
 	stream  string
@@ -23,14 +24,15 @@ type pageReader struct {
 	// About the current page:
 	end   bool  // there are no further events in this direction
 	last  int64 // the number of the last event of the stream, or -1 for an empty stream and for AllStreams
-	asked int   // how many events the last request asked for
 	stuck error // the reply makes no progress. The caller gets the error after the events
 
 	// For AllStreams only:
 	before        *Position           // the read began after this position, but returns only the events before it
 	keep          func(Position) bool // selects the events of the current page that are returned. nil: all
-	clientFilters bool                // the server did not apply the filter to the current page
-	search        int32               // how many events the next request compares with the filter at least. 0: no minimum
+	serverFilter  *pb.Filter          // nil without a filter, and when the server cannot apply it
+	triesIndex    bool                // serverFilter is the index of a Category
+	clientFilters bool                // the current page may have events that the filter does not select
+	first         ResolvedEvent       // the first event of a filtered page, until the caller has it
 }
 
 // newPageReader checks the arguments of a read. The caller must then call useMemory.
@@ -43,7 +45,15 @@ func (c *Client) newPageReader(stream string, from Checkpoint, opts []ReadOption
 	if err != nil {
 		return nil, err
 	}
-	return &pageReader{c: c, stream: stream, options: o, next: next, nothing: nothing, last: -1}, nil
+	r := &pageReader{c: c, stream: stream, options: o, next: next, nothing: nothing, last: -1}
+	switch {
+	case o.filter == nil:
+	case o.filter.category && !o.backward && c.transport.HasIndexes():
+		r.serverFilter, r.triesIndex = o.filter.indexMessage(), true
+	default:
+		r.serverFilter = o.filter.message()
+	}
+	return r, nil
 }
 
 // firstCheckpoint returns where the first request of a read begins. For a stream that is always At or End. nothing says
@@ -84,25 +94,64 @@ func (c Checkpoint) number() int64 {
 	return c.position.Commit
 }
 
-// count returns how many events to request. left is how many the caller still wants, if there is a Limit.
-func (r *pageReader) count(left int64) int {
-	n := int64(r.memory.limitCount(r.options.pageSize))
-	if r.options.limit > 0 && r.options.filter == nil { // with a filter, a page may have few matching events
-		n = min(n, left)
+// read makes the next page the current one. left is how many events the caller still wants, or 0 for all.
+func (r *pageReader) read(ctx context.Context, left int64) error {
+	if r.stream == AllStreams {
+		return r.readAllPage(ctx, left)
 	}
-	return int(n)
+	at := r.streamPlace()
+	if err := r.fetch(ctx, at, left); err != nil {
+		return err
+	}
+	if err := r.openStreamPage(at.Commit); err != nil {
+		return r.memory.wrapError(r.stream, err)
+	}
+	r.memory.pages.Opened(r.memory.left, true)
+	return nil
 }
 
-// read reads the next page, of at most count events, into memory.
-func (r *pageReader) read(ctx context.Context, count int) error {
-	if r.stream == AllStreams {
-		return r.readAllPage(ctx, count)
-	}
-	return r.readStreamPage(ctx, count)
+func (r *pageReader) streamPlace() paging.Place {
+	return paging.Place{Commit: r.next.number(), Backward: r.options.backward}
 }
+
+// fetch waits for the reply with a page.
+func (r *pageReader) fetch(ctx context.Context, at paging.Place, left int64) error {
+	call, err := r.memory.pages.Fetch(ctx, at, left)
+	if r.memory.setPage(call); call == nil {
+		return &OpError{Op: "read", Stream: r.stream, Err: err}
+	}
+	return r.memory.wrapError(r.stream, err)
+}
+
+// readAhead lets the next pages arrive while the caller handles the current one. left is as for the read of the current one.
+func (r *pageReader) readAhead(ctx context.Context, left int64) {
+	if r.end || r.stuck != nil {
+		return
+	}
+	if left > 0 {
+		if left -= int64(r.memory.left); r.first.All {
+			left--
+		}
+		if left <= 0 {
+			return
+		}
+	}
+	if r.stream != AllStreams {
+		r.memory.pages.ReadAhead(ctx, r.streamPlace(), left, r.last)
+	} else if at, isPlain := r.allPlace(); isPlain {
+		r.memory.pages.ReadAhead(ctx, at, left, -1)
+	}
+}
+
+// hasEvents reports whether the current page may have further events.
+func (r *pageReader) hasEvents() bool { return r.memory.left > 0 || r.first.All }
 
 // event decodes the next event of the current page into e. It returns false after the last event or with an error.
 func (r *pageReader) event(e *ResolvedEvent) (bool, error) {
+	if r.first.All {
+		*e, r.first = r.first, ResolvedEvent{}
+		return true, nil
+	}
 	for {
 		if ok, err := r.memory.next(e); !ok {
 			return false, r.memory.wrapError(r.stream, err)
@@ -113,107 +162,36 @@ func (r *pageReader) event(e *ResolvedEvent) (bool, error) {
 	}
 }
 
-// page reads the next page and returns its events.
-func (r *pageReader) page(ctx context.Context, count int) (Page, error) {
-	err := r.read(ctx, count)
-	page := Page{Stream: r.stream, Next: r.next, End: r.end, Last: r.last, NextCount: r.nextCount(count)}
-	if err != nil || r.memory.count == 0 {
-		return page, err
+// page returns the next events of the current page, at most count. The page can have more: it has grown, or has an additional
+// event to skip the one at the checkpoint.
+func (r *pageReader) page(count int) (Page, error) {
+	page := Page{Stream: r.stream, Next: r.next, End: r.end, Last: r.last, NextCount: r.memory.pages.NextCount()}
+	if !r.hasEvents() {
+		return page, nil
 	}
-	page.Events = make([]ResolvedEvent, 0, r.memory.count)
+	page.Events = make([]ResolvedEvent, 0, min(count, r.memory.left+1))
 	var e ResolvedEvent
-	for {
+	for len(page.Events) < count {
 		ok, err := r.event(&e)
-		switch {
-		case err != nil:
+		if err != nil {
 			return Page{Stream: r.stream, Last: -1}, err
-		case !ok:
-			return page, nil
-		case len(page.Events) == count:
-			// More events were requested: one to skip the event at the checkpoint, or several to find one for the
-			// filter.
-			page.Next, page.End = AfterPosition(page.Events[count-1].Position), false
+		}
+		if !ok {
 			return page, nil
 		}
 		page.Events = append(page.Events, e)
 	}
-}
-
-// nextCount returns how many events to request in the next page. count is how many the caller wanted in the current
-// one.
-func (r *pageReader) nextCount(count int) int {
-	switch {
-	case r.memory.maxCount > 0:
-		return min(int(r.memory.maxCount), count)
-	case r.memory.fits:
-		return min(2*count, MaxPageSize)
+	if r.hasEvents() {
+		page.Next, _, _ = firstCheckpoint(r.stream, e.Checkpoint(), r.options.backward) // it is valid
+		page.End = false
 	}
-	return count
-}
-
-// readStreamPage reads a page of a stream. It uses the prefetched page if there is one.
-func (r *pageReader) readStreamPage(ctx context.Context, count int) error {
-	m, from := r.memory, r.next.number()
-	begun := time.Now()
-	if call, asked, got := m.takePrefetched(ctx); call != nil {
-		m.setPage(call)
-		m.adjustMaxCount(asked, got, r.options.pageSize, time.Since(begun), r.c.transport.Timeout)
-		r.asked = int(got)
-	} else {
-		m.request = newStreamRead(r.stream, from, m.limitCount(int32(count)), &r.options)
-		if err := r.fetch(ctx, &m.request, &m.request.Count); err != nil {
-			return err
-		}
-		r.asked = int(m.request.Count)
-	}
-	m.pages++
-	if err := r.openStreamPage(from); err != nil {
-		return m.wrapError(r.stream, err)
-	}
-	r.learnPageSize(m.count)
-	return nil
-}
-
-// limitFirstPage limits the first page of a sequence to what the client knows of such streams.
-func (r *pageReader) limitFirstPage() {
-	if r.options.sized {
-		return
-	}
-	if n := r.c.transport.PageSizes.First(r.stream); n < r.options.pageSize {
-		r.memory.maxCount, r.memory.first = n, true
-	}
-}
-
-// learnPageSize sets the limit for the next page after one with so many events.
-func (r *pageReader) learnPageSize(count int) {
-	m := r.memory
-	if count > 0 {
-		n := r.c.transport.PageSizes.Learn(r.stream, count, len(m.call.Answer.Body))
-		if m.first && !m.halved {
-			if m.maxCount = n; n >= r.options.pageSize {
-				m.maxCount = 0
-			}
-		}
-		m.first = false
-	}
-	m.limitBytes(count)
-}
-
-// newStreamRead returns the request for a page.
-func newStreamRead(stream string, from int64, count int32, o *readOptions) messages.StreamRead {
-	if !o.backward {
-		// The server adds from and count in 64 bits, which must not overflow.
-		from = min(from, math.MaxInt64-1)
-		count = int32(min(int64(count), math.MaxInt64-from))
-	}
-	return messages.StreamRead{
-		Stream: stream, From: from, Count: count, ResolveLinks: !o.rawLinks, RequireLeader: !o.anyNode, Backward: o.backward,
-	}
+	return page, nil
 }
 
 // openStreamPage decodes the reply to the request for the page that begins at from.
 func (r *pageReader) openStreamPage(from int64) error {
 	page := &r.memory.stream
+	known := r.last
 	r.next, r.end, r.last, r.stuck = Start, true, -1, nil
 	if err := page.Decode(r.memory.call.Answer.Body); err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
@@ -233,6 +211,9 @@ func (r *pageReader) openStreamPage(from int64) error {
 		return fmt.Errorf("%w: result %s %s", ErrProtocol, page.Result, page.Error)
 	}
 	r.end, r.last = page.EndOfStream, page.Last
+	if r.c.transport.GRPC && !r.end { // a call that stays open reports the last number only at its end
+		r.last = max(r.last, known)
+	}
 	if page.Next >= 0 {
 		r.next = At(page.Next)
 	}
@@ -241,30 +222,9 @@ func (r *pageReader) openStreamPage(from int64) error {
 	if !r.end && !moves { // otherwise the read would never end
 		r.stuck = noProgressError(from, page.Next)
 	}
-	return r.memory.open(page.Events(), page.Count, r.asked)
+	return r.memory.open(page.Events(), page.Count)
 }
 
 func noProgressError(from, next any) error {
 	return fmt.Errorf("%w: the page makes no progress (from %v, next %v, not the end)", ErrProtocol, from, next)
-}
-
-// fetch requests a page. If the page is larger than a frame or too slow several times, fetch repeats the request with
-// half as many events. count points to their number in the request, which is the one of the last attempt afterwards.
-func (r *pageReader) fetch(ctx context.Context, request messages.Request, count *int32) error {
-	t, o := r.c.transport, &r.options
-	if err := t.Enter(ctx, o.nested); err != nil {
-		return &OpError{Op: "read", Stream: r.stream, Err: err}
-	}
-	defer t.Leave(o.nested)
-	r.memory.setPage(nil)
-	begun, asked := time.Now(), *count
-	call := t.Begin(request, o.credentials)
-	call.Page(count, r.memory.buffer())
-	if err := call.Do(ctx); err != nil {
-		defer call.Recycle()
-		return callError(call, "read", r.stream, err)
-	}
-	r.memory.setPage(call)
-	r.memory.adjustMaxCount(asked, *count, r.options.pageSize, time.Since(begun), t.Timeout)
-	return nil
 }

@@ -2,13 +2,13 @@ package eventstore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/paging"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // readAllPage reads a page of AllStreams.
@@ -17,34 +17,56 @@ import (
 // only the events before the position. So a forward read from a checkpoint after an event leaves out the first event of
 // the page. A backward read from a checkpoint at an event first reads this event alone, with a forward read, and then
 // the events before it.
-func (r *pageReader) readAllPage(ctx context.Context, count int) error {
-	at, isPosition := r.next.Position()
-	if r.next.IsEnd() {
-		at = Position{Commit: -1, Prepare: -1}
-	}
-	backward := r.options.backward
+func (r *pageReader) readAllPage(ctx context.Context, left int64) error {
+	from, _ := r.next.Position()
+	at, isPlain := r.allPlace()
 	r.keep = nil
 	switch {
-	case !backward && isPosition && r.next.Exclusive():
-		r.keep = func(p Position) bool { return p.Compare(at) > 0 }
-		if r.c.transport.GRPC { // otherwise the last page would never be empty
-			return r.fetchAll(ctx, Position(bridge.Position(at).Marker()), count, false)
+	case !at.Backward && r.next.Exclusive():
+		r.keep = func(p Position) bool { return p.Compare(from) > 0 }
+	case isPlain:
+	case !r.next.Exclusive():
+		r.keep = func(p Position) bool { return p == from }
+		if at.Backward, at.Count = false, 1; !r.readsIndex() {
+			at.Filter = nil // the server would search on for a match
 		}
-		return r.fetchAll(ctx, at, min(count+1, MaxPageSize), false)
-	case backward && isPosition && !r.next.Exclusive():
-		r.keep = func(p Position) bool { return p == at }
-		err := r.fetchAll(ctx, at, 1, false)
-		r.next, r.end = AfterPosition(at), false
-		return err
-	case backward && isPosition && !r.next.raw && at.Prepare != at.Commit && !r.c.transport.GRPC: // the bridge does it itself
-		after, err := r.afterTransaction(ctx, at)
+		if err := r.fetchAll(ctx, at, 0); err != nil {
+			return err
+		}
+		r.next, r.end = AfterPosition(from), false
+		return nil
+	default:
+		after, err := r.afterTransaction(ctx, from)
 		if err != nil {
 			return err
 		}
-		before := at
-		at, r.before = after, &before
+		at.Commit, at.Prepare, r.before = after.Commit, after.Prepare, &from
 	}
-	return r.fetchAll(ctx, at, count, backward)
+	return r.fetchAll(ctx, at, left)
+}
+
+// allPlace returns where the next page begins. isPlain is false if readAllPage must make another request first.
+func (r *pageReader) allPlace() (at paging.Place, isPlain bool) {
+	p, isPosition := r.next.Position()
+	overGRPC := r.c.transport.GRPC
+	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter}, true
+	switch {
+	case r.next.IsEnd():
+		p = Position{Commit: -1, Prepare: -1}
+	case !isPosition:
+	case at.Backward: // the bridge finds the end of a transaction itself
+		isPlain = r.next.Exclusive() && (r.next.raw || p.Prepare == p.Commit || overGRPC)
+	case r.next.Exclusive() && overGRPC: // otherwise the last page would never be empty
+		p = Position(bridge.Position(p).Marker())
+	default:
+		at.Skips = r.next.Exclusive()
+	}
+	at.Commit, at.Prepare = p.Commit, p.Prepare
+	return at, isPlain
+}
+
+func (r *pageReader) readsIndex() bool {
+	return r.options.filter != nil && r.options.filter.indexName() != ""
 }
 
 // isWanted sets the fields of an event that only AllStreams has, and reports whether the caller wants the event.
@@ -60,13 +82,13 @@ func (r *pageReader) isWanted(e *ResolvedEvent) bool {
 // event after the transaction, and isWanted leaves out the events in between.
 func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Position, error) {
 	plain := r.options
-	plain.filter = nil
+	plain.filter, plain.pageSize = nil, MaxPageSize
 	forward := pageReader{c: r.c, stream: AllStreams, options: plain}
-	forward.useMemory(false)
+	forward.useMemory(false, paging.OnePage)
 	defer forward.memory.release(false)
 	var e ResolvedEvent
 	for next := at; ; next, _ = forward.next.Position() {
-		if err := forward.fetchAll(ctx, next, MaxPageSize, false); err != nil {
+		if err := forward.fetchAll(ctx, paging.Place{Commit: next.Commit, Prepare: next.Prepare}, 0); err != nil {
 			return Position{}, err
 		}
 		for {
@@ -87,72 +109,78 @@ func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Positio
 	}
 }
 
-// fetchAll requests a page of AllStreams. The server applies the filter if it can, and otherwise the client does.
-func (r *pageReader) fetchAll(ctx context.Context, at Position, count int, backward bool) error {
-	if r.options.filter == nil {
-		return r.fetchAllOnce(ctx, at, count, backward, false)
+// fetchAll requests a page of AllStreams. The server applies the filter if it can. Otherwise the client does, for the rest of the
+// read. That is not possible for an index.
+func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) error {
+	switch {
+	case r.triesIndex:
+		return r.fetchCategory(ctx, at, left)
+	case r.readsIndex() && !r.c.transport.GRPC:
+		return &OpError{Op: "read", Stream: AllStreams, Err: index.NeedsGRPC(r.options.filter.indexName())}
+	case at.Filter == nil || r.readsIndex():
+		return r.fetchAllOnce(ctx, at, left)
 	}
 	return r.c.transport.WithFilter(func(serverFilters bool) error {
-		r.clientFilters = !serverFilters
-		return r.fetchAllOnce(ctx, at, count, backward, serverFilters)
+		if !serverFilters {
+			at.Filter, r.serverFilter = nil, nil
+		}
+		return r.fetchAllOnce(ctx, at, left)
 	})
 }
 
-// fetchAllOnce requests a page once. With filtered, the server compares as many events with the filter as the page may
-// have. Servers from 20.6 to 23.10.1 would leave out transactions if it compared more. After a page without an event,
-// the next request is for a larger page, so that a read passes long parts of the log without a match quickly.
-func (r *pageReader) fetchAllOnce(ctx context.Context, at Position, count int, backward, filtered bool) error {
-	o := &r.options
-	plain := &messages.AllRead{
-		Commit: at.Commit, Prepare: at.Prepare, Count: int32(count), ResolveLinks: !o.rawLinks, RequireLeader: !o.anyNode, Backward: backward,
-	}
-	var request messages.Request = plain
-	if filtered {
-		plain.Count = max(plain.Count, r.memory.limitCount(r.search))
-		command := messages.FilteredReadAllEventsForward
-		if backward {
-			command = messages.FilteredReadAllEventsBackward
-		}
-		request = messages.Of(command, &pb.FilteredReadAllEvents{
-			CommitPosition: &at.Commit, PreparePosition: &at.Prepare, MaxCount: &plain.Count,
-			MaxSearchWindow: &plain.Count, ResolveLinkTos: proto.Bool(!o.rawLinks), RequireLeader: proto.Bool(!o.anyNode),
-			Filter: o.filter.message(),
-		})
-	}
-	if err := r.fetch(ctx, request, &plain.Count); err != nil {
+// fetchCategory requests a page of a Category from its index. The read continues in the log where the index ends, and if the
+// server cannot read it. It also does so at a transaction, whose events an index can have in the wrong order.
+func (r *pageReader) fetchCategory(ctx context.Context, at paging.Place, left int64) error {
+	from := r.next
+	err := r.fetchAllOnce(ctx, at, left)
+	isUsable := err == nil && r.first.Position.Commit == r.first.Position.Prepare
+	if isUsable && !r.end || err != nil && !errors.As(err, new(*ServerError)) {
 		return err
 	}
-	reply := r.memory.call.Answer.Command
-	r.memory.log.Filtered = filtered && reply != messages.ReadAllEventsForwardCompleted && reply != messages.ReadAllEventsBackwardCompleted
-	r.asked = int(plain.Count)
-	err := r.openAllPage(at, backward)
-	if err == nil && filtered && !r.memory.log.Filtered { // the server only refuses a filtered read with this reply
+	r.serverFilter, r.triesIndex, r.end = r.options.filter.message(), false, false
+	if isUsable && r.hasEvents() {
+		return nil
+	}
+	r.next, r.first, at.Filter = from, ResolvedEvent{}, r.serverFilter
+	return r.fetchAll(ctx, at, left)
+}
+
+func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int64) error {
+	if err := r.fetch(ctx, at, left); err != nil {
+		return err
+	}
+	m, filter := r.memory, r.options.filter
+	reply := m.call.Answer.Command
+	m.log.Filtered = at.Filter != nil && reply != messages.ReadAllEventsForwardCompleted && reply != messages.ReadAllEventsBackwardCompleted
+	r.clientFilters = filter != nil && (at.Filter == nil || filter.category)
+	err := r.openAllPage(at)
+	if err == nil && at.Filter != nil && !m.log.Filtered { // the server only refuses a filtered read with this reply
 		err = fmt.Errorf("%w %s to a filtered read", ErrProtocol, reply)
 	}
 	if err != nil {
-		return r.memory.wrapError(AllStreams, err)
+		return m.wrapError(AllStreams, err)
 	}
-	if r.search = 0; filtered {
-		r.learnPageSize(r.asked) // the page has fewer events than the server has compared with the filter
-	} else {
-		r.learnPageSize(r.memory.count)
+	events, hasMatch := m.left, true
+	if filter != nil {
+		var e ResolvedEvent
+		if hasMatch, err = r.event(&e); hasMatch {
+			r.first = e
+		}
 	}
-	if filtered && (r.memory.count == 0 || r.memory.count == 1 && r.keep != nil) { // one may be the event at the checkpoint
-		r.search = min(4*plain.Count, MaxPageSize)
-	}
-	return nil
+	m.pages.Opened(events, hasMatch)
+	return err
 }
 
-// openAllPage decodes the reply to the request for the page that begins at from.
-func (r *pageReader) openAllPage(from Position, backward bool) error {
-	page := &r.memory.log
+// openAllPage decodes the reply to the request for the page at a place.
+func (r *pageReader) openAllPage(at paging.Place) error {
+	page, from, backward := &r.memory.log, Position{Commit: at.Commit, Prepare: at.Prepare}, at.Backward
 	if err := page.Decode(r.memory.call.Answer.Body); err != nil {
 		return fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
 	switch page.Result {
 	case messages.ReadAllSuccess:
 	case messages.ReadAllAccessDenied:
-		if r.options.rawLinks || r.options.filter != nil && !r.clientFilters {
+		if r.options.rawLinks || at.Filter != nil {
 			return ErrAccessDenied
 		}
 		return fmt.Errorf("%w to %s or, on servers up to 5.0, to an event that a link in this page points to; in the second case, read with RawLinks",
@@ -175,5 +203,5 @@ func (r *pageReader) openAllPage(from Position, backward bool) error {
 	if !r.end && (!backward && moves <= 0 || backward && from.Commit >= 0 && moves >= 0) {
 		return noProgressError(from, next)
 	}
-	return r.memory.open(page.Events(), page.Count, r.asked)
+	return r.memory.open(page.Events(), page.Count)
 }

@@ -6,12 +6,13 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/goeventstore/eventstore/internal/paging"
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// ReadStream returns the events of a stream from a checkpoint on. It requests them page by page while the loop runs. A
-// sequence that ends without an error has reached the limit of the option Limit, or the end that the stream had at that
-// time. An error is the last element of the sequence. It is ErrStreamNotFound if the stream does not exist or is
+// ReadStream returns the events of a stream from a checkpoint on. It requests them page by page while the loop runs, and reads
+// ahead from the second page on. A sequence that ends without an error has reached the limit of the option Limit, or the end
+// that the stream had when the last page was read. An error is the last element of the sequence. It is ErrStreamNotFound if the stream does not exist or is
 // soft-deleted, and ErrStreamDeleted if it is hard-deleted.
 //
 // The stream AllStreams has the events of all streams in the order of the log. A read of it begins at Start, at End or
@@ -20,7 +21,7 @@ import (
 // settings say otherwise. Other users get ErrAccessDenied.
 //
 // If a page is larger than 64 MiB or arrives too slowly, or if the connection ends while it arrives, the client
-// requests it again with half as many events or fewer. Later pages grow again, up to about 4 MiB. If a single event is
+// requests it again with fewer events. Later pages grow again, up to about 4 MiB. If a single event is
 // too large, the error is ErrTooLarge.
 //
 // The events stay valid after the loop. The events of a page share memory, so that one event keeps the whole page in
@@ -33,17 +34,16 @@ func (c *Client) ReadStream(ctx context.Context, stream string, from Checkpoint,
 			fail(err)
 			return
 		}
-		r.useMemory(r.options.borrowed)
-		r.limitFirstPage()
+		r.useMemory(r.options.borrowed, paging.Unknown)
 		ended := r.nothing
 		defer func() { r.memory.release(ended) }()
 		var e ResolvedEvent
 		for left := r.options.limit; !ended; {
-			if err := r.read(ctx, r.count(left)); err != nil {
+			if err := r.read(ctx, max(left, 0)); err != nil {
 				yield(ResolvedEvent{}, err)
 				return
 			}
-			r.prefetch(ctx, left)
+			r.readAhead(ctx, max(left, 0))
 			for !ended {
 				ok, err := r.event(&e)
 				if err != nil {
@@ -109,14 +109,19 @@ func (c *Client) readPage(ctx context.Context, stream string, from Checkpoint, c
 	if r.nothing {
 		return Page{Stream: stream, End: true, Last: -1, NextCount: count}, 0, nil
 	}
-	r.useMemory(false)
+	r.options.pageSize = int32(count)
+	r.useMemory(false, paging.OnePage)
 	defer r.memory.release(false)
 	for searched := 0; ; {
-		page, err := r.page(ctx, count)
-		searched += r.asked
-		again := r.before != nil || r.search > 0 && searched < MaxPageSize
+		if err := r.read(ctx, 0); err != nil {
+			return Page{Stream: stream, Next: r.next, End: r.end, Last: r.last, NextCount: count}, 0, err
+		}
+		page, err := r.page(count)
+		asked = r.memory.pages.Asked()
+		searched += asked
+		again := r.before != nil || r.memory.pages.IsSearching() && searched < MaxPageSize
 		if err != nil || len(page.Events) > 0 || page.End || !again {
-			return page, r.asked, err
+			return page, asked, err
 		}
 	}
 }

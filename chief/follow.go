@@ -22,8 +22,6 @@ const (
 	// When a subscription to EventStore has waited for slowSend, for its client or at the gate for pages, it is closed. This
 	// frees the events that wait in it. A new one continues later.
 	slowSend = 100 * time.Millisecond
-	// shortPage is how many events a page has while the service expects large ones.
-	shortPage = 2
 )
 
 // follower gets the events of one subscriber from EventStore.
@@ -119,12 +117,6 @@ func (f *follower) next(ctx context.Context) (revision *chiefpb.Revision, err er
 		f.enterGate(ctx)
 	}
 	f.slow.Stop()
-	if isShort := f.source.PageSize > 0; f.inGate && isShort != f.memory.expectsLarge() {
-		if f.source.PageSize = shortPage; isShort {
-			f.source.PageSize = 0
-		}
-		f.closeIdle()
-	}
 	sub := f.idle.Swap(nil)
 	if sub == nil {
 		f.enterGate(ctx)

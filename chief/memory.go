@@ -27,7 +27,7 @@ const (
 	mostPages    = 2  // gRPC subscriptions that read earlier events
 
 	// EventStore closes a connection on which more than 10 MiB wait to be sent. So for largeTime after the service has read
-	// more than largeRead bytes at once, it makes only mostLargeReads reads at a time, and subscriptions read short pages.
+	// more than largeRead bytes at once, it makes only mostLargeReads reads at a time.
 	largeRead      = 512 << 10
 	largeTime      = 10 * time.Second
 	mostLargeReads = 2

@@ -288,8 +288,8 @@ func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waitin
 		m.id = r.Link.ID
 	}
 	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
-	if s.cfg.Stream == eventstore.AllStreams {
-		m.All, m.Position = true, eventstore.Position(bridge.PositionIn(body))
+	if s.client.Transport().GRPC() {
+		m.All, m.Position = s.cfg.Stream == eventstore.AllStreams, eventstore.Position(bridge.PositionIn(body))
 	}
 	s.cloner.Clone(&m.ResolvedEvent, waiting)
 	m.membership, m.received = s.membership, now

@@ -46,7 +46,7 @@ func (s *Subscription) subscribeRequest() messages.Request {
 	if s.all {
 		stream = ""
 	}
-	if s.serverFilter != nil && !s.clientFilters {
+	if s.serverFilters {
 		return messages.Of(messages.FilteredSubscribeToStream, &pb.FilteredSubscribeToStream{
 			EventStreamId: &stream, ResolveLinkTos: proto.Bool(!s.cfg.RawLinks), Filter: s.serverFilter,
 			CheckpointInterval: proto.Int32(checkpointInterval),

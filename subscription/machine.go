@@ -67,7 +67,7 @@ func (s *Subscription) subscribe(ctx context.Context) error {
 	// Always read up to the end of the stream, even if the checkpoint has reached the confirmed event. An event that is
 	// written while the server confirms can be missing in the confirmation and also among the new events that the
 	// server sends.
-	s.next = s.from
+	s.beginPages()
 	s.rechecked, s.pastEndChecked = false, false
 	s.setState(reading)
 	return nil
@@ -82,8 +82,11 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 		s.clientFilters = s.filter != nil
 		return s.openOnce(ctx, session)
 	}
+	if s.followsIndex() {
+		return s.openIndex(ctx, session)
+	}
 	err = session.WithFilter(func(serverFilters bool) error {
-		s.clientFilters = !serverFilters
+		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || s.isCategory()
 		x, confirmed, err = s.openOnce(ctx, session)
 		return err
 	})

@@ -3,10 +3,56 @@ package subscription
 import (
 	"context"
 	"errors"
+	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
+
+// pages has the pager of a subscription.
+type pages struct {
+	shared     consumer.Pager // nil if the subscription reads all pages itself
+	connection int64          // on which the server has confirmed
+
+	mu  sync.Mutex // is held while own is in use
+	own consumer.Pager
+}
+
+// close frees what was read ahead. If a page is being read, requestPage does that afterwards.
+func (p *pages) close() {
+	if p.mu.TryLock() {
+		defer p.mu.Unlock()
+		if p.own != nil {
+			p.own.Close()
+		}
+	}
+}
+
+// beginPages is called after each confirmation. No page from before it may say where the stream ends.
+func (s *Subscription) beginPages() {
+	s.next, s.pages.connection = s.from, s.client.Transport().Connection()
+	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
+	if s.cfg.PageSize > 0 {
+		opts = append(opts, eventstore.PageSize(s.cfg.PageSize))
+	}
+	if s.cfg.RawLinks {
+		opts = append(opts, eventstore.RawLinks())
+	}
+	if s.all && s.filter != nil {
+		opts = append(opts, *s.filter)
+	}
+	var expected int64
+	if !s.all {
+		expected = max(1, consumer.NextNumber(s.confirmed)-consumer.NextNumber(s.from))
+	}
+	s.pages.mu.Lock()
+	defer s.pages.mu.Unlock()
+	if s.pages.own != nil {
+		s.pages.own.Close()
+	}
+	s.pages.own = s.client.Pager(s.cfg.Stream, expected, opts...)
+}
 
 // readNextPage reads one page, and changes the state when the pages have reached the confirmed event.
 func (s *Subscription) readNextPage(ctx context.Context) error {
@@ -19,6 +65,10 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 		return s.checkPastEnd(ctx)
 	}
 	p, err := s.requestPage(ctx)
+	if s.followsIndex() && ctx.Err() == nil && (s.pages.connection != s.client.Transport().Connection() || errors.Is(s.exchange.Err(), eventstore.ErrConnectionLost)) {
+		_ = s.exchange.Close()
+		return s.resubscribe(eventstore.ErrConnectionLost)
+	}
 	last := afterNumber(p.Last)
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
@@ -42,11 +92,7 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 	s.endTrouble()
 	moved := before(s.next, p.Next)
 	s.events, s.pageEnd = p.Events, s.endOfPage(&p)
-	if s.next = p.Next; p.NextCount > s.maxCount { // the page was small, so the client knows how many events fit
-		s.maxCount = max(p.NextCount, s.client.Transport().FirstPage(s.cfg.Stream))
-	} else {
-		s.maxCount = p.NextCount
-	}
+	s.next = p.Next
 	s.mu.Lock()
 	s.stats.Pages++
 	s.stats.Buffered = len(p.Events)
@@ -55,7 +101,7 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 	}
 	s.mu.Unlock()
 	switch reached := !before(p.Next, s.confirmed); {
-	case p.End && (reached || s.all && s.rechecked):
+	case p.End && (reached || s.followsIndex() || s.all && s.rechecked):
 		s.startReceiving()
 	case p.End && s.all:
 		// The pages end before the confirmed position. Either the log has no event there, as after an empty
@@ -72,21 +118,16 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 
 // requestPage reads the page that begins at s.next. Also with ErrStreamNotFound, Last of the page is valid.
 func (s *Subscription) requestPage(ctx context.Context) (eventstore.Page, error) {
-	if s.shared == nil {
-		return s.requestOwnPage(ctx, eventstore.MaxPageSize)
+	if s.pages.shared != nil {
+		return s.pages.shared.Read(ctx, s.next)
 	}
-	return s.shared(ctx, s.next, s.requestOwnPage)
-}
-
-func (s *Subscription) requestOwnPage(ctx context.Context, most int) (eventstore.Page, error) {
-	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
-	if s.cfg.RawLinks {
-		opts = append(opts, eventstore.RawLinks())
-	}
-	if s.all && s.filter != nil {
-		opts = append(opts, *s.filter)
-	}
-	p, err := s.client.ReadPage(ctx, s.cfg.Stream, s.next, min(s.cfg.PageSize, s.maxCount, most), opts...)
+	defer func() {
+		if s.pages.mu.Unlock(); s.ended() != nil {
+			s.pages.close()
+		}
+	}()
+	s.pages.mu.Lock()
+	p, err := s.pages.own.Read(ctx, s.next)
 	if next, isNumber := p.Next.Number(); err == nil && isNumber && next > p.Last+1 {
 		// The stream is truncated before an event that does not exist yet. New events have lower numbers than that, and
 		// must be delivered.

@@ -41,8 +41,8 @@ type Config struct {
 	// Buffer is how many new events may wait for Recv. When more arrive, or more than 8 MiB, the subscription reads
 	// them from the stream later. Default: 4096.
 	Buffer int
-	// PageSize is how many events one read requests, 1 to eventstore.MaxPageSize. Default: 500, and fewer if the events
-	// are large.
+	// PageSize is how many events one read requests, 1 to eventstore.MaxPageSize. Default: 500, more while the
+	// subscription catches up quickly, and fewer if the events are large.
 	PageSize int
 	// OnNotice is called when the subscription changes its state, in order and between events. It is called by Recv,
 	// also while Recv waits.
@@ -61,9 +61,8 @@ type Config struct {
 }
 
 const (
-	defaultBuffer   = 4096
-	defaultPageSize = 500
-	bufferBytes     = 8 << 20 // of new events that wait for Recv
+	defaultBuffer = 4096
+	bufferBytes   = 8 << 20 // of new events that wait for Recv
 )
 
 // Subscription delivers the events of a stream. Recv and Events are for one goroutine at a time. The other methods are
@@ -75,15 +74,15 @@ type Subscription struct {
 	all           bool                  // it follows all streams, so that checkpoints are positions
 	filter        *eventstore.Filter    // of the configuration; nil picks all events
 	serverFilter  *pb.Filter            // filter for the server; nil without a filter, and for a single stream
+	serverFilters bool                  // the server applies the filter
 	clientFilters bool                  // the client drops the events that filter does not pick
 	confirmed     eventstore.Checkpoint // where the stream ended when the server confirmed
 	wasConfirmed  bool                  // the server has confirmed before
 
-	next     eventstore.Checkpoint      // where the next page begins
-	events   []eventstore.ResolvedEvent // of the last page, which are not delivered yet
-	pageEnd  eventstore.Checkpoint      // the checkpoint after these events
-	maxCount int                        // how many events the next page may have
-	shared   consumer.Pages             // nil if the subscription reads all pages itself
+	next    eventstore.Checkpoint      // where the next page begins
+	events  []eventstore.ResolvedEvent // of the last page, which are not delivered yet
+	pageEnd eventstore.Checkpoint      // the checkpoint after these events
+	pages   pages
 
 	backlog        int  // how many new events Recv must take before the subscription is live
 	live           bool // NoticeCaughtUp was reported, and not NoticeFellBehind since
@@ -122,8 +121,9 @@ type Subscription struct {
 func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
 	s := &Subscription{
 		client: c, cfg: cfg, all: cfg.Stream == eventstore.AllStreams, from: cfg.From,
-		absent: present, maxCount: eventstore.MaxPageSize, retries: pause.NewRetries(), shared: consumer.PagesOf(ctx),
+		absent: present, retries: pause.NewRetries(),
 	}
+	s.pages.shared = consumer.PagerOf(ctx)
 	if err := s.check(); err != nil {
 		return nil, s.wrap(err)
 	}
@@ -142,10 +142,6 @@ func (s *Subscription) check() error {
 	if s.cfg.Buffer == 0 {
 		s.cfg.Buffer = defaultBuffer
 	}
-	if s.cfg.PageSize == 0 {
-		s.cfg.PageSize = defaultPageSize
-		s.maxCount = s.client.Transport().FirstPage(s.cfg.Stream)
-	}
 	_, isPosition := s.cfg.From.Position()
 	_, isNumber := s.cfg.From.Number()
 	switch {
@@ -159,7 +155,7 @@ func (s *Subscription) check() error {
 		return invalid("From must not be negative, got %q", s.cfg.From)
 	case s.cfg.Buffer < 1:
 		return invalid("Buffer must be at least 1, got %d", s.cfg.Buffer)
-	case s.cfg.PageSize < 1 || s.cfg.PageSize > eventstore.MaxPageSize:
+	case s.cfg.PageSize < 0 || s.cfg.PageSize > eventstore.MaxPageSize:
 		return invalid("PageSize must be 1 to %d, got %d", eventstore.MaxPageSize, s.cfg.PageSize)
 	}
 	var err error
@@ -244,6 +240,7 @@ func (s *Subscription) Close() error {
 	if x != nil {
 		_ = x.Close()
 	}
+	s.pages.close()
 	return nil
 }
 

@@ -107,7 +107,7 @@ func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.Re
 		return nil // chief import stores such events in place of those that Chief of State had deleted
 	}
 	id := revision.GetMeta().GetEntityId()
-	call, cancel := context.WithTimeout(consumer.WithPages(context.WithoutCancel(ctx), nil), side.Timeout)
+	call, cancel := context.WithTimeout(consumer.WithPager(context.WithoutCancel(ctx), nil), side.Timeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(r.cfg.LeaseTTL/20, cancel) })()
 	call = metadata.AppendToOutgoingContext(call, "x-cos-entity-id", headerValue(id), "x-cos-event-tag", strconv.Itoa(ShardOf(id, r.cfg.Shards)))

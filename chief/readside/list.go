@@ -95,10 +95,7 @@ func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, check
 	}
 	missing, events, bytes := len(checkpoints), 0, 0
 	for from := first; missing > 0 && events < searchedEvents && bytes < searchedBytes; {
-		page, err := r.pages.get(ctx, from, func(ctx context.Context, most int) (eventstore.Page, error) {
-			count := min(most, 500, r.client.Transport().FirstPage(eventstore.AllStreams))
-			return r.client.ReadPage(ctx, eventstore.AllStreams, from, count, eventstore.StreamPrefix(r.cfg.Service+"-"))
-		})
+		page, err := r.pages.Read(ctx, from)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
 			break // the shards have the error too
 		}

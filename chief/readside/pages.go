@@ -2,7 +2,6 @@ package readside
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -13,15 +12,12 @@ import (
 
 // pages keeps the last pages of stored events that a shard of this process has read, so that the other shards need not read
 // them too. No shard waits for the handler of another one: a shard whose page is not kept any more reads it again.
-//
-// A server ends the connection if more than 10 MiB wait to be sent, and three events can have so much. So the shards read one
-// after the other, and they read short pages for some time after a page has ended with the connection.
 type pages struct {
 	client *eventstore.Client
 
-	turn    chan struct{} // has a value while a shard reads events, and guards the next two fields
-	lost    time.Time     // when the last page has ended with the connection
-	largest int           // the bytes of the largest event that was read since then
+	turn  chan struct{} // has a value while a shard reads events, and guards the next two fields
+	pager consumer.Pager
+	read  time.Time // when pager was last used
 
 	mu    sync.Mutex // guards the fields below
 	kept  []*page    // the one that was used last is at the end
@@ -40,30 +36,43 @@ type page struct {
 const (
 	keptBytes = 32 << 20
 	keptTime  = time.Minute // after the last use
-	pageBytes = 4 << 20     // of a page after a lost connection
 
 	// These are added to the data, so that small events and empty pages are limited too.
 	bytesPerEvent = 300
 	bytesPerPage  = 32 << 10
 )
 
-// get is a consumer.Pages.
-func (p *pages) get(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage) (got eventstore.Page, err error) {
+func newPages(client *eventstore.Client, filter eventstore.Filter) *pages {
+	return &pages{client: client, turn: make(chan struct{}, 1), pager: client.Pager(eventstore.AllStreams, 0, filter)}
+}
+
+// Read implements consumer.Pager.
+func (p *pages) Read(ctx context.Context, from eventstore.Checkpoint) (got eventstore.Page, err error) {
 	got, ok := p.find(from)
 	if ok {
 		return got, nil
 	}
 	err = p.inTurn(ctx, func() (err error) {
-		if got, ok = p.find(from); ok {
-			return nil
-		}
-		if got, err = p.readUntilLoss(ctx, from, read); errors.Is(err, errPageLost) {
-			got, err = p.readAndKeep(ctx, from, read, 1)
-			p.lost = time.Now()
+		if got, ok = p.find(from); !ok {
+			got, err = p.readAndKeep(ctx, from)
 		}
 		return err
 	})
 	return got, err
+}
+
+// Close implements consumer.Pager. It does nothing while a shard reads.
+func (p *pages) Close() { p.closeUnusedFor(0) }
+
+func (p *pages) closeUnusedFor(d time.Duration) {
+	select {
+	case p.turn <- struct{}{}:
+		if time.Since(p.read) >= d {
+			p.pager.Close()
+		}
+		<-p.turn
+	default:
+	}
 }
 
 // inTurn calls a function that reads events, as soon as no other shard does.
@@ -75,43 +84,6 @@ func (p *pages) inTurn(ctx context.Context, read func() error) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// most returns how many events the next page may have. The first pages after a loss find out how large the events are.
-func (p *pages) most() int {
-	switch since := time.Since(p.lost); {
-	case since < time.Second:
-		return 1
-	case since < time.Minute:
-		return max(pageBytes/(p.largest+bytesPerEvent), 1)
-	default:
-		p.largest = 0
-		return eventstore.MaxPageSize
-	}
-}
-
-var errPageLost = errors.New("the connection was lost before the page arrived")
-
-// readUntilLoss gives up when the connection is lost. The client would ask again for almost as many events, and lose the next
-// connections too.
-func (p *pages) readUntilLoss(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage) (eventstore.Page, error) {
-	attempt, cancel := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel()
-	connection := connectionOf(p.client)
-	watching.Go(func() {
-		for range p.client.Watch(attempt) {
-			if connectionOf(p.client) != connection {
-				cancel()
-			}
-		}
-	})
-	got, err := p.readAndKeep(attempt, from, read, p.most())
-	if err != nil && connectionOf(p.client) != connection {
-		err = errPageLost
-	}
-	return got, err
 }
 
 // find returns the rest of a page that has the checkpoint.
@@ -134,23 +106,30 @@ func (p *pages) find(from eventstore.Checkpoint) (eventstore.Page, bool) {
 	return eventstore.Page{}, false
 }
 
-func (p *pages) readAndKeep(ctx context.Context, from eventstore.Checkpoint, read consumer.ReadPage, most int) (eventstore.Page, error) {
+// readAndKeep is called in a turn.
+func (p *pages) readAndKeep(ctx context.Context, from eventstore.Checkpoint) (eventstore.Page, error) {
 	connection := connectionOf(p.client)
-	got, err := read(ctx, most)
-	if err != nil || got.End && len(got.Events) == 0 {
+	got, err := p.pager.Read(ctx, from)
+	if p.read = time.Now(); err == nil && got.End && len(got.Events) == 0 {
+		// The pager may have read ahead for another shard, before this one subscribed. After an end, it reads anew.
+		if got, err = p.pager.Read(ctx, from); got.End && len(got.Events) == 0 {
+			return got, err
+		}
+	}
+	if err != nil {
 		return got, err
 	}
+	got.End = false
 	k := &page{Page: got, from: from, connection: connection, bytes: bytesPerPage, used: time.Now()}
 	for i, e := range got.Events {
 		got.Events[i] = e.Clone() // without the memory of events that the client has filtered out
 		o := e.Original()
-		p.largest = max(p.largest, len(o.Data))
 		k.bytes += bytesPerEvent + len(o.Stream) + len(o.Type) + len(o.Data) + len(o.Metadata)
 		if e.Link != nil && e.Event != nil {
 			k.bytes += len(e.Event.Data) + len(e.Event.Metadata)
 		}
 	}
-	k.Events, k.End = slices.Clone(got.Events), false
+	k.Events = slices.Clone(got.Events)
 	p.mu.Lock()
 	p.kept, p.bytes = append(p.kept, k), p.bytes+k.bytes
 	p.mu.Unlock()
@@ -160,6 +139,7 @@ func (p *pages) readAndKeep(ctx context.Context, from eventstore.Checkpoint, rea
 
 // trim drops the pages that exceed keptBytes or keptTime.
 func (p *pages) trim() {
+	p.closeUnusedFor(keptTime)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.kept) > 0 && (p.bytes > keptBytes || time.Since(p.kept[0].used) > keptTime) {

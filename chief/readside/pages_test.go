@@ -12,6 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
+type pagerFunc func() eventstore.Page
+
+func (f pagerFunc) Read(context.Context, eventstore.Checkpoint) (eventstore.Page, error) {
+	return f(), nil
+}
+
+func (pagerFunc) Close() {}
+
 func TestKeptPages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		srv := eventstoretest.Run(t, eventstoretest.InMemory())
@@ -21,13 +29,14 @@ func TestKeptPages(t *testing.T) {
 		data := make([]byte, keptBytes/8)
 		// get reads pages of two events, and returns whether it has needed the server.
 		get := func(from int64, size int) (p eventstore.Page, hasRead bool) {
-			p, err := r.pages.get(context.Background(), eventstore.AtPosition(position(from)), func(context.Context, int) (eventstore.Page, error) {
+			r.pages.pager = pagerFunc(func() eventstore.Page {
 				hasRead = true
 				return eventstore.Page{Next: eventstore.AtPosition(position(from + 2)), End: true, Events: []eventstore.ResolvedEvent{
 					{All: true, Position: position(from), Event: &eventstore.Event{Data: data[:size]}},
 					{All: true, Position: position(from + 1), Event: &eventstore.Event{}},
-				}}, nil
+				}}
 			})
+			p, err := r.pages.Read(t.Context(), eventstore.AtPosition(position(from)))
 			require.NoError(t, err)
 			return p, hasRead
 		}

@@ -124,7 +124,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
-		pages:   &pages{client: client, turn: make(chan struct{}, 1)},
+		pages:   newPages(client, eventstore.StreamPrefix(cfg.Service+"-")),
 		control: &control{client: client, stream: cfg.Service + "~readsides"},
 		quiet:   &quiet{Handler: client.Transport().Logger().Handler(), logged: make(map[string]time.Time)},
 	}
@@ -209,6 +209,7 @@ func (r *ReadSides) Run(ctx context.Context) error {
 	c.stop()
 	stopWorking()
 	others.Wait()
+	r.pages.Close()
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if err := r.processes.say(last, true); err != nil {

@@ -76,7 +76,7 @@ type worker struct {
 
 // startWorker starts a worker that goes on after ctx has ended.
 func startWorker(ctx context.Context, r *ReadSides, s shard, j job, isFailing bool) *worker {
-	ctx, cancel := context.WithCancel(consumer.WithPages(context.WithoutCancel(ctx), r.pages.get))
+	ctx, cancel := context.WithCancel(consumer.WithPager(context.WithoutCancel(ctx), r.pages))
 	w := &worker{
 		ReadSides: r, shard: s, job: j, settings: r.sides[s.side], cancel: cancel,
 		done: make(chan struct{}), calling: make(chan struct{}, 1), isReported: isFailing,

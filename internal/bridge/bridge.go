@@ -40,7 +40,8 @@ type Config struct {
 	// whose call was interrupted, because later ones would overtake them.
 	Interrupted func(cause error)
 
-	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, and AppendStreams.
+	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, cursors, and
+	// the positions of the events in a stream.
 	OwnClient bool
 }
 
@@ -69,8 +70,10 @@ type Bridge struct {
 	leads  leadership
 	health health
 
-	mu            sync.Mutex // guards subscriptions
+	mu            sync.Mutex // guards the fields below
 	subscriptions map[messages.ID]*subscription
+	cursors       map[int64]*cursor
+	logEnd        Position // the latest event that was the last one of the log; endOfAll before the first
 }
 
 // readLoop has the fields that only the read loop uses.
@@ -90,6 +93,7 @@ type readLoop struct {
 func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b := &Bridge{cfg: cfg, turn: make(chan struct{}, 1), subscriptions: make(map[messages.ID]*subscription)}
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
+	b.cursors, b.logEnd = make(map[int64]*cursor), endOfAll
 	b.begun, b.loop.batches = time.Now(), make(map[sender][]*batchCall)
 	b.health.wake, b.health.probing = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.callBytes.Store(callBytes)
@@ -125,6 +129,7 @@ func (b *Bridge) Serve(nc net.Conn) error {
 	b.goroutines.Go(b.monitor)
 	b.fail(b.readFrames())
 	b.goroutines.Wait()
+	b.closeCursors()
 	return context.Cause(b.ctx)
 }
 

@@ -52,13 +52,15 @@ type call struct {
 	pooled *[replyBuffer]byte
 	start  int   // of the bytes in buffer that next has not returned
 	err    error // of reading the body
+	isLong bool  // the buffer may grow to longBuffer
 
 	heardAt atomic.Int64 // Bridge.now at the last bytes of the reply
 }
 
 const (
 	replyBuffer = 32 << 10
-	idleBuffer  = 1 << 10 // for a call that waits most of its time
+	idleBuffer  = 1 << 10   // for a call that waits most of its time
+	longBuffer  = 256 << 10 // for a call that runs ahead. net/http sends a WINDOW_UPDATE for each read
 	// maxReply has room for an event, and for a link to it. Two of the largest events still fit into a frame.
 	maxReply = 24 << 20
 )
@@ -221,13 +223,16 @@ func (c *call) next() ([]byte, error) {
 // fill reads once. size is that of the next message with its head, as far as it is known. The buffer grows only when it
 // is full, so a server must send data to make the client allocate memory.
 func (c *call) fill(size int) {
-	rest, room := c.buffer[c.start:], cap(c.buffer)
+	rest, room, usual := c.buffer[c.start:], cap(c.buffer), replyBuffer
+	if c.isLong {
+		usual = longBuffer
+	}
 	switch {
 	case room == 0:
 		c.pooled = replyBuffers.Get().(*[replyBuffer]byte)
 		c.buffer = c.pooled[:0]
-	case len(rest) == room, len(c.buffer) == room && room < replyBuffer, room > replyBuffer && len(rest) == 0:
-		c.buffer = append(make([]byte, 0, max(min(size, 8*room), min(2*room, replyBuffer))), rest...)
+	case len(rest) == room, len(c.buffer) == room && room < usual, room > usual && len(rest) == 0:
+		c.buffer = append(make([]byte, 0, max(min(size, 8*room), min(2*room, usual))), rest...)
 	case c.start > 0:
 		c.buffer = append(c.buffer[:0], rest...)
 	}

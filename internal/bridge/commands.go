@@ -17,12 +17,14 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// command says how the bridge serves the frames of a command. One of its fields is set. A function sends its replies
+// command says how the bridge serves the frames of a command. One of its functions is set. A function sends its replies
 // itself, or returns an error for refuse.
 type command struct {
 	inOrder func(*Bridge, *messages.Frame) error  // runs in the read loop
 	once    func(*request, context.Context) error // runs in a goroutine, for at most Config.Timeout
 	lasting func(*request, context.Context) error // runs in a goroutine, until the client unsubscribes
+
+	isPage bool // once needs a cursor
 }
 
 var commands = [256]command{
@@ -41,12 +43,13 @@ var commands = [256]command{
 	messages.TransactionCommit: {inOrder: (*Bridge).refuseTransaction},
 
 	messages.ReadEvent:                     {once: (*request).readEvent},
-	messages.ReadStreamEventsForward:       {once: (*request).readStream},
-	messages.ReadStreamEventsBackward:      {once: (*request).readStream},
-	messages.ReadAllEventsForward:          {once: (*request).readAll},
-	messages.ReadAllEventsBackward:         {once: (*request).readAll},
-	messages.FilteredReadAllEventsForward:  {once: (*request).readFiltered},
-	messages.FilteredReadAllEventsBackward: {once: (*request).readFiltered},
+	messages.ReadStreamEventsForward:       {once: (*request).readStream, isPage: true},
+	messages.ReadStreamEventsBackward:      {once: (*request).readStream, isPage: true},
+	messages.ReadAllEventsForward:          {once: (*request).readAll, isPage: true},
+	messages.ReadAllEventsBackward:         {once: (*request).readAll, isPage: true},
+	messages.FilteredReadAllEventsForward:  {once: (*request).readFiltered, isPage: true},
+	messages.FilteredReadAllEventsBackward: {once: (*request).readFiltered, isPage: true},
+	closeCursor:                            {inOrder: (*Bridge).closeCursor},
 
 	messages.SubscribeToStream:         {lasting: (*request).subscribe},
 	messages.FilteredSubscribeToStream: {lasting: (*request).subscribe},
@@ -68,6 +71,12 @@ type request struct {
 	id           messages.ID
 	body         []byte
 	subscription *subscription // of a lasting request
+
+	// For a page:
+	cursor       *cursor
+	temporary    cursor
+	ahead        int64 // see PageRequest
+	isPartOfRead bool  // the request is a PageRequest
 
 	names       messages.Names
 	got         rpc.ReadReply // the last reply to a read
@@ -120,6 +129,9 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	}
 	r.Bridge, r.sender = b, sender{authorization: authorization}
 	r.command, r.id, r.body = f.Command, f.ID, append(r.body, f.Body...)
+	if c.isPage {
+		r.takeCursor()
+	}
 	if c.lasting != nil {
 		r.startSubscription(c.lasting)
 	} else {
@@ -141,7 +153,8 @@ func (b *Bridge) takeSlot() bool {
 func (r *request) serveOnce(serve func(*request, context.Context) error) {
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.Timeout)
 	defer cancel()
-	if err := serve(r, ctx); err != nil {
+	err := serve(r, ctx)
+	if r.returnCursor(); err != nil {
 		r.refuse(r.id, err)
 	}
 	if r.slots != nil {

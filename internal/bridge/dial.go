@@ -45,7 +45,7 @@ func newNode(b *Bridge) *node {
 		MaxConnsPerHost:    1, // it limits the dials at a time; without it, each call that finds no room dials
 		HTTP2: &http.HTTP2Config{
 			SendPingTimeout: cfg.PingInterval, PingTimeout: cfg.PingTimeout, WriteByteTimeout: max(cfg.Timeout, cfg.PingTimeout),
-			MaxReceiveBufferPerStream: cfg.CallBuffer,
+			MaxReceiveBufferPerStream: cfg.CallBuffer, MaxReadFrameSize: longBuffer,
 		},
 	}
 	dial := func(context.Context, string, string) (net.Conn, error) {

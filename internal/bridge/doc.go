@@ -23,6 +23,8 @@
 //	last.go       the last number of a stream, also of a deleted one
 //	read_all.go   pages of $all, and their positions
 //	filter.go     filtered pages
+//	index.go      what differs for an index
+//	cursor.go     the call that a page is filled from, and that can stay open for the next
 //	subscribe.go  subscriptions
 //	follow.go     replacing the call of a subscription
 //	group.go      persistent subscriptions

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
@@ -55,14 +55,11 @@ func explainPattern(f *rpcpb.Filter, err error) error {
 	return err
 }
 
-// isIndex reports whether the node serves a filter from an index. The events then have streams that it does not match.
-func (b *Bridge) isIndex(f *rpcpb.Filter) bool {
-	prefixes := f.GetStreams().GetPrefixes()
-	return len(prefixes) == 1 && strings.HasPrefix(prefixes[0], "$idx-") && b.Since(25, 1, 0)
-}
-
 // errNoSearch makes our client read all events and apply the filter itself.
-var errNoSearch = errors.New(Unsupported + "filtered reads forward on servers before 23.10; read without the filter")
+var errNoSearch = errors.New(Unsupported + "filters with rare matches on servers before 23.10; read without the filter")
+
+// errSparse ends a filtered read that has been silent for long.
+var errSparse = interruption(rpc.DeadlineExceeded, "the filter has rare matches")
 
 func (r *request) readFiltered(ctx context.Context) error {
 	var m pb.FilteredReadAllEvents
@@ -73,17 +70,46 @@ func (r *request) readFiltered(ctx context.Context) error {
 		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
 		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
 	}}
+	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
+		return err
+	}
 	p.filter = r.filterOf(m.GetFilter(), searchWindow)
-	switch {
-	case p.Backward:
-		if r.needsSmallWindow() { // the page of the node is no larger than the count
-			p.filter = r.filterOf(m.GetFilter(), p.Count)
-		}
+	if p.index = r.indexOf(p.filter); p.Backward {
 		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p)
-	case !r.Since(23, 10, 0): // they have no caught_up
-		return errNoSearch
 	}
 	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p)
+}
+
+// readMatches fills a filtered page forward. A read with a count costs one round trip, and the node stops by itself. But it
+// reports no progress, so it would time out again and again in a long part of the log without a match. There the bridge
+// subscribes instead, and gets checkpoints.
+func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
+	c, canSearch := r.cursor, r.Since(23, 10, 0)                   // earlier nodes have no caught_up
+	if c.searches || canSearch && p.Prepare == 0 && p.Commit > 0 { // the form of most checkpoints
+		return r.searchForward(ctx, p)
+	}
+	if c.call == nil || !r.continues(p.from) {
+		// A caller of a single page may poll from its Next, which should not stay at the last match.
+		if c.logEnd = r.knownLogEnd(); !r.isPartOfRead {
+			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
+				return err
+			}
+		}
+	}
+	switch err := r.readEventsOfAll(ctx, p, false); {
+	case !errors.Is(err, errSparse):
+		if p.end && c.logEnd != endOfAll {
+			p.moveTo(c.logEnd.Marker())
+		}
+		return err
+	case p.events > 0:
+		c.searches = canSearch
+		return nil
+	case !canSearch:
+		return errNoSearch
+	}
+	p.slowAt = r.pageEnd()
+	return r.searchForward(ctx, p)
 }
 
 // afterEvent returns the options of a subscription to the events after one that exists. event is endOfAll if there is
@@ -93,19 +119,16 @@ func afterEvent(event Position, resolve bool, filter *rpcpb.Filter) *readOptions
 	if event == endOfAll {
 		o.GetAll().From = &rpcpb.ReadRequest_All_Start{}
 	}
-	if filter != nil {
-		o.Selection = &rpcpb.ReadRequest_Options_Filter{Filter: filter}
-	}
-	return o
+	return filtered(o, filter)
 }
 
 // startFor returns the event for afterEvent, for a subscription that needs all events from a position on. The
-// subscription may get some earlier events too.
+// subscription may get some earlier events too, if from is in or right after a transaction.
 func (r *request) startFor(ctx context.Context, from Position) (Position, error) {
 	if from == (Position{}) {
 		return endOfAll, nil
 	}
-	return r.eventBefore(ctx, from.forServer())
+	return r.firstEvent(ctx, inAll(from.forServer(), true, false), 1)
 }
 
 // afterCheckpoint returns the position before which the node has examined all events, according to the checkpoint in
@@ -115,39 +138,54 @@ func (r *request) afterCheckpoint() (next Position, ok bool) {
 	return at.Marker(), at.Prepare == 0 || at.Prepare == at.Commit
 }
 
-// searchForward fills a filtered page from a subscription. A filtered read reports no progress, so it would time out
-// again and again in a long part of the log without a match.
+// searchForward fills a filtered page from a subscription.
 func (r *request) searchForward(ctx context.Context, p *allPage) error {
-	last, err := r.eventBefore(ctx, endOfAll)
-	if p.end = last.before(p.from); err != nil || p.end {
-		return err
+	c := r.cursor
+	if !c.searches {
+		c.closeCall()
 	}
-	start, err := r.startFor(ctx, p.from)
-	if err != nil {
-		return err
-	}
-	ended, err := r.read(ctx, afterEvent(start, p.ResolveLinks, p.filter), subscribing, func() bool {
-		switch r.got.Content {
-		case rpc.HasEvent:
-			return r.position().before(p.from) || r.add(p) && p.events < p.Count
-		case rpc.HasCheckpoint:
-			if next, ok := r.afterCheckpoint(); ok {
-				p.moveTo(next)
+	c.searches = true
+	_, err := r.fill(ctx, &pageSource{
+		from:     p.from,
+		hasMoved: func() bool { return p.next != p.from },
+		options: func() (o *readOptions, count int64, err error) {
+			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
+				return nil, 0, err
 			}
-			return p.next == p.from || !r.isFull(p.slowAt)
-		case rpc.HasCaughtUp:
-			p.moveTo(last.Marker())
-			p.end = true
-			return false
-		default:
-			return true
-		}
+			if c.logEnd.before(p.from) {
+				return nil, 0, errNothingToSearch
+			}
+			start, err := r.startFor(ctx, p.from)
+			return afterEvent(start, p.ResolveLinks, p.filter), subscribing, err
+		},
+		visit: func() bool {
+			switch r.got.Content {
+			case rpc.HasEvent:
+				return !p.wants(r.position()) || r.add(p)
+			case rpc.HasCheckpoint:
+				if next, ok := r.afterCheckpoint(); ok {
+					p.moveTo(next)
+				}
+				return p.next == p.from || !r.isFull(p.slowAt)
+			case rpc.HasCaughtUp:
+				p.moveTo(c.logEnd.Marker())
+				p.end = true
+				return false
+			default:
+				return true
+			}
+		},
 	})
-	if ended {
-		return errEndedEarly
+	if errors.Is(err, errNothingToSearch) {
+		p.end, err = true, nil
+	}
+	if p.end {
+		c.closeCall()
 	}
 	return err
 }
+
+var errNothingToSearch = errors.New("the page begins after the last event")
 
 // moveTo says that all events before next were examined. A checkpoint may be before the last event that was sent.
 func (p *allPage) moveTo(next Position) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 )
 
 // A subscription outlives its gRPC calls. When a proxy ends the call, the bridge opens another one that continues after
@@ -18,7 +19,8 @@ import (
 
 // feed has what differs between the kinds of subscriptions.
 type feed struct {
-	stream string // "" for $all
+	stream string        // "" for $all
+	index  *rpcpb.Filter // selects an index of $all, or nil
 
 	// open begins a call and waits for its confirmation. The first time, it also confirms to the client.
 	open func(context.Context) (*call, error)
@@ -132,7 +134,7 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 		return false
 	}
 	heardAt := c.heardAt.Load()
-	end, found := r.endOf(ctx, f.stream)
+	end, found := r.endOf(ctx, f)
 	if !found || end == f.end.Load() || pause.For(ctx, deliveryTime) != nil || c.heardAt.Load() != heardAt {
 		return false
 	}
@@ -141,15 +143,15 @@ func (r *request) hasMissedEvents(ctx context.Context, f *feed, c *call) bool {
 }
 
 // endOf returns the present value for feed.end. It can be called while another goroutine serves r.
-func (r *request) endOf(ctx context.Context, stream string) (end int64, found bool) {
+func (r *request) endOf(ctx context.Context, f *feed) (end int64, found bool) {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	defer cancel()
 	reader := &request{Bridge: r.Bridge, sender: r.sender}
-	if stream == "" {
-		last, err := reader.eventBefore(ctx, endOfAll)
+	if f.stream == "" {
+		last, err := reader.lastOf(ctx, f.index)
 		return last.Commit, err == nil
 	}
-	found, _ = reader.readOne(ctx, stream, -1, false, nil) // after an error, the next check tries again
+	found, _ = reader.readOne(ctx, f.stream, -1, false, nil) // after an error, the next check tries again
 	return reader.got.Number, found
 }
 

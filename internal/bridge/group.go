@@ -126,7 +126,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
 		if isAll {
-			end, _ := r.endOf(ctx, "")
+			end, _ := r.endOf(ctx, f)
 			f.end.Store(end)
 		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
 			f.end.Store(last)
@@ -145,7 +145,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
-			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); isAll {
+			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
 				b = appendPosition(b, at)
 			}
 			return b

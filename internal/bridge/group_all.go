@@ -13,7 +13,7 @@ import (
 )
 
 // Our client uses the usual commands for a group on $all. The requests that create or update it have these further
-// fields, and its events have the first two.
+// fields, and the events of all groups have the first two.
 const (
 	fieldCommit = 3 + iota
 	fieldPrepare
@@ -38,7 +38,7 @@ func appendPosition(b []byte, p Position) []byte {
 	return wire.AppendInt(wire.AppendInt(b, fieldCommit, p.Commit), fieldPrepare, p.Prepare)
 }
 
-// PositionIn returns the position in an event of a group on $all, or in the further fields of a request.
+// PositionIn returns the position in an event of a group, or in the further fields of a request.
 func PositionIn(body []byte) (p Position) {
 	for f := (wire.Fields{Rest: body}); f.Next(); {
 		switch {

@@ -7,8 +7,11 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/wire"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -118,6 +121,7 @@ func (r *request) beginReply(c messages.Command) {
 
 // sendReply sends the frame in r.out.
 func (r *request) sendReply() (err error) {
+	r.returnCursor() // the next request may come at once
 	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
 		return fmt.Errorf("%s%w", TooLarge, err)
 	}
@@ -125,11 +129,32 @@ func (r *request) sendReply() (err error) {
 	return nil
 }
 
-// pageEnd returns the time from which a page that begins now is slow.
-func (r *request) pageEnd() time.Time { return time.Now().Add(min(pageTime, r.cfg.Timeout/2)) }
+// pageTime returns the time after which a page is slow.
+func (r *request) pageTime() time.Duration { return min(pageTime, r.cfg.Timeout/4) }
 
-// isFull reports whether the page in r.out must end.
-func (r *request) isFull(end time.Time) bool { return len(r.out) >= pageBytes || time.Until(end) <= 0 }
+// pageEnd returns the time from which a page that begins now is slow.
+func (r *request) pageEnd() time.Time { return time.Now().Add(r.pageTime()) }
+
+// isFull reports whether the page in r.out must end. It reads the clock only if the next reply has not arrived yet.
+func (r *request) isFull(end time.Time) bool {
+	return len(r.out) >= pageBytes || !r.cursor.call.ready() && time.Until(end) <= 0
+}
+
+// tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream, nodes do not
+// know the position of an event in a transaction.
+func (r *request) tellsPosition() bool {
+	at := r.position()
+	return r.cfg.OwnClient && at.Commit >= 0 && at.Prepare >= 0
+}
+
+// appendEvent appends the event in r.got as the field num.
+func (r *request) appendEvent(b []byte, num protowire.Number) []byte {
+	event, link := r.records()
+	if at := r.position(); r.tellsPosition() {
+		return messages.AppendResolved(b, num, event, link, at.Commit, at.Prepare)
+	}
+	return messages.AppendIndexed(b, num, event, link)
+}
 
 // checkCount returns what a server says about the size of a page.
 func checkCount(count int32) error {
@@ -190,47 +215,59 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	r.beginReply(r.command + 1)
 	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
 	following := int64(-1) // the number of the first event after the page, if that has ended the call
-	ended, err := r.read(ctx, inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), func() bool {
-		switch r.got.Content {
-		case rpc.HasEvent:
-			if n := r.got.Event.Original().Number; r.cfg.ExactPages && isAfterPage(m, n) {
-				following = n
-				return false
+	isEnd, err := r.fill(ctx, &pageSource{
+		from: Position{Commit: m.From},
+		options: func() (*readOptions, int64, error) {
+			return inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), nil
+		},
+		hasMoved: func() bool { return count > 0 },
+		visit: func() bool {
+			switch r.got.Content {
+			case rpc.HasEvent:
+				n := r.got.Event.Original().Number
+				if count == m.Count || r.cfg.ExactPages && isAfterPage(m, n) {
+					following = n
+					return false
+				}
+				r.out, count, number = r.appendEvent(r.out, 1), count+1, n
+				return count < m.Count && !r.isFull(end)
+			case rpc.HasLastNumber:
+				page.Last, hasLast = r.got.Number, true
+			case rpc.HasNotFound:
+				page.Result = messages.ReadStreamNoStream
+			default:
 			}
-			event, link := r.records()
-			r.out = messages.AppendIndexed(r.out, 1, event, link)
-			count, number = count+1, r.got.Event.Original().Number
-			return count == m.Count || count < m.Count && !r.isFull(end)
-		case rpc.HasLastNumber:
-			page.Last, hasLast = r.got.Number, true
-		case rpc.HasNotFound:
-			page.Result = messages.ReadStreamNoStream
-		default:
-		}
-		return true
+			return true
+		},
 	})
 	if err != nil || page.Result != messages.ReadStreamSuccess {
 		return page, err
 	}
-	if !hasLast {
+	switch {
+	case hasLast:
+	case r.cursor.id != 0 && count > 0 && !isEnd: // the client keeps the highest number, and a later page has the right one
+		page.Last = number
+	default:
 		var found bool
 		if found, err = r.readOne(ctx, m.Stream, -1, false, nil); err != nil || !found {
 			return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
 		}
-		page.Last = r.got.Number
+		page.Last, hasLast = r.got.Number, true
 	}
 	switch {
 	case following >= 0:
 		page.Next = following
-	case m.Backward && (number <= 0 || ended && count < m.Count): // the node leaves out hidden events, and reads on
+		return page, nil // the call has passed this event
+	case m.Backward && (number <= 0 || isEnd): // the node leaves out hidden events, and reads on
 		page.Next, page.EndOfStream = -1, true
 	case m.Backward:
 		page.Next = number - 1
 	case count == 0:
 		page.Next, page.EndOfStream = page.Last+1, true
 	default:
-		page.Next, page.EndOfStream = number+1, number >= page.Last
+		page.Next, page.EndOfStream = number+1, hasLast && number >= page.Last
 	}
+	r.endPage(Position{Commit: page.Next})
 	return page, nil
 }
 
@@ -266,11 +303,10 @@ func (r *request) readEvent(ctx context.Context) error {
 	}
 	r.needsLeader = m.RequireLeader
 	result, text := messages.ReadEventNotFound, ""
-	var event, link []byte
+	var encoded []byte
 	found, err := r.readOne(ctx, m.Stream, m.Number, m.ResolveLinks, func() {
 		if m.Number == -1 || m.Number == r.got.Event.Original().Number {
-			result = messages.ReadEventSuccess
-			event, link = r.records()
+			result, encoded = messages.ReadEventSuccess, r.appendEvent(nil, 2)
 		}
 	})
 	switch kind, status := kindOf(err); {
@@ -286,6 +322,10 @@ func (r *request) readEvent(ctx context.Context) error {
 		result = messages.ReadEventNoStream
 	}
 	r.beginReply(messages.ReadEventCompleted)
-	r.out = messages.AppendEventRead(r.out, result, event, link, text)
+	if result == messages.ReadEventSuccess {
+		r.out = append(wire.AppendInt(r.out, 1, int64(result)), encoded...)
+	} else {
+		r.out = messages.AppendEventRead(r.out, result, nil, nil, text)
+	}
 	return r.sendReply()
 }

@@ -3,6 +3,7 @@ package bridge
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
 	"time"
 
@@ -69,31 +70,59 @@ func inAll(from Position, backward, resolve bool) *readOptions {
 	return &readOptions{Source: &rpcpb.ReadRequest_Options_All{All: source}, Backward: backward, ResolveLinks: resolve}
 }
 
-// eventBefore returns the position of an event before p, or endOfAll if there is none. It is the last such event,
-// unless p is in or right after a transaction.
-func (r *request) eventBefore(ctx context.Context, p Position) (event Position, err error) {
+// filtered adds a filter to the options for $all. filter may be nil.
+func filtered(o *readOptions, filter *rpcpb.Filter) *readOptions {
+	if filter != nil {
+		o.Selection = &rpcpb.ReadRequest_Options_Filter{Filter: filter}
+	}
+	return o
+}
+
+// firstEvent returns the position of the first event of a read, or endOfAll if it has none.
+func (r *request) firstEvent(ctx context.Context, o *readOptions, count int64) (event Position, err error) {
 	event = endOfAll
-	_, err = r.read(ctx, inAll(p, true, false), 1, func() bool {
+	_, err = r.read(ctx, o, count, func() bool {
 		if r.got.Content == rpc.HasEvent {
 			event = r.position()
 		}
-		return true
+		return count == 1 || event == endOfAll
 	})
 	return event, err
+}
+
+// noteLogEnd is called with the position of the last event in the log.
+func (b *Bridge) noteLogEnd(last Position) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.logEnd.before(last) {
+		b.logEnd = last
+	}
+}
+
+// knownLogEnd returns an event that every later read up to the end of the log passes, or endOfAll.
+func (b *Bridge) knownLogEnd() Position {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.logEnd
 }
 
 // allPage is a page of $all whose events are in request.out.
 type allPage struct {
 	messages.AllRead
 	filter *rpcpb.Filter // nil for all events
+	index  string        // the name of the index that the filter selects, or ""
 
 	from, next Position
 	events     int32
 	slowAt     time.Time
 	end        bool // there are no further events in this direction
+
+	// For an index:
+	hasTransaction bool  // the first event is one of a transaction
+	disorder       error // the node has sent events in the wrong order
 }
 
-// add adds the event in r.got to the page. It returns false if the page must end before it has all events.
+// add adds the event in r.got to the page. It returns false if the page is complete.
 func (r *request) add(p *allPage) bool {
 	at := r.position()
 	event, link := r.records()
@@ -101,7 +130,7 @@ func (r *request) add(p *allPage) bool {
 	if p.events, p.next = p.events+1, at; !p.Backward {
 		p.next = at.Marker()
 	}
-	return p.events == p.Count || !r.isFull(p.slowAt)
+	return p.events < p.Count && !r.isFull(p.slowAt)
 }
 
 func (r *request) readAll(ctx context.Context) error {
@@ -125,12 +154,17 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 		case denied:
 			page.Result = messages.ReadAllAccessDenied
 		case failed: // never BadRequest: the client would filter by itself, and find no event of an index
+			if isNoIndex(status) && r.cfg.OwnClient { // it never filters an index itself
+				return fmt.Errorf("%s%q", NoIndex, p.index)
+			}
 			page.Result, page.Error = messages.ReadAllError, status.Message
 		default:
 			return err
 		}
 		r.out, p.next = r.out[:head], endOfAll
 	}
+	r.endPage(p.next)
+	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil // only an empty page can tell the client
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
 	if p.filter == nil {
 		r.out = page.AppendTo(r.out)
@@ -150,51 +184,88 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 	switch p.next = p.from; {
 	case p.from != endOfAll && (p.Commit < p.Prepare || p.Prepare < 0): // a node would throw an exception, which the client retries
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
+	case r.cursor.isAtEnd && r.continues(p.from):
+		if p.Backward {
+			p.next = Position{}
+		}
+		return nil
 	case p.Backward:
-		return r.readBackward(ctx, p)
+		p.next = Position{}
 	case p.from == endOfAll: // the client asks where the log ends
-		last, err := r.eventBefore(ctx, endOfAll)
+		last, err := r.lastOf(ctx, nil)
 		p.next, p.end = last.Marker(), true
 		if last == endOfAll {
 			p.next = Position{}
 		}
 		return err
-	case p.filter != nil && !r.isIndex(p.filter):
-		return r.searchForward(ctx, p)
+	case p.filter != nil && p.index == "":
+		return r.readMatches(ctx, p)
 	}
-	start, count := p.from.forServer(), int64(p.Count)
-	if start != p.from {
-		count++ // the first event is the marked one, unless a scavenge has removed it
+	if p.index != "" {
+		return r.readIndex(ctx, p)
 	}
-	return r.readEventsOfAll(ctx, p, start, count, func(at Position) bool { return !at.before(p.from) })
+	return r.readEventsOfAll(ctx, p, false)
 }
 
-// readEventsOfAll reads count events from start on, and adds those to the page that are wanted.
-func (r *request) readEventsOfAll(ctx context.Context, p *allPage, start Position, count int64, wanted func(Position) bool) error {
-	o := inAll(start, p.Backward, p.ResolveLinks)
-	if p.filter != nil {
-		o.Selection = &rpcpb.ReadRequest_Options_Filter{Filter: p.filter}
+// readEventsOfAll fills a page from a read with a count, which is large if unlimited is true.
+func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited bool) (err error) {
+	s := pageSource{
+		from:     p.from,
+		hasMoved: func() bool { return p.events > 0 },
+		visit: func() bool {
+			if r.got.Content != rpc.HasEvent {
+				return true
+			}
+			at := r.position()
+			return (p.index == "" || !r.endsIndexPage(p, at)) && (!p.wants(at) || p.events < p.Count && r.add(p))
+		},
+		options: func() (*readOptions, int64, error) {
+			start, count, err := r.startOfRead(ctx, p)
+			if unlimited {
+				count = math.MaxInt32
+			}
+			return filtered(inAll(start, p.Backward, p.ResolveLinks), p.filter), count, err
+		},
 	}
-	ended, err := r.read(ctx, o, count, func() bool {
-		return r.got.Content != rpc.HasEvent || !wanted(r.position()) || p.events < p.Count && r.add(p)
-	})
-	p.end = ended && p.events < p.Count
+	if p.filter != nil && p.index == "" && !p.Backward {
+		s.patience = r.pageTime() * 3 / 2
+	}
+	if p.end, err = r.fill(ctx, &s); err == nil && !p.end && p.events == 0 && p.disorder == nil && !unlimited {
+		return r.readEventsOfAll(ctx, p, true) // all events of the call were before the page
+	}
 	return err
 }
 
-// readBackward reads the events before p.from.
-func (r *request) readBackward(ctx context.Context, p *allPage) (err error) {
-	start, count := p.from, int64(p.Count)
-	if p.from.Prepare > 0 && p.from.Prepare < p.from.Commit {
-		if start, err = r.eventAfter(ctx, p.from); err != nil {
-			return err
+// wants reports whether the event at a position belongs to the page, or to a later one.
+func (p *allPage) wants(at Position) bool {
+	if p.Backward {
+		return p.from == endOfAll || at.before(p.from)
+	}
+	return !at.before(p.from)
+}
+
+// startOfRead returns where the read for a page must begin, and how many events it needs.
+func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, count int64, err error) {
+	start, count = p.from, int64(p.Count)
+	switch {
+	case p.index != "":
+		if start = indexStart(p.from, p.Backward); start != endOfAll {
+			count++
+		}
+		return start, count, nil
+	case !p.Backward:
+		if start = p.from.forServer(); start != p.from {
+			count++ // the first event is the marked one, unless a scavenge has removed it
+		}
+	case p.from.Prepare > 0 && p.from.Prepare < p.from.Commit:
+		if start, err = r.eventAfter(ctx, p.from); start != p.from {
+			count = math.MaxInt32 // the events between the two are left out
 		}
 	}
-	if start != p.from {
-		count = math.MaxInt32 // the events between the two are left out
+	if p.filter != nil && r.needsSmallWindow() { // the node's page is no larger than the count, and must not be smaller than the window
+		count = max(count, serverPage)
 	}
-	p.next = Position{}
-	return r.readEventsOfAll(ctx, p, start, count, func(at Position) bool { return p.from == endOfAll || at.before(p.from) })
+	return start, count, err
 }
 
 // eventAfter returns where a backward read from p must begin. If p is an event of a transaction, a server would skip the

@@ -20,6 +20,8 @@ const (
 	Denied      = "access denied: "
 	// Failed is for a subscription that has failed for another reason than its request, so that a later one may work.
 	Failed = "the subscription has failed: "
+	// NoIndex is for a read of an index that does not exist.
+	NoIndex = "the server has no such index, or its indexes are switched off: "
 	// Ended is for a change whose call has ended without a reply, so that it may be applied.
 	Ended = "the call has ended: "
 )

@@ -3,11 +3,13 @@ package bridge
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/wire"
@@ -185,10 +187,16 @@ func (r *request) subscribe(ctx context.Context) error {
 	case m.GetEventStreamId() != "":
 		return errors.New(Unsupported + "a filtered subscription to a single stream")
 	}
+	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
+		return err
+	}
 	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
 	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
-	if kind, _ := kindOf(err); kind == failed && asHTTPError(err) == nil && r.isIndex(filter) { // after BadRequest the client would filter, and find nothing
-		return errNoIndex
+	switch kind, status := kindOf(err); {
+	case isNoIndex(status) && r.cfg.OwnClient:
+		return fmt.Errorf("%s%q", NoIndex, r.indexOf(filter))
+	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && r.indexOf(filter) != "":
+		return errNoIndex // after BadRequest a TCP client may filter, and find nothing
 	}
 	return err
 }
@@ -252,10 +260,12 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter) error {
 	next := endOfAll // the client has all events before it
 	f := new(feed)
+	if r.indexOf(filter) != "" {
+		f.index = filter
+	}
 	f.open = func(ctx context.Context) (*call, error) {
-		reading, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
-		start, err := r.startFor(reading, next)
-		if cancel(); err != nil {
+		start, logEnd, err := r.startOfSubscription(ctx, f, next)
+		if err != nil {
 			return nil, err
 		}
 		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
@@ -264,7 +274,7 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 				next = Position{}
 			}
 			f.end.Store(start.Commit)
-			r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &start.Commit})
+			r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
 		}
 		return c, err
 	}
@@ -287,4 +297,21 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 		return true
 	}
 	return r.follow(ctx, f)
+}
+
+// startOfSubscription returns the event after which a call for $all subscribes. A later call needs the events from next on. For the
+// first call, logEnd is the last event of the log. The client reads the events up to start, so for an index that must be the
+// last one that the index has.
+func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	if r.subscription.confirmed {
+		start, err = r.startFor(ctx, next)
+		return start, endOfAll, err
+	}
+	if start, err = r.lastOf(ctx, f.index); err != nil || f.index == nil {
+		return start, start, err
+	}
+	logEnd, err = r.lastOf(ctx, nil)
+	return start, logEnd, err
 }

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"runtime"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/paging"
 )
 
 var (
@@ -48,8 +48,8 @@ type Span struct {
 	Tail  int64 // only so many of its last events are needed. 0: all
 }
 
-// PageSize is how many events the first page of a read has at most. Further pages have up to eventstore.MaxPageSize.
-const PageSize = 500
+// PageSize is how many events the first page of a read has at most.
+const PageSize = paging.UsualCount
 
 // Read calls add with the events of a span after a mark, one page at a time. It first checks that the stream still has the
 // event of the mark. It returns the mark after the pages that add has accepted, also with an error.
@@ -140,55 +140,4 @@ func Events(ctx context.Context, storage Storage, stream string, from int64) ite
 			}
 		}
 	}
-}
-
-// pagesFrom returns a page and those after it, up to the one with the event until. It reads the next page while the caller works
-// with the current one.
-func pagesFrom(ctx context.Context, storage Storage, stream string, first eventstore.Page, until int64) iter.Seq2[eventstore.Page, error] {
-	return func(yield func(eventstore.Page, error) bool) {
-		page, err := first, error(nil)
-		for count, more := PageSize, true; !page.End && err == nil; {
-			if n := len(page.Events); n > 0 && page.Events[n-1].Original().Number >= until {
-				break
-			}
-			count = min(2*count, eventstore.MaxPageSize)
-			if page.NextCount > 0 {
-				count = min(count, page.NextCount)
-			}
-			if page, err = readAhead(ctx, storage, stream, page, count, func() bool { more = yield(page, nil); return more }); !more {
-				return
-			}
-		}
-		yield(page, err)
-	}
-}
-
-// readAhead reads the page after one while work runs, and stops if work returns false. A panic of the storage reaches the
-// caller.
-func readAhead(ctx context.Context, storage Storage, stream string, after eventstore.Page, count int, work func() bool) (eventstore.Page, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var read struct {
-		page     eventstore.Page
-		err      error
-		returned bool
-		panicked any
-	}
-	done := make(chan struct{}) // closed by the goroutine
-	from, _ := after.Next.Number()
-	go func() {
-		defer close(done)
-		defer func() { read.panicked = recover() }()
-		read.page, read.err = storage.ReadPage(ctx, stream, from, count)
-		read.returned = true
-	}()
-	if !work() {
-		cancel()
-	}
-	if <-done; read.panicked != nil {
-		panic(read.panicked)
-	} else if !read.returned {
-		runtime.Goexit()
-	}
-	return read.page, read.err
 }

@@ -3,6 +3,8 @@
 package index
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -17,6 +19,14 @@ const (
 
 // IsName reports whether a stream prefix is the name of an index.
 func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
+
+// NeedsGRPC returns the error for reading an index over TCP, where the server would find no events.
+func NeedsGRPC(name string) error {
+	return fmt.Errorf("%w: the index %q needs KurrentDB 25.1 or later over gRPC; %s", errors.ErrUnsupported, name, Advice)
+}
+
+// Advice says what to do on a server without indexes.
+const Advice = "use Category, or a filter by stream or event type, which work on every server"
 
 // OfCategory returns the name of the index that has the streams of a category.
 func OfCategory(category string) string { return categoryPrefix + category }

@@ -31,9 +31,16 @@ func (s Server) calls() eventstore.CallOption {
 
 // page reads a page without resolving links. A stream that does not exist or is soft-deleted has an empty one.
 func (s Server) page(ctx context.Context, stream string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption) (eventstore.Page, error) {
+	return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
+		return s.Client.ReadPage(ctx, stream, from, count, append(opts, s.calls(), eventstore.RawLinks())...)
+	})
+}
+
+// patiently reads a page with a time limit.
+func patiently(ctx context.Context, read func(context.Context) (eventstore.Page, error)) (eventstore.Page, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	page, err := s.Client.ReadPage(ctx, stream, from, count, append(opts, s.calls(), eventstore.RawLinks())...)
+	page, err := read(ctx)
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
 		page.End, err = true, nil
 	}
@@ -80,8 +87,10 @@ var errEnough = errors.New("enough")
 func (s Server) read(
 	ctx context.Context, stream string, from eventstore.Checkpoint, f func(*eventstore.ResolvedEvent) error, opts ...eventstore.ReadOption,
 ) error {
-	for count := 500; ; {
-		page, err := s.page(ctx, stream, from, count, opts...)
+	pages := s.Client.Pager(stream, 0, append(opts, s.calls(), eventstore.RawLinks())...)
+	defer pages.Close()
+	for {
+		page, err := patiently(ctx, func(ctx context.Context) (eventstore.Page, error) { return pages.Read(ctx, from) })
 		for i := 0; err == nil && i < len(page.Events); i++ {
 			err = f(&page.Events[i])
 		}
@@ -91,7 +100,7 @@ func (s Server) read(
 		if err != nil || page.End {
 			return err
 		}
-		from, count = page.Next, min(max(page.NextCount, 1), eventstore.MaxPageSize)
+		from = page.Next
 	}
 }
 

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore/internal/pause"
 )
@@ -29,7 +30,7 @@ func (a *async) reset() {
 // Start sends the request and does not wait for the reply. ctx applies to the whole operation. When the call is
 // settled, the transport takes back the slots of EnterAppend.
 func (c *Call) Start(ctx context.Context) {
-	if c.t.Observer.CallEnded != nil {
+	if c.isTimed() {
 		ctx = c.reportStart(ctx)
 	}
 	c.async.ctx = ctx //nolint:fatcontext // reportStart has wrapped it once
@@ -54,9 +55,7 @@ func (c *Call) Wait(ctx context.Context) bool {
 			<-done
 		}
 	}
-	if c.t.Observer.CallEnded != nil {
-		c.reportEnd(c.async.ctx, c.err) //nolint:contextcheck // the context of the call, not that of Wait
-	}
+	c.reportEnd(c.async.ctx, c.err) //nolint:contextcheck // the context of the call, not that of Wait
 	return true
 }
 
@@ -70,6 +69,7 @@ func (c *Call) Context() context.Context { return c.async.ctx }
 func (c *Call) Discard() {
 	_ = c.cancel()
 	c.finish(context.Canceled)
+	c.Wait(context.Background()) // another goroutine may be settling it
 }
 
 // outcome returns a channel that can be received from when the call is settled.
@@ -98,6 +98,10 @@ func (c *Call) finishAsync(err error) {
 		c.t.LeaveAppend(c.write)
 	} else {
 		c.t.Leave(false)
+		c.t.LeavePage(c.page.room)
+	}
+	if c.isTimed() {
+		c.took = time.Since(c.startedAt)
 	}
 	c.err = err
 	if c.async.state.Or(settled)&awaited != 0 {

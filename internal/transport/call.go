@@ -88,7 +88,8 @@ type Call struct {
 	history
 
 	waits     backoff.BackOff // nil before the first pause
-	startedAt time.Time       // for the observer
+	startedAt time.Time       // only if isTimed
+	took      time.Duration   // only if isTimed
 	async     async
 
 	// The result is written before a value is sent to done. An async call sends the value only if a goroutine waits for
@@ -156,12 +157,16 @@ func (c *Call) reset() bool {
 // Do sends the request and waits until the call is settled or ctx ends.
 func (c *Call) Do(ctx context.Context) (err error) {
 	t := c.t
+	defer t.LeavePage(c.page.room)
 	if t.ReadOnly && mayChange(c.request.Command()) {
 		return ErrReadOnly
 	}
-	if t.Observer.CallEnded != nil {
+	if c.isTimed() {
 		ctx = c.reportStart(ctx)
-		defer func() { c.reportEnd(ctx, err) }()
+		defer func() {
+			c.took = time.Since(c.startedAt)
+			c.reportEnd(ctx, err)
+		}()
 	}
 	if c.write == nil { // EnterAppend has checked the credentials of an append
 		if err := t.checkCallCredentials(ctx, t.credentialsFor(c.credentials)); err != nil {
@@ -370,7 +375,7 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 		c.finishUnknown(fmt.Errorf("%w %s to %s", ErrProtocol, command, c.request.Command()))
 		return
 	}
-	if c.page.wanted > 0 && c.clearPage(len(body)) {
+	if c.repeatsPage(len(body)) {
 		c.t.submit(c)
 		return
 	}
@@ -408,14 +413,22 @@ func (c *Call) Failure(err error) Failure {
 	return f
 }
 
+// isTimed reports whether the time of the call is needed. Reading the clock would slow down other calls.
+func (c *Call) isTimed() bool { return c.t.Observer.CallEnded != nil || c.page.Page != nil }
+
 // reportStart calls the observer at the start of the call. It returns the context for the rest of the call.
 func (c *Call) reportStart(ctx context.Context) context.Context {
-	c.startedAt = time.Now()
+	if c.startedAt = time.Now(); c.t.Observer.CallStarted == nil {
+		return ctx
+	}
 	return c.t.Observer.CallStarted(ctx, c.request)
 }
 
 func (c *Call) reportEnd(ctx context.Context, err error) {
-	end := CallEnd{Took: time.Since(c.startedAt), Err: err}
+	if c.t.Observer.CallEnded == nil {
+		return
+	}
+	end := CallEnd{Took: c.took, Err: err}
 	if c.write != nil {
 		end.Sent = c.write.countBytes()
 	} else if b, err := c.request.AppendTo(nil); err == nil {

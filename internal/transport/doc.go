@@ -14,7 +14,7 @@
 //	workers.go       waiting for goroutines, while functions of the user may call Close
 //	log.go           the default logger
 //	call.go          Call: one request, its attempts and its result
-//	page.go          the part of a call that reads a page, and makes it smaller if necessary
+//	page.go          the part of a call that reads a page
 //	write.go         Write: a call that appends events
 //	streams.go       the queues of the streams, their lock and their timer
 //	batch.go         a request for several appends, and the result for each
@@ -22,7 +22,6 @@
 //	barrier.go       calls that stay behind earlier appends
 //	retry.go         when a call is sent again, and after which pause
 //	repeated.go      comparing appends with the stored events before they are sent again
-//	page_sizes.go    how many events the first page of a stream may have
 //	queue.go         calls that wait for a connection
 //	async.go         calls for which no goroutine waits
 //	limit.go         how many operations and bytes may be in flight

@@ -16,7 +16,7 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
 			Addr: addr, Dial: dial, TLS: secure, Timeout: t.Timeout, PingInterval: t.HeartbeatInterval, PingTimeout: t.HeartbeatTimeout,
-			OwnClient: true,
+			OwnClient: true, CallBuffer: bridge.StreamingBuffer,
 		}
 		if t.Token != nil {
 			cfg.Token = t.token
@@ -28,11 +28,15 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 		if !b.Since(23, 10, 0) {
 			t.mayCut.Store(true)
 		}
+		t.hasIndexes.Store(b.HasIndexes())
 		client, served := b.Pipe()
 		t.Workers.Go(func() { _ = b.Serve(served) }) //nolint:contextcheck // it outlives the dial; the client reads the error from its end of the pipe
 		return client, nil
 	}
 }
+
+// HasIndexes reports whether the version of the last node has secondary indexes, and the protocol can read them.
+func (t *Transport) HasIndexes() bool { return t.hasIndexes.Load() }
 
 // token calls Config.Token for a bridge. The function may call Close, which must not wait for the bridge then.
 func (t *Transport) token(ctx context.Context) (token string, err error) {

@@ -55,31 +55,13 @@ func (c *Call) End(err error) {
 	case errors.Is(err, conn.ErrClosed):
 		c.finishUnknown(ErrClosed)
 	case errors.Is(err, conn.ErrAnswerTooLarge):
-		err = tooLarge(err)
-		if c.halvePage() {
+		if err = tooLarge(err); c.shrinkPage(err) {
 			c.retry(err, true, false)
 			return
 		}
 		c.finishUnknown(err)
-	case errors.Is(err, messages.ErrFrameTooLarge): // the connection has ended, and this or another reply was too large
-		c.halvePage()
-		c.retry(err, true, false)
 	default:
-		var cut *conn.CutError
-		if errors.As(err, &cut) {
-			c.shrinkPage(cut.Size)
-		}
-		var slow *conn.SlowError
-		if errors.As(err, &slow) {
-			// After the first timeout, the request or the reply may just have been lost.
-			if c.page.timeouts++; c.page.timeouts > 1 {
-				c.halvePage()
-			}
-		}
-		// The server may have closed the connection because of the page, before its first byte.
-		if cut == nil && errors.Is(err, conn.ErrLost) {
-			c.suspectPage()
-		}
+		c.shrinkPage(err)
 		c.retry(err, true, false)
 	}
 }

@@ -37,11 +37,8 @@ func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Excha
 // WithFilter makes a request with a filter; see Transport.WithFilter.
 func (s Session) WithFilter(do func(serverFilters bool) error) error { return s.t.WithFilter(do) }
 
-// FirstPage returns how many events the first page of a stream may have; see PageSizes.
-func (s Session) FirstPage(stream string) int { return int(s.t.PageSizes.First(stream)) }
-
 // Connection returns a number that grows when the client loses its connection, and before it uses a new one.
-func (s Session) Connection() int64 { return s.t.connection.Load() }
+func (s Session) Connection() int64 { return s.t.Connection() }
 
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }

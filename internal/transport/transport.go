@@ -29,13 +29,13 @@ type Transport struct {
 	members     memberResolver              // the resolver of a cluster; nil for a single node
 	hints       chan hint                   // from calls to the supervisor; has room for the newest one
 
-	sequence  atomic.Uint64 // number of the last call; calls are repeated in the order of their numbers
-	PageSizes PageSizes
-	calls     sync.Pool // of *Call; not global, since testing/synctest forbids sharing channels between tests
-	writes    sync.Pool // of *Write
-	inFlight  limiter   // operations
-	bytes     limiter   // bytes of appends
-	waiting   waitLimit // calls that wait for one of the limiters, or for a connection
+	sequence atomic.Uint64 // number of the last call; calls are repeated in the order of their numbers
+	calls    sync.Pool     // of *Call; not global, since testing/synctest forbids sharing channels between tests
+	writes   sync.Pool     // of *Write
+	inFlight limiter       // operations
+	bytes    limiter       // bytes of appends
+	pages    limiter       // bytes of pages that are on their way
+	waiting  waitLimit     // calls that wait for one of the limiters, or for a connection
 
 	streams     *streams           // pending appends
 	repeated    repeated           // appends that the server may have stored
@@ -47,6 +47,7 @@ type Transport struct {
 	connection  atomic.Int64 // see Session.Connection
 	hasCluster  atomic.Bool  // a reply has shown that the node belongs to a cluster
 	mayCut      atomic.Bool  // a gRPC node was older than 23.10; see describeServer
+	hasIndexes  atomic.Bool  // see HasIndexes
 	batches     atomic.Bool  // a copy of streams.server.Batches, which can be read without the lock
 	draining    atomic.Bool  // Shutdown was called
 
@@ -134,6 +135,7 @@ func newTransport(cfg Config) (*Transport, error) {
 	}
 	t.inFlight.max = int64(t.MaxInFlight)
 	t.bytes.max = int64(t.MaxInFlightBytes)
+	t.pages.max, t.pages.waitLimit = pendingPageBytes, &waitLimit{max: -1}
 	t.waiting.max = int64(t.MaxWaiting)
 	t.inFlight.waitLimit, t.bytes.waitLimit, t.queue.waiting = &t.waiting, &t.waiting, &t.waiting
 	t.calls.New = func() any { return &Call{t: t, done: make(chan struct{}, 1)} }

@@ -155,6 +155,11 @@ func AppendInt(b []byte, num protowire.Number, v int64) []byte {
 	return protowire.AppendVarint(append(b, Tag(num, Varint)), uint64(v))
 }
 
+// AppendNumber is AppendInt for a field of any number.
+func AppendNumber(b []byte, num protowire.Number, v int64) []byte {
+	return protowire.AppendVarint(protowire.AppendTag(b, num, Varint), uint64(v))
+}
+
 // AppendBool appends a bool field.
 func AppendBool(b []byte, num protowire.Number, v bool) []byte {
 	return append(b, Tag(num, Varint), byte(protowire.EncodeBool(v)))

@@ -52,11 +52,12 @@ var table = []row{
 	// connection
 	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
 	{
-		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause"},
+		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause", "internal/index"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
 	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
+	{pkg: "internal/paging", imports: []string{"messages", "conn", "internal/bridge", "internal/transport", "internal/pause"}},
 	{
 		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
 		tests: []string{".", "internal/rpc", "internal/rpc/rpcpb"},
@@ -64,12 +65,12 @@ var table = []row{
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
 	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
 	{
-		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index"},
+		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index", "internal/paging"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport"}},
+	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
-	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
+	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause", "internal/index"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
@@ -86,7 +87,7 @@ var table = []row{
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/erasure"},
-	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause", "internal/erasure"}},
+	{pkg: "internal/engine", imports: []string{".", "internal/paging", "typed", "internal/pause", "internal/erasure"}},
 	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}, tests: []string{"typed"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},

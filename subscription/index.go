@@ -1,0 +1,31 @@
+package subscription
+
+import (
+	"context"
+	"reflect"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/transport"
+)
+
+// A server writes its indexes after the log. So the pages of an index can end long before the confirmed position, and the
+// events in between arrive as new ones. That holds only for the node that has confirmed: another one may be further behind.
+
+// isCategory reports whether the filter was made by eventstore.Category. The server applies only its prefix.
+func (s *Subscription) isCategory() bool {
+	prefixes := s.serverFilter.GetData()
+	return len(prefixes) == 1 && reflect.DeepEqual(*s.filter, eventstore.Category(strings.TrimSuffix(prefixes[0], "-")))
+}
+
+func (s *Subscription) followsIndex() bool { return index.Of(s.serverFilter) != "" }
+
+// openIndex is openExchange for an index, which the client cannot apply in place of the server.
+func (s *Subscription) openIndex(ctx context.Context, session transport.Session) (*transport.Exchange, eventstore.Checkpoint, error) {
+	if !session.GRPC() {
+		return nil, eventstore.Checkpoint{}, index.NeedsGRPC(index.Of(s.serverFilter))
+	}
+	s.serverFilters = true
+	return s.openOnce(ctx, session)
+}
