@@ -40,7 +40,7 @@ func (s *Server) openGRPC() (string, error) {
 	if err := s.proxy.open(at); err != nil {
 		return "", fmt.Errorf("start the proxy for gRPC: %w", err)
 	}
-	useTLS := web.Scheme == "https" || s.embedded && s.identity != nil
+	useTLS := web.Scheme == "https" || s.Embedded() && s.identity != nil
 	return grpcTarget(s.direct.User, at.addr, useTLS, cmp.Or(web.Query().Get("tlsCA"), s.direct.Query().Get("tlsCA"))), nil
 }
 

@@ -32,7 +32,7 @@ const probeTime = 10 * time.Second
 type Server struct {
 	tb       testing.TB
 	network  Network
-	embedded bool
+	embedded *server.Server // nil for a real server
 	direct   *url.URL
 	identity *identity // nil: clients connect to the proxy without TLS
 	http     string
@@ -62,7 +62,6 @@ func Run(tb testing.TB, opts ...Option) *Server {
 	}
 	var to upstream
 	if target := testenv.TCP.Get(); target == "" || cfg.embedded {
-		s.embedded = true
 		to, err = s.startEmbedded(&cfg)
 	} else {
 		s.http = strings.TrimSuffix(testenv.HTTP.Get(), "/")
@@ -131,7 +130,7 @@ func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 			s.tb.Errorf("eventstoretest: close the embedded server: %v", err)
 		}
 	})
-	s.http = srv.HTTPURL()
+	s.embedded, s.http = srv, srv.HTTPURL()
 	if overgrpc.Embedded() {
 		_, to.addr, _ = strings.Cut(s.http, "://")
 		s.direct = embeddedOverGRPC(grpcScheme, to.addr, s.identity)
@@ -269,7 +268,7 @@ func connect(
 }
 
 // Embedded reports whether this is the embedded server. It is false for a real server.
-func (s *Server) Embedded() bool { return s.embedded }
+func (s *Server) Embedded() bool { return s.embedded != nil }
 
 // Intercept calls f for each frame that the proxy receives from now on, until remove is called. f returns what
 // happens to the frame. With several functions, the one that was added first is called first. The first one that does

@@ -32,6 +32,9 @@ type Dialect struct {
 	TLS bool
 	// NoAnonymous: clients without credentials may not read or write any stream, whatever its access list says.
 	NoAnonymous bool
+	// NoIndexes: the secondary indexes are switched off, so a read of one or a subscription to one fails with
+	// index-not-found. It changes only Dialect261. In other dialects the name of an index is an ordinary stream prefix.
+	NoIndexes bool
 
 	generation core.Generation
 }
@@ -82,8 +85,9 @@ func Dialect2310() Dialect {
 	return d
 }
 
-// Dialect261 is the behaviour of KurrentDB 26.1. Only this dialect has appends to several streams, over gRPC. Over TCP
-// it follows Dialect2310, because a real server has TCP only with a licensed plugin, of which there are no recordings.
+// Dialect261 is the behaviour of KurrentDB 26.1. Only this dialect has appends to several streams and secondary
+// indexes, both over gRPC. Over TCP it follows Dialect2310, because a real server has TCP only with a licensed plugin,
+// of which there are no recordings.
 func Dialect261() Dialect {
 	d := Dialect2310()
 	d.generation = core.Generation261
@@ -152,6 +156,7 @@ func parseVersion(text string) (version []int, ok bool) {
 func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
-		TLS: d.TLS, NoAnonymous: d.NoAnonymous, Kurrent: d.generation >= core.Generation261, Generation: d.generation,
+		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes,
+		Kurrent: d.generation >= core.Generation261, Generation: d.generation,
 	}
 }

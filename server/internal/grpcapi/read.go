@@ -50,6 +50,9 @@ func (c *call) readOrSubscribe() error {
 	if err := r.beginStep(); err != nil {
 		return err
 	}
+	if r.namesIndex() {
+		return r.serveIndex()
+	}
 	subscribe := o.GetSubscribe() != nil
 	if !subscribe && c.requiresLeader() {
 		if err := c.leaderOnly(); err != nil {

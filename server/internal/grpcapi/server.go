@@ -27,6 +27,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/held"
+	"github.com/goeventstore/eventstore/server/internal/indexes"
 	"github.com/goeventstore/eventstore/server/internal/projections"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/users"
@@ -79,6 +80,7 @@ type Server struct {
 	methods  []method
 	byPath   map[string]*method
 	watchers watchers
+	indexes  *indexes.Set
 	calls    atomic.Int64 // how many are open
 
 	ending    chan struct{} // closed by EndCalls
@@ -106,7 +108,7 @@ const (
 
 // New returns a server. The caller registers Committed with the node.
 func New(cfg *Config) *Server {
-	s := &Server{Config: *cfg, byPath: make(map[string]*method), ending: make(chan struct{})}
+	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), ending: make(chan struct{})}
 	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
 	for i := range s.methods {
 		m := &s.methods[i]

@@ -31,7 +31,7 @@ type scenario struct {
 var (
 	together = slices.Concat(properties, persistent, consumers, users, projections, appends, batches,
 		reads, subscriptions, deletions, names, features, multis)
-	alone = slices.Concat(alls, roles, limits, multisAlone, operations)
+	alone = slices.Concat(alls, roles, limits, multisAlone, indexes, operations)
 )
 
 func main() {

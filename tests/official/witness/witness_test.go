@@ -34,6 +34,7 @@ var comparisons = []comparison{
 	{"23.10", "23.10", "23.10.6", true},
 	{"26.1", "26.1", "26.1.0", true},
 	{"26.1-names", "26.1", "26.1.0-names", true},
+	{"26.1-indexes", "26.1", "26.1.0-indexes", true},
 	{"follower", "26.1", "26.1.0-follower", true},
 	{"4.1", "4.1", "23.10.6", false},
 	{"23.10-no-auth", "23.10", "23.10.6-insecure", false},

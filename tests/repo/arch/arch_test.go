@@ -130,11 +130,12 @@ var table = []row{
 		pkg: "server/internal/grpcapi", imports: []string{
 			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
-			"server/internal/store", "server/internal/dotnet", "server/internal/held", "internal/wire",
+			"server/internal/store", "server/internal/dotnet", "server/internal/held", "server/internal/indexes", "internal/wire",
 		},
 		tests: []string{".", "persistent", "admin"}, // they see the same as a gRPC client
 	},
 	{pkg: "server/internal/held"},
+	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
 	{
 		pkg: "server/internal/httpapi", imports: []string{
 			"server/internal/held", "messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",

@@ -1,0 +1,53 @@
+package indexes
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+
+	"github.com/goeventstore/eventstore/server/internal/store"
+)
+
+// list is one index. Its methods return copies.
+type list struct {
+	positions []store.Position // in the order of the log
+	span      int64            // the largest distance from a prepare position to its commit, 0 without transactions
+}
+
+func (l *list) add(p store.Position) {
+	l.positions, l.span = append(l.positions, p), max(l.span, p.Commit-p.Prepare)
+}
+
+// from returns the positions from the first one for which reached is true.
+func (l *list) from(reached func(store.Position) bool) []store.Position {
+	return l.positions[sort.Search(len(l.positions), func(i int) bool { return reached(l.positions[i]) }):]
+}
+
+func (l *list) after(start store.Position, limit int) []store.Position {
+	rest := l.from(start.Before)
+	return slices.Clone(rest[:min(limit, len(rest))])
+}
+
+func (l *list) forward(prepare int64, limit int) []store.Position {
+	rest := l.from(func(p store.Position) bool { return p.Commit >= prepare })
+	page := make([]store.Position, 0, min(limit, len(rest)))
+	for i := 0; i < len(rest) && len(page) < limit; i++ {
+		if rest[i].Prepare >= prepare {
+			page = append(page, rest[i])
+		}
+	}
+	slices.SortFunc(page, func(a, b store.Position) int { return cmp.Compare(a.Prepare, b.Prepare) })
+	return page
+}
+
+func (l *list) backward(prepare int64, limit int) []store.Position {
+	end := len(l.positions) - len(l.from(func(p store.Position) bool { return p.Commit-l.span > prepare }))
+	page := make([]store.Position, 0, min(limit, end))
+	for i := end - 1; i >= 0 && len(page) < limit; i-- {
+		if l.positions[i].Prepare <= prepare {
+			page = append(page, l.positions[i])
+		}
+	}
+	slices.SortFunc(page, func(a, b store.Position) int { return cmp.Compare(b.Prepare, a.Prepare) })
+	return page
+}
