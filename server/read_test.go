@@ -301,3 +301,21 @@ func TestPageOverAFrame(t *testing.T) {
 		p.quiet()
 	})
 }
+
+// The dialects that omit zeros encode each frame a second time.
+func TestPageOverAFrameIsSentInEveryDialect(t *testing.T) {
+	for _, name := range testenv.ByLane([]string{"23.10"}, DialectNames()) {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				d, err := ParseDialect(name)
+				require.NoError(t, err)
+				d.NoAnonymous, d.NoIdentify = false, false
+				p := speaking(t, d).peer(t)
+				p.large()
+				p.oversize(&messages.StreamRead{Stream: "s", Count: 9})
+				p.oversize(&messages.AllRead{Count: 99}, admin...)
+				p.quiet()
+			})
+		})
+	}
+}

@@ -40,10 +40,9 @@ var answerKinds = map[messages.Command]proto.Message{
 // withoutZeros returns frames without the fields whose value is zero. It decodes finished frames and encodes them
 // again, so that other versions have no cost.
 func withoutZeros(frames []byte) []byte {
-	const prefix = 4
 	out := make([]byte, 0, len(frames))
 	for len(frames) > 0 {
-		size := prefix + int(binary.LittleEndian.Uint32(frames))
+		size := lengthSize + int(binary.LittleEndian.Uint32(frames))
 		out = appendWithoutZeros(out, frames[:size])
 		frames = frames[size:]
 	}
@@ -51,7 +50,7 @@ func withoutZeros(frames []byte) []byte {
 }
 
 func appendWithoutZeros(b, frame []byte) []byte {
-	f, err := messages.ParseFrame(frame[4:])
+	f, err := messages.ParseFrame(frame[lengthSize:])
 	kind := answerKinds[f.Command]
 	if err != nil || kind == nil {
 		return append(b, frame...)
@@ -64,7 +63,7 @@ func appendWithoutZeros(b, frame []byte) []byte {
 	start := len(b)
 	b = messages.AppendFrameStart(b, f.Command, f.ID, nil)
 	b, _ = proto.MarshalOptions{AllowPartial: true, Deterministic: true}.MarshalAppend(b, m.Interface()) // it was decoded from bytes before
-	b, _ = messages.EndFrame(b, start)                                                                   // it is shorter than before
+	setLength(b[start:])
 	return b
 }
 

@@ -78,8 +78,7 @@ func (c *session) sendAllPage(f *messages.Frame, u *access.User, m *messages.All
 // larger than a frame is sent too, as on a real server. The client closes the connection then, and can tell the reason
 // from the header.
 func (c *session) sendPage(b []byte) error {
-	const prefix = 4 // the length in front of a frame
-	binary.LittleEndian.PutUint32(b, uint32(len(b)-prefix))
+	setLength(b)
 	if len(b) > chunkSize {
 		return c.out.sendOwned(b)
 	}
@@ -87,3 +86,9 @@ func (c *session) sendPage(b []byte) error {
 	c.out.returnPage(b)
 	return err
 }
+
+// lengthSize is the size of the length in front of a frame.
+const lengthSize = 4
+
+// setLength completes a frame. Unlike messages.EndFrame it accepts any size.
+func setLength(frame []byte) { binary.LittleEndian.PutUint32(frame, uint32(len(frame)-lengthSize)) }
