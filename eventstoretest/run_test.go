@@ -86,6 +86,9 @@ func TestServerOfTheEnvironment(t *testing.T) {
 	srv := eventstoretest.Run(t)
 	require.False(t, srv.Embedded())
 	require.Equal(t, u.String(), srv.DirectURL())
+	fake := &tb{TB: t}
+	fake.run(func() { eventstoretest.Run(fake).HoldIndexes() })
+	require.Contains(t, fake.fatal, "ForceEmbedded")
 	proxied, err := url.Parse(srv.URL())
 	require.NoError(t, err)
 	require.Equal(t, "ops:changeit", proxied.User.String())

@@ -263,3 +263,15 @@ func TestFilteredSubscriptionToOneStream(t *testing.T) {
 	subscribe.EventStreamId = proto.String("$x")
 	require.Equal(t, messages.SubscriptionDropped, p.call(messages.Of(messages.FilteredSubscribeToStream, subscribe)).command)
 }
+
+func TestTCPHasNoIndexes(t *testing.T) {
+	d := Dialect261()
+	d.NoAnonymous, d.OmitZeros = false, false
+	p := speaking(t, d).peer(t)
+	p.eachKind(3)
+	found, _ := p.everyPage(&pb.FilteredReadAllEvents{
+		MaxCount: proto.Int32(9), MaxSearchWindow: proto.Int32(9),
+		Filter: filterOf(pb.Filter_StreamId, pb.Filter_Prefix, "$idx-ce-a"),
+	}, false)
+	require.Empty(t, found)
+}
