@@ -5,9 +5,11 @@ import (
 	"errors"
 
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/wire"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -109,7 +111,7 @@ func (r *reading) catchUp(notice *rpcpb.ReadReply_CaughtUp) error {
 	return r.queue(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_CaughtUp_{CaughtUp: notice}})
 }
 
-// noticeTime returns the time in checkpoints and other notices. Only 26.1 sends one.
+// noticeTime returns the time in a notice. Only 26.1 sends one.
 func (r *reading) noticeTime() *rpcpb.Time {
 	if !r.kurrent() {
 		return nil
@@ -198,9 +200,23 @@ func (s *logCursor) visit(e *store.Record) bool {
 	return true
 }
 
-// addCheckpoint adds a checkpoint to the replies. It does not wait, so the store may call it.
+// addCheckpoint adds a checkpoint to the replies. It does not wait, so the store may call it. A subscription that catches
+// up has one for every few events, so this encodes rpcpb.ReadReply_Checkpoint without allocations.
 func (s *logCursor) addCheckpoint() {
 	s.examined = 0
-	checkpoint := &rpcpb.ReadReply_Checkpoint{Commit: uint64(s.mark.Commit), Prepare: uint64(s.mark.Prepare), Time: s.noticeTime()}
-	s.out, _ = rpc.AppendMessage(s.out, &rpcpb.ReadReply{Content: &rpcpb.ReadReply_Checkpoint_{Checkpoint: checkpoint}}) // numbers cannot fail
+	var room [2][48]byte
+	fields := appendNonZero(appendNonZero(room[0][:0], 1, s.mark.Commit), 2, s.mark.Prepare)
+	if s.kurrent() {
+		now := s.Node.Now()
+		fields = wire.AppendBytes(fields, 3, appendNonZero(appendNonZero(room[1][:0], 1, now.Unix()), 2, int64(now.Nanosecond())))
+	}
+	s.out = rpc.EndMessage(wire.AppendBytes(rpc.BeginMessage(s.out), 3, fields), len(s.out))
+}
+
+// appendNonZero appends a number as the field num, unless it is 0.
+func appendNonZero(b []byte, num protowire.Number, v int64) []byte {
+	if v == 0 {
+		return b
+	}
+	return wire.AppendInt(b, num, v)
 }

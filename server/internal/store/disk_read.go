@@ -10,12 +10,13 @@ import (
 )
 
 // How many records one transaction reads. It begins with few, because most readers want one event, and grows from
-// there.
+// there. After the second page it only doubles, because a reader that stops has no use for the rest of its page. A read
+// over gRPC stops whenever its buffer is full.
 const (
-	firstPage = 8
-	pageGrows = 8
-	largePage = 512
-	pageBytes = 256 << 10
+	firstPage  = 8
+	secondPage = 64
+	largePage  = 512
+	pageBytes  = 256 << 10
 )
 
 // page has the records that one transaction reads.
@@ -132,7 +133,7 @@ func (d diskReader) pages(limit int, look func(tx *bbolt.Tx, p *page) error, yie
 		p = lentPages.Get().(*page)
 		defer p.release()
 	}
-	for ; ; limit = min(limit*pageGrows, largePage) {
+	for ; ; limit = min(max(2*limit, secondPage), largePage) {
 		p.reset(limit)
 		if err := d.read(func(tx *bbolt.Tx) error { return look(tx, p) }); err != nil {
 			return false, err
