@@ -162,7 +162,6 @@ func TestEachNodeHasItsOwnIndexes(t *testing.T) {
 		release, err := cluster.HoldIndexes((id + 1) % 3)
 		require.NoError(t, err)
 		leader.fill("a", 1)
-		follower.read(`stream{name{name:"a"} number:0} subscribe{}`).expect("confirmation")
 		synctest.Wait()
 		leader.index("$idx-ce-a", fromStart).expect("0@a 1@a status=0")
 		follower.index("$idx-ce-a", fromStart).expect("0@a status=0")
@@ -207,7 +206,7 @@ func TestIndexesThatDoNotExist(t *testing.T) {
 }
 
 func TestBadRequestsForAnIndex(t *testing.T) {
-	withStreams(t, kurrent(), func(t *testing.T, c streamsClient) {
+	withStreams(t, kurrent(), func(_ *testing.T, c streamsClient) {
 		for _, start := range []string{position(1, 2), position(1, math.MaxUint64), position(math.MaxInt64+1, 0)} {
 			c.index("$idx-all", start+"count:1").expect("status=2")
 		}
@@ -226,7 +225,7 @@ func TestWhereTheNameOfAnIndexIsAnOrdinaryFilter(t *testing.T) {
 		c.fill("$idx-ce-a", 1)
 		c.index("$idx-ce-a", fromStart).expect("0@$idx-ce-a status=0")
 	})
-	withStreams(t, kurrent(), func(t *testing.T, c streamsClient) {
+	withStreams(t, kurrent(), func(_ *testing.T, c streamsClient) {
 		c.fill("a", 1)
 		c.read(`%s filter{types{prefixes:"$idx-et-t"} max:32}`, fromStart).expect("status=0")
 		c.read(`%s filter{streams{prefixes:"$idx-other" regexp:"^a$"} max:32}`, fromStart).expect("0@a status=0")

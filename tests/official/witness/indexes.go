@@ -10,11 +10,11 @@ import (
 
 // index reads a secondary index, which servers have from 25.1 on.
 func index(names ...string) string {
-	prefixes := ""
+	var prefixes strings.Builder
 	for _, name := range names {
-		prefixes += fmt.Sprintf(" prefix:%q", name)
+		_, _ = fmt.Fprintf(&prefixes, " prefix:%q", name)
 	}
-	return filtered("stream_identifier{" + prefixes + "} max:32 checkpointIntervalMultiplier:1")
+	return filtered("stream_identifier{" + prefixes.String() + "} max:32 checkpointIntervalMultiplier:1")
 }
 
 // The tag of a name ends with a hyphen, so all streams of a scenario are in one category.
