@@ -27,7 +27,7 @@ func TestAReadThatFailsOnTheServerIsRepeated(t *testing.T) {
 		write(t, c, "s", 0, 1200)
 		var reported []subscription.Notice
 		s, err := subscription.Open(t.Context(), c, subscription.Config{
-			Stream: "s", OnNotice: func(n subscription.Notice) { reported = append(reported, n) },
+			Stream: "s", PageSize: 500, OnNotice: func(n subscription.Notice) { reported = append(reported, n) },
 		})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, s.Close()) }()

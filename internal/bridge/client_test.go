@@ -38,12 +38,16 @@ func TestPagesOfStreamsAreThoseOfTCP(t *testing.T) {
 					want, wantErr := w.tcp.ReadPage(t.Context(), stream, from, 2, opts...)
 					got, err := w.grpc.ReadPage(t.Context(), stream, from, 2, opts...)
 					require.Equal(t, errors.Unwrap(wantErr), errors.Unwrap(err))
+					for i := range got.Events {
+						got.Events[i].Position = es.Position{} // TCP has none
+					}
 					if from != es.At(5) || opts == nil { // TCP counts the missing event
 						require.Equal(t, want, got, "%s %v", stream, from)
 					}
 				}
 				want, wantErr := w.tcp.ReadEvent(t.Context(), stream, from)
 				got, err := w.grpc.ReadEvent(t.Context(), stream, from)
+				got.Position = es.Position{}
 				require.Equal(t, []any{want, errors.Unwrap(wantErr)}, []any{got, errors.Unwrap(err)})
 			}
 		}

@@ -169,17 +169,23 @@ func TestACommitBeforeItsPrepareIsNotRetried(t *testing.T) {
 
 func TestTheWindowOfAFilterSkipsNoTransaction(t *testing.T) {
 	for version, want := range map[string]uint32{
-		"22.10.5": 5, "23.10.1": 5, "23.10.6": 1024, "24.2.0": 5, "24.10.4-prerelease": 1024, "25.0.0.1673-build.1": 1024,
+		"22.10.5": 32, "23.10.1": 32, "23.10.6": 1024, "24.2.0": 32, "24.10.4-prerelease": 1024, "25.0.0.1673-build.1": 1024,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var window atomic.Uint32
+			var count atomic.Uint64
 			c := connect(t, startScripted(t, version, script{"Read": func(c scriptedCall) *rpc.Status {
-				window.Store(c.readOptions().GetFilter().GetMax())
+				o := c.readOptions()
+				window.Store(o.GetFilter().GetMax())
+				count.Store(o.GetCount())
 				return nil
 			}}), scriptedTarget)
 			_, err := c.ReadPage(t.Context(), es.AllStreams, es.End, 5, es.Backward(), es.StreamPrefix("a"))
 			require.NoError(t, err)
 			require.Equal(t, want, window.Load(), version)
+			if want == 32 {
+				require.EqualValues(t, 32, count.Load(), "the page of the node is no larger than the count")
+			}
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -180,6 +181,8 @@ func TestASearchWithoutMatchesMakesProgress(t *testing.T) {
 					time.Sleep(600 * time.Millisecond)
 					c.send(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_Checkpoint_{Checkpoint: &rpcpb.ReadReply_Checkpoint{Commit: at}}})
 				}
+			case slices.Contains(o.GetFilter().GetStreams().GetPrefixes(), "rare"):
+				<-c.Context().Done()
 			case o.GetFilter() != nil:
 				return rpc.NewStatus(rpc.InvalidArgument, "no such index")
 			default:

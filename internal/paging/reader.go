@@ -100,7 +100,8 @@ func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Ca
 		if ctx.Err() != nil || !r.ahead[0].call.Wait(ctx) {
 			return nil, pause.ContextError(ctx, nil)
 		}
-		r.page, r.ahead = r.ahead[0], slices.Delete(r.ahead, 0, 1)
+		r.page = r.ahead[0]
+		r.ahead = slices.Delete(r.ahead, 0, 1)
 		if r.page.call.Err() == nil && !r.IsStale() {
 			return r.page.call, nil
 		}
