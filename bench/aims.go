@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 )
 
 // aim is a target for the library, with the canned server or over gRPC.
 type aim struct {
 	of     string // name of the case
+	by     string // the contender that has the aim, or empty for the library
 	what   string
 	figure figure
 	over   string  // the contender to compare with, or empty for the figure itself
@@ -38,7 +41,6 @@ var aims = []aim{
 	{of: "persistent", what: "allocations", figure: allocs, least: 0.1},
 	{of: "grpc/long", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
 	{of: "grpc/short", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 1},
-	{of: "grpc/catchup", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
 	{of: "grpc/append1", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 2},
 	{of: "grpc/append64", what: "CPU, official / library", figure: cpu, over: official, under: true, least: 5},
 }
@@ -51,20 +53,21 @@ const nothing = 0.01
 func (r *results) aims(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprintln(w, "\naim\t\twanted\tis\trange\t\t")
-	for _, a := range aims {
+	for _, a := range slices.Concat(aims, catchUpAims) {
 		e, ran := r.bench[a.of]
-		if !ran || e[library].err != nil || r.server != cannedServer && a.over != official {
+		by := cmp.Or(a.by, library)
+		if !ran || e[by].err != nil || r.server != cannedServer && a.over != official {
 			continue
 		}
 		var s spread
 		var reached bool
 		wanted := "at least"
 		if a.over == "" {
-			s = e[library].spread(a.figure)
+			s = e[by].spread(a.figure)
 			reached = s.median <= max(a.least, nothing)
 			wanted = "at most"
 		} else {
-			contender, other := library, a.over
+			contender, other := by, a.over
 			if a.under {
 				contender, other = other, contender
 			}

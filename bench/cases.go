@@ -10,6 +10,7 @@ import (
 // The contenders.
 const (
 	library  = "eventstore"
+	traced   = "eventstore+otel"
 	peer     = "gesclient"
 	official = "official"
 	frames   = "l0" // counts the frames of replies
@@ -33,6 +34,9 @@ const (
 
 // contenders returns who runs the case. The second one is the other client.
 func (c *benchCase) contenders() []string {
+	if c.task.CatchUp {
+		return []string{library, official, traced}
+	}
 	if c.task.GRPC {
 		return []string{library, official}
 	}
@@ -74,7 +78,7 @@ var cases = []benchCase{
 
 func caseNames() string {
 	var names []string
-	for _, c := range slices.Concat(cases, grpcCases) {
+	for _, c := range slices.Concat(cases, grpcCases, catchUpCases) {
 		names = append(names, c.name)
 	}
 	return strings.Join(names, ", ")

@@ -26,7 +26,11 @@ type libraryLoad struct {
 
 func newLibrary(t *contend.Task) (contend.Load, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	c, err := connectLibrary(ctx, t.GRPC, t.Addr, t.User, t.Password)
+	var opts []eventstore.Option
+	if t.Contender == traced {
+		opts = append(opts, withTelemetry())
+	}
+	c, err := connectLibrary(ctx, t.GRPC, t.Addr, t.User, t.Password, opts...)
 	if err != nil {
 		cancel()
 		return nil, err
@@ -42,11 +46,11 @@ func newLibrary(t *contend.Task) (contend.Load, error) {
 }
 
 // connectLibrary sends no login over gRPC, because the official client sends none without TLS.
-func connectLibrary(ctx context.Context, grpc bool, addr, user, password string) (*eventstore.Client, error) {
+func connectLibrary(ctx context.Context, grpc bool, addr, user, password string, opts ...eventstore.Option) (*eventstore.Client, error) {
 	if grpc {
-		return eventstore.Connect(ctx, contend.GRPCTarget(addr))
+		return eventstore.Connect(ctx, contend.GRPCTarget(addr), opts...)
 	}
-	return eventstore.Connect(ctx, "tcp://"+addr, eventstore.WithCredentials(user, password))
+	return eventstore.Connect(ctx, "tcp://"+addr, append(opts, eventstore.WithCredentials(user, password))...)
 }
 
 func (l *libraryLoad) Close() (err error) {

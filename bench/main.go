@@ -6,6 +6,7 @@
 //	go run -C bench . -server embedded              # against the embedded server, or tcp://user:password@host:port
 //	go run -C bench . -case append1 -profile DIR    # with CPU profiles of the library
 //	go run -C bench . -case grpc                    # over gRPC, against the official client
+//	go run -C bench . -case catchup                 # subscriptions at several latencies, against the official client
 //	go run -C bench . -case growth                  # costs at a small and a large size
 //
 // README.md explains the cases, the contenders and the result.
@@ -54,7 +55,7 @@ var roles = map[string]func() error{
 
 // connect returns the load of a contender that is part of this program.
 func connect(t *contend.Task) (contend.Load, error) {
-	if t.Contender == library {
+	if t.Contender == library || t.Contender == traced {
 		return newLibrary(t)
 	}
 	return newLimit(t)
@@ -72,7 +73,7 @@ func run(args []string, out, progress io.Writer) error {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(progress)
-	only := f.String("case", "", "cases to run, separated by commas (default: all over TCP; grpc is all over gRPC; growth runs alone)")
+	only := f.String("case", "", "cases to run, separated by commas (default: all over TCP; grpc and catchup are groups over gRPC; growth runs alone)")
 	f.IntVar(&o.rounds, "rounds", 5, "how often each contender runs each case; growth has 3 without this flag")
 	f.DurationVar(&o.run, "time", 600*time.Millisecond, "how long each run takes, after a quarter of this time to warm up")
 	f.StringVar(&o.server, "server", cannedServer, "canned, embedded, or tcp://user:password@host:port of a real server")
@@ -123,9 +124,13 @@ func choose(names string) ([]benchCase, error) {
 	if names == grpcCase {
 		return grpcCases, nil
 	}
-	all := slices.Concat(cases, grpcCases)
+	all := slices.Concat(cases, grpcCases, catchUpCases)
 	var chosen []benchCase
 	for name := range strings.SplitSeq(names, ",") {
+		if group := catchUpGroup(name); len(group) > 0 {
+			chosen = append(chosen, group...)
+			continue
+		}
 		i := slices.IndexFunc(all, func(c benchCase) bool { return c.name == name })
 		if i < 0 {
 			return nil, fmt.Errorf("unknown case %q; the cases are %s, or %s alone", name, caseNames(), growthCase)

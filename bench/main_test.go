@@ -57,12 +57,12 @@ func TestEveryContenderDoesEveryCase(t *testing.T) {
 // The fast lane has one case, and does not build the official client.
 func TestCasesOverGRPC(t *testing.T) {
 	t.Chdir(testenv.ByLane(t.TempDir(), "."))
-	names := testenv.ByLane("grpc/short", "grpc/long,grpc/short,grpc/catchup,grpc/append1,grpc/append64,grpc/far4096")
+	names := testenv.ByLane("grpc/short", "grpc/long,grpc/short,grpc/append1,grpc/append64,catchup/stream/0ms,catchup/sparse/2ms")
 	var progress, out strings.Builder
 	require.NoError(t, run([]string{"-strict", "-json", "-rounds", "1", "-time", "20ms", "-case", names}, &out, &progress))
 	var rows []row
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &rows))
-	require.Len(t, rows, 2*len(strings.Split(names, ",")))
+	require.Len(t, rows, 2*len(strings.Split(names, ","))+strings.Count(names, catchUpCase))
 	for _, r := range rows {
 		require.True(t, r.CPUPerOp > 0 || r.Contender == official && strings.Contains(r.Error, errNotBuilt.Error()), "%+v", r)
 	}

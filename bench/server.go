@@ -33,7 +33,6 @@ type serverTask struct {
 	Kind         string
 	Events, Size int // of the stream of the canned server
 	GRPC         bool
-	RoundTrip    time.Duration
 }
 
 func (t *serverTask) dialect() (d server.Dialect) {
@@ -64,10 +63,7 @@ func serve() (err error) {
 		if t.GRPC {
 			addr = strings.TrimPrefix(s.HTTPURL(), "http://")
 		}
-		if t.RoundTrip > 0 {
-			addr, err = openLine(addr, t.RoundTrip)
-		}
-		err = errors.Join(err, out.Encode(addr))
+		err = out.Encode(addr)
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		return errors.Join(err, s.Close(), out.Encode(served{}))
 	}
@@ -104,7 +100,7 @@ func start(ctx context.Context, kind string, t *contend.Task) (b *backend, err e
 		if err := b.parse(kind); err != nil {
 			return nil, err
 		}
-	} else if err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size, GRPC: t.GRPC, RoundTrip: t.RoundTrip}); err != nil {
+	} else if err := b.launch(ctx, serverTask{Kind: kind, Events: t.Events, Size: t.Size, GRPC: t.GRPC}); err != nil {
 		return nil, err
 	}
 	if kind == cannedServer {
@@ -116,6 +112,9 @@ func start(ctx context.Context, kind string, t *contend.Task) (b *backend, err e
 	}
 	if err == nil && t.Group != "" {
 		err = b.createGroup(ctx, t)
+	}
+	if err == nil && t.RoundTrip > 0 {
+		b.addr, err = openLine(ctx, b.addr, t.RoundTrip)
 	}
 	if err != nil {
 		return nil, errors.Join(err, b.close(ctx))
@@ -172,8 +171,17 @@ func (b *backend) seed(ctx context.Context, t *contend.Task) error {
 	if t.Group != "" {
 		events++
 	}
+	others, atOnce := make([]eventstore.EventData, t.Others), int64(pageEvents)
+	for i := range others {
+		others[i], atOnce = eventstore.EventData{Type: contend.EventType, JSON: true, Data: contend.Data(0, t.Size)}, 1
+	}
 	for n := int64(0); n < events; {
-		batch := make([]eventstore.EventData, min(events-n, pageEvents))
+		if len(others) > 0 {
+			if _, err := b.client.Append(ctx, "other", eventstore.Any, others); err != nil {
+				return err
+			}
+		}
+		batch := make([]eventstore.EventData, min(events-n, atOnce))
 		for i := range batch {
 			batch[i] = eventstore.EventData{ID: contend.ID(n), Type: contend.EventType, JSON: true, Data: contend.Data(n, t.Size)}
 			n++

@@ -33,7 +33,10 @@ type Task struct {
 
 	GRPC      bool          // Addr is the HTTP port of a server that needs no login
 	CatchUp   bool          // for reads: with a subscription from the start
-	RoundTrip time.Duration // of the line to the server
+	All       bool          // for CatchUp: the subscription is to $all
+	Filtered  bool          // for All: its filter is the prefix Stream
+	Others    int           // for All: how many events of another stream are before each of Stream
+	RoundTrip time.Duration // the latency of the network
 
 	Warm, Run time.Duration // the time to warm up, and the time to measure
 	Count     int64         // if not 0: the number of appends, messages or reads of the stream, instead of a time

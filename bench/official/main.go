@@ -80,8 +80,19 @@ func (l *load) read(ctx context.Context) error {
 	}
 }
 
+func (l *load) subscribe(ctx context.Context) (*kurrentdb.Subscription, error) {
+	if !l.All {
+		return l.client.SubscribeToStream(ctx, l.Stream, kurrentdb.SubscribeToStreamOptions{From: kurrentdb.Start{}})
+	}
+	options := kurrentdb.SubscribeToAllOptions{From: kurrentdb.Start{}}
+	if l.Filtered {
+		options.Filter = &kurrentdb.SubscriptionFilter{Type: kurrentdb.StreamFilterType, Prefixes: []string{l.Stream}}
+	}
+	return l.client.SubscribeToAll(ctx, options)
+}
+
 func (l *load) catchUp(ctx context.Context) error {
-	sub, err := l.client.SubscribeToStream(ctx, l.Stream, kurrentdb.SubscribeToStreamOptions{From: kurrentdb.Start{}})
+	sub, err := l.subscribe(ctx)
 	if err != nil {
 		return err
 	}
@@ -90,7 +101,7 @@ func (l *load) catchUp(ctx context.Context) error {
 		switch got := sub.Recv(); {
 		case got.SubscriptionDropped != nil:
 			return fmt.Errorf("event %d: %w", n, got.SubscriptionDropped.Error)
-		case got.EventAppeared != nil:
+		case got.EventAppeared != nil && got.EventAppeared.Event.StreamID == l.Stream: // $all also has events of the server
 			if err := l.check(n, got.EventAppeared); err != nil {
 				return err
 			}

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/bench/contend"
+	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// catchUpCase is the name for all of catchUpCases.
+const catchUpCase = "catchup"
+
+// logEvents is how many events the server has in these cases.
+const logEvents = 100_000
+
+// catchUpTargets has the library's rate divided by that of the official client, for each latency.
+var catchUpTargets = []struct {
+	roundTrip time.Duration
+	rate      float64
+}{{0, 2}, {2 * time.Millisecond, 2}, {20 * time.Millisecond, 1.5}, {100 * time.Millisecond, 1}}
+
+// catchUpCases subscribe over gRPC from the start, and leave after the last event.
+var catchUpCases, catchUpAims = func() (cases []benchCase, aims []aim) {
+	for _, source := range []benchCase{
+		{"stream", contend.Task{Events: logEvents}},
+		{"all", contend.Task{Events: logEvents, All: true}},
+		{"filter", contend.Task{Events: logEvents, All: true, Filtered: true}},
+		{"sparse", contend.Task{Events: logEvents / 100, All: true, Filtered: true, Others: 99}},
+	} {
+		for _, target := range catchUpTargets {
+			c := benchCase{fmt.Sprintf("%s/%s/%dms", catchUpCase, source.name, target.roundTrip.Milliseconds()), source.task}
+			c.task.GRPC, c.task.Read, c.task.CatchUp, c.task.Size, c.task.RoundTrip = true, true, true, 256, target.roundTrip
+			cases = append(cases, c)
+			for _, contender := range []string{library, traced} {
+				aims = append(aims, aim{of: c.name, by: contender, what: "rate, " + contender + " / official", figure: rate, over: official, least: target.rate})
+				if target.rate == 2 {
+					aims = append(aims, aim{of: c.name, by: contender, what: "CPU, official / " + contender, figure: cpu, over: official, under: true, least: 2})
+				}
+			}
+		}
+	}
+	return cases, aims
+}()
+
+// catchUpGroup returns the cases for "catchup", and those of one source for a name such as "catchup/stream".
+func catchUpGroup(name string) (group []benchCase) {
+	for _, c := range catchUpCases {
+		if strings.HasPrefix(c.name, name+"/") {
+			group = append(group, c)
+		}
+	}
+	return group
+}
+
+// withTelemetry records every span and all metrics with the SDK of OpenTelemetry, and exports nothing.
+func withTelemetry() eventstore.Option {
+	return eventstore.WithHooks(eventstoreotel.New(
+		eventstoreotel.WithTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithBatcher(tracetest.NewNoopExporter()))),
+		eventstoreotel.WithMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewManualReader()))),
+	))
+}
+
+func (l *libraryLoad) catchUp() error {
+	cfg := subscription.Config{Stream: l.Stream}
+	if l.All {
+		cfg.Stream = eventstore.AllStreams
+	}
+	if l.Filtered {
+		cfg.Where = eventstore.StreamPrefix(l.Stream)
+	}
+	sub, err := subscription.Open(l.ctx, l.client, cfg)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = sub.Close() }()
+	for n := int64(0); n < int64(l.Events); {
+		switch e, err := sub.Recv(l.ctx); {
+		case err != nil:
+			return err
+		case e.Event.Stream != l.Stream: // $all also has events of the server
+		case !contend.Check(n, e.Event.Number, e.Event.Data, l.Size):
+			return fmt.Errorf("event %d is %+v", n, e.Event)
+		default:
+			n++
+		}
+	}
+	return nil
+}
