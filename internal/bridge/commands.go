@@ -75,8 +75,8 @@ type request struct {
 	// For a page:
 	cursor       *cursor
 	temporary    cursor
-	ahead        int64 // see PageRequest
-	isPartOfRead bool  // the request is a PageRequest
+	part         Part
+	isPartOfRead bool // the request is a PageRequest
 
 	names       messages.Names
 	got         rpc.ReadReply // the last reply to a read

@@ -25,23 +25,33 @@ const (
 	cursorTime = 5 * time.Second
 )
 
-// closeCursor is a command of our client that has no reply. No version of the TCP protocol has it, or the two fields.
+// closeCursor is a command of our client that has no reply. No version of the TCP protocol has it, or these fields.
 const (
-	closeCursor messages.Command = 0xE2
-	fieldCursor                  = 1001
-	fieldAhead                   = 1002
+	closeCursor  messages.Command = 0xE2
+	fieldCursor                   = 1001
+	fieldAhead                    = 1002
+	fieldAnySize                  = 1003
 )
 
 // PageRequest is a request for a page that is part of a longer read.
 type PageRequest struct {
 	messages.Request
-	Cursor int64 // the same for all pages of the read, or 0 for none
-	Ahead  int64 // how many events a new call may read after the page
+	Part
+}
+
+// Part has the further fields of a PageRequest.
+type Part struct {
+	Cursor  int64 // the same for all pages of the read, or 0 for none
+	Ahead   int64 // how many events a new call may read after the page
+	AnySize bool  // the count of the request is only an upper limit, because the caller has not chosen it
 }
 
 // AppendTo implements messages.Request.
 func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
 	b, err := m.Request.AppendTo(b)
+	if m.AnySize {
+		b = wire.AppendNumber(b, fieldAnySize, 1)
+	}
 	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
 }
 
@@ -50,17 +60,19 @@ func CloseCursor(id int64) messages.Request {
 	return messages.Raw(closeCursor, wire.AppendNumber(nil, fieldCursor, id))
 }
 
-// cursorFields returns the fields of a PageRequest. ok is false for another request.
-func cursorFields(body []byte) (id, ahead int64, ok bool) {
+// partIn returns the fields of a PageRequest. ok is false for another request.
+func partIn(body []byte) (p Part, ok bool) {
 	for f := (wire.Fields{Rest: body}); f.Next(); {
 		switch {
 		case f.Is(fieldCursor, wire.Varint):
-			id, ok = int64(f.Number), true
+			p.Cursor, ok = int64(f.Number), true
 		case f.Is(fieldAhead, wire.Varint):
-			ahead = min(max(int64(f.Number), 0), math.MaxInt32-2*maxCount)
+			p.Ahead = min(max(int64(f.Number), 0), math.MaxInt32)
+		case f.Is(fieldAnySize, wire.Varint):
+			p.AnySize = true
 		}
 	}
-	return id, ahead, ok
+	return p, ok
 }
 
 // cursor has the call that a page is filled from. A request that names none has a temporary one.
@@ -91,10 +103,10 @@ type place struct {
 
 // takeCursor gives a request its cursor. The read loop calls it, so that a later closeCursor finds the cursor.
 func (r *request) takeCursor() {
-	var id int64
 	if r.cursor = &r.temporary; r.cfg.OwnClient {
-		id, r.ahead, r.isPartOfRead = cursorFields(r.body)
+		r.part, r.isPartOfRead = partIn(r.body)
 	}
+	id := r.part.Cursor
 	if id == 0 {
 		return
 	}
@@ -106,8 +118,8 @@ func (r *request) takeCursor() {
 		return
 	}
 	r.removeCursor(id) // the client has given up the request that has it
-	if r.ahead == 0 || len(r.cursors) == maxCursors {
-		r.ahead = 0
+	if r.part.Ahead == 0 || len(r.cursors) == maxCursors {
+		r.part.Ahead = 0
 		return
 	}
 	r.cursor = &cursor{id: id}
@@ -157,10 +169,10 @@ func (b *Bridge) removeCursor(id int64) {
 }
 
 func (b *Bridge) closeCursor(f *messages.Frame) error {
-	id, _, _ := cursorFields(f.Body)
+	p, _ := partIn(f.Body)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.removeCursor(id)
+	b.removeCursor(p.Cursor)
 	return nil
 }
 
@@ -278,13 +290,13 @@ func (r *request) openPage(ctx context.Context, s *pageSource) error {
 	}
 	c := r.cursor
 	if c.left = math.MaxInt64; count != subscribing {
-		count = min(count+r.ahead, math.MaxInt32)
+		count = min(count+r.part.Ahead, math.MaxInt32)
 		c.left = count
 	}
 	c.previous = endOfAll
 	c.drains = o.GetFilter() == nil // with a filter, a node goes on until it finds one more match
 	if c.call, err = r.openRead(ctx, o, count); err == nil {
-		c.call.isLong = r.ahead > 0
+		c.call.isLong = r.part.Ahead > 0
 	}
 	return err
 }

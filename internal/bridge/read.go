@@ -21,6 +21,9 @@ const (
 	maxCount  = 4096
 	pageBytes = 4 << 20
 	pageTime  = time.Second
+	// cursorPageBytes is for a call that stays open. A further page costs no round trip there, and small ones fit into the
+	// caches of the processor.
+	cursorPageBytes = 240 << 10
 )
 
 // readOptions are the options of a call of Read.
@@ -137,7 +140,7 @@ func (r *request) pageEnd() time.Time { return time.Now().Add(r.pageTime()) }
 
 // isFull reports whether the page in r.out must end. It reads the clock only if the next reply has not arrived yet.
 func (r *request) isFull(end time.Time) bool {
-	return len(r.out) >= pageBytes || !r.cursor.call.ready() && time.Until(end) <= 0
+	return len(r.out) >= pageBytes || r.part.AnySize && r.cursor.id != 0 && len(r.out) >= cursorPageBytes || !r.cursor.call.ready() && time.Until(end) <= 0
 }
 
 // tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream, nodes do not

@@ -55,6 +55,7 @@ type Reader struct {
 
 	page         *request   // the current one, or the one that has failed
 	returnedAt   time.Time  // when the caller got it; zero if it has failed
+	covered      int32      // how many events it stands for
 	pages        int        // how many the caller has got
 	ahead        []*request // the next pages, in their order
 	guessedWrong bool       // one of them did not begin where the next page begins
@@ -90,7 +91,7 @@ func (r *Reader) remembers() bool { return !r.query.Filtered }
 // must call Opened after it has decoded the head of the reply.
 func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Call, error) {
 	if !r.returnedAt.IsZero() {
-		r.size.handled(r.page.count(), time.Since(r.returnedAt))
+		r.size.handled(r.covered, time.Since(r.returnedAt))
 	}
 	r.releasePage()
 	if len(r.ahead) > 0 && r.ahead[0].at != at {
@@ -191,7 +192,7 @@ func (r *Reader) newRequest(at Place, count int32, left, extra, room int64) (q *
 		if r.cursor == 0 && ahead > 0 {
 			r.cursor = r.shared.cursors.Add(1)
 		}
-		q.paged = bridge.PageRequest{Request: m, Cursor: r.cursor, Ahead: ahead}
+		q.paged = bridge.PageRequest{Request: m, Part: bridge.Part{Cursor: r.cursor, Ahead: ahead, AnySize: !r.size.fixed}}
 		m = &q.paged
 	}
 	var buffer []byte
@@ -216,6 +217,7 @@ func (r *Reader) Opened(events int, hasMatch bool) {
 	q := r.page
 	r.returnedAt = time.Now()
 	r.pages++
+	r.covered = max(int32(events), min(q.count(), r.size.usual)) // a filter or a gap can leave a page empty
 	if r.size.search = 0; r.scans(q.at) {
 		if q.at.Filter != nil {
 			events = r.Asked()

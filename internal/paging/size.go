@@ -86,7 +86,7 @@ func (s *sizer) arrived(q *request, events, bytes int, took, timeout time.Durati
 	}
 }
 
-// handled is called when the caller has finished a page for which so many events were requested.
+// handled is called when the caller has finished a page of so many events.
 func (s *sizer) handled(count int32, took time.Duration) {
 	s.handling = took / time.Duration(count)
 	if s.taken += int64(count); took > slowTime {
