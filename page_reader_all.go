@@ -54,6 +54,8 @@ func (r *pageReader) allPlace() (at paging.Place, isPlain bool) {
 	case r.next.IsEnd():
 		p = Position{Commit: -1, Prepare: -1}
 	case !isPosition:
+	case at.Backward && overGRPC && p.Prepare == 0 && r.next.Exclusive() && !r.next.raw && !r.readsIndex():
+		p.Prepare = p.Commit // for the Next of a forward page, a server would leave out the last event before it
 	case at.Backward: // the bridge finds the end of a transaction itself
 		isPlain = r.next.Exclusive() && (r.next.raw || p.Prepare == p.Commit || overGRPC)
 	case r.next.Exclusive() && overGRPC: // otherwise the last page would never be empty

@@ -1,0 +1,82 @@
+package bridge_test
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+)
+
+// scavengedNode has the events 0 to 4,999 of the stream a-1, without those from 10 up to gapEnd. Like a real node, it keeps the
+// entries of removed events in its index, and reports the end when a batch of entries has no event.
+func scavengedNode(gapEnd uint64) script {
+	const entries, batch = 5000, 2000
+	return script{"Read": func(c scriptedCall) *rpc.Status {
+		o := c.readOptions()
+		from, left := o.GetAll().GetPosition().GetPrepare(), o.GetCount()
+		if o.GetAll().GetEnd() != nil {
+			from = 1 << 40
+		}
+		var numbers []uint64
+		for n := range uint64(entries) {
+			if at := 100 * (n + 1); at == from || at < from == o.GetBackward() {
+				numbers = append(numbers, n)
+			}
+		}
+		if o.GetBackward() {
+			slices.Reverse(numbers)
+		}
+		size := entries
+		if slices.Contains(o.GetFilter().GetStreams().GetPrefixes(), "$idx-ce-a") {
+			size = int(min(left, batch))
+		}
+		for part := range slices.Chunk(numbers, size) {
+			if part = slices.DeleteFunc(part, func(n uint64) bool { return n >= 10 && n < gapEnd }); len(part) == 0 {
+				break
+			}
+			for _, n := range part[:min(uint64(len(part)), left)] {
+				reply := event(n, "")
+				reply.GetEvent().GetEvent().Stream = &rpcpb.StreamName{Name: []byte("a-1")}
+				c.send(reply)
+				left--
+			}
+		}
+		return nil
+	}}
+}
+
+func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
+	count := func(t *testing.T, gapEnd uint64, from es.Checkpoint, opts ...es.ReadOption) (n int, err error) {
+		synctest.Test(t, func(t *testing.T) {
+			c := connect(t, startScripted(t, "26.1.0", scavengedNode(gapEnd)), scriptedTarget)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			for _, failed := range c.ReadAll(ctx, from, append(opts, es.PageSize(5))...) {
+				if err = cmp.Or(err, failed); failed == nil {
+					n++
+				}
+			}
+		})
+		return n, err
+	}
+	for from, opts := range map[es.Checkpoint][]es.ReadOption{es.Start: nil, es.End: {es.Backward()}} {
+		n, err := count(t, 1500, from, append(opts, es.StreamPrefix("$idx-ce-a"))...)
+		require.NoError(t, err)
+		require.Equal(t, 10+3500, n, "the node passes fewer than 2,000 entries if the count is large")
+
+		_, err = count(t, 4900, from, append(opts, es.StreamPrefix("$idx-ce-a"))...)
+		require.ErrorContains(t, err, "although it has further events, because a scavenge has removed 2000 or more in a row")
+
+		n, err = count(t, 4900, from, append(opts, es.Category("a"))...)
+		require.NoError(t, err)
+		require.Equal(t, 10+100, n, "a Category continues in the log")
+	}
+}

@@ -1,0 +1,104 @@
+package catchup
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	es "github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+func listened(ctx context.Context, c *es.Client, cfg listener.Config) events {
+	return func(yield func(es.ResolvedEvent, error) bool) {
+		var l *listener.Listener
+		l, err := listener.New(c, cfg, func(_ context.Context, e es.ResolvedEvent) error {
+			if !yield(e, nil) {
+				l.Stop()
+			}
+			return nil
+		})
+		if err == nil {
+			err = l.Run(ctx)
+		}
+		if err != nil {
+			yield(es.ResolvedEvent{}, err)
+		}
+	}
+}
+
+// The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over gRPC, a call gets 16 MiB in a round trip.
+// Over TCP, a page has 4,096 events, and only those of a stream overlap.
+func TestRoundTripsOfACatchUp(t *testing.T) {
+	const n = 100_000
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, n, eventSize)
+		ctx, where := t.Context(), es.StreamPrefix("account-")
+		for _, tt := range []struct {
+			name      string
+			read      func(*es.Client) events
+			tcp, grpc int
+		}{
+			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 13, 6},
+			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 26, 6},
+			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 13, 6},
+			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 14, 8},
+			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 27, 8},
+			{"a listener with a filter", func(c *es.Client) events {
+				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
+			}, 27, 8},
+		} {
+			for target, most := range map[string]int{w.AdminURL(): tt.tcp, w.grpc(): tt.grpc} {
+				c := w.far(t, target, es.WithHooks(new(calls)))
+				begun, trips := time.Now(), 0
+				take(t, tt.read(c), n, func(int64) { trips = int(time.Since(begun) / roundTrip) })
+				t.Logf("%s at %s: %d round trips", tt.name, target[:4], trips)
+				require.LessOrEqual(t, trips, most, "%s at %s", tt.name, target)
+				require.NoError(t, c.Close())
+			}
+		}
+	})
+}
+
+func TestRoundTripsOfShortReads(t *testing.T) {
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, 3000, eventSize)
+		w.write(t, "account-2", 400, eventSize)
+		for protocol, target := range w.targets() {
+			c := w.far(t, target)
+			trips := func(read events, want int) int {
+				begun, n := time.Now(), 0
+				for _, err := range read {
+					require.NoError(t, err)
+					n++
+				}
+				require.Equal(t, want, n)
+				return int(time.Since(begun) / roundTrip)
+			}
+			ctx := t.Context()
+			require.Equal(t, 1, trips(engine.Events(ctx, engine.OnServer(c), "account-2", 0), 400), protocol)
+			require.Equal(t, 2, trips(engine.Events(ctx, engine.OnServer(c), stream, 0), 3000), protocol)
+			require.Equal(t, 1, trips(c.ReadStream(ctx, "account-2", es.Start), 400), protocol)
+			require.Equal(t, 1, trips(c.ReadStream(ctx, stream, es.End, es.Backward(), es.Limit(1)), 1), protocol)
+			require.Equal(t, 2, trips(c.ReadStream(ctx, stream, es.End, es.Backward()), 3000), protocol)
+		}
+	})
+}
+
+// A filter that matches 1% needs the two round trips of each subscription to $all, and one for its events.
+func TestRoundTripsOfASparseFilter(t *testing.T) {
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		for range 100 {
+			w.write(t, "other", 99, 1)
+			w.write(t, stream, 1, 1)
+		}
+		c, begun := w.far(t, w.grpc()), time.Now()
+		take(t, subscribed(t.Context(), c, subscription.Config{Stream: es.AllStreams, Where: es.StreamPrefix(stream)}), 100, nil)
+		require.Equal(t, 3*roundTrip, time.Since(begun))
+	})
+}
