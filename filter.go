@@ -1,6 +1,7 @@
 package eventstore
 
 import (
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -134,6 +135,14 @@ func (f *Filter) indexName() string {
 func (f *Filter) indexMessage() *pb.Filter {
 	ofIndex := StreamPrefix(index.OfCategory(strings.TrimSuffix(f.prefixList()[0], "-")))
 	return ofIndex.message()
+}
+
+// describe returns a text that differs between filters, and "" for nil.
+func (f *Filter) describe() string {
+	if f == nil {
+		return ""
+	}
+	return fmt.Sprint(f.byType, f.pattern, f.prefixList())
 }
 
 func (f *Filter) prefixList() []string {

@@ -40,7 +40,7 @@ func (r *pageReader) useMemory(reused bool, use paging.Use) {
 	o := &r.options
 	r.memory.pages.Begin(r.c.paging, paging.Query{
 		Stream: r.stream, ResolveLinks: !o.rawLinks, RequireLeader: !o.anyNode, Credentials: o.credentials, Nested: o.nested,
-		Filtered: o.filter != nil, PageSize: o.pageSize, Reuse: reused, Use: use,
+		Filter: o.filter.describe(), PageSize: o.pageSize, Reuse: reused, Use: use,
 	})
 }
 

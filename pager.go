@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 
 	"github.com/goeventstore/eventstore/internal/paging"
 )
@@ -52,15 +51,12 @@ func (p *pager) Read(ctx context.Context, from Checkpoint) (Page, error) {
 	return page, err
 }
 
-// newEvents is the room in a page for events that were written after the expected ones.
-const newEvents = 40
-
 func (p *pager) readPart(ctx context.Context) (Page, error) {
 	r := p.r
 	if !r.hasEvents() {
 		var left int64
-		if p.expected > 0 && r.options.pageSize == 0 {
-			left = p.expected + min(newEvents, math.MaxInt64-p.expected)
+		if r.options.pageSize == 0 {
+			left = max(p.expected, 0)
 		}
 		if err := r.read(ctx, left); err != nil {
 			return Page{Stream: p.stream, Last: r.last}, err

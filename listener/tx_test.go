@@ -89,7 +89,7 @@ func TestNoTransactionIsOpenWhileItWaitsForTheNetwork(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		s.want(t, 0, 601)
-		require.Equal(t, []int{40, 500, 61}, s.committed, "the first page of an unknown category is small")
+		require.Equal(t, []int{40, 561}, s.committed, "the first page of an unknown category is small")
 		require.Equal(t, time.Millisecond+time.Second, s.times[0].Sub(started), "SaveAfter")
 		require.NoError(t, stop())
 	})

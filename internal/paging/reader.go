@@ -21,7 +21,7 @@ type Query struct {
 	RequireLeader bool
 	Credentials   []byte // nil for those of the client
 	Nested        bool   // the read belongs to an operation that is in flight already
-	Filtered      bool   // the server or the client applies a filter
+	Filter        string // describes the filter that the server or the client applies; "" for none
 	PageSize      int32  // 0 lets the Reader decide
 	Reuse         bool   // a page may use the memory of the one before it
 	Use           Use
@@ -73,9 +73,9 @@ func (r *Reader) Begin(shared *Shared, q Query) {
 	r.size = sizer{usual: cmp.Or(q.PageSize, UsualCount), fixed: q.PageSize > 0}
 	if !r.size.fixed {
 		r.size.probe = !shared.t.GRPC // the bridge ends a large page early
-		if r.remembers() {
-			known := shared.recall(q.Stream)
-			r.size.eventBytes, r.size.arrival = known.bytes, known.arrival
+		known := shared.recall(&q)
+		if r.size.eventBytes, r.size.arrival = known.eventBytes, known.arrival; q.Use == CatchUp {
+			r.size.limit = known.currentLimit()
 		}
 	}
 	if q.Use == CatchUp {
@@ -83,10 +83,8 @@ func (r *Reader) Begin(shared *Shared, q Query) {
 	}
 }
 
-// remembers reports whether the sizes of the events are typical of the stream.
-func (r *Reader) remembers() bool { return !r.query.Filtered }
-
-// Fetch makes the page at a place the current one. left is how many events the caller still wants, or 0 for all. The reply is
+// Fetch makes the page at a place the current one. left is how many events the caller still wants, or 0 for all. For a
+// catch-up it is only an estimate. The reply is
 // in the call, which is valid until the next Fetch or Close. After an error, the call is nil if nothing was sent. The caller
 // must call Opened after it has decoded the head of the reply.
 func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Call, error) {
@@ -98,16 +96,11 @@ func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Ca
 		r.dropAhead()
 	}
 	if len(r.ahead) > 0 {
-		if ctx.Err() != nil || !r.ahead[0].call.Wait(ctx) {
-			return nil, pause.ContextError(ctx, nil)
+		if err := r.takeAhead(ctx); err != nil {
+			return nil, err
 		}
-		r.page = r.ahead[0]
-		r.ahead = slices.Delete(r.ahead, 0, 1)
 		if r.page.call.Err() == nil && !r.IsStale() {
 			return r.page.call, nil
-		}
-		if r.page.hasShrunk() {
-			r.size.limit = r.page.count()
 		}
 		r.releasePage()
 		r.dropAhead()
@@ -115,26 +108,47 @@ func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Ca
 	return r.fetchNow(ctx, at, left)
 }
 
+// takeAhead waits for the first page in r.ahead, and makes it the current one. If ctx ends first, the page stays there.
+func (r *Reader) takeAhead(ctx context.Context) error {
+	q := r.ahead[0]
+	if ctx.Err() != nil || !q.call.Wait(ctx) {
+		return pause.ContextError(ctx, q.call.Obstacle())
+	}
+	r.page, r.ahead = q, slices.Delete(r.ahead, 0, 1)
+	return nil
+}
+
 // fetchNow requests a page and waits for it.
 func (r *Reader) fetchNow(ctx context.Context, at Place, left int64) (*transport.Call, error) {
 	t := r.shared.t
 	count, extra := r.plan(at, left)
-	room := r.room(count)
+	room := r.room(count, left)
 	switch {
-	case r.pages > 0 && room > 0:
+	case r.pages == 0 && r.query.Use != CatchUp: // most such reads have few events
+		room = 0
+	case room == 0 || t.TryEnterPage(room):
+	default:
+		if r.pages == 0 { // many readers may begin together, with nothing to catch up on
+			count = min(count, probeCount)
+			room = r.room(count, left)
+		}
 		if err := t.EnterPage(ctx, room); err != nil {
 			r.shared.giveBack(extra)
 			return nil, err
 		}
-	case r.query.Use != CatchUp || room == 0: // most such reads have few events
-		room = 0
-	case !t.TryEnterPage(room): // there may be nothing to catch up on, so it does not wait
-		count, room = min(count, probeCount), 0
 	}
 	if err := t.Enter(ctx, r.query.Nested); err != nil {
 		t.LeavePage(room)
 		r.shared.giveBack(extra)
 		return nil, err
+	}
+	if r.query.Use == CatchUp && r.pages > 0 { // the caller often comes back with another context
+		r.ahead = append(r.ahead, r.newRequest(at, count, left, extra, room))
+		r.ahead[0].call.Start(context.WithoutCancel(ctx))
+		if err := r.takeAhead(ctx); err != nil {
+			return nil, err
+		}
+		return r.page.call, r.page.call.Err()
 	}
 	defer t.Leave(r.query.Nested)
 	r.page = r.newRequest(at, count, left, extra, room)
@@ -150,6 +164,9 @@ func (r *Reader) plan(at Place, left int64) (count int32, extra int64) {
 	}
 	count, grown := r.size.count(false), r.size.count(r.pages > 0 || r.query.Use == CatchUp)
 	if left > 0 && !r.scans(at) {
+		if left = min(left, MaxCount); r.query.Use == CatchUp {
+			left += probeCount // for events that were written meanwhile
+		}
 		count, grown = int32(min(int64(count), left)), int32(min(int64(grown), left))
 	}
 	if extra = r.size.bytes(grown); grown > count && r.shared.take(extra) {
@@ -160,15 +177,18 @@ func (r *Reader) plan(at Place, left int64) (count int32, extra int64) {
 
 // scans reports whether the count of a page includes the events that the filter leaves out.
 func (r *Reader) scans(at Place) bool {
-	return r.query.Filtered && (at.Filter == nil || !r.shared.t.GRPC)
+	return r.query.Filter != "" && (at.Filter == nil || !r.shared.t.GRPC)
 }
 
 // room returns what a page must take with EnterPage.
-func (r *Reader) room(count int32) int64 {
+func (r *Reader) room(count int32, left int64) int64 {
 	if r.shared.t.GRPC || r.query.Nested {
 		return 0
 	}
-	return r.size.bytes(count)
+	if left > 0 && r.query.Filter == "" {
+		count = int32(min(int64(count), left))
+	}
+	return int64(count) * cmp.Or(r.size.eventBytes, assumedEventBytes)
 }
 
 // newRequest returns a request whose call can be sent. It owns extra and room.
@@ -226,9 +246,11 @@ func (r *Reader) Opened(events int, hasMatch bool) {
 			r.size.search = min(4*q.count(), MaxCount)
 		}
 	}
-	r.size.arrived(q, events, len(q.call.Answer.Body), q.call.Took(), r.shared.t.Timeout)
-	if events > 0 && r.remembers() {
-		r.shared.remember(r.query.Stream, typical{r.size.eventBytes, q.call.Took() / time.Duration(events)})
+	if r.size.arrived(q, events, len(q.call.Answer.Body), q.call.Took(), r.shared.t.Timeout); q.hasShrunk() || r.size.isLarge {
+		r.shareLimit()
+	}
+	if events > 0 {
+		r.shared.learn(&r.query, func(e *experience) { e.eventBytes, e.arrival = r.size.eventBytes, q.call.Took()/time.Duration(events) })
 	}
 }
 
@@ -253,7 +275,7 @@ func (r *Reader) ReadAhead(ctx context.Context, next Place, left, last int64) {
 		r.dropAhead()
 	}
 	// After a page that had to shrink, the time of one page decides about the size of the next.
-	if r.pages < 2 || r.size.limit > 0 || r.query.Use == OnePage || r.query.Nested || ctx.Err() != nil {
+	if r.pages < 2 || r.page.hasShrunk() || r.query.Use == OnePage || r.query.Nested || ctx.Err() != nil {
 		return
 	}
 	most, before := 1, len(r.ahead)
@@ -279,7 +301,7 @@ func (r *Reader) ReadAhead(ctx context.Context, next Place, left, last int64) {
 func (r *Reader) mayGuess(next Place) bool {
 	t := r.shared.t
 	return !t.GRPC && r.query.Stream != allStreams && !next.Backward && r.pages > pagesBeforeGuess && !r.guessedWrong &&
-		r.size.taken > 0 && r.page.call.Took() <= t.Timeout/(2*mostAhead)
+		r.size.limit == 0 && r.size.taken > 0 && r.page.call.Took() <= t.Timeout/(2*mostAhead)
 }
 
 // start adds a request to r.ahead, unless a limit is reached.
@@ -291,7 +313,7 @@ func (r *Reader) start(ctx context.Context, at Place, left int64) bool {
 			return false
 		}
 	}
-	room := r.room(count)
+	room := r.room(count, left)
 	if room > 0 && !t.TryEnterPage(room) {
 		r.shared.giveBack(extra)
 		return false
@@ -314,6 +336,9 @@ func (r *Reader) releasePage() {
 		return
 	}
 	r.shared.giveBack(q.extra)
+	if r.returnedAt.IsZero() {
+		r.noteShrunk(q)
+	}
 	if !q.failed && q.call.Err() == nil { // otherwise a late reply may still use the request and its buffer
 		if r.query.Reuse {
 			r.buffers = append(r.buffers, q.call.Answer.Body)
@@ -326,10 +351,25 @@ func (r *Reader) releasePage() {
 	r.page, r.returnedAt = nil, time.Time{}
 }
 
+// noteShrunk is called with a request whose page the caller does not get. The next one must not be as large.
+func (r *Reader) noteShrunk(q *request) {
+	if q.hasShrunk() {
+		r.size.limit = q.count()
+		r.shareLimit()
+	}
+}
+
+func (r *Reader) shareLimit() {
+	if !r.size.fixed {
+		r.shared.learn(&r.query, func(e *experience) { e.lowerLimit(r.size.limit) })
+	}
+}
+
 // dropAhead discards the pages that were read ahead.
 func (r *Reader) dropAhead() {
 	for _, q := range r.ahead {
 		q.call.Discard()
+		r.noteShrunk(q)
 		r.shared.giveBack(q.extra)
 	}
 	clear(r.ahead)

@@ -103,7 +103,7 @@ func (q *request) Shrink(cause error) bool {
 		}
 		n, q.mayRepeat = n/2, false
 	case errors.Is(cause, conn.ErrLost): // the server may have closed the connection because of the page
-		if q.losses++; q.losses < 2 {
+		if q.losses++; q.losses < 2 && (q.fixed || q.t.GRPC) {
 			return false
 		}
 		n, q.suspected = q.muchLess(), true

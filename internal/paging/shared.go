@@ -1,6 +1,7 @@
 package paging
 
 import (
+	"cmp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,21 +16,31 @@ type Shared struct {
 	cursors atomic.Int64 // the last id of a cursor
 	extra   atomic.Int64 // the bytes that readers have taken from the budget
 
-	mu     sync.Mutex
-	events map[string]*typical // for each category
+	mu    sync.Mutex
+	kinds map[kind]*experience
 }
 
-// typical describes an event of the last page that was read in a category.
-type typical struct {
-	bytes   int64
-	arrival time.Duration
+// kind has what reads with similar pages have in common.
+type kind struct{ category, filter string }
+
+// experience is what the last read of a kind has learned.
+type experience struct {
+	eventBytes int64
+	arrival    time.Duration // for each event
+
+	// A caller may begin a new read whenever the connection is lost. For some time after a page was too large, a catch-up
+	// therefore begins with the smallest count that was necessary.
+	limit     int32
+	limitedAt time.Time
 }
 
 const (
 	// budget is how many bytes all readers together may have in pages that have grown or are read ahead.
 	budget = 32 << 20
-	// maxCategories is how many sizes are remembered before the map begins again.
-	maxCategories = 1000
+	// limitTime is how long experience.limit applies.
+	limitTime = time.Minute
+	// maxKinds is how many kinds are remembered before the map begins again.
+	maxKinds = 1000
 )
 
 // NewShared returns the state for the readers of a transport.
@@ -47,29 +58,42 @@ func (s *Shared) take(n int64) bool {
 
 func (s *Shared) giveBack(n int64) { s.extra.Add(-n) }
 
-// recall returns what is typical of streams like this one. It is zero if that is not known.
-func (s *Shared) recall(stream string) (t typical) {
+// recall returns what is known about reads like this one, or zero.
+func (s *Shared) recall(q *Query) (e experience) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if known := s.events[categoryOf(stream)]; known != nil {
-		t = *known
+	if known := s.kinds[kind{categoryOf(q.Stream), q.Filter}]; known != nil {
+		e = *known
 	}
-	return t
+	return e
 }
 
-func (s *Shared) remember(stream string, t typical) {
-	category := categoryOf(stream)
+// learn changes what is known about reads like this one.
+func (s *Shared) learn(q *Query, change func(*experience)) {
+	k := kind{categoryOf(q.Stream), q.Filter}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	known := s.events[category]
+	known := s.kinds[k]
 	if known == nil {
-		if s.events == nil || len(s.events) >= maxCategories {
-			s.events = make(map[string]*typical)
+		if s.kinds == nil || len(s.kinds) >= maxKinds {
+			s.kinds = make(map[kind]*experience)
 		}
-		known = new(typical)
-		s.events[strings.Clone(category)] = known
+		known, k.category = new(experience), strings.Clone(k.category)
+		s.kinds[k] = known
 	}
-	*known = t
+	change(known)
+}
+
+// currentLimit returns the limit for the first page of a catch-up, or 0.
+func (e *experience) currentLimit() int32 {
+	if e.limit == 0 || time.Since(e.limitedAt) > limitTime {
+		return 0
+	}
+	return e.limit
+}
+
+func (e *experience) lowerLimit(count int32) {
+	e.limit, e.limitedAt = min(count, cmp.Or(e.currentLimit(), count)), time.Now()
 }
 
 // categoryOf returns what streams with similar events have in common: the name up to the first dash. Each stream of the

@@ -12,6 +12,8 @@ const (
 const (
 	// pageBytes is how large a page should be at most. Two such pages leave room for other replies on a TCP connection.
 	pageBytes = 4 << 20
+	// assumedEventBytes is the size of an event until a page shows it.
+	assumedEventBytes = 1 << 10
 	// pageTime is how long the network or the caller should need for a page that has grown.
 	pageTime = time.Second
 	// slowTime is the time for a page from which a caller gains nothing from a call that runs ahead.
@@ -36,7 +38,7 @@ type sizer struct {
 	probe bool // the page is small while eventBytes is not known
 
 	eventBytes int64         // 0 if not known
-	limit      int32         // after a page that had to shrink; 0 for none
+	limit      int32         // after a page that was too large. It doubles with each small page; 0 for none
 	search     int32         // how many events the next page must compare with a filter
 	arrival    time.Duration // how long the last page took to arrive, for each event
 	handling   time.Duration // how long the caller took for the page before it, for each event
@@ -75,8 +77,10 @@ func (s *sizer) arrived(q *request, events, bytes int, took, timeout time.Durati
 		s.eventBytes = max(1, int64(bytes/events))
 	}
 	switch {
-	case s.isLarge: // eventBytes limits the next page
+	case s.isLarge && s.fixed: // eventBytes limits the next page
 		s.limit = 0
+	case s.isLarge: // a few small events must not make the pages as large as before
+		s.limit = s.count(false)
 	case q.hasShrunk():
 		s.limit = q.count()
 	case s.fits && s.limit > 0:

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -65,6 +66,9 @@ func (t *Transport) LeavePage(n int64) {
 
 // Took returns how long a settled call for a page has taken.
 func (c *Call) Took() time.Duration { return c.took }
+
+// Obstacle returns why a call that is not settled has no reply yet, or nil if nothing has failed.
+func (c *Call) Obstacle() error { return cmp.Or(c.lastFailure(), c.t.disconnectCause()) }
 
 // Notify sends a request that has no reply on the present connection, if there is one.
 func (t *Transport) Notify(r messages.Request) {

@@ -3,6 +3,7 @@ package eventstoreotel
 import (
 	"context"
 	"sync"
+	"time"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
@@ -91,6 +92,12 @@ func (t *Telemetry) settings() *settings {
 // spanKey is the key of a call's span in its context. Another hook may have started a span after it.
 type spanKey struct{ *settings }
 
+// callSpan is the value for spanKey.
+type callSpan struct {
+	trace.Span
+	begun time.Time
+}
+
 // TraceCallStart implements eventstore.TraceCall. It starts the span of a call.
 func (t *Telemetry) TraceCallStart(ctx context.Context, info eventstore.CallStartInfo) context.Context {
 	if bookkeeping.IsMarked(ctx) {
@@ -104,14 +111,14 @@ func (t *Telemetry) TraceCallStart(ctx context.Context, info eventstore.CallStar
 		attrs = append(attrs, semconv.DBCollectionName(info.Stream), officialStreamKey.String(info.Stream))
 	}
 	ctx, span := s.tracer.Start(ctx, operation, trace.WithSpanKind(trace.SpanKindClient), trace.WithAttributes(attrs...))
-	return context.WithValue(ctx, spanKey{s}, span)
+	return context.WithValue(ctx, spanKey{s}, callSpan{span, time.Now()})
 }
 
 // TraceCallEnd implements eventstore.TraceCall. It ends the span of a call and records the call's duration.
 func (t *Telemetry) TraceCallEnd(ctx context.Context, info eventstore.CallEndInfo) {
 	s := t.settings()
 	s.called(ctx, info)
-	span, ok := ctx.Value(spanKey{s}).(trace.Span)
+	span, ok := ctx.Value(spanKey{s}).(callSpan)
 	if !ok {
 		return
 	}
@@ -120,7 +127,7 @@ func (t *Telemetry) TraceCallEnd(ctx context.Context, info eventstore.CallEndInf
 			attemptsKey.Int(info.Attempts), sentKey.Int(info.Sent), receivedKey.Int(info.Received))...)
 		fail(span, info.Err)
 	}
-	span.End()
+	span.End(trace.WithTimestamp(span.begun.Add(info.Took))) // a page that was read ahead is reported when the caller gets to it
 }
 
 // fail gives span the status Error and the text and type of err, unless err is nil.

@@ -141,6 +141,27 @@ func TestCallsHaveSpans(t *testing.T) {
 	require.NotContains(t, attributesOf(r.one(t, "Ping")), "db.collection.name")
 }
 
+func TestTheSpanOfAPageThatWasReadAheadEndsWithItsReply(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		r := record()
+		c := srv.Client(t, eventstore.WithHooks(r))
+		_, err := c.Append(t.Context(), "orders-1", eventstore.NoStream, some(10))
+		require.NoError(t, err)
+		for e, err := range c.ReadStream(t.Context(), "orders-1", eventstore.Start, eventstore.PageSize(1)) {
+			require.NoError(t, err)
+			if time.Sleep(time.Second); e.Event.Number == 2 {
+				break
+			}
+		}
+		spans := r.ended("ReadStreamEventsForward")
+		require.Len(t, spans, 4)
+		for _, span := range spans {
+			require.Equal(t, span.StartTime, span.EndTime)
+		}
+		require.Zero(t, r.open.Load())
+	})
+}
+
 // Whatever the operation, the span of each of its calls is a child of the caller's span.
 func TestTheParentOfEachCallIsTheSpanOfTheCaller(t *testing.T) {
 	r := record()

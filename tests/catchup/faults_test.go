@@ -109,7 +109,7 @@ func TestPagesOutliveTheContextOfRecv(t *testing.T) {
 				continue
 			}
 			require.Equal(t, next, e.Event.Number)
-			if next++; next == 11 {
+			if next++; next == 1 {
 				wait = roundTrip / 3
 			}
 		}
