@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -138,8 +139,8 @@ func (e *OpError) Error() string {
 	return b.String()
 }
 
-// hint explains why access to a system stream was denied, or why the stream of a projection does not exist. If an
-// OpError wraps another one that names a stream, only the inner one has the hint.
+// hint explains why access to a system stream was denied, or why the stream of a projection or an index does not
+// exist. If an OpError wraps another one that names a stream, only the inner one has the hint.
 func (e *OpError) hint() string {
 	var inner *OpError
 	if !strings.HasPrefix(e.Stream, "$") || errors.As(e.Err, &inner) && inner.Stream != "" {
@@ -153,6 +154,8 @@ func (e *OpError) hint() string {
 		hint = systemStreamHint
 	case !errors.Is(e.Err, ErrStreamNotFound):
 		return ""
+	case index.IsName(e.Stream):
+		return fmt.Sprintf(indexHint, shortened(e.Stream))
 	}
 	if projection := projectionOf(e.Stream); projection != "" {
 		hint += fmt.Sprintf(projectionHint, projection)
@@ -163,6 +166,9 @@ func (e *OpError) hint() string {
 // projectionHint is for users whose server does not run the system projections.
 const projectionHint = " (the projection %s writes this stream; if it stays empty, start the server with its system projections: " +
 	"RunProjections=System and StartStandardProjections=true, or eventstore serve --projections system)"
+
+// indexHint is for users who take an index for a stream.
+const indexHint = " (an index is not a stream: read or follow $all with the filter StreamPrefix(%q))"
 
 // projectionOf returns the system projection that writes a stream, or "".
 func projectionOf(stream string) string {

@@ -62,3 +62,8 @@ func TestErrorsShortenALongStreamName(t *testing.T) {
 	require.Contains(t, text, `read "ääää`)
 	require.Contains(t, text, `ä..."`)
 }
+
+func TestAnIndexAsAStreamIsExplained(t *testing.T) {
+	err := &OpError{Op: "read", Stream: "$idx-et-opened", Err: ErrStreamNotFound}
+	require.ErrorContains(t, err, `an index is not a stream: read or follow $all with the filter StreamPrefix("$idx-et-opened")`)
+}
