@@ -117,7 +117,7 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 	case cfg.Stream == "":
 		return nil, f.wrap(fmt.Errorf("%w: Stream is empty", eventstore.ErrArgument))
 	}
-	filter, err := consumer.Filter(cfg.Where, cfg.Filter)
+	filter, err := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter)
 	if err != nil {
 		return nil, f.wrap(err)
 	}

@@ -203,7 +203,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	case cfg.OnFailure.action != stop && cfg.failureStream() == cfg.Stream:
 		return nil, cfg.invalid("OnFailure would store failed events in %q, which the listener follows; use another stream", cfg.Stream)
 	}
-	filter, err := consumer.Filter(cfg.Where, cfg.Filter)
+	filter, err := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter)
 	if err != nil {
 		return nil, fmt.Errorf("listener %q: %w", cfg.Name, err)
 	}

@@ -163,7 +163,7 @@ func (s *Subscription) check() error {
 		return invalid("PageSize must be 1 to %d, got %d", eventstore.MaxPageSize, s.cfg.PageSize)
 	}
 	var err error
-	if s.filter, err = consumer.Filter(s.cfg.Where, s.cfg.Filter); err == nil && s.filter != nil && s.all {
+	if s.filter, err = consumer.Filter(s.cfg.Stream, s.cfg.Where, s.cfg.Filter); err == nil && s.filter != nil && s.all {
 		s.serverFilter, err = s.filter.Message()
 	}
 	return err

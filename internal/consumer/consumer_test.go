@@ -30,22 +30,22 @@ func TestFilter(t *testing.T) {
 	accounts, empty := eventstore.StreamPrefix("account-"), eventstore.Filter{}
 	account := &eventstore.Event{Stream: "account-1"}
 
-	f, err := consumer.Filter(eventstore.Filter{}, nil)
+	f, err := consumer.Filter("s", eventstore.Filter{}, nil)
 	require.NoError(t, err)
 	require.Nil(t, f)
-	f, err = consumer.Filter(accounts, nil)
+	f, err = consumer.Filter("s", accounts, nil)
 	require.NoError(t, err)
 	require.True(t, f.Match(account))
-	f, err = consumer.Filter(eventstore.Filter{}, &accounts)
+	f, err = consumer.Filter("s", eventstore.Filter{}, &accounts)
 	require.NoError(t, err)
 	require.True(t, f.Match(account))
 
-	_, err = consumer.Filter(accounts, &accounts)
+	_, err = consumer.Filter("s", accounts, &accounts)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 	require.ErrorContains(t, err, "Where and Filter are both set")
-	_, err = consumer.Filter(eventstore.StreamRegexp("("), nil)
+	_, err = consumer.Filter("s", eventstore.StreamRegexp("("), nil)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
-	_, err = consumer.Filter(eventstore.Filter{}, &empty)
+	_, err = consumer.Filter("s", eventstore.Filter{}, &empty)
 	require.ErrorIs(t, err, eventstore.ErrArgument, "a pointer to an empty filter is a mistake")
 }
 

@@ -1,6 +1,6 @@
 // Package consumer holds what subscriptions, listeners and persistent subscriptions have in common: the filter of a
-// configuration, event numbers of checkpoints, the end of the log, calls of a handler that may panic, the context of such a
-// call, and memory for copies of events.
+// configuration and its index, event numbers of checkpoints, the end of the log, calls of a handler that may panic, the
+// context of such a call, and memory for copies of events.
 package consumer
 
 import (
@@ -8,12 +8,13 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/index"
 )
 
 // Filter returns the filter of a configuration that has two fields for it: where holds a filter by value, and filter is
 // the older field with a pointer. It returns nil when neither is set, and an error when both are, or when the filter is
-// not valid.
-func Filter(where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
+// not valid for the stream.
+func Filter(stream string, where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
 	isSet := !reflect.ValueOf(where).IsZero()
 	switch {
 	case isSet && filter != nil:
@@ -23,8 +24,13 @@ func Filter(where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Fil
 	case filter == nil:
 		return nil, nil
 	}
-	if _, err := filter.Message(); err != nil {
+	m, err := filter.Message()
+	if err != nil {
 		return nil, err
+	}
+	if name := index.Of(m); name != "" && index.IsUserDefined(name) && stream != eventstore.AllStreams {
+		return nil, fmt.Errorf("%w: only the server can evaluate the index %q, so it cannot filter the stream %q; follow %s with it",
+			eventstore.ErrArgument, name, stream, eventstore.AllStreams)
 	}
 	return filter, nil
 }

@@ -21,6 +21,19 @@ func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
 // OfCategory returns the name of the index that has the streams of a category.
 func OfCategory(category string) string { return categoryPrefix + category }
 
+// Category returns the category whose streams an index has, or "" for any other index.
+func Category(name string) string { return after(name, categoryPrefix) }
+
+// EventType returns the type whose events an index has, or "" for any other index.
+func EventType(name string) string { return after(name, typePrefix) }
+
+func after(name, prefix string) string {
+	if rest, ok := strings.CutPrefix(name, prefix); ok {
+		return rest
+	}
+	return ""
+}
+
 // Of returns the name of the index that a filter selects, or "" for an ordinary filter. m may be nil.
 func Of(m *pb.Filter) string {
 	if names := m.GetData(); m.GetContext() == pb.Filter_StreamId && m.GetType() == pb.Filter_Prefix && len(names) == 1 && IsName(names[0]) {

@@ -67,17 +67,17 @@ var table = []row{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport"}},
+	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/index"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
-	{pkg: "internal/page", imports: []string{".", "admin"}, tests: []string{"persistent"}},
+	{pkg: "internal/page", imports: []string{".", "admin", "internal/index"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
@@ -99,7 +99,7 @@ var table = []row{
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
 	{
-		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
+		pkg: "feed", imports: []string{".", "subscription", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
 		tests: []string{"atomicstore"},
 	},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
