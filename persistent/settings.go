@@ -1,6 +1,7 @@
 package persistent
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -110,6 +112,9 @@ type Settings struct {
 	ExtraStatistics bool
 	// Where picks the events of a group on eventstore.AllStreams. Only Create takes it: the filter of a group cannot
 	// change. Default: all events, also those that the server writes for the group itself.
+	//
+	// Servers have no groups on an index, so an index and eventstore.Category are refused. Use StreamPrefix("account-"),
+	// which also picks the links in these streams.
 	Where eventstore.Filter
 }
 
@@ -141,6 +146,14 @@ func (s *Settings) check(stream string) error {
 	refuse(!onAll && !s.Where.IsZero(), "Where needs a group on %s: servers filter no other stream", eventstore.AllStreams)
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
+	}
+	switch x := consumer.IndexOf(stream, &s.Where); {
+	case x.IsOptional:
+		refuse(true, "Where must not be a Category, because a group cannot leave out its links and system events: use StreamPrefix(%q)",
+			index.Category(x.Name)+"-")
+	case x.Name != "" || index.IsName(stream):
+		refuse(true, "a group cannot follow the index %q, because the server would deliver nothing: "+
+			"create it on %s with a prefix of streams or of types as its filter", cmp.Or(x.Name, stream), eventstore.AllStreams)
 	}
 	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)
 	refuse(isNumber && s.From.Exclusive() && number == math.MaxInt64, "From must be less than the largest event number, got %q", s.From)
