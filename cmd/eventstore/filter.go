@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/index"
 )
 
 // filters has the flags that select events.
@@ -36,24 +37,45 @@ func (f *filters) filter() eventstore.Filter {
 	return eventstore.Filter{}
 }
 
-// events reads at most count events that match the filter. A count of 0 is no limit.
-func (f *filters) events(
-	ctx context.Context, c *eventstore.Client, stream string, from eventstore.Checkpoint, count int64, opts ...eventstore.ReadOption,
+// source is what a command reads.
+type source struct {
+	stream string
+	where  eventstore.Filter // what a server can apply, to $all only; may be zero
+	local  eventstore.Filter // what the command applies; may be zero
+}
+
+// source returns what the flags select from a stream. The name of an index stands for $all with this index as its filter.
+func (f *filters) source(stream string) source {
+	switch {
+	case index.IsName(stream):
+		return source{stream: eventstore.AllStreams, where: eventstore.StreamPrefix(stream), local: f.filter()}
+	case stream == eventstore.AllStreams:
+		return source{stream: stream, where: f.filter()}
+	}
+	return source{stream: stream, local: f.filter()}
+}
+
+func (s source) picks(e *eventstore.ResolvedEvent) bool {
+	return s.local.IsZero() || s.local.Match(printedEvent(e))
+}
+
+// events reads at most count events. A count of 0 is no limit.
+func (s source) events(
+	ctx context.Context, c *eventstore.Client, from eventstore.Checkpoint, count int64, opts ...eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
-	filter := f.filter()
-	if filter.IsZero() || stream == eventstore.AllStreams {
-		if !filter.IsZero() {
-			opts = append(opts, filter)
-		}
+	if !s.where.IsZero() {
+		opts = append(opts, s.where)
+	}
+	if s.local.IsZero() {
 		if count > 0 {
 			opts = append(opts, eventstore.Limit(count))
 		}
-		return c.ReadStream(ctx, stream, from, opts...)
+		return c.ReadStream(ctx, s.stream, from, opts...)
 	}
-	return func(yield func(eventstore.ResolvedEvent, error) bool) { // servers do not filter a single stream
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		left := count
-		for e, err := range c.ReadStream(ctx, stream, from, opts...) {
-			if err == nil && !filter.Match(printedEvent(&e)) {
+		for e, err := range c.ReadStream(ctx, s.stream, from, opts...) {
+			if err == nil && !s.picks(&e) {
 				continue
 			}
 			if left--; !yield(e, err) || left == 0 {

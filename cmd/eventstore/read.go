@@ -13,8 +13,8 @@ import (
 type read struct {
 	connection `embed:""`
 
-	Stream   string `arg:"" help:"Stream to read, or '$$all' for all streams."`
-	From     string `placeholder:"EVENT" help:"First event to print: an event number, a position such as C:1/P:1 for $$all, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end. The default is start, and end with --backward."`
+	Stream   string `arg:"" help:"Stream to read, '$$all' for all streams, or an index such as '$$idx-ce-account'."`
+	From     string `placeholder:"EVENT" help:"First event to print: an event number, a position such as C:1/P:1 for $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end. The default is start, and end with --backward."`
 	Backward bool   `help:"Read from newer to older events."`
 	Count    int64  `placeholder:"N" help:"Print at most N events."`
 
@@ -39,7 +39,8 @@ func (r *read) Validate() (err error) {
 // Run prints the events.
 func (r *read) Run(ctx context.Context, std streams) error {
 	return r.withClient(ctx, std, func(c *eventstore.Client) error {
-		from, found, err := r.from.find(ctx, c, r.Stream, r.Backward)
+		source := r.source(r.Stream)
+		from, found, err := r.from.find(ctx, c, source.stream, r.Backward)
 		if err != nil || !found {
 			return err
 		}
@@ -48,6 +49,6 @@ func (r *read) Run(ctx context.Context, std streams) error {
 			opts = append(opts, eventstore.Backward())
 		}
 		p := newPrinter(std.out)
-		return errors.Join(p.printAll(r.events(ctx, c, r.Stream, from, r.Count, opts...)), p.to.Flush())
+		return errors.Join(p.printAll(source.events(ctx, c, from, r.Count, opts...)), p.to.Flush())
 	})
 }

@@ -15,11 +15,11 @@ import (
 type tail struct {
 	connection `embed:""`
 
-	Stream string `arg:"" help:"Stream to read, or '$$all' for all streams."`
+	Stream string `arg:"" help:"Stream to read, '$$all' for all streams, or an index such as '$$idx-ce-account'."`
 	Count  int64  `short:"n" default:"10" placeholder:"N" help:"Print the last N events (default: ${default})."`
 	Follow bool   `short:"f" help:"Then print new events until an interrupt or SIGTERM."`
 
-	From string `placeholder:"EVENT" help:"Print all events from here on, instead of the last ones: an event number, a position such as C:1/P:1 for $$all, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
+	From string `placeholder:"EVENT" help:"Print all events from here on, instead of the last ones: an event number, a position such as C:1/P:1 for $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
 
 	filters `embed:""`
 
@@ -54,12 +54,13 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 	if err = errors.Join(err, p.to.Flush()); err != nil || !l.Follow {
 		return err
 	}
-	s, err := subscription.Open(ctx, c, subscription.Config{Stream: l.Stream, From: from, Where: l.filter(), Borrowed: true})
+	source := l.source(l.Stream)
+	s, err := subscription.Open(ctx, c, subscription.Config{Stream: source.stream, From: from, Where: source.where, Borrowed: true})
 	if err != nil {
 		return err
 	}
 	for e, err := range s.Events(ctx) {
-		if err == nil {
+		if err == nil && source.picks(&e) {
 			err = errors.Join(p.print(&e), p.to.Flush())
 		}
 		if err != nil {
@@ -72,7 +73,7 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 // printLast prints the last events that match the filter, and returns where to go on.
 func (l *tail) printLast(ctx context.Context, c *eventstore.Client, p *printer) (next eventstore.Checkpoint, err error) {
 	var last []eventstore.ResolvedEvent
-	for e, err := range l.events(ctx, c, l.Stream, eventstore.End, l.Count, eventstore.Backward()) {
+	for e, err := range l.source(l.Stream).events(ctx, c, eventstore.End, l.Count, eventstore.Backward()) {
 		if err != nil {
 			return next, err
 		}
@@ -92,9 +93,9 @@ func (l *tail) begin(ctx context.Context, c *eventstore.Client, p *printer) (eve
 	if l.From == "" {
 		return l.printLast(ctx, c, p)
 	}
-	from, _, err := l.from.find(ctx, c, l.Stream, false)
+	from, _, err := l.from.find(ctx, c, l.source(l.Stream).stream, false)
 	if err != nil || l.Follow || from.IsEnd() {
 		return from, err
 	}
-	return from, p.printAll(l.events(ctx, c, l.Stream, from, 0))
+	return from, p.printAll(l.source(l.Stream).events(ctx, c, from, 0))
 }

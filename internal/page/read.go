@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/index"
 )
 
 const (
@@ -25,6 +26,7 @@ const (
 // scan reads a bounded part of a stream.
 type scan struct {
 	stream   string
+	index    string                // if it is not empty, the scan reads this index of $all
 	next     eventstore.Checkpoint // where run begins. Afterwards, where a further scan continues
 	backward bool
 	limit    int // of events
@@ -39,6 +41,9 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 	opts := q.readOptions(s.stream)
 	if s.backward {
 		opts = append(opts, eventstore.Backward())
+	}
+	if s.index != "" {
+		opts = append(opts, eventstore.StreamPrefix(s.index))
 	}
 	size, total := 4, 0
 	for pages := 0; !s.end && s.count < s.limit && total < maxReadBytes && pages < maxPages; pages++ {
@@ -103,7 +108,8 @@ type eventList struct {
 	Searched int          `json:"searched"`
 }
 
-// events returns a page of a stream. In $all it leaves out the events that the filters do not select.
+// events returns a page of a stream. In $all it leaves out the events that the filters do not select. The name of an
+// index can be the stream, or the prefix in $all.
 func events(ctx context.Context, q *request) (any, error) {
 	s := scan{stream: q.form.Get("stream"), backward: !q.form.Has("forward"), limit: pageEvents}
 	var err error
@@ -111,8 +117,14 @@ func events(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	selects := func(*eventstore.Event) bool { return true }
+	prefix, typ := q.form.Get("prefix"), q.form.Get("type")
+	switch {
+	case index.IsName(s.stream):
+		s.stream, s.index, prefix = eventstore.AllStreams, s.stream, ""
+	case s.stream == eventstore.AllStreams && index.IsName(prefix):
+		s.index, prefix = prefix, ""
+	}
 	if s.stream == eventstore.AllStreams {
-		prefix, typ := q.form.Get("prefix"), q.form.Get("type")
 		system := q.form.Has("system") || isSystem(prefix) || isSystem(typ)
 		s.limit, selects = maxSearched, func(e *eventstore.Event) bool {
 			return strings.HasPrefix(e.Stream, prefix) && strings.HasPrefix(e.Type, typ) && (system || !isSystem(e.Stream) && !isSystem(e.Type))

@@ -6,6 +6,7 @@ import {fields, row, rows} from './event.js';
 const maxStreams = 100; // rows of the list of streams
 const maxLive = 200; // rows of a live list
 
+const isIndex = name => !!name?.startsWith('$idx-');
 const checkbox = (label, attributes) => h('label.check', null, h('input', {type: 'checkbox', ...attributes}), label);
 const textbox = attributes => h('input', {type: 'search', autocapitalize: 'off', autocomplete: 'off', spellcheck: 'false', ...attributes});
 
@@ -13,7 +14,7 @@ export async function streams(params, signal) {
   const recent = await get('streams', {}, signal).catch(error => {
     if (error.kind !== 'denied' || !localStorage.getItem('key')) throw error;
   });
-  const search = textbox({'aria-label': 'Stream or category', placeholder: 'Search, or name a stream or category', value: params.search});
+  const search = textbox({'aria-label': 'Stream or category', placeholder: 'Search, or name a stream, category or index', value: params.search});
   const system = checkbox('System streams', {checked: !!params.system});
   const result = h('div.streams');
   const show = () => {
@@ -51,7 +52,8 @@ async function eventPage(stream, view, own, filter, params, signal) {
     if (error.kind !== 'missing') throw error;
     return {events: [], head: 'start', end: true, missing: true};
   });
-  const list = rows(stream, forward ? page.events.reverse() : page.events);
+  const home = isIndex(stream) ? '$all' : stream; // where the events have their places
+  const list = rows(home, forward ? page.events.reverse() : page.events);
   const foot = h('div');
   const after = element => element && `after ${element.dataset.at}`;
   let older = forward ? from !== 'start' && after(list.lastChild) : !page.end && page.next;
@@ -59,7 +61,7 @@ async function eventPage(stream, view, own, filter, params, signal) {
   const showFoot = () => {
     const step = (text, enabled, to) => h('a.button', {href: enabled ? url(view, {...own, ...to}) : undefined}, text);
     fill(foot,
-      !list.firstChild && (page.missing ? missing(stream) : note(page.end ? 'No events.' : `No match among ${count(page.searched, 'event')}. Go on to search further.`)),
+      !list.firstChild && (page.missing ? missing(filter.prefix || stream) : note(page.end ? 'No events.' : `No match among ${count(page.searched, 'event')}. Go on to search further.`)),
       !page.missing && h('nav.pages', {'aria-label': 'Pages'},
         step('Newest', from, {}), step('Newer', newer, {from: newer, forward: 1}),
         step('Older', older, {from: older}), step('Oldest', older || !forward && from, {from: 'start', forward: 1})));
@@ -87,7 +89,7 @@ async function eventPage(stream, view, own, filter, params, signal) {
       return;
     }
     for (const e of news.events) {
-      list.prepend(row(stream, e));
+      list.prepend(row(home, e));
       list.firstChild.classList.add('new');
     }
     while (list.children.length > maxLive) {
@@ -101,16 +103,18 @@ async function eventPage(stream, view, own, filter, params, signal) {
 }
 
 function missing(stream) {
+  if (isIndex(stream)) return note('The server has no index with this name, or the index is stopped.');
   if (!stream.startsWith('$ce-')) return note('This stream does not exist, or is deleted. New events appear here.');
   return note('This category has no events, or the server does not run the projection $by_category. ',
-    link('Search all events for it.', 'all', {prefix: stream.slice(4) + '-'}));
+    link('Search all events for it.', 'all', {prefix: stream.slice(4) + '-'}), ' ',
+    link('From 25.1 on, open its index.', 'stream', {name: '$idx-ce-' + stream.slice(4)}));
 }
 
 export async function stream(params, signal) {
   const {name = ''} = params;
   if (name === '$all') return all(params, signal);
   const {tool, body} = await eventPage(name, 'stream', {name}, {}, params, signal);
-  return [name.startsWith('$ce-') ? heading('Category', name.slice(4), tool) : heading('Stream', name, tool), body];
+  return [name.startsWith('$ce-') ? heading('Category', name.slice(4), tool) : heading(isIndex(name) ? 'Index' : 'Stream', name, tool), body];
 }
 
 export async function all(params, signal) {
