@@ -24,6 +24,9 @@ type PatchConfig struct {
 	// Until is where the patch ends: After(41) includes event 41, and At(41) does not. End is the end of the stream when
 	// the patch begins. Default: the checkpoint of the listener, which is loaded from the store if the listener is not
 	// running.
+	//
+	// A patch reads the events that an index does not have yet from the log. That is not possible for a user-defined
+	// index. There End is the end of the index, and a patch whose range has later events of the log fails.
 	Until eventstore.Checkpoint
 }
 
@@ -106,6 +109,9 @@ func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint, h Han
 		if isEmpty || err != nil {
 			return err
 		}
+		if err := p.checkPatchable(ctx, p.at, p.until); err != nil {
+			return err
+		}
 		if err := p.save(ctx, p.untilName(), p.until); err != nil {
 			return err
 		}
@@ -160,7 +166,7 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (isEmpty bool, err error) {
 	switch {
 	case p.until.IsEnd():
-		if p.until, err = p.endOfStream(ctx); err != nil {
+		if p.until, err = p.endOfPatch(ctx); err != nil {
 			return false, err
 		}
 	case p.until.IsStart():
@@ -177,7 +183,7 @@ func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (
 
 // handleRange handles the events of the range until ctx ends. saving is the context for saves of the progress.
 func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
-	for e, err := range p.stream(ctx, p.at) {
+	for e, err := range p.stream(ctx, p.at, p.until) {
 		if err != nil {
 			return err
 		}
@@ -275,17 +281,17 @@ func (l *Listener) readOptions() []eventstore.ReadOption {
 	return opts
 }
 
-// stream returns the events that the listener follows, up to the current end of the stream. A stream that does not
-// exist has no events.
-func (l *Listener) stream(ctx context.Context, from eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
+// stream returns the events that the listener follows, at least up to until or the current end of the stream. A stream
+// that does not exist has no events.
+func (l *Listener) stream(ctx context.Context, from, until eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
 	opts := l.readOptions()
 	if l.cfg.Stream == eventstore.AllStreams && l.filter != nil {
 		opts = append(opts, *l.filter)
 	}
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for e, err := range l.client.ReadStream(ctx, l.cfg.Stream, from, opts...) {
+		for e, err := range l.readUntil(ctx, from, until, opts) {
 			switch {
-			case errors.Is(err, eventstore.ErrStreamNotFound):
+			case errors.Is(err, eventstore.ErrStreamNotFound) && l.cfg.Stream != eventstore.AllStreams: // there an index is missing
 				return
 			case err == nil && ctx.Err() != nil: // the events of a page are returned even if ctx has ended
 				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))

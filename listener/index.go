@@ -1,0 +1,86 @@
+package listener
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
+)
+
+// The server writes a secondary index after the log and in the same order. So a read of an index is complete up to its
+// last event, and says nothing about the log after that.
+
+// index returns the index from which the listener gets its events. Its name is empty if there is none.
+func (l *Listener) index() consumer.Index { return consumer.IndexOf(l.cfg.Stream, l.filter) }
+
+// readUntil reads the stream of the listener. If the listener follows an index that ends before until, the log has the
+// remaining events. A user-defined index cannot be completed from the log, which is an error.
+func (l *Listener) readUntil(
+	ctx context.Context, from, until eventstore.Checkpoint, opts []eventstore.ReadOption,
+) iter.Seq2[eventstore.ResolvedEvent, error] {
+	events, x := l.client.ReadStream(ctx, l.cfg.Stream, from, opts...), l.index()
+	if x.Name == "" || x.IsOptional {
+		return events
+	}
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		at := from
+		for e, err := range events {
+			if !yield(e, err) || err != nil {
+				return
+			}
+			at = e.Checkpoint()
+		}
+		if !x.IsUserDefined() {
+			x.InLog(ctx, l.client, at, until, l.readOptions()...)(yield)
+		} else if err := l.checkNoneUnindexed(ctx, at, until); err != nil {
+			yield(eventstore.ResolvedEvent{}, err)
+		}
+	}
+}
+
+// endOfPatch returns what End means for a patch. That is the end of the stream, or of a user-defined index.
+func (l *Listener) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error) {
+	if !l.index().IsUserDefined() {
+		return l.endOfStream(ctx)
+	}
+	for e, err := range l.client.ReadAll(ctx, eventstore.End,
+		eventstore.Options(l.cfg.CallOptions...), *l.filter, eventstore.Backward(), eventstore.Limit(1)) {
+		if err != nil {
+			return eventstore.Start, err
+		}
+		return e.Checkpoint(), nil
+	}
+	return eventstore.Start, nil
+}
+
+// checkPatchable returns an error if a user-defined index may lack events of a range. A patch asks before it saves its
+// range, because it could never be completed if the index gets no further event.
+func (l *Listener) checkPatchable(ctx context.Context, from, until eventstore.Checkpoint) error {
+	if !l.index().IsUserDefined() {
+		return nil
+	}
+	end, err := l.endOfPatch(ctx)
+	if err != nil {
+		return err
+	}
+	if isAfter(from, end) {
+		end = from
+	}
+	return l.checkNoneUnindexed(ctx, end, until)
+}
+
+// checkNoneUnindexed returns an error if the log has an event between two checkpoints that the server may still add to a
+// user-defined index. The index has no event after from.
+func (l *Listener) checkNoneUnindexed(ctx context.Context, from, until eventstore.Checkpoint) error {
+	x := l.index()
+	for e, err := range x.InLog(ctx, l.client, from, until, l.readOptions()...) {
+		if err != nil {
+			return err
+		}
+		return fmt.Errorf("the patch ends %v, but the index %q has no event from %v on, and may be behind the log; "+
+			"repeat the patch when it has a later event, or set Until to End for the events that it has", until, x.Name, e.Position)
+	}
+	return nil
+}
