@@ -3,6 +3,8 @@ package listener
 import (
 	"context"
 	"errors"
+	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +17,9 @@ import (
 const (
 	firstSearch = 16   // events in the first page of a search
 	maxSearch   = 4096 // events after which a search accepts a place that is later than necessary
+	// maxLogSearch is the number of events after which a search continues in the index, if the listener follows one. With
+	// its last page, it stays below maxSearch.
+	maxLogSearch = maxSearch / 2
 	// clockSlack is how far the times of events may differ from their order in the log, because of transactions and of the
 	// clocks of a cluster.
 	clockSlack = time.Minute
@@ -62,16 +67,47 @@ type search struct {
 }
 
 // search sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
+//
+// A listener of an index does not pass other events of the log, so only an event of the index can be a place. The search
+// still begins in the log, which has a new event although the index is behind.
 func (l *Listener) search(ctx context.Context, list []*waiter, at eventstore.Checkpoint) error {
-	s := search{Listener: l, at: at, missing: make(map[eventName][]*waiter)}
+	x := l.index()
+	if x.Name == "" {
+		return l.newSearch(list, at, false).run(ctx, math.MaxInt)
+	}
+	if err := l.newSearch(list, at, false).run(ctx, maxLogSearch); err != nil {
+		return err
+	}
+	err := l.newSearch(list, at, true).run(ctx, math.MaxInt, eventstore.StreamPrefix(x.Name))
+	if x.IsOptional && (errors.Is(err, errors.ErrUnsupported) || errors.Is(err, eventstore.ErrStreamNotFound)) {
+		return l.newSearch(list, at, true).run(ctx, math.MaxInt) // the server has no indexes
+	}
+	return err
+}
+
+// newSearch returns a search for the waiters that are not found yet, either the old ones or the others.
+func (l *Listener) newSearch(list []*waiter, at eventstore.Checkpoint, isOld bool) *search {
+	s := &search{Listener: l, at: at, missing: make(map[eventName][]*waiter)}
 	for _, w := range list {
-		if !w.isFound {
+		if !w.isFound && w.isOld == isOld {
 			s.missing[w.event] = append(s.missing[w.event], w)
 		}
 	}
+	return s
+}
+
+// run reads until each waiter has its place, or is known to have none yet. After most events it marks the others as old.
+func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOption) error {
+	opts = append(opts, eventstore.Options(s.cfg.CallOptions...), eventstore.Backward())
 	for from, size := eventstore.End, firstSearch; len(s.missing)+len(s.seen) > 0; {
-		page, err := l.client.ReadPage(ctx, l.cfg.Stream, from, size, eventstore.Options(l.cfg.CallOptions...), eventstore.Backward())
-		if errors.Is(err, eventstore.ErrStreamNotFound) {
+		if s.read >= most {
+			for _, w := range slices.Concat(append(slices.Collect(maps.Values(s.missing)), s.seen)...) {
+				w.isOld = true
+			}
+			return nil
+		}
+		page, err := s.client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
+		if errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams {
 			return nil // the first link is not written yet
 		}
 		if err != nil {

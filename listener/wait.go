@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -28,6 +29,11 @@ var (
 // error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of
 // types leaves out counts as handled when the events before it are. So does an event before Config.From. If listeners
 // share the work with Pick, ask the listener that picks the event.
+//
+// With an index or eventstore.Category as Config.Where, WaitFor also waits until the server has indexed the event. The
+// error is ErrNotFollowed if the index cannot have the event. But the client cannot tell whether a user-defined index has
+// left out an event or is behind the log. For an event that it leaves out, WaitFor waits until the listener has handled a
+// later one.
 //
 // If the listener has skipped or parked the event, or an earlier event of its stream since the write, the error is
 // ErrGivenUp, until ReplayFailed has handled that event. A client that reads from a follower that lags can miss this,
@@ -74,6 +80,10 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && stream != l.cfg.Stream && event.Type != wanted {
 		return fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
 	}
+	// If the event was deleted, this is a later one, whose type can differ.
+	if x := l.index(); x.Name != "" && event.Number == number && !l.filter.Match(event) {
+		return fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
+	}
 	w := &waiter{event: eventName{stream, event.Number}, created: event.Created, done: make(chan error, 1)}
 	if stream == l.cfg.Stream && !l.picks() {
 		w.found(eventstore.At(event.Number), eventstore.After(event.Number))
@@ -100,7 +110,8 @@ func (l *Listener) checkFollows(stream string) error {
 		return nil
 	}
 	m, err := l.filter.Message()
-	if err == nil && m.GetContext() == pb.Filter_StreamId && !l.filter.Match(&eventstore.Event{Stream: stream}) {
+	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
+	if err == nil && m.GetContext() == pb.Filter_StreamId && !l.filter.Match(anyEvent) {
 		err = fmt.Errorf("%w: Config.Where leaves out its stream", ErrNotFollowed)
 	}
 	return err

@@ -30,6 +30,7 @@ type waiter struct {
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
 	place   eventstore.Checkpoint
 	isFound bool
+	isOld   bool // the event is too far back in the log, so it is searched in the index that the listener follows
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	end      eventstore.Checkpoint // the stream reaches at least so far
@@ -93,7 +94,19 @@ func (l *Listener) await(ctx context.Context, w *waiter) error {
 	case !l.running:
 		return fmt.Errorf("%w; the listener does not run in this process", ctx.Err())
 	}
-	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q", ctx.Err(), s.State, s.Checkpoint)
+	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, l.indexHint(&s))
+}
+
+// indexHint says why a listener that has no events to handle has not reached an event. It is empty without an index.
+func (l *Listener) indexHint(s *Status) string {
+	switch x := l.index(); {
+	case x.Name == "" || s.State != StateFollowing || s.Lag != 0:
+		return ""
+	case x.IsUserDefined():
+		return fmt.Sprintf("; the index %q is behind the log, or has left out the event and has no later one", x.Name)
+	default:
+		return fmt.Sprintf("; the index %q may be behind the log", x.Name)
+	}
 }
 
 func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
