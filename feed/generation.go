@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/subscription"
 )
 
 // generation sends documents to one generation of the index.
@@ -27,6 +28,9 @@ type generation struct {
 	// sent is after the newest event whose documents were passed to Index.Write, or nil. It can be ahead of the checkpoint
 	// of the listener, because a Write that fails may still have stored documents.
 	sent atomic.Pointer[eventstore.Checkpoint]
+	// searched is where the subscription was when it last caught up, or nil. It can be ahead of the checkpoint of the
+	// listener, which passes events that are not picked only slowly.
+	searched atomic.Pointer[eventstore.Checkpoint]
 }
 
 // markSent is called before the documents of the events up to a checkpoint are passed to Index.Write.
@@ -72,7 +76,11 @@ func (f *Feed) newGeneration(number int) (*generation, error) {
 	g := &generation{number: number, caughtUp: make(chan struct{}, 1)}
 	cfg := f.cfg.Listener
 	cfg.Name, cfg.Store = f.checkpointName(number), generationStore{cfg.Store, f}
-	cfg.OnCaughtUp = func(context.Context) {
+	cfg.OnNotice = func(n subscription.Notice) {
+		if n.Kind != subscription.NoticeCaughtUp {
+			return
+		}
+		g.searched.Store(&n.Checkpoint)
 		select {
 		case g.caughtUp <- struct{}{}:
 		default:
@@ -186,6 +194,9 @@ func (f *Feed) replace(ctx context.Context, live, next *generation) {
 	select {
 	case <-next.caughtUp:
 	case <-ctx.Done():
+		return
+	}
+	if f.awaitServerIndex(ctx, live, next); ctx.Err() != nil {
 		return
 	}
 	f.repeat(ctx, "switch to the new generation", func() error { return f.switchTo(ctx, live, next) })

@@ -1,0 +1,94 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// lagLimit is how long the feed waits for an event that a secondary index lacks, before it logs a warning.
+const lagLimit = time.Minute
+
+// awaitServerIndex waits until a generation that has caught up with a secondary index of the server has also caught up
+// with the log, or until ctx ends. After an upgrade of the server, the index can be hours behind.
+func (f *Feed) awaitServerIndex(ctx context.Context, live, next *generation) {
+	cfg := &f.cfg.Listener
+	filter, _ := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter) //nolint:staticcheck // programs still set it; New has checked it
+	x := consumer.IndexOf(cfg.Stream, filter)
+	if x.Name == "" {
+		return
+	}
+	const step = "wait for the index of the server"
+	var until eventstore.Checkpoint
+	f.repeat(ctx, step, func() (err error) {
+		until, err = f.required(ctx, x, live)
+		return err
+	})
+	f.repeat(ctx, step, func() error {
+		for {
+			e, err := f.firstMissing(ctx, x, next, until)
+			if e == nil {
+				return err
+			}
+			limited, cancel := context.WithTimeout(ctx, lagLimit)
+			err = next.reach(limited, e.Checkpoint())
+			cancel()
+			if err != nil {
+				return fmt.Errorf("generation %d has not reached the event %d@%s, because the index %q has neither it nor a later one: %w",
+					next.number, e.Original().Number, e.Original().Stream, x.Name, err)
+			}
+		}
+	})
+}
+
+// required returns the checkpoint before which the next generation must have all events. That is the end of the log. But
+// a user-defined index may never get there, so there it is the checkpoint of the live generation.
+func (f *Feed) required(ctx context.Context, x consumer.Index, live *generation) (eventstore.Checkpoint, error) {
+	switch {
+	case !x.IsUserDefined():
+		last, err := f.client.LastEvent(ctx, eventstore.AllStreams, f.callOptions(), eventstore.RawLinks())
+		if errors.Is(err, eventstore.ErrEventNotFound) {
+			return eventstore.Start, nil
+		}
+		return last.Checkpoint(), err
+	case live == nil:
+		return eventstore.Start, nil
+	}
+	at, err := f.cfg.Listener.Store.Load(ctx, f.checkpointName(live.number))
+	if errors.Is(err, listener.ErrNoCheckpoint) {
+		return eventstore.Start, nil
+	}
+	return at, err
+}
+
+// firstMissing returns the first event of the log before until that a generation may still get, or nil.
+func (f *Feed) firstMissing(ctx context.Context, x consumer.Index, g *generation, until eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
+	from, searched := g.Status().Checkpoint, *g.searched.Load()
+	if c, _ := searched.Compare(from); c > 0 { // checkpoints of one stream can always be compared
+		from = searched
+	}
+	for e, err := range x.InLog(ctx, f.client, from, until, f.callOptions()) {
+		isPicked := true
+		if pick := f.cfg.Listener.Pick; err == nil && pick != nil {
+			err = consumer.Call(func() error { isPicked = pick(e); return nil })
+		}
+		if err != nil {
+			return nil, err
+		}
+		if isPicked {
+			return &e, nil
+		}
+	}
+	return nil, nil
+}
+
+func (f *Feed) callOptions() eventstore.ReadOption {
+	cfg := &f.cfg.Listener
+	return eventstore.Options(slices.Concat(cfg.Call, cfg.CallOptions)...) //nolint:staticcheck // programs still set it
+}
