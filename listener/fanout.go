@@ -60,7 +60,8 @@ type FanoutConfig struct {
 //
 // There is no checkpoint. After a crash or a restart, a consumer begins with the events that are written from then
 // on. To continue where it was, save Consumer.Checkpoint. After the restart, attach a consumer and call Ready. Read
-// the stream from the saved checkpoint to the Checkpoint of the new consumer, and then call Recv.
+// the stream from the saved checkpoint to the Checkpoint of the new consumer, and then call Recv. A read of a secondary
+// index can end before that checkpoint, so for an index use a Listener with Config.Fanout instead.
 //
 // Run has these states:
 //

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -147,7 +148,8 @@ func (s *sharedSource) share(ctx context.Context) error {
 // later, or if a follower of a cluster has confirmed the subscription and does not have the last events yet.
 func (s *sharedSource) hasReturned(before eventstore.Checkpoint) bool {
 	at := s.sub.Checkpoint()
-	if stats := s.sub.Stats(); stats.Buffered == 0 {
+	followsIndex := consumer.IndexOf(s.cfg.Stream, &s.cfg.Where).Name != "" // which may still get events before the end of the log
+	if stats := s.sub.Stats(); stats.Buffered == 0 && !followsIndex {
 		at = stats.End
 	}
 	c, err := at.Compare(before)
