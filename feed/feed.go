@@ -18,9 +18,8 @@ type Config struct {
 	// its own, which is called Name/1 for the generation 1. Checkpoints and skipped events have this name. If Store has
 	// leases, several instances of the feed can run: one works, and the others wait.
 	//
-	// Where can be a secondary index of the server or an eventstore.Category. The feed then switches to a new generation
-	// only when the server has indexed its events. For a user-defined index, it knows only the events that the live
-	// generation has handled.
+	// If Where is a secondary index of the server, the feed switches to a new generation only when the server has indexed
+	// the events of the log. For a user-defined index, it waits only for the events that the live generation has passed.
 	//
 	// SaveEvery is the largest number of events in a batch. Default: 100, or as many as Rate allows in a second if that is
 	// less. SaveAfter is how long a new event waits for others. Default: 100 ms. OnInit, OnCaughtUp and OnNotice must be

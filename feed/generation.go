@@ -14,7 +14,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/subscription"
 )
 
 // generation sends documents to one generation of the index.
@@ -28,9 +27,6 @@ type generation struct {
 	// sent is after the newest event whose documents were passed to Index.Write, or nil. It can be ahead of the checkpoint
 	// of the listener, because a Write that fails may still have stored documents.
 	sent atomic.Pointer[eventstore.Checkpoint]
-	// searched is where the subscription was when it last caught up, or nil. It can be ahead of the checkpoint of the
-	// listener, which passes events that are not picked only slowly.
-	searched atomic.Pointer[eventstore.Checkpoint]
 }
 
 // markSent is called before the documents of the events up to a checkpoint are passed to Index.Write.
@@ -76,11 +72,7 @@ func (f *Feed) newGeneration(number int) (*generation, error) {
 	g := &generation{number: number, caughtUp: make(chan struct{}, 1)}
 	cfg := f.cfg.Listener
 	cfg.Name, cfg.Store = f.checkpointName(number), generationStore{cfg.Store, f}
-	cfg.OnNotice = func(n subscription.Notice) {
-		if n.Kind != subscription.NoticeCaughtUp {
-			return
-		}
-		g.searched.Store(&n.Checkpoint)
+	cfg.OnCaughtUp = func(context.Context) {
 		select {
 		case g.caughtUp <- struct{}{}:
 		default:

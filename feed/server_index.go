@@ -69,11 +69,7 @@ func (f *Feed) required(ctx context.Context, x consumer.Index, live *generation)
 
 // firstMissing returns the first event of the log before until that a generation may still get, or nil.
 func (f *Feed) firstMissing(ctx context.Context, x consumer.Index, g *generation, until eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
-	from, searched := g.Status().Checkpoint, *g.searched.Load()
-	if c, _ := searched.Compare(from); c > 0 { // checkpoints of one stream can always be compared
-		from = searched
-	}
-	for e, err := range x.InLog(ctx, f.client, from, until, f.callOptions()) {
+	for e, err := range x.InLog(ctx, f.client, g.Status().Checkpoint, until, f.callOptions()) {
 		isPicked := true
 		if pick := f.cfg.Listener.Pick; err == nil && pick != nil {
 			err = consumer.Call(func() error { isPicked = pick(e); return nil })

@@ -42,9 +42,9 @@
 //   - Events of deleted and truncated streams are delivered until a scavenge has removed them. $ce-account delivers
 //     their links, with a nil ResolvedEvent.Event.
 //
-// Where: eventstore.Category("account") is the same without links and system events. It uses the secondary index of the
-// category if the server has one. Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). The
-// server writes an index after the log. The listener loses no events because of that, but OnCaughtUp, Status.Lag and
+// Where: eventstore.Category("account") is the same without links and system events, and catches up faster on a server
+// that has secondary indexes. Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). The server
+// writes an index after the log. The listener loses no events because of that, but OnCaughtUp, Status.Lag and
 // Status.Behind only know the events that the index has.
 //
 // Without Where, eventstore.AllStreams also delivers the links that projections write, with the events that they

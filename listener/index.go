@@ -12,7 +12,7 @@ import (
 // The server writes a secondary index after the log and in the same order. So a read of an index is complete up to its
 // last event, and says nothing about the log after that.
 
-// index returns the index from which the listener gets its events. Its name is empty if there is none.
+// index returns the index that the listener follows. Its name is empty if there is none.
 func (l *Listener) index() consumer.Index { return consumer.IndexOf(l.cfg.Stream, l.filter) }
 
 // readUntil reads the stream of the listener. If the listener follows an index that ends before until, the log has the
@@ -21,7 +21,7 @@ func (l *Listener) readUntil(
 	ctx context.Context, from, until eventstore.Checkpoint, opts []eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
 	events, x := l.client.ReadStream(ctx, l.cfg.Stream, from, opts...), l.index()
-	if x.Name == "" || x.IsOptional {
+	if x.Name == "" {
 		return events
 	}
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {

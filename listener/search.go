@@ -71,18 +71,13 @@ type search struct {
 // A listener of an index does not pass other events of the log, so only an event of the index can be a place. The search
 // still begins in the log, which has a new event although the index is behind.
 func (l *Listener) search(ctx context.Context, list []*waiter, at eventstore.Checkpoint) error {
-	x := l.index()
-	if x.Name == "" {
+	if l.index().Name == "" {
 		return l.newSearch(list, at, false).run(ctx, math.MaxInt)
 	}
 	if err := l.newSearch(list, at, false).run(ctx, maxLogSearch); err != nil {
 		return err
 	}
-	err := l.newSearch(list, at, true).run(ctx, math.MaxInt, eventstore.StreamPrefix(x.Name))
-	if x.IsOptional && (errors.Is(err, errors.ErrUnsupported) || errors.Is(err, eventstore.ErrStreamNotFound)) {
-		return l.newSearch(list, at, true).run(ctx, math.MaxInt) // the server has no indexes
-	}
-	return err
+	return l.newSearch(list, at, true).run(ctx, math.MaxInt, *l.filter)
 }
 
 // newSearch returns a search for the waiters that are not found yet, either the old ones or the others.

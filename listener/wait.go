@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -30,8 +31,8 @@ var (
 // types leaves out counts as handled when the events before it are. So does an event before Config.From. If listeners
 // share the work with Pick, ask the listener that picks the event.
 //
-// With an index or eventstore.Category as Config.Where, WaitFor also waits until the server has indexed the event. The
-// error is ErrNotFollowed if the index cannot have the event. But the client cannot tell whether a user-defined index has
+// With an index as Config.Where, WaitFor also waits until the server has indexed the event. The error is ErrNotFollowed if
+// the index or an eventstore.Category cannot have the event. But the client cannot tell whether a user-defined index has
 // left out an event or is behind the log. For an event that it leaves out, WaitFor waits until the listener has handled a
 // later one.
 //
@@ -80,8 +81,8 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && stream != l.cfg.Stream && event.Type != wanted {
 		return fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
 	}
-	// If the event was deleted, this is a later one, whose type can differ.
-	if x := l.index(); x.Name != "" && event.Number == number && !l.filter.Match(event) {
+	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && consumer.CategoryOf(l.filter) != ""
+	if likeIndex && event.Number == number && !l.filter.Match(event) { // in place of a deleted event, the type can differ
 		return fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
 	}
 	w := &waiter{event: eventName{stream, event.Number}, created: event.Created, done: make(chan error, 1)}

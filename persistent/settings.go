@@ -147,14 +147,12 @@ func (s *Settings) check(stream string) error {
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
 	}
-	switch x := consumer.IndexOf(stream, &s.Where); {
-	case x.IsOptional:
-		refuse(true, "Where must not be a Category, because a group cannot leave out its links and system events: use StreamPrefix(%q)",
-			index.Category(x.Name)+"-")
-	case x.Name != "" || index.IsName(stream):
-		refuse(true, "a group cannot follow the index %q, because the server would deliver nothing: "+
-			"create it on %s with a prefix of streams or of types as its filter", cmp.Or(x.Name, stream), eventstore.AllStreams)
-	}
+	category := consumer.CategoryOf(&s.Where)
+	refuse(onAll && category != "",
+		"Where must not be a Category, because a group cannot leave out its links and system events: use StreamPrefix(%q)", category+"-")
+	followed := cmp.Or(consumer.IndexOf(stream, &s.Where).Name, stream)
+	refuse(index.IsName(followed), "a group cannot follow the index %q, because the server would deliver nothing: "+
+		"create it on %s with a prefix of streams or of types as its filter", followed, eventstore.AllStreams)
 	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)
 	refuse(isNumber && s.From.Exclusive() && number == math.MaxInt64, "From must be less than the largest event number, got %q", s.From)
 	for _, d := range []struct {

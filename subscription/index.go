@@ -2,10 +2,9 @@ package subscription
 
 import (
 	"context"
-	"reflect"
-	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
@@ -14,10 +13,7 @@ import (
 // events in between arrive as new ones. That holds only for the node that has confirmed: another one may be further behind.
 
 // isCategory reports whether the filter was made by eventstore.Category. The server applies only its prefix.
-func (s *Subscription) isCategory() bool {
-	prefixes := s.serverFilter.GetData()
-	return len(prefixes) == 1 && reflect.DeepEqual(*s.filter, eventstore.Category(strings.TrimSuffix(prefixes[0], "-")))
-}
+func (s *Subscription) isCategory() bool { return consumer.CategoryOf(s.filter) != "" }
 
 func (s *Subscription) followsIndex() bool { return index.Of(s.serverFilter) != "" }
 

@@ -11,38 +11,40 @@ import (
 	"github.com/goeventstore/eventstore/internal/index"
 )
 
-// Index is the secondary index from which a subscription gets its events.
-type Index struct {
-	Name string // "" if there is none
-	// IsOptional says that the filter is an eventstore.Category. Reads do not use its index, and neither do subscriptions
-	// on a server without indexes.
-	IsOptional bool
-
-	filter eventstore.Filter
+// CategoryOf returns the name that eventstore.Category has made a filter from, or "" for any other filter. f may be nil.
+func CategoryOf(f *eventstore.Filter) string {
+	if f == nil {
+		return ""
+	}
+	m, _ := f.Message() // nil if the filter is not valid
+	if prefixes := m.GetData(); len(prefixes) == 1 {
+		if name := strings.TrimSuffix(prefixes[0], "-"); reflect.DeepEqual(*f, eventstore.Category(name)) {
+			return name
+		}
+	}
+	return ""
 }
 
-// IndexOf returns the index that a subscription to a stream uses for a filter. f may be nil.
+// Index is a secondary index that a subscription follows.
+type Index struct {
+	Name string // "" if there is none
+}
+
+// IndexOf returns the index that a subscription to a stream follows with a filter. f may be nil. For a Category there is
+// none, because its readers continue in the log.
 func IndexOf(stream string, f *eventstore.Filter) Index {
 	if f == nil || stream != eventstore.AllStreams {
 		return Index{}
 	}
 	m, _ := f.Message() // nil if the filter is not valid
-	if name := index.Of(m); name != "" {
-		return Index{Name: name, filter: *f}
-	}
-	if names := m.GetData(); len(names) == 1 {
-		if category := strings.TrimSuffix(names[0], "-"); reflect.DeepEqual(*f, eventstore.Category(category)) {
-			return Index{Name: index.OfCategory(category), IsOptional: true, filter: *f}
-		}
-	}
-	return Index{}
+	return Index{Name: index.Of(m)}
 }
 
 // IsUserDefined reports whether only the server knows which events belong into the index.
 func (x Index) IsUserDefined() bool { return x.Name != "" && index.IsUserDefined(x.Name) }
 
-// InLog returns the events between two checkpoints that the filter selects. It reads the log, so it also returns those that
-// the index does not have yet. For a user-defined index, it returns every event that the server may put into it.
+// InLog returns the events between two checkpoints that belong into the index. It reads the log, so it also returns those
+// that the index does not have yet. For a user-defined index, it returns every event that the server may put into it.
 func (x Index) InLog(
 	ctx context.Context, c *eventstore.Client, from, until eventstore.Checkpoint, opts ...eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
@@ -59,7 +61,7 @@ func (x Index) InLog(
 			case err != nil:
 				yield(eventstore.ResolvedEvent{}, err)
 				return
-			case order > 0, Matches(&x.filter, &e) && !yield(e, nil), order == 0:
+			case order > 0, index.MayHave(x.Name, e.Original().Stream, e.Original().Type) && !yield(e, nil), order == 0:
 				return
 			}
 		}

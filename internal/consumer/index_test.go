@@ -9,25 +9,28 @@ import (
 	"github.com/goeventstore/eventstore/internal/consumer"
 )
 
-func TestIndexOf(t *testing.T) {
+func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 	for _, test := range []struct {
-		filter                    eventstore.Filter
-		name                      string
-		isOptional, isUserDefined bool
+		filter          eventstore.Filter
+		index, category string
+		isUserDefined   bool
 	}{
-		{filter: eventstore.Category("account"), name: "$idx-ce-account", isOptional: true},
-		{filter: eventstore.StreamPrefix("$idx-ce-account"), name: "$idx-ce-account"},
-		{filter: eventstore.StreamPrefix("$idx-user-large"), name: "$idx-user-large", isUserDefined: true},
+		{filter: eventstore.Category("account"), category: "account"},
+		{filter: eventstore.StreamPrefix("$idx-ce-account"), index: "$idx-ce-account"},
+		{filter: eventstore.StreamPrefix("$idx-user-large"), index: "$idx-user-large", isUserDefined: true},
 		{filter: eventstore.StreamPrefix("account-")},
 		{filter: eventstore.EventTypePrefix("$idx-all")},
-		{filter: eventstore.Category("")},
+		{filter: eventstore.Category("a-b")},
 		{},
 	} {
 		x := consumer.IndexOf(eventstore.AllStreams, &test.filter)
-		require.Equal(t, []any{test.name, test.isOptional, test.isUserDefined}, []any{x.Name, x.IsOptional, x.IsUserDefined()})
+		require.Equal(t, test.index, x.Name)
+		require.Equal(t, test.isUserDefined, x.IsUserDefined())
+		require.Equal(t, test.category, consumer.CategoryOf(&test.filter))
 		require.Zero(t, consumer.IndexOf("s", &test.filter), "the client filters a single stream")
 	}
 	require.Zero(t, consumer.IndexOf(eventstore.AllStreams, nil))
+	require.Empty(t, consumer.CategoryOf(nil))
 }
 
 func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {

@@ -100,7 +100,7 @@ var table = []row{
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
 	{
-		pkg: "feed", imports: []string{".", "subscription", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
+		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
 		tests: []string{"atomicstore"},
 	},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
