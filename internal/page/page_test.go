@@ -28,6 +28,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type visitor struct {
 	t       *testing.T
 	handler http.Handler
+	server  *server.Server
 	client  *eventstore.Client // of an administrator
 	admin   *admin.Admin
 	key     string
@@ -53,7 +54,11 @@ func newVisitor(t *testing.T, cfg server.Config, grpc bool) *visitor {
 	adminAs := func(_ context.Context, user, password string) (*admin.Admin, error) {
 		return admin.New(srv.HTTPURL(), eventstore.WithCredentials(user, password))
 	}
-	v := &visitor{t: t, client: connect(srv.AdminURL()), key: noKey}
+	writer := srv.AdminURL()
+	if grpc { // the newest servers have no TCP
+		writer = strings.Replace(target, "://", "://admin:changeit@", 1)
+	}
+	v := &visitor{t: t, server: srv, client: connect(writer), key: noKey}
 	v.admin, err = adminAs(t.Context(), "admin", "changeit")
 	require.NoError(t, err)
 	v.handler = New(Config{

@@ -56,7 +56,12 @@ func TestThePageInChromium(t *testing.T) {
 
 func newSite(t *testing.T, grpc bool) site {
 	t.Helper()
-	srv, err := server.Start(server.Config{Projections: true})
+	cfg := server.Config{Projections: true}
+	if grpc {
+		cfg.Dialect = server.Dialect261() // which has indexes
+		cfg.Dialect.TLS, cfg.Dialect.NoAnonymous = false, false
+	}
+	srv, err := server.Start(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	connect := func(target string) *eventstore.Client {

@@ -104,6 +104,25 @@ async function visit(browser, device, options) {
     await go(() => click('Newer'), '#10');
     assert.equal((await text()).match(/#\d+/g).length, 50);
 
+    // An index, which only the server of the phone has.
+    if (device === 'phone') {
+      await open('stream?name=%24ce-none', 'This category has no events');
+      await go(() => click('open its index'), 'No events.');
+      await open('stream?name=%24idx-user-none', 'The server has no index with this name');
+      await open('stream?name=%24idx-ce-meter', '#59');
+      await go(() => click('Older'), '#0');
+      await go(() => click('Newer'), '#10');
+      assert.equal((await text()).match(/#\d+/g).length, 50);
+      await open('stream?name=%24idx-et-OrderPlaced', 'order-1041');
+      await append('order-1043', 'OrderPlaced', {customer: 'alan'});
+      await see('order-1043');
+      await click('tea-earl-grey');
+      await see('Position');
+      await look('index');
+    } else {
+      await open('stream?name=%24idx-ce-meter', '25.1');
+    }
+
     // A large event, binary data and a dead link.
     await open('stream?name=files', 'dead link');
     await click('Scanned');
