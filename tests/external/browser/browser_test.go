@@ -56,7 +56,7 @@ func TestThePageInChromium(t *testing.T) {
 
 func newSite(t *testing.T, grpc bool) site {
 	t.Helper()
-	cfg := server.Config{Projections: true}
+	cfg := server.Config{Projections: true, EnableAtomPubOverHTTP: true}
 	if grpc {
 		cfg.Dialect = server.Dialect261() // which has indexes
 		cfg.Dialect.TLS, cfg.Dialect.NoAnonymous = false, false
