@@ -150,12 +150,12 @@ func (e *OpError) hint() string {
 	switch {
 	case errors.Is(e.Err, ErrAccessDenied) && e.Stream == AllStreams:
 		return allStreamsHint
+	case index.IsName(e.Stream) && (errors.Is(e.Err, ErrAccessDenied) || errors.Is(e.Err, ErrStreamNotFound)):
+		return fmt.Sprintf(indexHint, shortened(e.Stream))
 	case errors.Is(e.Err, ErrAccessDenied):
 		hint = systemStreamHint
 	case !errors.Is(e.Err, ErrStreamNotFound):
 		return ""
-	case index.IsName(e.Stream):
-		return fmt.Sprintf(indexHint, shortened(e.Stream))
 	}
 	if projection := projectionOf(e.Stream); projection != "" {
 		hint += fmt.Sprintf(projectionHint, projection)

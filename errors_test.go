@@ -64,6 +64,8 @@ func TestErrorsShortenALongStreamName(t *testing.T) {
 }
 
 func TestAnIndexAsAStreamIsExplained(t *testing.T) {
-	err := &OpError{Op: "read", Stream: "$idx-et-opened", Err: ErrStreamNotFound}
-	require.ErrorContains(t, err, `an index is not a stream: read or follow $all with the filter StreamPrefix("$idx-et-opened")`)
+	for _, cause := range []error{ErrStreamNotFound, ErrAccessDenied} {
+		err := &OpError{Op: "read", Stream: "$idx-et-opened", Err: cause}
+		require.ErrorContains(t, err, `an index is not a stream: read or follow $all with the filter StreamPrefix("$idx-et-opened")`)
+	}
 }
