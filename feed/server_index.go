@@ -13,7 +13,7 @@ import (
 )
 
 // lagLimit is how long the feed waits for an event that a secondary index lacks, before it logs a warning.
-const lagLimit = time.Minute
+const lagLimit = 10 * time.Second
 
 // awaitServerIndex waits until a generation that has caught up with a secondary index of the server has also caught up
 // with the log, or until ctx ends. After an upgrade of the server, the index can be hours behind.

@@ -48,7 +48,7 @@ func TestAGenerationWaitsForTheIndexOfTheServer(t *testing.T) {
 				cfg := p.configWhere(1, where)
 				cfg.Listener.Logger = slog.New(slog.NewTextHandler(&log, nil))
 				f, stop := start(t, c, cfg, p)
-				after(70 * time.Second)
+				after(12 * time.Second)
 				require.Zero(t, f.Status().Live.Number)
 				release()
 				after(5 * time.Second)
