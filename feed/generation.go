@@ -188,6 +188,9 @@ func (f *Feed) replace(ctx context.Context, live, next *generation) {
 	case <-ctx.Done():
 		return
 	}
+	if f.awaitServerIndex(ctx, live, next); ctx.Err() != nil {
+		return
+	}
 	f.repeat(ctx, "switch to the new generation", func() error { return f.switchTo(ctx, live, next) })
 	if ctx.Err() != nil {
 		return

@@ -60,7 +60,8 @@ type FanoutConfig struct {
 //
 // There is no checkpoint. After a crash or a restart, a consumer begins with the events that are written from then
 // on. To continue where it was, save Consumer.Checkpoint. After the restart, attach a consumer and call Ready. Read
-// the stream from the saved checkpoint to the Checkpoint of the new consumer, and then call Recv.
+// the stream from the saved checkpoint to the Checkpoint of the new consumer, and then call Recv. A read of a secondary
+// index can end before that checkpoint, so for an index use a Listener with Config.Fanout instead.
 //
 // Run has these states:
 //
@@ -117,7 +118,7 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 	case cfg.Stream == "":
 		return nil, f.wrap(fmt.Errorf("%w: Stream is empty", eventstore.ErrArgument))
 	}
-	filter, err := consumer.Filter(cfg.Where, cfg.Filter)
+	filter, err := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter)
 	if err != nil {
 		return nil, f.wrap(err)
 	}

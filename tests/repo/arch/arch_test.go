@@ -68,17 +68,17 @@ var table = []row{
 		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index", "internal/paging"},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging"}},
+	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging", "internal/index"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause", "internal/index"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
-	{pkg: "internal/page", imports: []string{".", "admin"}, tests: []string{"persistent"}},
+	{pkg: "internal/page", imports: []string{".", "admin", "internal/index"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
