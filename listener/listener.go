@@ -49,8 +49,8 @@ type Config struct {
 	// Store keeps the checkpoint. Default: memory, so that every process begins at From. NewTx has its own store, and
 	// Store must then be nil.
 	Store Store
-	// PageSize is how many stored events one read requests, 1 to eventstore.MaxPageSize. A smaller page needs less memory
-	// when events are large. Default: 500, and fewer if the events are large.
+	// PageSize is how many stored events one read requests, 1 to eventstore.MaxPageSize. Default: 500, more while the
+	// listener catches up quickly, and fewer if the events are large.
 	PageSize int
 	// SaveEvery is how many events are handled between two saves of the checkpoint. With NewTx and NewBatch it is the
 	// largest number of events in a transaction or batch. Default: 100. While the listener catches up, the default also

@@ -25,12 +25,14 @@ const (
 	cursorTime = 5 * time.Second
 )
 
-// closeCursor is a command of our client that has no reply. No version of the TCP protocol has it, or these fields.
+// closeCursor is a command of our client that has no reply. No version of the TCP protocol has it.
+const closeCursor messages.Command = 0xE2
+
+// The fields of a Part. No version of the TCP protocol has them.
 const (
-	closeCursor  messages.Command = 0xE2
-	fieldCursor                   = 1001
-	fieldAhead                    = 1002
-	fieldAnySize                  = 1003
+	fieldCursor  = 1001
+	fieldAhead   = 1002
+	fieldAnySize = 1003
 )
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -245,14 +247,14 @@ func (r *request) fill(ctx context.Context, s *pageSource) (isEnd bool, err erro
 }
 
 func (r *request) fillOnce(ctx context.Context, s *pageSource, resumed bool) error {
-	c, callCtx := r.cursor, ctx
-	if !resumed {
-		if c.closeCall(); c.id != 0 {
-			callCtx = c.ctx //nolint:contextcheck // the call outlives the request
-		}
-		if c.id != 0 || s.patience > 0 {
-			callCtx, c.endCall = context.WithCancelCause(callCtx)
-		}
+	c := r.cursor
+	var open func() error // nil for a call that is resumed
+	switch {
+	case resumed:
+	case c.id != 0:
+		open = r.prepareCall(c.ctx, s) //nolint:contextcheck // the call outlives the request
+	default:
+		open = r.prepareCall(ctx, s)
 	}
 	endCall := c.endCall
 	if c.id != 0 {
@@ -261,8 +263,8 @@ func (r *request) fillOnce(ctx context.Context, s *pageSource, resumed bool) err
 	if s.patience > 0 {
 		defer time.AfterFunc(s.patience, func() { endCall(errSparse) }).Stop()
 	}
-	if !resumed {
-		if err := r.openPage(callCtx, s); err != nil {
+	if open != nil {
+		if err := open(); err != nil {
 			return err
 		}
 	}
@@ -281,6 +283,16 @@ func (r *request) fillOnce(ctx context.Context, s *pageSource, resumed bool) err
 			return nil
 		}
 	}
+}
+
+// prepareCall closes the call of the cursor, and returns what opens the next one. endCall is valid before, because a node may
+// send no headers until it has an event.
+func (r *request) prepareCall(ctx context.Context, s *pageSource) (open func() error) {
+	c := r.cursor
+	if c.closeCall(); c.id != 0 || s.patience > 0 {
+		ctx, c.endCall = context.WithCancelCause(ctx)
+	}
+	return func() error { return r.openPage(ctx, s) }
 }
 
 func (r *request) openPage(ctx context.Context, s *pageSource) error {

@@ -80,3 +80,48 @@ func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
 		require.Equal(t, 10+100, n, "a Category continues in the log")
 	}
 }
+
+// The node needs a second for each 100 positions of the log, and the only match is at 1,000.
+func TestALongSearchKeepsItsCall(t *testing.T) {
+	for version, want := range map[string][]string{
+		"23.10.6": {"filtered", "all", "subscription"}, // the second call finds the end of the log
+		"22.10.5": {"filtered", "all"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := make(chan string, 100)
+			c := connect(t, startScripted(t, version, script{"Read": func(c scriptedCall) *rpc.Status {
+				switch o := c.readOptions(); {
+				case o.GetSubscribe() != nil:
+					calls <- "subscription"
+					for at := uint64(100); at < 1000; at += 100 {
+						time.Sleep(time.Second)
+						c.send(&rpcpb.ReadReply{Content: &rpcpb.ReadReply_Checkpoint_{Checkpoint: &rpcpb.ReadReply_Checkpoint{Commit: at}}})
+					}
+					c.send(event(9, ""), &rpcpb.ReadReply{Content: &rpcpb.ReadReply_CaughtUp_{}})
+					<-c.Context().Done()
+				case o.GetFilter() != nil:
+					calls <- "filtered"
+					<-c.Context().Done()
+				default:
+					calls <- "all"
+					c.send(event(9, ""))
+				}
+				return nil
+			}}), scriptedTarget)
+			pages := c.Pager(es.AllStreams, 0, es.StreamPrefix("a"))
+			defer pages.Close()
+			var got []es.ResolvedEvent
+			for page := (es.Page{}); !page.End; got = append(got, page.Events...) {
+				var err error
+				page, err = pages.Read(t.Context(), page.Next)
+				require.NoError(t, err)
+			}
+			require.Len(t, got, 1)
+			var made []string
+			for len(calls) > 0 {
+				made = append(made, <-calls)
+			}
+			require.Equal(t, want, made, version)
+		})
+	}
+}

@@ -26,7 +26,7 @@ func NeedsGRPC(name string) error {
 }
 
 // Advice says what to do on a server without indexes.
-const Advice = "use Category, or a filter by stream or event type, which work on every server"
+const Advice = "filter by category, stream prefix or event type instead, which works on every server"
 
 // OfCategory returns the name of the index that has the streams of a category.
 func OfCategory(category string) string { return categoryPrefix + category }

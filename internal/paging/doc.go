@@ -8,6 +8,8 @@
 // server closes the connection if a reply is too large. Later pages grow to 4,096 events, as long as neither the network nor
 // the caller needs more than a second for one. A page size that the caller has set never grows.
 //
+// After a page that was too large or too slow, the count drops, and doubles again with each small page.
+//
 // # Read-ahead
 //
 // From its second page on, a Reader requests the next page before it returns the current one. A caller that stops within

@@ -69,7 +69,7 @@ func (c *Call) Context() context.Context { return c.async.ctx }
 func (c *Call) Discard() {
 	_ = c.cancel()
 	c.finish(context.Canceled)
-	c.Wait(context.Background()) // another goroutine may be settling it
+	c.Wait(c.async.ctx) // another goroutine may be settling it
 }
 
 // outcome returns a channel that can be received from when the call is settled.

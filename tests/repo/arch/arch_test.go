@@ -191,7 +191,10 @@ var table = []row{
 	{pkg: "examples/...", imports: []string{"..."}},
 	// nested modules
 	{pkg: "internal/tools/..."},
-	{pkg: "bench", imports: []string{".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend", "internal/testkit/faultnet"}},
+	{pkg: "bench", imports: []string{
+		".", "messages", "subscription", "persistent", "listener", "listener/boltstore", "server", "bench/canned", "bench/contend",
+		"internal/testkit/faultnet", "plugin/otel",
+	}},
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/chart"},
 	{pkg: "bench/contend"},
