@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"log/slog"
 	"strings"
 
 	"github.com/google/uuid"
@@ -106,49 +105,16 @@ func (l *Listener) isOwnFailure(e *eventstore.ResolvedEvent) bool {
 	return e.Link != nil && e.Link.Stream == l.cfg.failureStream()
 }
 
-// giveUpAndSkip stores a link to an event that is given up on, calls skip, and logs the result.
-func (l *Listener) giveUpAndSkip(ctx context.Context, t *retryState, skip func() error) error {
-	err := l.storeFailure(ctx, t)
-	if err == nil {
-		err = skip()
-	}
-	if err != nil {
-		if finalError(ctx, err) == nil {
-			l.update(func(s *Status) { s.LastError = err })
-			l.report(storeFails, err)
-		}
-		return err
-	}
-	l.solved(storeFails)
-	l.solved(handlerFails)
-	o := t.event.Original()
-	l.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "a listener has given up on an event", slog.String("listener", l.cfg.Name),
-		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", t.attempts),
-		slog.Any("err", t.lastError), slog.String("recorded_in", l.cfg.failureStream()))
-	return nil
-}
-
-// noteAttempt notes the result of a call of the handler by a patch or by ReplayFailed.
-func (l *Listener) noteAttempt(ctx context.Context, err error) {
-	switch {
-	case err == nil:
-		l.solved(handlerFails)
-	case finalError(ctx, err) == nil:
-		l.update(func(s *Status) { s.Failures, s.LastError = s.Failures+1, err })
-		l.report(handlerFails, err)
-	}
-}
-
 // storeFailure stores a link to an event that is given up on, with the error and the number of attempts.
 //
 // When the run ends before the checkpoint is saved, the next run stores the same link again. Both have the same id,
 // so that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
 // begun again from the start. Then the link must be stored again although the server knows the id. So the id also
 // depends on the checkpoint of ReplayFailed, and on where it has truncated the stream.
-func (l *Listener) storeFailure(ctx context.Context, t *retryState) error {
-	e, stream := t.event, l.cfg.failureStream()
+func (s *step) storeFailure(ctx context.Context) error {
+	l, e, stream := s.Listener, s.events[0], s.cfg.failureStream()
 	o := e.Original()
-	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: t.attempts, Error: t.lastError.Error()}
+	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: s.attempts, Error: s.lastError.Error()}
 	if before, ok := parseFailure(e); ok && o.Stream == stream { // ReplayFailed has read it
 		m.Stream, m.Number, m.Attempts = before.Stream, before.Number, before.Attempts+m.Attempts
 	}

@@ -141,7 +141,7 @@ func (f *Fanout) Run(ctx context.Context) error {
 	}
 	cause := f.wrap(ErrStopped)
 	defer func() { f.end(cause) }() // also if OnNotice panics
-	if err := unlessEnded(ctx, f.run(ctx)); err != nil {
+	if err := unlessEnded(ctx, whileOpen(ctx, f.client, f.run)); err != nil {
 		cause = f.wrap(err)
 		if due, _ := f.failures.Due(); due { // a program may call Run again at once
 			logEnd(f.client.Transport().Logger(), cause)

@@ -239,8 +239,9 @@ func defaultBackoff() backoff.BackOff {
 //   - the checkpoint cannot be loaded when Run begins, or not be saved within 5 s at the end,
 //   - the checkpoint is past the end of the stream (*BeyondEndError),
 //   - the handler fails and Config.OnFailure does not allow more attempts (*HandlerError),
-//   - the subscription ends, because the stream was hard-deleted, access was denied, the client was closed, or the
-//     server has rejected the credentials for 10 minutes.
+//   - the client is closed (eventstore.ErrClosed), in any state. The context of the handler then ends too,
+//   - the subscription ends, because the stream was hard-deleted, access was denied, or the server has rejected the
+//     credentials for 10 minutes.
 //
 // After all other errors of the server and the store, Run waits and tries again. They are in Status.LastError. The
 // client's logger gets a warning when such a problem begins, and again after pauses that grow from a minute to an hour.
@@ -253,11 +254,12 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if store, ok := l.cfg.Store.(Leaser); ok {
-		err = l.runLeased(ctx, store)
-	} else {
-		err = l.followWithRestarts(ctx, l.cfg.Store)
-	}
+	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
+		if store, ok := l.cfg.Store.(Leaser); ok {
+			return l.runLeased(ctx, store)
+		}
+		return l.followWithRestarts(ctx, l.cfg.Store)
+	})
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
 	}

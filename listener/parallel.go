@@ -67,9 +67,9 @@ type delayedNotice struct {
 
 // pendingEvent is an event that was received, or a checkpoint without an event.
 type pendingEvent struct {
-	event      eventstore.ResolvedEvent
+	event      [1]eventstore.ResolvedEvent
 	checkpoint eventstore.Checkpoint // after the event
-	retry      *retryState           // set after the first failure
+	step       step
 	done       bool
 }
 
@@ -106,7 +106,7 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 			p.ready = p.ready[1:]
 			p.handling++
 			f := l.events[0] // the loop appends to l.events while the event is handled
-			others.Go(func() { l.lastError = p.handleEvent(ctx, f); p.finished <- l })
+			others.Go(func() { l.lastError = f.step.attempt(ctx, p.deliveryCtx); p.finished <- l })
 		}
 		p.reportNotices(ctx)
 		switch {
@@ -195,28 +195,10 @@ func (p *parallel) send(ctx context.Context, item receivedItem) bool {
 	}
 }
 
-// handleEvent handles an event, or stores a link to it if it is given up on. It runs on its own goroutine.
-func (p *parallel) handleEvent(ctx context.Context, f *pendingEvent) error {
-	if f.retry != nil && f.retry.isGivenUp {
-		_, err := p.giveUp(ctx, f.retry)
-		return err
-	}
-	err := p.untilStoreWorks(ctx, p.deliveryCtx, func() error {
-		_, _, err := p.sink.apply(ctx, p.deliveryCtx, eventstore.Start, []eventstore.ResolvedEvent{f.event})
-		return err
-	})
-	if err != nil && finalError(ctx, err) == nil && !isStoreError(err) {
-		p.update(func(s *Status) { s.State, s.Failures, s.LastError = StateRetrying, s.Failures+1, err })
-		p.report(handlerFails, err)
-	}
-	return err
-}
-
 func (p *parallel) takeReceived(item receivedItem) {
 	switch {
 	case item.err != nil:
 		p.endErr, p.isEnding = item.err, true
-		p.skipRetries = p.skipRetries || errors.Is(item.err, eventstore.ErrClosed)
 		return
 	case item.notice != nil:
 		p.notices = append(p.notices, delayedNotice{notice: *item.notice, after: p.taken})
@@ -232,12 +214,13 @@ func (p *parallel) takeReceived(item receivedItem) {
 	case p.isOwnFailure(&item.event):
 		return
 	}
+	f := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, checkpoint: item.event.Checkpoint()}
+	f.step = p.newStep(f.event[:])
 	var key string
 	if err := consumer.Call(func() error { key = p.cfg.Key(item.event); return nil }); err != nil {
-		p.fail((&retryState{event: item.event}).handlerError(err))
+		p.fail(f.step.handlerError(err))
 		return
 	}
-	f := &pendingEvent{event: item.event, checkpoint: item.event.Checkpoint()}
 	p.pending = append(p.pending, f)
 	p.taken++
 	p.lastTaken = f.checkpoint
@@ -266,12 +249,8 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 	}
 	f.done = true
 	p.unhandled--
-	handled := 1
-	if f.retry != nil {
+	if f.step.attempts > 0 {
 		p.failing--
-		if f.retry.isGivenUp {
-			handled = 0
-		}
 	}
 	l.events[0] = nil
 	if l.events = l.events[1:]; len(l.events) > 0 {
@@ -280,7 +259,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		delete(p.queues, l.key)
 	}
 	p.update(func(s *Status) {
-		p.countHandled(handled)
+		p.countProgress(f.step.result)
 		if p.failing == 0 {
 			s.State, s.LastError = StateFollowing, nil
 		}
@@ -314,21 +293,20 @@ func (p *parallel) completePending() {
 func (p *parallel) notePending() {
 	var oldest *eventstore.ResolvedEvent
 	if len(p.pending) > 0 {
-		oldest = &p.pending[0].event
+		oldest = &p.pending[0].event[0]
 	}
 	p.noteTaken(p.unhandled, oldest)
 }
 
 // scheduleRetry delays a queue whose first event has failed.
 func (p *parallel) scheduleRetry(ctx context.Context, l *keyQueue, f *pendingEvent) {
-	if finalError(ctx, l.lastError) != nil || isStoreError(l.lastError) {
+	if interruption(ctx, p.deliveryCtx, l.lastError) != nil {
 		return // the next run handles it again
 	}
-	if f.retry == nil {
-		f.retry = newRetryState(&p.cfg, f.event)
+	if f.step.attempts == 0 {
 		p.failing++
 	}
-	d, err := f.retry.nextRetry(l.lastError)
+	d, err := f.step.nextWait(l.lastError)
 	switch {
 	case err != nil:
 		p.fail(err)

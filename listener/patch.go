@@ -61,11 +61,7 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 		return cfg.From, l.cfg.invalid("the handler is nil")
 	}
 	p := patch{Listener: l, name: cfg.Name, at: cfg.From, until: cfg.Until, savedAt: time.Now()}
-	release, checkpoint, err := l.pauseForReplay(ctx)
-	if err == nil {
-		defer release()
-		err = p.run(l.markInside(ctx), checkpoint, h)
-	}
+	err := l.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error { return p.run(ctx, checkpoint, h) })
 	if err != nil {
 		return p.at, fmt.Errorf("listener %q: patch: %w", l.cfg.Name, err)
 	}
@@ -177,6 +173,7 @@ func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (
 
 // handleRange handles the events of the range until ctx ends. saving is the context for saves of the progress.
 func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
+	to := &handlerSink{handle: h, calls: &p.calls}
 	for e, err := range p.stream(ctx, p.at) {
 		if err != nil {
 			return err
@@ -189,8 +186,11 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 			p.at = p.until
 			return nil
 		}
-		if err := p.patchOne(ctx, e, h); err != nil {
-			return err
+		if !p.isOwnFailure(&e) {
+			s := step{Listener: p.Listener, sink: to, events: []eventstore.ResolvedEvent{e}}
+			if err := s.do(ctx, ctx); err != nil {
+				return err
+			}
 		}
 		p.at = e.Checkpoint()
 		p.unsaved++
@@ -239,30 +239,6 @@ func (p *patch) change(ctx context.Context, f func() error) error {
 			return wrapStoreError(fmt.Errorf("save the progress of %q: %w", p.name, err))
 		}
 		return nil
-	})
-}
-
-func (l *Listener) patchOne(ctx context.Context, e eventstore.ResolvedEvent, h Handler) error {
-	if l.isOwnFailure(&e) {
-		return nil
-	}
-	handle := func() error {
-		err := l.untilStoreWorks(ctx, ctx, func() error {
-			return l.calls.do(func() error { return h(consumer.HandlerContext(ctx, e), e) })
-		})
-		l.noteAttempt(ctx, err)
-		return err
-	}
-	err := handle()
-	if err == nil {
-		return nil
-	}
-	t := newRetryState(&l.cfg, e)
-	return t.retry(ctx, ctx, err, func() error {
-		if !t.isGivenUp {
-			return handle()
-		}
-		return l.giveUpAndSkip(ctx, t, func() error { return nil })
 	})
 }
 

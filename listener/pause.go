@@ -128,31 +128,33 @@ func (l *Listener) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, 
 	}
 }
 
-// pauseForReplay pauses the listener until release is called. It returns the checkpoint of the listener.
-func (l *Listener) pauseForReplay(ctx context.Context) (release func(), at eventstore.Checkpoint, err error) {
+// whilePaused pauses the listener for a patch or a replay, and calls work with the checkpoint of the listener.
+func (l *Listener) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
 	if l.isInside(ctx) {
-		return nil, at, fmt.Errorf("listener %q: %w: the handler of a listener cannot call its Patch or ReplayFailed", l.cfg.Name, eventstore.ErrArgument)
+		return fmt.Errorf("%w: the handler of a listener cannot call its Patch or ReplayFailed", eventstore.ErrArgument)
 	}
-	if err := waitFor(ctx, l.replaySlot); err != nil {
-		return nil, at, err
-	}
-	l.mu.Lock()
-	l.activeReplays++
-	l.finishDelivery()
-	l.mu.Unlock()
-	release = func() {
-		l.solved(handlerFails) // the handler of the patch or the replay is not called any more
+	return whileOpen(ctx, l.client, func(ctx context.Context) error {
+		if err := waitFor(ctx, l.replaySlot); err != nil {
+			return err
+		}
 		l.mu.Lock()
-		l.activeReplays--
-		l.broadcast()
+		l.activeReplays++
+		l.finishDelivery()
 		l.mu.Unlock()
-		l.replaySlot <- struct{}{}
-	}
-	if at, err = l.waitUntilPaused(ctx); err != nil {
-		release()
-		return nil, at, err
-	}
-	return release, at, nil
+		defer func() {
+			l.solved(handlerFails) // the handler of the patch or the replay is not called any more
+			l.mu.Lock()
+			l.activeReplays--
+			l.broadcast()
+			l.mu.Unlock()
+			l.replaySlot <- struct{}{}
+		}()
+		at, err := l.waitUntilPaused(ctx)
+		if err != nil {
+			return err
+		}
+		return work(l.markInside(ctx), at)
+	})
 }
 
 // waitUntilResumed waits until the listener is not paused, and returns a new deliveryCtx. That context ends with ctx,

@@ -1,15 +1,9 @@
 package listener
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"time"
-
-	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/pause"
 )
 
 // Policy says what a listener does with an event when its handler fails.
@@ -76,78 +70,3 @@ func count[T int | int64](n T, noun string) string {
 
 // Unwrap returns the handler's error.
 func (e *HandlerError) Unwrap() error { return e.Err }
-
-// retryState counts the attempts to handle one event.
-type retryState struct {
-	cfg       *Config
-	event     eventstore.ResolvedEvent
-	attempts  int   // calls of the handler that have failed
-	lastError error // of the handler
-	isGivenUp bool  // the last attempt has failed; next, the link to the event is stored
-	waits     backoff.BackOff
-}
-
-func newRetryState(cfg *Config, e eventstore.ResolvedEvent) *retryState {
-	waits := cfg.Backoff()
-	if cfg.OnFailure.attempts == 0 {
-		waits = pause.Endless(waits)
-	}
-	return &retryState{cfg: cfg, event: e, waits: waits}
-}
-
-// nextRetry is called after a failure of the handler, or of storing the link to the event. It returns how long to
-// wait before the next attempt, or the error that ends the run.
-func (t *retryState) nextRetry(failure error) (time.Duration, error) {
-	d := t.waits.NextBackOff()
-	if t.isGivenUp {
-		return d, nil // the event is lost if the link is not stored
-	}
-	t.attempts++
-	t.lastError = failure
-	policy := t.cfg.OnFailure
-	if d != backoff.Stop && (policy.attempts == 0 || t.attempts < policy.attempts) {
-		return d, nil
-	}
-	if policy.action == stop {
-		return 0, t.handlerError(failure)
-	}
-	t.isGivenUp, t.waits = true, pause.Endless(t.cfg.Backoff())
-	return 0, nil
-}
-
-func (t *retryState) handlerError(failure error) error {
-	o := t.event.Original()
-	return &HandlerError{Stream: o.Stream, Number: o.Number, Attempts: t.attempts, Err: failure}
-}
-
-// retry waits and calls again until call returns nil, Config.OnFailure ends the run, or deliveryCtx ends. call
-// handles the event, or stores the link to it if isGivenUp is set.
-func (t *retryState) retry(ctx, deliveryCtx context.Context, failure error, call func() error) error {
-	for failure != nil {
-		if err := finalError(ctx, failure); err != nil {
-			return err
-		}
-		d, err := t.nextRetry(failure)
-		if err != nil {
-			return err
-		}
-		if d > 0 {
-			if err := pause.For(deliveryCtx, d); err != nil {
-				return err
-			}
-		}
-		failure = call()
-	}
-	return nil
-}
-
-// finalError returns an error if the run must end, so that the failure is not retried.
-func finalError(ctx context.Context, failure error) error {
-	switch {
-	case ctx.Err() != nil:
-		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
-	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease), errors.Is(failure, errClientClosed):
-		return failure
-	}
-	return nil
-}

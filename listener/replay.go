@@ -27,11 +27,10 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed needs OnFailure to be RetryThenSkip or RetryThenPark")
 	}
-	release, _, err := l.pauseForReplay(ctx)
-	if err == nil {
-		defer release()
-		handled, err = l.replay(l.markInside(ctx))
-	}
+	err = l.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
+		handled, err = l.replay(ctx)
+		return err
+	})
 	if err != nil {
 		return handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
 	}
@@ -96,9 +95,13 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 	if c, err := f.Event.Checkpoint().Compare(r.checkpoint); err != nil {
 		return err
 	} else if c > 0 {
-		if err := r.replayEvent(ctx, f.Event); err != nil {
+		s := step{Listener: r.Listener, sink: r.sink, after: r.checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
+		if err := s.do(ctx, ctx); err != nil {
 			return err
 		}
+		r.checkpoint = s.result.checkpoint
+		r.handled += s.result.handled
+		r.unsaved++
 	}
 	if !r.hasForeign {
 		r.truncateBefore = f.Event.Link.Number + 1
@@ -107,37 +110,6 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 		return nil
 	}
 	return r.saveAndTruncate(ctx)
-}
-
-func (r *failureReplay) replayEvent(ctx context.Context, e eventstore.ResolvedEvent) error {
-	var p progress
-	handle := func() (err error) {
-		err = r.untilStoreWorks(ctx, ctx, func() (err error) {
-			p, _, err = r.sink.apply(ctx, ctx, r.checkpoint, []eventstore.ResolvedEvent{e})
-			return err
-		})
-		r.noteAttempt(ctx, err)
-		return err
-	}
-	if err := handle(); err != nil {
-		t := newRetryState(&r.cfg, e)
-		err = t.retry(ctx, ctx, err, func() error {
-			if !t.isGivenUp {
-				return handle()
-			}
-			return r.giveUpAndSkip(ctx, t, func() (err error) {
-				p, err = r.sink.skipTo(ctx, r.checkpoint, e.Checkpoint())
-				return err
-			})
-		})
-		if err != nil {
-			return err
-		}
-	}
-	r.checkpoint = p.checkpoint
-	r.handled += p.handled
-	r.unsaved++
-	return nil
 }
 
 // saveAndTruncate saves the checkpoint and truncates the stream. It does so also when ctx has ended.

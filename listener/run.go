@@ -160,24 +160,27 @@ func (l *Listener) picks() bool { return l.filter != nil || l.cfg.Pick != nil }
 // handleBatch handles the events of the batch. If that fails, it handles them one at a time, so that only the event
 // that fails is retried, and Config.OnFailure counts the attempts of that event alone.
 func (r *run) handleBatch(ctx context.Context) error {
-	failed, first := r.applyEvents(ctx, r.batch)
-	if first == nil {
+	all := r.newStep(r.batch)
+	failure := all.attempt(ctx, r.deliveryCtx)
+	if failure == nil {
+		r.solved(handlerFails)
+		r.advance(all.result, len(r.batch))
 		return nil
 	}
-	if err := finalError(ctx, first); err != nil {
+	if err := interruption(ctx, r.deliveryCtx, failure); err != nil {
 		return err
 	}
-	if isStoreError(first) {
-		return r.deliveryCtx.Err() // the listener was paused while it waited for the store
-	}
 	for i := range r.batch {
-		err := first
-		if i != failed && len(r.batch) > 1 {
-			_, err = r.applyEvents(ctx, r.batch[i:i+1])
+		one, first := r.newStep(r.batch[i:i+1]), failure
+		if i != all.failed && len(r.batch) > 1 {
+			first = one.attempt(ctx, r.deliveryCtx)
+		} else { // the events before it have cleared the error
+			r.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
 		}
-		if err := r.handleFailure(ctx, i, err); err != nil {
+		if err := one.retry(ctx, r.deliveryCtx, first); err != nil {
 			return err
 		}
+		r.advance(one.result, 1)
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
@@ -185,72 +188,17 @@ func (r *run) handleBatch(ctx context.Context) error {
 	return nil
 }
 
-// applyEvents passes events to the sink and updates the status.
-func (r *run) applyEvents(ctx context.Context, events []eventstore.ResolvedEvent) (failed int, err error) {
-	var p progress
-	err = r.untilStoreWorks(ctx, r.deliveryCtx, func() (err error) {
-		p, failed, err = r.sink.apply(ctx, r.deliveryCtx, r.checkpoint, events)
-		return err
-	})
-	if err != nil {
-		if finalError(ctx, err) == nil && !isStoreError(err) {
-			r.update(func(s *Status) { s.State, s.Failures, s.LastError = StateRetrying, s.Failures+1, err })
-			r.report(handlerFails, err)
-		}
-		return failed, err
-	}
-	r.solved(handlerFails)
-	r.solved(streamEmpty)
-	r.advance(p, len(events))
-	return 0, nil
-}
-
-// handleFailure retries event i of the batch after a failure, or gives up on it, as Config.OnFailure says.
-func (r *run) handleFailure(ctx context.Context, i int, failure error) error {
-	if failure == nil {
-		return nil
-	}
-	if isStoreError(failure) && r.deliveryCtx.Err() != nil {
-		return r.deliveryCtx.Err()
-	}
-	if finalError(ctx, failure) == nil {
-		r.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
-	}
-	t := newRetryState(&r.cfg, r.batch[i])
-	return t.retry(ctx, r.deliveryCtx, failure, func() error {
-		if err := r.checkClient(); err != nil {
-			return err
-		}
-		if !t.isGivenUp {
-			_, err := r.applyEvents(ctx, r.batch[i:i+1])
-			return err
-		}
-		p, err := r.giveUp(ctx, t)
-		if err == nil {
-			r.advance(p, 1)
-		}
-		return err
-	})
-}
-
-// giveUp stores a link to an event that is given up, and then skips the event.
-func (r *run) giveUp(ctx context.Context, t *retryState) (p progress, err error) {
-	err = r.giveUpAndSkip(ctx, t, func() (err error) {
-		p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint())
-		return err
-	})
-	if err == nil {
-		r.update(func(s *Status) { s.GivenUp++ })
-	}
-	return p, err
+func (r *run) newStep(events []eventstore.ResolvedEvent) step {
+	return step{Listener: r.Listener, sink: r.sink, after: r.checkpoint, events: events}
 }
 
 // advance moves the checkpoint after the sink has handled or skipped a number of events.
 func (r *run) advance(p progress, events int) {
+	r.solved(streamEmpty)
 	r.checkpoint = p.checkpoint
 	r.update(func(s *Status) {
 		s.State, s.Checkpoint, s.LastError = StateFollowing, r.checkpoint, nil
-		r.countHandled(p.handled)
+		r.countProgress(p)
 		r.backlog.taken -= events
 	})
 	if !p.saved {

@@ -39,6 +39,7 @@ type progress struct {
 	checkpoint eventstore.Checkpoint // after the last of the events
 	events     int                   // that the checkpoint has passed
 	handled    int                   // events, without those that were handled before or given up
+	givenUp    int                   // events that were skipped after their last attempt
 	saved      bool                  // the checkpoint is stored
 }
 

@@ -123,10 +123,11 @@ func (l *Listener) changeStatus(f func(*Status)) {
 	}
 }
 
-// countHandled adds events to Status.Handled and Status.Rate. l.mu must be locked.
-func (l *Listener) countHandled(events int) {
-	l.status.Handled += int64(events)
-	l.rate.add(events)
+// countProgress adds events to the counters of the status. l.mu must be locked.
+func (l *Listener) countProgress(p progress) {
+	l.status.Handled += int64(p.handled)
+	l.status.GivenUp += int64(p.givenUp)
+	l.rate.add(p.handled)
 }
 
 // rate counts the handled events of each of the last seconds.

@@ -1,17 +1,12 @@
 package listener
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math/bits"
 	"time"
 
-	"github.com/cenkalti/backoff/v4"
-
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/pause"
 )
 
 var (
@@ -33,17 +28,6 @@ func isStoreError(err error) bool {
 	return errors.As(err, &s)
 }
 
-// errClientClosed ends the retries of a handler or store. Without it, a listener would not notice that its client is
-// closed before the next event.
-var errClientClosed = fmt.Errorf("the listener was trying again: %w", eventstore.ErrClosed)
-
-func (l *Listener) checkClient() error {
-	if l.client.State().Phase == eventstore.Closed {
-		return errClientClosed
-	}
-	return nil
-}
-
 // isFinal reports whether an error of a store stays the same when the request is repeated.
 func isFinal(err error) bool {
 	for _, target := range []error{
@@ -61,41 +45,6 @@ func isFinal(err error) bool {
 // most of them, unless the client has a limit for attempts.
 func mayPass(err error) bool {
 	return eventstore.Retryable(err) || errors.Is(err, eventstore.ErrRetriesExhausted)
-}
-
-// untilStoreWorks calls f again after each error of the store. It returns the first other error, or the last one of the
-// store when deliveryCtx ends.
-func (l *Listener) untilStoreWorks(ctx, deliveryCtx context.Context, f func() error) error {
-	var waits backoff.BackOff
-	for {
-		err := f()
-		if !isStoreError(err) || finalError(ctx, err) != nil {
-			if err == nil && waits != nil {
-				l.solved(storeFails)
-				l.update(func(s *Status) {
-					if s.LastError = nil; s.State == StateRetrying {
-						s.State = StateFollowing
-					}
-				})
-			}
-			return err
-		}
-		l.update(func(s *Status) {
-			if s.Failures, s.LastError = s.Failures+1, err; s.State == StateFollowing {
-				s.State = StateRetrying
-			}
-		})
-		l.report(storeFails, err)
-		if waits == nil {
-			waits = pause.Endless(l.cfg.Backoff())
-		}
-		if pause.For(deliveryCtx, waits.NextBackOff()) != nil {
-			return err
-		}
-		if err := l.checkClient(); err != nil {
-			return err
-		}
-	}
 }
 
 // problem is something that keeps a listener from its work. Each is logged when it begins, and then after growing

@@ -1,0 +1,180 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+// step passes events to a sink, retries after a failure, and gives up as Config.OnFailure says. Runs, patches and
+// replays all call their handlers through it. Only a step with a single event is retried.
+//
+// Its methods take two contexts. ctx is that of the handler. deliveryCtx ends the waits between attempts.
+type step struct {
+	*Listener
+	sink   sink
+	after  eventstore.Checkpoint // before the events
+	events []eventstore.ResolvedEvent
+
+	result    progress // after a success
+	failed    int      // after a failure, the index of the event that has failed, or -1
+	attempts  int      // calls of the handler that have failed
+	lastError error    // of the handler
+	isGivenUp bool     // the last attempt has failed; next, the link to the event is stored
+	waits     backoff.BackOff
+}
+
+// do makes attempts until the event is handled or skipped, or the work must end.
+func (s *step) do(ctx, deliveryCtx context.Context) error {
+	return s.retry(ctx, deliveryCtx, s.attempt(ctx, deliveryCtx))
+}
+
+// retry is do after a first attempt that has returned failure.
+func (s *step) retry(ctx, deliveryCtx context.Context, failure error) error {
+	for ; failure != nil; failure = s.attempt(ctx, deliveryCtx) {
+		if err := interruption(ctx, deliveryCtx, failure); err != nil {
+			return err
+		}
+		d, err := s.nextWait(failure)
+		if err == nil && d > 0 {
+			err = pause.For(deliveryCtx, d)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	s.solved(handlerFails)
+	return nil
+}
+
+// attempt calls the handler, or skips an event that is given up. Errors of the store are not failures of an event, so
+// it waits until the store works.
+func (s *step) attempt(ctx, deliveryCtx context.Context) error {
+	if s.isGivenUp {
+		return s.skip(ctx)
+	}
+	err := s.untilStoreWorks(ctx, deliveryCtx, func() (err error) {
+		s.result, s.failed, err = s.sink.apply(ctx, deliveryCtx, s.after, s.events)
+		return err
+	})
+	if err != nil && interruption(ctx, deliveryCtx, err) == nil {
+		s.noteFailure(handlerFails, err)
+	}
+	return err
+}
+
+// skip stores a link to the event that is given up, and then moves the checkpoint past it.
+func (s *step) skip(ctx context.Context) error {
+	err := s.storeFailure(ctx)
+	if err == nil {
+		s.result, err = s.sink.skipTo(ctx, s.after, s.events[0].Checkpoint())
+	}
+	if err != nil {
+		if finalError(ctx, err) == nil {
+			s.update(func(status *Status) { status.LastError = err })
+			s.report(storeFails, err)
+		}
+		return err
+	}
+	s.result.givenUp = 1
+	s.solved(storeFails)
+	o := s.events[0].Original()
+	s.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, "a listener has given up on an event", slog.String("listener", s.cfg.Name),
+		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", s.attempts),
+		slog.Any("err", s.lastError), slog.String("recorded_in", s.cfg.failureStream()))
+	return nil
+}
+
+// nextWait is called after a failed attempt. It returns how long to wait before the next one, or the error that ends
+// the work.
+func (s *step) nextWait(failure error) (time.Duration, error) {
+	policy := s.cfg.OnFailure
+	if s.waits == nil {
+		if s.waits = s.cfg.Backoff(); policy.attempts == 0 {
+			s.waits = pause.Endless(s.waits)
+		}
+	}
+	d := s.waits.NextBackOff()
+	if s.isGivenUp {
+		return d, nil // the event is lost if the link is not stored
+	}
+	s.attempts++
+	s.lastError = failure
+	if d != backoff.Stop && (policy.attempts == 0 || s.attempts < policy.attempts) {
+		return d, nil
+	}
+	if policy.action == stop {
+		return 0, s.handlerError(failure)
+	}
+	s.isGivenUp, s.waits = true, pause.Endless(s.cfg.Backoff())
+	return 0, nil
+}
+
+func (s *step) handlerError(failure error) error {
+	o := s.events[0].Original()
+	return &HandlerError{Stream: o.Stream, Number: o.Number, Attempts: s.attempts, Err: failure}
+}
+
+// interruption returns an error if a failed attempt must neither count nor be repeated, because the work ends or pauses.
+func interruption(ctx, deliveryCtx context.Context, failure error) error {
+	err := finalError(ctx, failure)
+	if err == nil && isStoreError(failure) {
+		return deliveryCtx.Err()
+	}
+	return err
+}
+
+// finalError returns an error if the run must end, so that the failure is not retried.
+func finalError(ctx context.Context, failure error) error {
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
+	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease):
+		return failure
+	}
+	return nil
+}
+
+// untilStoreWorks calls f again after each error of the store. It returns the first other error, or the last one of the
+// store when deliveryCtx ends.
+func (l *Listener) untilStoreWorks(ctx, deliveryCtx context.Context, f func() error) error {
+	var waits backoff.BackOff
+	for {
+		err := f()
+		if !isStoreError(err) || finalError(ctx, err) != nil {
+			if err == nil && waits != nil {
+				l.solved(storeFails)
+				l.update(func(s *Status) {
+					if s.LastError = nil; s.State == StateRetrying {
+						s.State = StateFollowing
+					}
+				})
+			}
+			return err
+		}
+		l.noteFailure(storeFails, err)
+		if waits == nil {
+			waits = pause.Endless(l.cfg.Backoff())
+		}
+		if pause.For(deliveryCtx, waits.NextBackOff()) != nil {
+			return err
+		}
+	}
+}
+
+// noteFailure counts and reports a failed call of the handler or the store.
+func (l *Listener) noteFailure(p problem, err error) {
+	l.update(func(s *Status) {
+		if s.Failures, s.LastError = s.Failures+1, err; s.State == StateFollowing {
+			s.State = StateRetrying
+		}
+	})
+	l.report(p, err)
+}
