@@ -45,6 +45,10 @@ var (
 	ErrReadOnly = transport.ErrReadOnly
 	// ErrProtocol says that the server sent a reply that does not belong to the request or cannot be decoded.
 	ErrProtocol = transport.ErrProtocol
+	// ErrHistoryChanged says that the server no longer has the events before the checkpoint of a subscription or a
+	// listener, and has others in their place. The database was restored from a backup or replaced, or a leader has lost
+	// events. Events that were truncated, deleted or scavenged do not cause it.
+	ErrHistoryChanged = errors.New("the history before the checkpoint has changed")
 )
 
 // Errors that the server reports.

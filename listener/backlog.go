@@ -84,7 +84,7 @@ func (l *Listener) watchEnd(ctx context.Context) {
 		end := eventstore.Start
 		if l.Status().Behind >= endInterval {
 			var err error
-			if end, err = l.endOfStream(ctx); err != nil {
+			if end, err = l.endOf(ctx, l.cfg.Stream); err != nil {
 				continue // the subscription reports what is wrong with the stream
 			}
 		}

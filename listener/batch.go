@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 )
 
 // BatchHandler handles consecutive events. When it returns an error or panics, the listener calls it again for each
@@ -30,7 +31,7 @@ func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, erro
 		return nil, err
 	}
 	l.makeSink = func(name string, s Store) (sink, error) {
-		return &batchSink{checkpointSaver: checkpointSaver{name: name, store: s}, handle: h, calls: &l.calls}, nil
+		return &batchSink{checkpointSaver: checkpointSaver{l: l, name: name, store: s}, handle: h}, nil
 	}
 	return l, nil
 }
@@ -39,7 +40,6 @@ func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, erro
 type batchSink struct {
 	checkpointSaver
 	handle BatchHandler
-	calls  *calls
 }
 
 func (*batchSink) batching(cfg *Config) batching {
@@ -49,8 +49,8 @@ func (*batchSink) batching(cfg *Config) batching {
 func (s *batchSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.calls.do(func() error { return s.handle(ctx, events) }); err != nil {
+	if err := s.l.calls.do(func() error { return s.handle(ctx, events) }); err != nil {
 		return progress{}, -1, err
 	}
-	return progress{checkpoint: events[len(events)-1].Checkpoint(), events: len(events), handled: len(events)}, 0, nil
+	return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, 0, nil
 }

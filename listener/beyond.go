@@ -1,12 +1,14 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -37,6 +39,36 @@ func (e *BeyondEndError) Error() string {
 // Is reports whether target is ErrBeyondEnd.
 func (e *BeyondEndError) Is(target error) bool { return target == ErrBeyondEnd }
 
+// changedError adds what to do to eventstore.ErrHistoryChanged. name is that of the checkpoint.
+func changedError(err error, name string) error {
+	return fmt.Errorf("%w; the database was restored or replaced, or a leader has lost events: correct what the handler has written, "+
+		"save a checkpoint from before the change as %q with Store.Save, and run the listener again", err, name)
+}
+
+// isOtherHistory reports whether an error says that the checkpoint does not belong to the events of the server.
+func isOtherHistory(err error) bool {
+	return errors.Is(err, ErrBeyondEnd) || errors.Is(err, eventstore.ErrHistoryChanged)
+}
+
+// historyOf returns a stream for package history.
+func (l *Listener) historyOf(stream string) history.Stream {
+	return history.Stream{Client: l.client, Name: stream, Options: l.cfg.CallOptions}
+}
+
+// checkStored returns eventstore.ErrHistoryChanged or a *BeyondEndError unless a patch or a replay may continue at a
+// point that it has stored under this name.
+func (l *Listener) checkStored(ctx context.Context, stream, name string, p history.Point) error {
+	switch verdict, err := l.historyOf(stream).Check(ctx, p.Mark); verdict {
+	case history.Changed:
+		return changedError(err, name)
+	case history.Unreached:
+		end, err := l.endOf(ctx, stream)
+		return cmp.Or(err, error(&BeyondEndError{Checkpoint: p.Checkpoint, End: end}))
+	default:
+		return err
+	}
+}
+
 // pastEndError ends followOnce when the checkpoint is past the end of the stream. Config.From is allowed to be past
 // the end: then the listener waits until the stream has got there.
 type pastEndError struct {
@@ -45,10 +77,6 @@ type pastEndError struct {
 }
 
 func (pastEndError) Error() string { return ErrBeyondEnd.Error() }
-
-func (l *Listener) isPastEnd(n subscription.Notice) bool {
-	return n.Kind == subscription.NoticeBeyond && n.Checkpoint != l.cfg.From
-}
 
 // A follower of a cluster may not have the latest events yet. So the end of the stream is read again for a while
 // before Run returns.
@@ -66,7 +94,7 @@ func (l *Listener) recheckPastEnd(ctx context.Context, err error, pastEndSince *
 		*pastEndSince = time.Time{}
 		return false, err
 	}
-	end, err := l.endOfStream(ctx)
+	end, err := l.endOf(ctx, l.cfg.Stream)
 	if err != nil {
 		return false, unlessEnded(ctx, err)
 	}

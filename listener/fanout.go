@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -86,17 +87,18 @@ type Fanout struct {
 	waiting atomic.Int64  // consumers whose buffer has no room for the current event
 
 	// Only the goroutine of Run uses these fields:
-	blocked  *time.Timer // fires when the fan-out has waited for consumers for long; nil before it has waited
-	reminder pause.Reminder
-	failures pause.Reminder // of Run
+	connection int64       // of the client, when noteConnection was last called
+	blocked    *time.Timer // fires when the fan-out has waited for consumers for long; nil before it has waited
+	reminder   pause.Reminder
+	failures   pause.Reminder // of Run
 
-	mu         sync.Mutex                 // guards the fields below; is locked before Consumer.mu
-	running    bool                       // Run is running
-	sub        *subscription.Subscription // nil until the server has confirmed the subscription
-	checkpoint eventstore.Checkpoint      // after the last delivered event; valid if sub is not nil
-	consumers  map[string][]*Consumer     // by AttachOptions.Stream
-	attached   int
-	events     int64
+	mu        sync.Mutex                 // guards the fields below; is locked before Consumer.mu
+	running   bool                       // Run is running
+	sub       *subscription.Subscription // nil until the server has confirmed the subscription
+	point     history.Point              // after the last delivered event; valid if sub is not nil
+	consumers map[string][]*Consumer     // by AttachOptions.Stream
+	attached  int
+	events    int64
 }
 
 // FanoutStats is the state of a fan-out and what it has delivered.
@@ -129,8 +131,8 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 }
 
 // Run subscribes and delivers new events until ctx ends, and then returns nil. It returns an error when the
-// subscription ends, because the stream was hard-deleted, access was denied, the client was closed, or the server has
-// rejected the credentials for 10 minutes. In both cases all consumers end. They get the events in their buffers, and
+// subscription ends, because the stream was hard-deleted, access was denied, the client was closed, the server has
+// rejected the credentials for 10 minutes, or its position in $all is invalid after a restore. In both cases all consumers end. They get the events in their buffers, and
 // then ErrStopped or the error of Run. Run can be called again, and then needs new consumers.
 //
 // Events that arrive while no consumer is attached are dropped. Consumer.Ready waits until the server has confirmed
@@ -178,47 +180,58 @@ func (f *Fanout) end(cause error) {
 // run subscribes at the end of the stream. It subscribes again after the last event when a subscription ends with an
 // error that can end by itself.
 func (f *Fanout) run(ctx context.Context) error {
-	from, waits := eventstore.End, defaultBackoff()
+	trail, waits := &history.Trail{Point: history.Point{Checkpoint: eventstore.End}}, defaultBackoff()
+	f.connection = f.client.Transport().Connection()
 	var reminder pause.Reminder
 	for {
-		next, err := f.follow(ctx, from)
-		if !mayPass(err) || next.IsEnd() || ctx.Err() != nil {
+		err := f.follow(ctx, trail)
+		if !mayPass(err) || trail.Checkpoint.IsEnd() || ctx.Err() != nil {
 			return err
 		}
 		if due, since := reminder.Due(); due {
 			f.client.Transport().Logger().WarnContext(ctx, "a fan-out has lost its subscription and subscribes again",
 				slog.String("stream", f.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 		}
-		from = next
 		if pause.For(ctx, waits.NextBackOff()) != nil {
 			return err
 		}
 	}
 }
 
-// follow delivers the events of one subscription. It returns the checkpoint where the next one continues.
-func (f *Fanout) follow(ctx context.Context, from eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-	sub, err := subscription.Open(ctx, f.client, subscription.Config{
-		Stream: f.cfg.Stream, From: from, Where: f.cfg.Where, CallOptions: f.cfg.CallOptions,
+// follow delivers the events of one subscription, which continues the trail.
+func (f *Fanout) follow(ctx context.Context, trail *history.Trail) error {
+	isFirst := trail.Checkpoint.IsEnd()
+	sub, err := openOwn(ctx, f.client, trail, subscription.Config{
+		Stream: f.cfg.Stream, Where: f.cfg.Where, CallOptions: f.cfg.CallOptions,
 		OnNotice: func(n subscription.Notice) {
 			if n.Kind == subscription.NoticeBeyond {
-				f.endBeyond(n.Err)
+				f.endListeners(n.Err)
 			}
+			f.noteConnection()
 			if f.cfg.OnNotice != nil {
 				f.cfg.OnNotice(n)
 			}
 		},
 	})
 	if err != nil {
-		return from, err
+		return err
 	}
 	defer func() { _ = sub.Close() }()
-	f.useSubscription(sub, from.IsEnd())
+	f.useSubscription(sub.Subscription, isFirst)
 	for {
-		if err := f.deliverFor(ctx, sub, saveOthersAfter); err != nil {
-			return sub.Checkpoint(), err
+		if err := f.deliverFor(ctx, sub.Subscription, saveOthersAfter); err != nil {
+			return err
 		}
-		f.advance(sub.Checkpoint())
+		f.advance(sub.Point(ctx))
+	}
+}
+
+// noteConnection makes the listeners check their histories after a new connection, before they get anything from it. The
+// check of the fan-out is not enough, because a listener may have read later events than the fan-out has seen.
+func (f *Fanout) noteConnection() {
+	if connection := f.client.Transport().Connection(); connection != f.connection {
+		f.connection = connection
+		f.endListeners(eventstore.ErrConnectionLost)
 	}
 }
 
@@ -229,6 +242,7 @@ func (f *Fanout) deliverFor(ctx context.Context, sub *subscription.Subscription,
 	for {
 		e, err := sub.Recv(wait)
 		if err == nil {
+			f.noteConnection()
 			err = f.deliver(ctx, &e)
 		} else if wait.Err() != nil && ctx.Err() == nil {
 			return nil
@@ -240,29 +254,30 @@ func (f *Fanout) deliverFor(ctx context.Context, sub *subscription.Subscription,
 }
 
 // advance moves the checkpoint over events that the filter does not pick.
-func (f *Fanout) advance(to eventstore.Checkpoint) {
+func (f *Fanout) advance(to history.Point) {
+	f.noteConnection()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.checkpoint = to
+	f.point = to
 }
 
-// checkpointOf returns the checkpoint of the fan-out if the consumer has returned all events before it, and otherwise last.
-func (f *Fanout) checkpointOf(c *Consumer, last eventstore.Checkpoint) eventstore.Checkpoint {
+// pointOf returns the point of the fan-out if the consumer has returned all events before it, and otherwise last.
+func (f *Fanout) pointOf(c *Consumer, last history.Point) history.Point {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if after, err := f.checkpoint.Compare(last); c.index >= 0 && c.Stats().Buffered == 0 && err == nil && after > 0 {
-		return f.checkpoint
+	if c.index >= 0 && c.Stats().Buffered == 0 && !f.point.Mark.IsZero() && isAfter(f.point.Checkpoint, last.Checkpoint) {
+		return f.point
 	}
 	return last
 }
 
-// endBeyond ends the consumers of listeners, because the events of the stream are gone. They find out what to do.
-func (f *Fanout) endBeyond(cause error) {
+// endListeners ends the consumers of listeners, because the events of the stream may be gone. They find out what to do.
+func (f *Fanout) endListeners(cause error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, list := range f.consumers {
 		for _, c := range slices.Backward(list) {
-			if c.endsBeyond {
+			if c.ofListener {
 				f.remove(c)
 				c.end(f.wrap(cause))
 			}
@@ -278,10 +293,10 @@ func (f *Fanout) useSubscription(sub *subscription.Subscription, isFirst bool) {
 	if f.sub = sub; !isFirst {
 		return
 	}
-	f.checkpoint = sub.Checkpoint()
+	f.point = history.Point{Checkpoint: sub.Checkpoint()}
 	for _, list := range f.consumers {
 		for _, c := range list {
-			c.startAt(f.checkpoint)
+			c.startAt(f.point.Checkpoint)
 		}
 	}
 }
@@ -293,7 +308,7 @@ func (f *Fanout) useSubscription(sub *subscription.Subscription, isFirst bool) {
 func (f *Fanout) deliver(ctx context.Context, e *eventstore.ResolvedEvent) error {
 	size := sizeOf(e)
 	f.mu.Lock()
-	f.checkpoint = e.Checkpoint()
+	f.point = history.After(e)
 	f.events++
 	f.offer(f.consumers[""], e, size)
 	f.offer(f.consumersOf(e), e, size)

@@ -95,7 +95,7 @@ type Consumer struct {
 	fanout     *Fanout
 	opts       AttachOptions
 	index      int           // in Fanout.consumers[opts.Stream], guarded by Fanout.mu; -1 if not attached
-	endsBeyond bool          // see attach
+	ofListener bool          // see attach
 	wake       chan struct{} // wakes Ready or Recv; has room for one value, so that sending never blocks
 
 	mu           sync.Mutex                 // guards the fields below
@@ -125,15 +125,15 @@ type ConsumerStats struct {
 // after the subscription is confirmed. If the options are not valid, Recv returns ErrArgument.
 func (f *Fanout) Attach(opts AttachOptions) *Consumer { return f.attach(opts, false) }
 
-// attach is Attach. With endsBeyond, the consumer ends with ErrBeyondEnd when the events of the stream are gone.
-func (f *Fanout) attach(opts AttachOptions, endsBeyond bool) *Consumer {
+// attach is Attach. With ofListener, the consumer also ends when the events of the stream may be gone.
+func (f *Fanout) attach(opts AttachOptions, ofListener bool) *Consumer {
 	if opts.Buffer == 0 {
 		opts.Buffer = defaultConsumerBuffer
 	}
 	if opts.Bytes == 0 {
 		opts.Bytes = defaultConsumerBytes
 	}
-	c := &Consumer{fanout: f, opts: opts, index: -1, wake: make(chan struct{}, 1), checkpoint: eventstore.End, endsBeyond: endsBeyond}
+	c := &Consumer{fanout: f, opts: opts, index: -1, wake: make(chan struct{}, 1), checkpoint: eventstore.End, ofListener: ofListener}
 	if opts.Buffer < 0 || opts.Bytes < 0 || opts.OnOverflow < OverflowWait || opts.OnOverflow > OverflowDetach {
 		c.err = f.wrap(fmt.Errorf("%w: invalid AttachOptions: Buffer %d, Bytes %d, OnOverflow %d",
 			eventstore.ErrArgument, opts.Buffer, opts.Bytes, int(opts.OnOverflow)))
@@ -142,7 +142,7 @@ func (f *Fanout) attach(opts AttachOptions, endsBeyond bool) *Consumer {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.sub != nil {
-		c.startAt(f.checkpoint)
+		c.startAt(f.point.Checkpoint)
 	}
 	f.add(c)
 	return c

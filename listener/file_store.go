@@ -21,7 +21,8 @@ import (
 )
 
 // FileStore returns a store that keeps each checkpoint in a file in dir. Each save creates the folder if it is
-// missing. A file has one line, which is the text of the checkpoint. Save writes a new file, syncs it to the disk and
+// missing. The first line of a file is the text of the checkpoint. A listener adds a second line with its id (see
+// CheckpointID), which has no effect after the first line was edited. Save writes a new file, syncs it to the disk and
 // renames it, so that after a crash the file has either the old or the new checkpoint. This also holds when two
 // processes save at the same time. But the slower process can then move the checkpoint back. Use a Leaser if several
 // processes run the same listener.
@@ -67,7 +68,7 @@ func fileName(name string) string {
 	return b.String()[:longestFileName-len(sum)] + sum
 }
 
-func (s *fileStore) Load(_ context.Context, name string) (eventstore.Checkpoint, error) {
+func (s *fileStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	path := s.path(name)
 	b, err := os.ReadFile(path) // #nosec G304 -- the caller chooses the folder, and the name is escaped
 	if errors.Is(err, fs.ErrNotExist) {
@@ -79,33 +80,38 @@ func (s *fileStore) Load(_ context.Context, name string) (eventstore.Checkpoint,
 	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
-	at, err := parseFile(b)
+	at, id, err := parseFile(b)
 	if err != nil {
 		return at, fmt.Errorf(`%s is not a valid checkpoint: %w; write one line such as "after 41" into the file, `+
 			`or remove the file to begin at Config.From`, path, err)
 	}
+	ReportCheckpointID(ctx, id)
 	return at, nil
 }
 
+// idLine begins the line with the id of the checkpoint.
+const idLine = "\nid "
+
 // parseFile parses the content of a file. Somebody may have corrected the checkpoint with an editor. So it accepts
 // the line ends of Windows, a byte-order mark, and UTF-16.
-func parseFile(content []byte) (at eventstore.Checkpoint, err error) {
+func parseFile(content []byte) (at eventstore.Checkpoint, id string, err error) {
 	text := decodeText(content)
 	line, isWhole := strings.CutSuffix(text, "\n")
-	line = strings.TrimSuffix(line, "\r")
+	line, id, _ = strings.Cut(line, idLine)
+	line, id = strings.TrimSuffix(line, "\r"), strings.TrimSuffix(id, "\r")
 	switch {
 	case text == "":
 		err = errors.New("it is empty")
 	case strings.Contains(text, "\x00"):
 		err = errors.New("it has zero bytes, as after a crash of the machine, or in UTF-16 without a byte-order mark")
-	case strings.Contains(line, "\n"):
+	case strings.Contains(line+id, "\n"):
 		err = errors.New("it has more than one line")
 	case !isWhole:
 		err = fmt.Errorf("the line %q has no line break at its end, so a part of it may be missing", line)
 	default:
 		err = at.UnmarshalText([]byte(line))
 	}
-	return at, err
+	return at, id, err
 }
 
 // decodeText returns the text of a file in UTF-8, or in UTF-16 with a byte-order mark.
@@ -128,12 +134,15 @@ func decodeText(content []byte) string {
 	return string(utf16.Decode(units))
 }
 
-func (s *fileStore) Save(_ context.Context, name string, at eventstore.Checkpoint) error {
+func (s *fileStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	if err := s.prepareFolder(); err != nil {
 		return err
 	}
-	path := s.path(name)
-	written, err := writeSynced(path, at.String()+"\n")
+	path, text := s.path(name), at.String()
+	if id := CheckpointID(ctx); id != "" {
+		text += idLine + id
+	}
+	written, err := writeSynced(path, text+"\n")
 	if err != nil {
 		return err
 	}

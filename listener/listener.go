@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -116,23 +117,27 @@ type Listener struct {
 	makeSink   func(name string, s Store) (sink, error)
 	replaySlot chan struct{} // holds one value, which the running Patch or ReplayFailed has taken
 
-	mu      sync.Mutex // guards the fields below
-	status  Status
-	rate    rate
-	backlog backlog
-	running bool
-	stop    context.CancelFunc // ends the context of Run; nil when Run is not running
-	sub     source             // nil when the listener is not subscribed
-	waiters *waiters           // nil when nobody is in WaitFor
+	mu       sync.Mutex // guards the fields below
+	status   Status
+	mark     history.Mark           // of status.Checkpoint
+	origin   origin                 // of the current subscription
+	unstored map[string]unstoredIDs // by the name of the checkpoint
+	rate     rate
+	backlog  backlog
+	running  bool
+	stop     context.CancelFunc // ends the context of Run; nil when Run is not running
+	sub      source             // nil when the listener is not subscribed
+	waiters  *waiters           // nil when nobody is in WaitFor
 	pauseState
 	reminders     [problemCount]pause.Reminder
 	problemsSince [problemCount]time.Time // when each problem began
 	emptyErr      error                   // why the stream has no events
 	leaseOwner    leaseOwner              // the instance that has the lease, while this one waits for it
 
-	problems atomic.Uint32 // a bit for each problem that exists
-	calls    calls         // of the handler
-	saves    calls         // of the checkpoint
+	problems     atomic.Uint32 // a bit for each problem that exists
+	hasLoggedIDs atomic.Bool   // that the store does not keep them
+	calls        calls         // of the handler
+	saves        calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
 	hasFollowed bool             // the listener has subscribed since Run began
@@ -152,7 +157,7 @@ func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 		return nil, err
 	}
 	l.makeSink = func(name string, s Store) (sink, error) {
-		return &handlerSink{checkpointSaver: checkpointSaver{name: name, store: s}, handle: h, calls: &l.calls}, nil
+		return &handlerSink{checkpointSaver: checkpointSaver{l: l, name: name, store: s}, handle: h}, nil
 	}
 	return l, nil
 }
@@ -221,6 +226,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	l.replaySlot = make(chan struct{}, 1)
 	l.replaySlot <- struct{}{}
 	l.changed = make(chan struct{})
+	l.unstored = make(map[string]unstoredIDs)
 	return l, nil
 }
 
@@ -238,6 +244,7 @@ func defaultBackoff() backoff.BackOff {
 //   - OnInit fails,
 //   - the checkpoint cannot be loaded when Run begins, or not be saved within 5 s at the end,
 //   - the checkpoint is past the end of the stream (*BeyondEndError),
+//   - the server has other events before the checkpoint than the listener has handled (eventstore.ErrHistoryChanged),
 //   - the handler fails and Config.OnFailure does not allow more attempts (*HandlerError),
 //   - the client is closed (eventstore.ErrClosed), in any state. The context of the handler then ends too,
 //   - the subscription ends, because the stream was hard-deleted, access was denied, or the server has rejected the
@@ -342,11 +349,11 @@ func (l *Listener) followsAgain(err error) bool {
 // handler; when it ends, deliveryCtx ends too. followOnce returns the error that ended it, and the error of saving
 // the checkpoint at the end.
 func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
-	from, err := store.Load(deliveryCtx, l.cfg.Name)
+	from, err := l.loadPoint(deliveryCtx, store, l.cfg.Name)
 	fresh := errors.Is(err, ErrNoCheckpoint)
 	switch {
 	case fresh:
-		from = l.cfg.From
+		from.Checkpoint = l.cfg.From
 		l.noteNoCheckpoint(ctx, err)
 	case err != nil:
 		err = fmt.Errorf("load the checkpoint: %w", err)
@@ -360,11 +367,14 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
 	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
 	caughtUp := false
-	r.sub, err = l.open(deliveryCtx, subscription.Config{
-		Stream: l.cfg.Stream, From: from, Where: l.cfg.Where, PageSize: l.cfg.PageSize, CallOptions: l.cfg.CallOptions,
+	trail, began := &history.Trail{Point: from}, origin{from.Mark, l.client.Transport().Connection()}
+	r.sub, err = l.open(deliveryCtx, trail, subscription.Config{
+		Stream: l.cfg.Stream, Where: l.cfg.Where, PageSize: l.cfg.PageSize, CallOptions: l.cfg.CallOptions,
 		OnNotice: func(n subscription.Notice) {
 			switch {
-			case l.isPastEnd(n):
+			case errors.Is(n.Err, eventstore.ErrHistoryChanged) && n.Kind == subscription.NoticeBeyond:
+				end(n.Err)
+			case n.Kind == subscription.NoticeBeyond && n.Checkpoint != l.cfg.From:
 				end(pastEndError{n.Checkpoint, caughtUp})
 			case n.Kind == subscription.NoticeCaughtUp:
 				caughtUp = true
@@ -384,9 +394,12 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	l.trouble.Over()
 	l.solved(streamFails)
 	l.solved(storeFails)
-	r.checkpoint = r.sub.Checkpoint()
+	if r.point = trail.Point; from.Checkpoint.IsEnd() {
+		r.point = trail.Identify(deliveryCtx)
+	}
 	l.update(func(s *Status) {
-		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed = StateFollowing, r.checkpoint, true, true
+		s.State, l.origin, l.hasCheckpoint, l.hasSubscribed = StateFollowing, began, true, true
+		r.showPoint()
 		l.useSource(r.sub)
 	})
 	defer l.update(func(*Status) { l.useSource(nil) })
@@ -397,7 +410,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	watcher.Go(func() { l.watchEnd(watching) })
 	defer func() { stopWatching(); watcher.Wait() }()
 	if fresh {
-		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from, r.checkpoint) })
+		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from.Checkpoint, r.point) })
 		if err != nil {
 			return unlessEnded(deliveryCtx, err), nil
 		}
@@ -417,18 +430,23 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	if err = unlessEnded(deliveryCtx, err); err != nil && errors.Is(saveErr, errNoLease) {
 		saveErr = nil // another instance has the lease and continues; Run must return err
 	}
-	if pastEnd := (pastEndError{}); errors.As(context.Cause(deliveryCtx), &pastEnd) {
-		return pastEnd, saveErr
+	switch cause := context.Cause(deliveryCtx); {
+	case errors.As(cause, new(pastEndError)):
+		err = cause
+	case errors.Is(cause, eventstore.ErrHistoryChanged) && !errors.Is(context.Cause(ctx), cause): // not from the caller of Run
+		err = changedError(cause, l.cfg.Name)
+	case errors.Is(err, eventstore.ErrHistoryChanged) && !errors.As(err, new(*HandlerError)):
+		err = changedError(err, l.cfg.Name)
 	}
 	return err, saveErr
 }
 
-// open subscribes to the stream.
-func (l *Listener) open(ctx context.Context, cfg subscription.Config) (source, error) {
+// open subscribes to the stream at the point of the trail.
+func (l *Listener) open(ctx context.Context, trail *history.Trail, cfg subscription.Config) (source, error) {
 	if l.cfg.Fanout != nil {
-		return openShared(ctx, l.client, cfg, l.cfg.Fanout)
+		return openShared(ctx, l.client, trail, cfg, l.cfg.Fanout)
 	}
-	return subscription.Open(ctx, l.client, cfg)
+	return openOwn(ctx, l.client, trail, cfg)
 }
 
 // noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so

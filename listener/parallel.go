@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -53,10 +54,10 @@ type parallel struct {
 // receivedItem is what the subscription has returned: an event, a notice, the end of the subscription, or a checkpoint
 // before which no more events are picked.
 type receivedItem struct {
-	event      eventstore.ResolvedEvent
-	notice     *subscription.Notice
-	checkpoint *eventstore.Checkpoint
-	err        error
+	event  eventstore.ResolvedEvent
+	notice *subscription.Notice
+	point  *history.Point
+	err    error
 }
 
 // delayedNotice is a notice that is reported when all events before it are handled.
@@ -67,10 +68,10 @@ type delayedNotice struct {
 
 // pendingEvent is an event that was received, or a checkpoint without an event.
 type pendingEvent struct {
-	event      [1]eventstore.ResolvedEvent
-	checkpoint eventstore.Checkpoint // after the event
-	step       step
-	done       bool
+	event [1]eventstore.ResolvedEvent
+	point history.Point // after the event
+	step  step
+	done  bool
 }
 
 // keyQueue holds the events of one key, in order.
@@ -83,7 +84,7 @@ type keyQueue struct {
 
 func newParallel(r *run) *parallel {
 	return &parallel{
-		run: r, lastTaken: r.checkpoint, received: make(chan receivedItem), finished: make(chan *keyQueue, r.cfg.Parallel),
+		run: r, lastTaken: r.point.Checkpoint, received: make(chan receivedItem), finished: make(chan *keyQueue, r.cfg.Parallel),
 		retryDue: make(chan *keyQueue, r.cfg.Parallel*pendingPerWorker), queues: make(map[string]*keyQueue),
 	}
 }
@@ -176,8 +177,8 @@ func (p *parallel) receive(ctx context.Context) {
 		e, err := p.receivePicked(wait)
 		item := receivedItem{event: e, err: err}
 		if err != nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
-			checkpoint := p.sub.Checkpoint()
-			item = receivedItem{checkpoint: &checkpoint}
+			point := p.sub.Point(ctx)
+			item = receivedItem{point: &point}
 		}
 		cancel()
 		if !p.send(ctx, item) || item.err != nil {
@@ -203,18 +204,18 @@ func (p *parallel) takeReceived(item receivedItem) {
 	case item.notice != nil:
 		p.notices = append(p.notices, delayedNotice{notice: *item.notice, after: p.taken})
 		return
-	case item.checkpoint != nil:
-		if c, err := item.checkpoint.Compare(p.lastTaken); err == nil && c > 0 {
-			p.pending = append(p.pending, &pendingEvent{checkpoint: *item.checkpoint, done: true})
+	case item.point != nil:
+		if isAfter(item.point.Checkpoint, p.lastTaken) {
+			p.pending = append(p.pending, &pendingEvent{point: *item.point, done: true})
 			p.taken++
-			p.lastTaken = *item.checkpoint
+			p.lastTaken = item.point.Checkpoint
 			p.completePending()
 		}
 		return
 	case p.isOwnFailure(&item.event):
 		return
 	}
-	f := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, checkpoint: item.event.Checkpoint()}
+	f := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, point: history.After(&item.event)}
 	f.step = p.newStep(f.event[:])
 	var key string
 	if err := consumer.Call(func() error { key = p.cfg.Key(item.event); return nil }); err != nil {
@@ -223,7 +224,7 @@ func (p *parallel) takeReceived(item receivedItem) {
 	}
 	p.pending = append(p.pending, f)
 	p.taken++
-	p.lastTaken = f.checkpoint
+	p.lastTaken = f.point.Checkpoint
 	l := p.queues[key]
 	if l == nil {
 		l = &keyQueue{key: key}
@@ -274,7 +275,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 func (p *parallel) completePending() {
 	cleared := 0
 	for len(p.pending) > 0 && p.pending[0].done {
-		p.checkpoint = p.pending[0].checkpoint
+		p.point = p.pending[0].point
 		p.pending[0] = nil
 		p.pending = p.pending[1:]
 		cleared++
@@ -285,7 +286,7 @@ func (p *parallel) completePending() {
 	}
 	p.solved(streamEmpty)
 	p.completed += int64(cleared)
-	p.update(func(s *Status) { s.Checkpoint = p.checkpoint })
+	p.update(func(*Status) { p.showPoint() })
 	p.countUnsaved(cleared)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -80,6 +81,7 @@ type patch struct {
 	*Listener
 	name      string                // "" if the progress is not saved
 	at, until eventstore.Checkpoint // at is after the last event that was handled
+	mark      history.Mark          // of at
 	unsaved   int                   // events handled since the progress was saved
 	savedAt   time.Time
 }
@@ -102,7 +104,7 @@ func (p *patch) run(ctx context.Context, checkpoint eventstore.Checkpoint, h Han
 		if isEmpty || err != nil {
 			return err
 		}
-		if err := p.save(ctx, p.untilName(), p.until); err != nil {
+		if err := p.save(ctx, p.untilName(), history.Point{Checkpoint: p.until}); err != nil {
 			return err
 		}
 	}
@@ -122,29 +124,30 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 	if p.name == "" {
 		return false, false, nil
 	}
-	load := func(name string) (at eventstore.Checkpoint, err error) {
-		at, err = p.cfg.Store.Load(ctx, name)
-		if errors.Is(err, ErrNoCheckpoint) {
-			return eventstore.Start, nil
+	load := func(name string) (at history.Point, err error) {
+		at, err = p.loadPoint(ctx, p.cfg.Store, name)
+		if err != nil && !errors.Is(err, ErrNoCheckpoint) {
+			return at, fmt.Errorf("load the progress of %q: %w", p.name, err)
 		}
-		if err != nil {
-			err = fmt.Errorf("load the progress of %q: %w", p.name, err)
-		}
-		return at, err
+		return at, nil
 	}
-	until, err := load(p.untilName())
+	end, err := load(p.untilName())
 	if err != nil {
 		return false, false, err
 	}
+	until := end.Checkpoint
 	at, err := load(p.progressName())
-	if err != nil || until.IsStart() && at.IsStart() {
+	if err != nil || until.IsStart() && at.Checkpoint.IsStart() {
 		return false, false, err
 	}
-	if !at.IsStart() {
-		p.at = at
+	if !at.Checkpoint.IsStart() {
+		p.at = at.Checkpoint
 	}
 	if until.IsStart() {
 		return true, true, nil
+	}
+	if err := p.checkStored(ctx, p.cfg.Stream, p.progressName(), at); err != nil {
+		return false, false, err
 	}
 	p.until = until
 	p.cfg.Logger.InfoContext(ctx, "a patch of a listener continues", slog.String("listener", p.cfg.Name),
@@ -156,7 +159,7 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (isEmpty bool, err error) {
 	switch {
 	case p.until.IsEnd():
-		if p.until, err = p.endOfStream(ctx); err != nil {
+		if p.until, err = p.endOf(ctx, p.cfg.Stream); err != nil {
 			return false, err
 		}
 	case p.until.IsStart():
@@ -173,7 +176,7 @@ func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (
 
 // handleRange handles the events of the range until ctx ends. saving is the context for saves of the progress.
 func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
-	to := &handlerSink{handle: h, calls: &p.calls}
+	to := &handlerSink{checkpointSaver: checkpointSaver{l: p.Listener}, handle: h}
 	for e, err := range p.stream(ctx, p.at) {
 		if err != nil {
 			return err
@@ -192,7 +195,7 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 				return err
 			}
 		}
-		p.at = e.Checkpoint()
+		p.at, p.mark = e.Checkpoint(), history.After(&e).Mark
 		p.unsaved++
 		if c == 0 {
 			return nil
@@ -212,11 +215,11 @@ func (p *patch) saveProgress(ctx context.Context) error {
 		return nil
 	}
 	p.unsaved, p.savedAt = 0, time.Now()
-	return p.save(ctx, p.progressName(), p.at)
+	return p.save(ctx, p.progressName(), history.Point{Checkpoint: p.at, Mark: p.mark})
 }
 
-func (p *patch) save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return p.change(ctx, func() error { return p.cfg.Store.Save(ctx, name, at) })
+func (p *patch) save(ctx context.Context, name string, at history.Point) error {
+	return p.change(ctx, func() error { return p.savePoint(ctx, p.cfg.Store, name, at) })
 }
 
 // remove removes a checkpoint. In a store that cannot do that, the checkpoint becomes Start, which means the same here.
@@ -280,9 +283,9 @@ func (l *Listener) stream(ctx context.Context, from eventstore.Checkpoint) iter.
 	}
 }
 
-// endOfStream returns the checkpoint after the last event that exists now.
-func (l *Listener) endOfStream(ctx context.Context) (eventstore.Checkpoint, error) {
-	e, err := l.client.LastEvent(ctx, l.cfg.Stream, eventstore.Options(l.cfg.CallOptions...))
+// endOf returns the checkpoint after the last event that a stream has now.
+func (l *Listener) endOf(ctx context.Context, stream string) (eventstore.Checkpoint, error) {
+	e, err := l.client.LastEvent(ctx, stream, eventstore.Options(l.cfg.CallOptions...))
 	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
 		return eventstore.Start, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -50,14 +51,17 @@ func (l *Listener) replay(ctx context.Context) (handled int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	from, err := l.cfg.Store.Load(ctx, name)
+	from, err := l.loadPoint(ctx, l.cfg.Store, name)
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 		return 0, fmt.Errorf("load the checkpoint: %w", err)
 	}
-	if n, ok := from.Number(); ok && n > last.Original().Number {
-		return 0, &BeyondEndError{Checkpoint: from, End: last.Checkpoint()}
+	if n, ok := from.Checkpoint.Number(); ok && n > last.Original().Number {
+		return 0, &BeyondEndError{Checkpoint: from.Checkpoint, End: last.Checkpoint()}
 	}
-	r := failureReplay{Listener: l, sink: to, stream: stream, checkpoint: from}
+	if err := l.checkStored(ctx, stream, name, from); err != nil {
+		return 0, err
+	}
+	r := failureReplay{Listener: l, sink: to, stream: stream, point: from}
 	for f, err := range Failures(ctx, l.client, stream, l.readOptions()...) {
 		if err == nil && f.Event.Link.Number > last.Original().Number {
 			break
@@ -77,9 +81,9 @@ type failureReplay struct {
 	*Listener
 	sink           sink
 	stream         string
-	checkpoint     eventstore.Checkpoint // after the last replayed event
+	point          history.Point // after the last replayed event
 	handled        int
-	unsaved        int   // events replayed since checkpoint was saved
+	unsaved        int   // events replayed since point was saved
 	truncateBefore int64 // events with lower numbers can be removed; 0 if there are none
 	hasForeign     bool  // an event of another listener was found, and the stream must not be truncated after it
 }
@@ -92,14 +96,14 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 		r.hasForeign = true
 		return nil
 	}
-	if c, err := f.Event.Checkpoint().Compare(r.checkpoint); err != nil {
+	if c, err := f.Event.Checkpoint().Compare(r.point.Checkpoint); err != nil {
 		return err
 	} else if c > 0 {
-		s := step{Listener: r.Listener, sink: r.sink, after: r.checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
+		s := step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
 		if err := s.do(ctx, ctx); err != nil {
 			return err
 		}
-		r.checkpoint = s.result.checkpoint
+		r.point = s.result.point
 		r.handled += s.result.handled
 		r.unsaved++
 	}
@@ -117,7 +121,7 @@ func (r *failureReplay) saveAndTruncate(ctx context.Context) error {
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
 	defer cancel()
 	if r.unsaved > 0 {
-		if err := r.sink.save(last, r.checkpoint); err != nil {
+		if err := r.sink.save(last, r.point); err != nil {
 			return err
 		}
 		r.unsaved = 0

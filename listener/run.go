@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -18,11 +19,11 @@ type run struct {
 	*Listener
 	sink       sink
 	sub        source
-	checkpoint eventstore.Checkpoint // after the last handled event
-	isUnsaved  bool                  // checkpoint is not saved
-	sinceSave  int                   // events handled since the last attempt to save
-	savedAt    time.Time             // of that attempt
-	isCaughtUp bool                  // as the last notice says
+	point      history.Point // after the last handled event
+	isUnsaved  bool          // point is not saved
+	sinceSave  int           // events handled since the last attempt to save
+	savedAt    time.Time     // of that attempt
+	isCaughtUp bool          // as the last notice says
 
 	batch         []eventstore.ResolvedEvent // taken from the subscription, not handled yet
 	heldNotices   []subscription.Notice      // received after the events in batch, reported when these are handled
@@ -117,7 +118,7 @@ func (r *run) gatherEvent(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c, err := e.Checkpoint().Compare(r.checkpoint); err == nil && c <= 0 {
+		if c, err := e.Checkpoint().Compare(r.point.Checkpoint); err == nil && c <= 0 {
 			continue // another process has already handled it
 		}
 		if r.isOwnFailure(&e) {
@@ -189,15 +190,16 @@ func (r *run) handleBatch(ctx context.Context) error {
 }
 
 func (r *run) newStep(events []eventstore.ResolvedEvent) step {
-	return step{Listener: r.Listener, sink: r.sink, after: r.checkpoint, events: events}
+	return step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: events}
 }
 
 // advance moves the checkpoint after the sink has handled or skipped a number of events.
 func (r *run) advance(p progress, events int) {
 	r.solved(streamEmpty)
-	r.checkpoint = p.checkpoint
+	r.point = p.point
 	r.update(func(s *Status) {
-		s.State, s.Checkpoint, s.LastError = StateFollowing, r.checkpoint, nil
+		s.State, s.LastError = StateFollowing, nil
+		r.showPoint()
 		r.countProgress(p)
 		r.backlog.taken -= events
 	})
@@ -256,13 +258,24 @@ func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 	}
 }
 
+// showPoint copies the point to the status. Listener.mu must be locked.
+func (r *run) showPoint() { r.status.Checkpoint, r.mark = r.point.Checkpoint, r.point.Mark }
+
+// lastMark is how long a run that ends waits for the mark of a checkpoint after events that are not picked.
+const lastMark = time.Second
+
 // advancePastOthers moves the checkpoint over events that are not picked.
 func (r *run) advancePastOthers(ctx context.Context) error {
-	checkpoint := r.sub.Checkpoint()
-	if c, err := checkpoint.Compare(r.checkpoint); !r.picks() || err != nil || c <= 0 {
-		return nil //nolint:nilerr // a checkpoint at the end cannot be compared
+	if !r.picks() || r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil { // the request for the mark would delay the catch-up
+		return nil
 	}
-	p, err := r.sink.skipTo(ctx, r.checkpoint, checkpoint)
+	marking, cancel := withGrace(r.deliveryCtx, lastMark)
+	defer cancel()
+	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
+	if !isAfter(to.Checkpoint, r.point.Checkpoint) {
+		return nil
+	}
+	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to)
 	if err != nil {
 		if finalError(ctx, err) == nil {
 			r.update(func(s *Status) { s.LastError = err }) // the next event or the next timer retries it
@@ -272,8 +285,8 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 		return err
 	}
 	r.solved(streamEmpty)
-	r.checkpoint = p.checkpoint
-	r.update(func(s *Status) { s.Checkpoint = r.checkpoint })
+	r.point = p.point
+	r.update(func(*Status) { r.showPoint() })
 	if !p.saved {
 		r.isUnsaved = true
 	}
@@ -293,7 +306,7 @@ func (r *run) stopSaveTimer() {
 	switch {
 	case r.picks():
 		r.startSaveTimer(max(r.cfg.SaveAfter, saveOthersAfter))
-	case r.checkpoint.IsStart(): // there may be no event for a long time
+	case r.point.Checkpoint.IsStart(): // there may be no event for a long time
 		r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, time.Minute)
 	}
 	r.remindOfEmptyStream()
@@ -348,7 +361,7 @@ func (r *run) save(ctx context.Context) error {
 	}
 	r.saves.active.Add(1)
 	defer r.saves.end()
-	if err := r.sink.save(ctx, r.checkpoint); err != nil {
+	if err := r.sink.save(ctx, r.point); err != nil {
 		return err
 	}
 	r.isUnsaved = false

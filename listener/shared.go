@@ -6,15 +6,38 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// source delivers the events of a stream to a listener: a subscription, or a sharedSource.
+// source delivers the events of a stream to a listener: an ownSource, or a sharedSource.
 type source interface {
 	Recv(ctx context.Context) (eventstore.ResolvedEvent, error)
+	// Point returns the point after the last event that Recv has returned, or after later events that the filter does not
+	// pick. That can take a request. It must not be called during Recv.
+	Point(ctx context.Context) history.Point
 	Checkpoint() eventstore.Checkpoint
 	Stats() subscription.Stats
 	Close() error
+}
+
+// ownSource is a subscription that continues a trail.
+type ownSource struct {
+	*subscription.Subscription
+	trail *history.Trail
+}
+
+func openOwn(ctx context.Context, c *eventstore.Client, trail *history.Trail, cfg subscription.Config) (*ownSource, error) {
+	cfg.From = trail.Checkpoint
+	sub, err := subscription.Open(history.WithTrail(ctx, trail), c, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &ownSource{sub, trail}, nil
+}
+
+func (s *ownSource) Point(ctx context.Context) history.Point {
+	return s.trail.Extend(ctx, s.Checkpoint())
 }
 
 // sharedSource gets new events from Config.Fanout. It has these states:
@@ -24,7 +47,8 @@ type source interface {
 //
 //	reading -> shared   the subscription has caught up with the stream, and the events up to this point include those before
 //	                    the start of the consumer
-//	shared  -> reading  the consumer has ended: its buffer was full, or the fan-out has stopped
+//	shared  -> reading  the consumer has ended: its buffer was full, or the fan-out has stopped or lost its connection.
+//	                    The new subscription checks that the history is still the same
 //
 // The consumer is attached before the subscription begins. So each event is in at least one of them, and those that were
 // returned already are dropped. While the fan-out does not run, the source stays in the state reading.
@@ -33,12 +57,13 @@ type sharedSource struct {
 	cfg    subscription.Config
 	fanout *Fanout
 
-	// Only Recv uses these fields:
+	// Only Recv and Point use these fields:
+	trail      *history.Trail
 	isCaughtUp bool
 	stopRecv   context.CancelFunc // ends the wait for an event of sub; nil outside of it
 
-	mu       sync.Mutex                 // guards the fields below
-	sub      *subscription.Subscription // nil in the state shared
+	mu       sync.Mutex // guards the fields below
+	sub      *ownSource // nil in the state shared
 	consumer *Consumer
 	last     eventstore.Checkpoint // after the last event that Recv has returned
 }
@@ -48,8 +73,8 @@ func (cfg *Config) sharesWith(f *Fanout) bool {
 	return f.cfg.Stream == cfg.Stream && reflect.DeepEqual(f.cfg.Where, cfg.Where)
 }
 
-func openShared(ctx context.Context, c *eventstore.Client, cfg subscription.Config, f *Fanout) (*sharedSource, error) {
-	s := &sharedSource{client: c, cfg: cfg, fanout: f, last: cfg.From}
+func openShared(ctx context.Context, c *eventstore.Client, trail *history.Trail, cfg subscription.Config, f *Fanout) (*sharedSource, error) {
+	s := &sharedSource{client: c, cfg: cfg, fanout: f, trail: trail}
 	s.cfg.OnNotice = func(n subscription.Notice) {
 		if n.Kind == subscription.NoticeCaughtUp && s.stopRecv != nil {
 			s.isCaughtUp = true
@@ -63,9 +88,8 @@ func openShared(ctx context.Context, c *eventstore.Client, cfg subscription.Conf
 // read comes to the state reading.
 func (s *sharedSource) read(ctx context.Context) error {
 	consumer := s.fanout.attach(AttachOptions{OnOverflow: OverflowDetach}, true)
-	cfg := s.cfg
-	cfg.From = s.last
-	sub, err := subscription.Open(ctx, s.client, cfg)
+	s.trail.Doubt()
+	sub, err := openOwn(ctx, s.client, s.trail, s.cfg)
 	if err != nil {
 		_ = consumer.Close()
 		return err
@@ -117,9 +141,10 @@ func (s *sharedSource) recvOnce(ctx context.Context) (e eventstore.ResolvedEvent
 			err = s.read(ctx)
 			return e, err == nil, err
 		}
-		if c, err := e.Checkpoint().Compare(s.last); err == nil && c <= 0 {
+		if !isAfter(e.Checkpoint(), s.trail.Checkpoint) {
 			return e, true, nil
 		}
+		s.trail.See(&e)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,6 +161,7 @@ func (s *sharedSource) share(ctx context.Context) error {
 	case hasEnded, !isStarted, !s.hasReturned(start):
 		return nil
 	}
+	s.sub.Point(ctx) // the next subscription begins there
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.sub.Close()
@@ -162,7 +188,15 @@ func (s *sharedSource) Checkpoint() eventstore.Checkpoint {
 	if s.sub != nil {
 		return s.sub.Checkpoint()
 	}
-	return s.fanout.checkpointOf(s.consumer, s.last)
+	return s.fanout.pointOf(s.consumer, history.Point{Checkpoint: s.last}).Checkpoint
+}
+
+func (s *sharedSource) Point(ctx context.Context) history.Point {
+	if s.sub != nil {
+		return s.sub.Point(ctx)
+	}
+	s.trail.Point = s.fanout.pointOf(s.consumer, s.trail.Point)
+	return s.trail.Point
 }
 
 func (s *sharedSource) Stats() subscription.Stats {

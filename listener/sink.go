@@ -6,13 +6,14 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 )
 
 // sink handles events and stores the checkpoint. New, NewBatch and NewTx have one each.
 type sink interface {
 	// begin is called before the first event if the store has no checkpoint. from is Config.From, and start is the
 	// checkpoint where the subscription began.
-	begin(ctx context.Context, from, start eventstore.Checkpoint) error
+	begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error
 	// batching returns how many events one call of apply may get, and how often save is called.
 	batching(cfg *Config) batching
 	// apply handles events, which are in order. The checkpoint before them is after. If it fails, none of the events
@@ -22,9 +23,9 @@ type sink interface {
 		ctx, deliveryCtx context.Context, after eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 	) (p progress, failed int, err error)
 	// skipTo moves the checkpoint to a later one without handling events.
-	skipTo(ctx context.Context, after, to eventstore.Checkpoint) (progress, error)
+	skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point) (progress, error)
 	// save stores a checkpoint that apply or skipTo has not stored.
-	save(ctx context.Context, at eventstore.Checkpoint) error
+	save(ctx context.Context, at history.Point) error
 }
 
 // batching says how a run passes events to a sink.
@@ -36,20 +37,21 @@ type batching struct {
 
 // progress is the result of handling or skipping events.
 type progress struct {
-	checkpoint eventstore.Checkpoint // after the last of the events
-	events     int                   // that the checkpoint has passed
-	handled    int                   // events, without those that were handled before or given up
-	givenUp    int                   // events that were skipped after their last attempt
-	saved      bool                  // the checkpoint is stored
+	point   history.Point // after the last of the events
+	events  int           // that the checkpoint has passed
+	handled int           // events, without those that were handled before or given up
+	givenUp int           // events that were skipped after their last attempt
+	saved   bool          // the checkpoint is stored
 }
 
 // checkpointSaver stores the checkpoint of a sink in a Store.
 type checkpointSaver struct {
+	l     *Listener
 	name  string
 	store Store
 }
 
-func (k *checkpointSaver) begin(ctx context.Context, from, start eventstore.Checkpoint) error {
+func (k *checkpointSaver) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
 	if !from.IsEnd() {
 		return nil
 	}
@@ -57,13 +59,13 @@ func (k *checkpointSaver) begin(ctx context.Context, from, start eventstore.Chec
 	return k.save(ctx, start)
 }
 
-func (*checkpointSaver) skipTo(_ context.Context, _, to eventstore.Checkpoint) (progress, error) {
-	return progress{checkpoint: to, events: 1}, nil
+func (*checkpointSaver) skipTo(_ context.Context, _ eventstore.Checkpoint, to history.Point) (progress, error) {
+	return progress{point: to, events: 1}, nil
 }
 
-func (k *checkpointSaver) save(ctx context.Context, at eventstore.Checkpoint) error {
-	if err := k.store.Save(ctx, k.name, at); err != nil {
-		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", at, err))
+func (k *checkpointSaver) save(ctx context.Context, at history.Point) error {
+	if err := k.l.savePoint(ctx, k.store, k.name, at); err != nil {
+		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", at.Checkpoint, err))
 	}
 	return nil
 }
@@ -72,7 +74,6 @@ func (k *checkpointSaver) save(ctx context.Context, at eventstore.Checkpoint) er
 type handlerSink struct {
 	checkpointSaver
 	handle Handler
-	calls  *calls
 }
 
 func (*handlerSink) batching(cfg *Config) batching {
@@ -82,8 +83,8 @@ func (*handlerSink) batching(cfg *Config) batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
+	if err := s.l.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
 		return progress{}, 0, err
 	}
-	return progress{checkpoint: events[0].Checkpoint(), events: 1, handled: 1}, 0, nil
+	return progress{point: history.After(&events[0]), events: 1, handled: 1}, 0, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -74,7 +75,7 @@ func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 func (s *step) skip(ctx context.Context) error {
 	err := s.storeFailure(ctx)
 	if err == nil {
-		s.result, err = s.sink.skipTo(ctx, s.after, s.events[0].Checkpoint())
+		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]))
 	}
 	if err != nil {
 		if finalError(ctx, err) == nil {

@@ -16,10 +16,13 @@ var ErrNoCheckpoint = errors.New("no checkpoint")
 var errNotCheckpoint = errors.New("is not a valid checkpoint")
 
 // Store stores checkpoints by name. A listener never uses an empty name. The methods are safe for concurrent use.
+//
+// A store may also keep an id with each checkpoint, see CheckpointID.
 type Store interface {
 	// Load returns the checkpoint. If there is none, errors.Is(err, ErrNoCheckpoint) is true.
 	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
-	// Save replaces the checkpoint. When it returns nil, the checkpoint is as durable as the store.
+	// Save replaces the checkpoint. When it returns nil, the checkpoint is as durable as the store. A checkpoint that a
+	// program saves itself has no id, so a listener accepts it after eventstore.ErrHistoryChanged.
 	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
 }
 
@@ -31,27 +34,33 @@ type Remover interface {
 }
 
 // MemoryStore returns a store that loses its checkpoints when the process ends.
-func MemoryStore() Store { return &memoryStore{at: make(map[string]eventstore.Checkpoint)} }
+func MemoryStore() Store { return &memoryStore{at: make(map[string]storedCheckpoint)} }
 
 type memoryStore struct {
 	mu sync.Mutex
-	at map[string]eventstore.Checkpoint
+	at map[string]storedCheckpoint
 }
 
-func (s *memoryStore) Load(_ context.Context, name string) (eventstore.Checkpoint, error) {
+type storedCheckpoint struct {
+	at eventstore.Checkpoint
+	id string
+}
+
+func (s *memoryStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at, ok := s.at[name]
+	stored, ok := s.at[name]
 	if !ok {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in memory", ErrNoCheckpoint)
 	}
-	return at, nil
+	ReportCheckpointID(ctx, stored.id)
+	return stored.at, nil
 }
 
-func (s *memoryStore) Save(_ context.Context, name string, at eventstore.Checkpoint) error {
+func (s *memoryStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at[name] = at
+	s.at[name] = storedCheckpoint{at, CheckpointID(ctx)}
 	return nil
 }
 

@@ -50,6 +50,7 @@ var _ Leaser = (*streamStore)(nil)
 // record is the data of an event in the stream of a checkpoint.
 type record struct {
 	Checkpoint *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
+	ID         string                 `json:"id,omitempty"`    // of the checkpoint, see CheckpointID
 	Lease      uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
 	Owner      string                 `json:"owner,omitempty"` // of the lease, for people
 	TTL        int64                  `json:"ttlMilliseconds,omitempty"`
@@ -178,6 +179,7 @@ func (s *streamStore) Load(ctx context.Context, name string) (eventstore.Checkpo
 	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
+	ReportCheckpointID(ctx, seen.ID)
 	return seen.checkpoint(stream)
 }
 
@@ -199,7 +201,7 @@ func (s *streamStore) Save(ctx context.Context, name string, at eventstore.Check
 		return err
 	}
 	return s.updateRecord(ctx, stream, &seen, func(r record) (record, error) {
-		r.Checkpoint = &at
+		r.Checkpoint, r.ID = &at, CheckpointID(ctx)
 		return r, nil
 	})
 }
@@ -221,7 +223,7 @@ func (s *streamStore) Remove(ctx context.Context, name string) error {
 		}
 	}
 	return s.updateRecord(ctx, stream, &seen, func(r record) (record, error) {
-		r.Checkpoint = nil
+		r.Checkpoint, r.ID = nil, ""
 		return r, nil
 	})
 }
@@ -247,7 +249,7 @@ func (s *streamStore) Acquire(ctx context.Context, name, owner string, ttl time.
 		}
 		left := time.Duration(seen.TTL)*time.Millisecond - time.Since(since)
 		if seen.Lease == uuid.Nil || left <= 0 {
-			mine.Checkpoint = seen.Checkpoint
+			mine.Checkpoint, mine.ID = seen.Checkpoint, seen.ID
 			err := s.appendRecord(ctx, stream, &seen, mine)
 			if err == nil {
 				return newStreamLease(s, name, stream, seen), nil
@@ -324,7 +326,7 @@ func (l *streamLease) Save(ctx context.Context, name string, at eventstore.Check
 		return err
 	}
 	return l.updateRecord(ctx, func(r record) record {
-		r.Checkpoint = &at
+		r.Checkpoint, r.ID = &at, CheckpointID(ctx)
 		return r
 	})
 }
@@ -335,5 +337,5 @@ func (l *streamLease) Renew(ctx context.Context) error {
 
 // Release keeps the checkpoint.
 func (l *streamLease) Release(ctx context.Context) error {
-	return l.updateRecord(ctx, func(r record) record { return record{Checkpoint: r.Checkpoint} })
+	return l.updateRecord(ctx, func(r record) record { return record{Checkpoint: r.Checkpoint, ID: r.ID} })
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -33,6 +34,8 @@ type TxStore[T any] interface {
 	// failure of the handler instead: the database does not accept what the handler has written. If do returns an error
 	// because the database has failed, such as after a lost connection, the error of InTx matches ErrStoreUnavailable.
 	// It then counts as a failure of the store.
+	//
+	// See CheckpointID for what a store can keep besides the checkpoint.
 	InTx(ctx context.Context, name string, do func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error
 }
 
@@ -70,7 +73,7 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 		if !ok {
 			return nil, fmt.Errorf("lease type %T does not implement TxStore[%v]", s, reflect.TypeFor[T]())
 		}
-		return &txSink[T]{name: name, store: tx, handle: h, calls: &l.calls}, nil
+		return &txSink[T]{l: l, name: name, store: tx, handle: h}, nil
 	}
 	return l, nil
 }
@@ -81,10 +84,10 @@ var errCheckpointMoved = errors.New("another process has moved the checkpoint")
 
 // txSink is the sink of NewTx. It handles events and stores the checkpoint in one transaction.
 type txSink[T any] struct {
+	l      *Listener
 	name   string
 	store  TxStore[T]
 	handle TxHandler[T]
-	calls  *calls
 }
 
 // begin stores the checkpoint where the first run begins, unless that is the start of the stream. A transaction that
@@ -95,18 +98,18 @@ type txSink[T any] struct {
 // The end of an empty stream is At(0), because that is the same event as Start but not the zero Checkpoint. So a
 // process that found no checkpoint in the store, and has subscribed at a later end, can see here that another process
 // was first.
-func (s *txSink[T]) begin(ctx context.Context, from, start eventstore.Checkpoint) error {
+func (s *txSink[T]) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
 	if from.IsStart() {
 		return nil
 	}
-	if start.IsStart() {
-		start = eventstore.At(0)
+	if start.Checkpoint.IsStart() {
+		start.Checkpoint = eventstore.At(0)
 	}
 	var taken error
-	err := s.store.InTx(ctx, s.name, func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+	err := s.change(ctx, func(_ T, at eventstore.Checkpoint) (history.Point, error) {
 		if taken = nil; !at.IsStart() {
 			taken = fmt.Errorf("%w: it is %q now", errCheckpointMoved, at)
-			return at, taken
+			return history.Point{Checkpoint: at}, taken
 		}
 		return start, nil
 	})
@@ -114,9 +117,24 @@ func (s *txSink[T]) begin(ctx context.Context, from, start eventstore.Checkpoint
 	case taken != nil:
 		return taken
 	case err != nil:
-		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", start, err))
+		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", start.Checkpoint, err))
 	}
 	return nil
+}
+
+// change is TxStore.InTx for a checkpoint with an id.
+func (s *txSink[T]) change(ctx context.Context, do func(tx T, at eventstore.Checkpoint) (history.Point, error)) error {
+	var call storeCall
+	isMoved := false
+	err := s.store.InTx(call.in(ctx), s.name, func(tx T, at eventstore.Checkpoint) (_ eventstore.Checkpoint, err error) {
+		call.saving, err = do(tx, at)
+		isMoved = err == nil && call.saving.Checkpoint != at
+		return call.saving.Checkpoint, err
+	})
+	if isMoved {
+		s.l.noteSave(ctx, s.name, &call, err)
+	}
+	return err
 }
 
 func (*txSink[T]) batching(cfg *Config) batching { return batching{maxEvents: cfg.SaveEvery} }
@@ -129,12 +147,12 @@ func (s *txSink[T]) apply(
 	})
 }
 
-func (s *txSink[T]) skipTo(ctx context.Context, expected, to eventstore.Checkpoint) (progress, error) {
+func (s *txSink[T]) skipTo(ctx context.Context, expected eventstore.Checkpoint, to history.Point) (progress, error) {
 	p, _, err := s.inTx(ctx, func(_ context.Context, _ T, at eventstore.Checkpoint) (progress, int, error) {
-		p := progress{checkpoint: at, saved: true}
+		p := progress{point: history.Point{Checkpoint: at}, saved: true}
 		err := checkNotMovedBack(at, expected)
-		if c, _ := at.Compare(to); err == nil && c < 0 { // otherwise another process was first
-			p.checkpoint = to
+		if c, _ := at.Compare(to.Checkpoint); err == nil && c < 0 { // otherwise another process was first
+			p.point = to
 		}
 		return p, -1, err
 	})
@@ -151,9 +169,9 @@ func (s *txSink[T]) inTx(
 	defer cancel()
 	var p progress
 	failed, cause := -1, error(nil)
-	err := s.store.InTx(longer, s.name, func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+	err := s.change(longer, func(tx T, at eventstore.Checkpoint) (history.Point, error) {
 		p, failed, cause = do(longer, tx, at)
-		return p.checkpoint, cause
+		return p.point, cause
 	})
 	switch {
 	case cause != nil && errors.Is(err, ErrStoreUnavailable) && !isStoreError(cause):
@@ -183,7 +201,7 @@ func checkNotMovedBack(at, expected eventstore.Checkpoint) error {
 func (s *txSink[T]) handleInTx(
 	ctx, deliveryCtx context.Context, tx T, at, expected eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (p progress, failed int, err error) {
-	p = progress{checkpoint: at, saved: true}
+	p = progress{point: history.Point{Checkpoint: at}, saved: true}
 	if err := checkNotMovedBack(at, expected); err != nil {
 		return p, -1, err
 	}
@@ -195,10 +213,10 @@ func (s *txSink[T]) handleInTx(
 		if c <= 0 {
 			continue // another process has already handled it
 		}
-		if err := s.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, e), tx, e) }); err != nil {
+		if err := s.l.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, e), tx, e) }); err != nil {
 			return p, i, err
 		}
-		p.checkpoint = e.Checkpoint()
+		p.point = history.After(&e)
 		p.handled++
 		if deliveryCtx.Err() != nil {
 			break
@@ -208,7 +226,7 @@ func (s *txSink[T]) handleInTx(
 }
 
 // save does nothing, because apply has stored the checkpoint.
-func (*txSink[T]) save(context.Context, eventstore.Checkpoint) error { return nil }
+func (*txSink[T]) save(context.Context, history.Point) error { return nil }
 
 // withGrace returns a context that ends d after ctx, or with ctx if the reason is that the lease is lost.
 func withGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {

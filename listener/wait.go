@@ -37,9 +37,8 @@ var (
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
 // keeps waiting while the listener is paused or stopped, so give ctx a deadline. Only if Run has failed, and the store
-// has no leases, it returns the error of Run. A checkpoint beyond the end of the stream does not count: WaitFor keeps
-// waiting, and its error also matches ErrBeyondEnd. But if new events reach that checkpoint first, WaitFor returns nil,
-// although the listener has missed them.
+// has no leases, it returns the error of Run. A checkpoint from before the restore of a backup does not count: WaitFor
+// keeps waiting, and its error also matches ErrBeyondEnd or eventstore.ErrHistoryChanged.
 //
 // Each call reads its event, and searches the followed stream for it, backward from the end. Calls that wait at the same
 // time share this search and the reads of the checkpoint. If the event is not among the last 4,096, WaitFor waits for a

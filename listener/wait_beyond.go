@@ -2,59 +2,87 @@ package listener
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 )
 
-// checkWithinStream looks whether the checkpoints that have passed the events of waiters are within the stream. After the
-// restore of a backup, a checkpoint is also after new events that the listener has never handled. at is the checkpoint now.
-func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eventstore.Checkpoint) error {
-	var doubtful []*waiter
+// origin is where the current subscription of a listener began.
+type origin struct {
+	mark       history.Mark
+	connection int64
+}
+
+// doubtfulMark returns the mark of Status.Checkpoint, or zero if the listener has seen its record on the present
+// connection. l.mu must be locked.
+func (l *Listener) doubtfulMark() history.Mark {
+	if l.mark != l.origin.mark && l.origin.connection == l.client.Transport().Connection() {
+		return history.Mark{}
+	}
+	return l.mark
+}
+
+func (l *Listener) loadForWaiters(ctx context.Context) (eventstore.Checkpoint, history.Mark, error) {
+	p, err := l.loadPoint(ctx, l.cfg.Store, l.cfg.Name)
+	return p.Checkpoint, p.Mark, err
+}
+
+// checkWithinStream looks whether the checkpoints that have passed the events of waiters belong to the history of the
+// server. After the restore of a backup, a checkpoint is also after new events that the listener has never handled. at is
+// the checkpoint now.
+func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
+	doubtful := make(map[history.Mark][]*waiter)
 	for _, w := range list {
 		if !w.isPassedBy(at) {
 			continue
 		}
 		// It keeps the first checkpoint, because a follower of a cluster may never reach the newest one.
-		if w.passedBy.IsStart() || isAfter(w.passedBy, at) {
-			w.passedBy = at
+		if w.passedBy.IsStart() || !isAfter(at, w.passedBy) {
+			w.passedBy, w.mark = at, mark
 		}
 		if at == l.cfg.From { // which may be beyond the end
 			w.end = at
 		}
-		if !w.isOver(at) {
-			doubtful = append(doubtful, w)
+		if !w.isOver(at) || !w.mark.IsZero() {
+			w.end = eventstore.Start // the wait is not over before the check
+			doubtful[w.mark] = append(doubtful[w.mark], w)
 		}
 	}
-	if len(doubtful) == 0 {
-		return nil
-	}
-	end, err := l.lastValidCheckpoint(ctx, at)
-	if err != nil {
-		return fmt.Errorf("find the end of the stream: %w", err)
-	}
-	for _, w := range doubtful {
-		w.end = end
-	}
-	if slices.ContainsFunc(doubtful, func(w *waiter) bool { return !w.isOver(at) }) {
-		return fmt.Errorf("%w: it is %q; if the database was restored, correct the read model and the checkpoint", ErrBeyondEnd, at)
+	for mark, list := range doubtful {
+		if err := l.checkWaiters(ctx, list, at, mark); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// lastValidCheckpoint returns the last checkpoint that a listener can have now. Unlike endOfStream, it counts events that were
-// deleted, and the records that $all hides.
-func (l *Listener) lastValidCheckpoint(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
-	if l.cfg.Stream == eventstore.AllStreams {
-		return consumer.EndOfLog(ctx, l.client, doubted, l.cfg.CallOptions)
+// checkWaiters is checkWithinStream for waiters that have this mark.
+func (l *Listener) checkWaiters(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
+	const advice = "if the database was restored, correct the read model and the checkpoint"
+	stream, end := l.historyOf(l.cfg.Stream), eventstore.Start
+	verdict, err := stream.Check(ctx, mark)
+	switch verdict {
+	case history.Changed:
+		for _, w := range list {
+			w.passedBy = eventstore.Start // a corrected checkpoint gets its own check
+		}
+		return fmt.Errorf("%w; %s", err, advice)
+	case history.Same:
+		end = eventstore.End
+	case history.Gone:
+		end, err = stream.End(ctx, at)
+	case history.Unknown, history.Unreached:
 	}
-	page, err := l.client.ReadPage(ctx, l.cfg.Stream, eventstore.End, 1,
-		eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward())
-	if errors.Is(err, eventstore.ErrStreamNotFound) {
-		return eventstore.End, nil // it was deleted just now, so nothing says where it ends
+	if err != nil {
+		return fmt.Errorf("check the checkpoint: %w", err)
 	}
-	return eventstore.At(page.Last + 1), err
+	for _, w := range list {
+		w.end = end
+	}
+	if slices.ContainsFunc(list, func(w *waiter) bool { return !w.isOver(at) }) {
+		return fmt.Errorf("%w: it is %q; %s", ErrBeyondEnd, at, advice)
+	}
+	return nil
 }

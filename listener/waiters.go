@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -32,6 +33,7 @@ type waiter struct {
 	isFound bool
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
+	mark     history.Mark          // of passedBy; zero if it needs no check
 	end      eventstore.Checkpoint // the stream reaches at least so far
 }
 
@@ -160,11 +162,11 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 // look returns the checkpoint before which all events are handled, and searches the events that are not found yet.
 func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
 	l.mu.Lock()
-	at, isCurrent := l.status.Checkpoint, l.sub != nil
+	at, mark, isCurrent := l.status.Checkpoint, l.doubtfulMark(), l.sub != nil
 	l.mu.Unlock()
 	if !isCurrent && len(list) > 0 {
 		var err error
-		switch at, err = l.cfg.Store.Load(ctx, l.cfg.Name); {
+		switch at, mark, err = l.loadForWaiters(ctx); {
 		case errors.Is(err, ErrNoCheckpoint):
 			at = l.cfg.From
 		case err != nil:
@@ -178,7 +180,7 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q is not one of the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
 	}
 	searchErr := l.search(ctx, list, at)
-	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at))
+	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at, mark))
 }
 
 // finishWaiters gives their results to the waiters that have one after a look. before is Status.Checkpoint before the look.
@@ -191,7 +193,7 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventst
 		final = err
 	}
 	if _, hasLeases := l.cfg.Store.(Leaser); !l.running && l.runErr != nil {
-		isBeyondEnd := errors.Is(l.runErr, ErrBeyondEnd)
+		isBeyondEnd := isOtherHistory(l.runErr)
 		if isBeyondEnd || !hasLeases {
 			final = fmt.Errorf("the listener has failed: %w", l.runErr)
 		}

@@ -1,12 +1,9 @@
 package subscription
 
 import (
-	"context"
-
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -71,20 +68,4 @@ func (s *Subscription) confirmedEnd(m *pb.SubscriptionConfirmation, numbers32 bo
 		return eventstore.Checkpoint{}, eventstore.ErrStreamDeleted
 	}
 	return afterNumber(last), nil
-}
-
-// isPastEnd reports whether the checkpoint is after an event that does not exist. The checkpoint At(n) of a stream is
-// valid before event n exists: the subscription then waits for it.
-func (s *Subscription) isPastEnd(ctx context.Context) (bool, error) {
-	switch {
-	case !before(s.confirmed, s.from):
-		return false, nil
-	case s.from.Exclusive() && (!s.all || !s.client.Transport().GRPC()): // over gRPC the confirmation misses records that $all hides
-		return true, nil
-	case !s.all:
-		return false, nil
-	}
-	// The end of the log is a valid checkpoint, and it is after the confirmed position.
-	end, err := consumer.EndOfLog(ctx, s.client, s.from, s.cfg.CallOptions)
-	return err == nil && before(end, s.from), err
 }

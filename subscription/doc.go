@@ -11,9 +11,11 @@
 // If the program is too slow for new events, the subscription reads them from the stream instead. This does not slow
 // down the other calls of the client.
 //
-// When a cluster loses its leader, it may also lose the last events that the leader had stored. A subscription may have
-// delivered them. New events then get the same event numbers, and the subscription does not deliver these, because its
-// checkpoint is already after them. NoticeBeyond reports a checkpoint that is after the last event.
+// The restore of a backup removes events that a subscription may have delivered, and so can the loss of a leader. New
+// events then get the same event numbers, and the subscription does not deliver these, because its checkpoint is already
+// after them. It reports that with NoticeBeyond: after each reconnect it checks that the server still has the last event
+// that it has received. If the checkpoint is no longer a valid position of $all, the subscription ends with
+// eventstore.ErrHistoryChanged. Package listener also checks across restarts, and where a filter has left out events.
 //
 // # States
 //
@@ -30,8 +32,7 @@
 //	reading     -> receiving    the pages have reached the confirmed event and
 //	                            the end of the stream, or the stream does not exist
 //	                            or is deleted
-//	reading     -> subscribing  the pages end before the confirmed event, and the
-//	                            connection that confirmed it was lost
+//	reading     -> subscribing  the connection was lost
 //	receiving   -> subscribing  the connection was lost, more events arrived than
 //	                            Config.Buffer allows, or the server ended the
 //	                            subscription without a reason, as it does when it
@@ -39,7 +40,7 @@
 //	any         -> ended        Close, Close of the client, a hard-deleted stream,
 //	                            access denied, credentials that the server has
 //	                            rejected for 10 minutes, a reply that is not
-//	                            valid, or the attempts are spent
+//	                            valid, an invalid position, or the retry limit
 //
 // The subscription also tries again when the server replies that it cannot read the stream at the moment. Open does not
 // try again when the server rejects the credentials.
@@ -47,7 +48,7 @@
 // Config.OnNotice is called at these moments:
 //
 //	NoticeResubscribed  subscribing -> reading, except the first time
-//	NoticeBeyond        reading, before the first page
+//	NoticeBeyond        before the first event of a new connection
 //	NoticeNoStream,     reading -> receiving, when the stream does not exist
 //	NoticeSoftDeleted
 //	NoticeCaughtUp      receiving, when Recv has returned the events that had

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -174,6 +175,7 @@ func (s *Subscription) useExchange(x *transport.Exchange) {
 			s.from = s.beforeProvisional // events before it were delivered
 		}
 	}
+	s.resumeTrail()
 	s.end = s.confirmed
 	if s.wasConfirmed {
 		s.stats.Resubscriptions++
@@ -196,21 +198,6 @@ func (s *Subscription) waitForNode(ctx context.Context) error {
 
 // recheckDelay is the time before the subscription reads again after a page that contradicts the confirmation.
 const recheckDelay = 500 * time.Millisecond
-
-// checkPastEnd reports NoticeBeyond when the checkpoint is after the end of the stream. It is called before the first
-// page is read.
-func (s *Subscription) checkPastEnd(ctx context.Context) error {
-	pastEnd, err := s.isPastEnd(ctx)
-	if err != nil {
-		return err
-	}
-	s.pastEndChecked = true
-	if pastEnd && !s.pastEnd {
-		s.notify(NoticeBeyond, fmt.Errorf("%w: it is %q, and the end is %q", ErrBeyondEnd, s.from, s.confirmed))
-	}
-	s.pastEnd = pastEnd
-	return nil
-}
 
 // handleAbsentStream is called when a read returns ErrStreamNotFound. If the server has confirmed events, the stream is
 // soft-deleted. The checkpoint then moves after the deleted events, because the numbers of new events continue there.
@@ -259,6 +246,7 @@ func (s *Subscription) skipTo(to eventstore.Checkpoint) {
 		s.mu.Lock()
 		s.setCheckpoint(to)
 		s.mu.Unlock()
+		s.doubtIfUnreached()
 	}
 }
 
@@ -278,7 +266,8 @@ func (s *Subscription) advance(e *eventstore.ResolvedEvent) bool {
 	if s.err != nil {
 		return false
 	}
-	s.setCheckpoint(e.Checkpoint())
+	s.trail.See(e)
+	s.setCheckpoint(s.trail.Checkpoint)
 	return !s.clientFilters || consumer.Matches(s.filter, e)
 }
 
@@ -351,6 +340,11 @@ func (s *Subscription) receiveEvent(r messages.Reply) (e eventstore.ResolvedEven
 		return e, false, eventstore.ErrStreamDeleted
 	}
 	s.retries.Received()
+	if s.trail.Verdict() == history.Unreached && !before(s.checkpointAt(&e), s.from) {
+		s.trail.Doubt()
+		s.events = []eventstore.ResolvedEvent{e} // Recv returns it after the check
+		return e, false, nil
+	}
 	return e, s.advance(&e), nil
 }
 

@@ -30,10 +30,13 @@ const (
 	// NoticeResubscribed: the server has confirmed the subscription again, after a lost connection or too many events
 	// that waited for Recv.
 	NoticeResubscribed
-	// NoticeBeyond: the checkpoint is after the last event of the stream. This happens when the database was restored
-	// from a backup or replaced. The subscription waits, and does not deliver new events up to the checkpoint. Err is
-	// ErrBeyondEnd with the checkpoint and the end of the stream. With RequireLeader(false) the node may also be a
-	// follower that does not have the last events yet.
+	// NoticeBeyond: the checkpoint is not within the history of the stream, because the database was restored from a
+	// backup or replaced, or a leader has lost events. The subscription does not deliver new events up to the checkpoint.
+	// Err says what it has found:
+	//
+	//   - ErrBeyondEnd: the checkpoint is after the last event. With RequireLeader(false) the node may also be a follower
+	//     that does not have the last events yet.
+	//   - eventstore.ErrHistoryChanged: another event is in the place of the last one that the subscription has received.
 	NoticeBeyond
 	// NoticeRetrying: a read or an attempt to subscribe again has failed with an error of the server that can end by
 	// itself. Err is the error. The subscription tries again until it succeeds, and reports this once.
@@ -72,7 +75,7 @@ const (
 	Beyond = NoticeBeyond
 )
 
-// ErrBeyondEnd says that a checkpoint is after the last event of the stream. It is the Err of NoticeBeyond, and a
+// ErrBeyondEnd says that a checkpoint is after the last event of the stream. It is an Err of NoticeBeyond, and a
 // listener ends with it.
 var ErrBeyondEnd = errors.New("the checkpoint is beyond the end of the stream")
 

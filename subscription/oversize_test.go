@@ -23,6 +23,7 @@ func TestPagesLargerThanAFrame(t *testing.T) {
 	const events, heavy, most = 3000, 200, 70
 	synctest.Test(t, func(t *testing.T) {
 		var requested []int32
+		id := uuid.New()
 		network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
 			for {
 				f, err := p.Reader.Next()
@@ -35,6 +36,12 @@ func TestPagesLargerThanAFrame(t *testing.T) {
 						LastCommitPosition: proto.Int64(0), LastEventNumber: proto.Int64(events - 1),
 					}))
 				}
+				if f.Command == messages.ReadEvent { // the check of the history
+					var read messages.EventRead
+					_ = read.Decode(f.Body, nil)
+					record := messages.EventRecord{Stream: "s", Number: read.Number, ID: id, Type: "t"}
+					p.SendRequest(f.ID, messages.Raw(messages.ReadEventCompleted, messages.AppendIndexed([]byte{1 << 3, 0}, 2, record.AppendTo(nil), nil)))
+				}
 				if f.Command != messages.ReadStreamEventsForward || m.Decode(f.Body, nil) != nil {
 					continue
 				}
@@ -46,7 +53,7 @@ func TestPagesLargerThanAFrame(t *testing.T) {
 					return
 				}
 				next := min(m.From+int64(m.Count), events)
-				record := messages.EventRecord{Stream: "s", ID: uuid.New(), Type: "t", Data: make([]byte, 100)}
+				record := messages.EventRecord{Stream: "s", ID: id, Type: "t", Data: make([]byte, 100)}
 				if m.From < heavy {
 					record.Data = make([]byte, messages.MaxFrame/most/3)
 				}

@@ -88,6 +88,13 @@ func endless(history, live int64) func(p *scripted.Peer) {
 				if first < written {
 					continue // the end is an empty page
 				}
+			case messages.ReadEvent: // the check of the history
+				var m messages.EventRead
+				if m.Decode(f.Body, nil) != nil {
+					return
+				}
+				p.SendRequest(f.ID, messages.Raw(messages.ReadEventCompleted, messages.AppendIndexed([]byte{1 << 3, 0}, 2, event(m.Number), nil)))
+				continue
 			case messages.UnsubscribeFromStream:
 				return
 			default:

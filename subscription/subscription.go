@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -96,6 +97,10 @@ type Subscription struct {
 	provisional       bool
 	beforeProvisional eventstore.Checkpoint // the checkpoint before it became provisional
 
+	trail    *history.Trail
+	rewinds  bool         // the trail is that of the caller of Open; see history.WithTrail
+	reported history.Mark // NoticeBeyond has said that the history before this mark has changed
+
 	retries  pause.Retries
 	trouble  consumer.Trouble
 	retrying bool           // NoticeRetrying was reported, and no request has succeeded since
@@ -127,6 +132,7 @@ func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 	if err := s.check(); err != nil {
 		return nil, s.wrap(err)
 	}
+	s.useTrail(history.TrailOf(ctx))
 	if err := s.subscribe(ctx); err != nil {
 		_ = s.Close()
 		return nil, s.wrap(err)
@@ -183,16 +189,20 @@ func (s *Subscription) Recv(ctx context.Context) (eventstore.ResolvedEvent, erro
 		if err := s.ended(); err != nil {
 			return eventstore.ResolvedEvent{}, err
 		}
-		if e, ok := s.nextFromPage(); ok {
-			return e, nil
+		if s.trail.Verdict() != history.Unknown {
+			if e, ok := s.nextFromPage(); ok {
+				return e, nil
+			}
 		}
 		var err error
-		switch s.state {
-		case subscribing:
+		switch {
+		case s.trail.Verdict() == history.Unknown:
+			err = s.checkHistory(ctx)
+		case s.state == subscribing:
 			err = s.subscribe(ctx)
-		case reading:
-			err = s.readNextPage(ctx)
-		case receiving:
+		case s.state == reading:
+			err = s.checkPage(ctx, s.readNextPage(ctx))
+		default:
 			var e eventstore.ResolvedEvent
 			var ok bool
 			if e, ok, err = s.receive(ctx); ok {

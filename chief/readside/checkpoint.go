@@ -38,11 +38,11 @@ const (
 // record is the data of an event with a checkpoint. Only the last one in a stream counts.
 type record struct {
 	At    *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
+	ID    string                 `json:"id,omitempty"`    // of the checkpoint, see listener.CheckpointID
 	Lease uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
 	Owner string                 `json:"owner,omitempty"` // the process that has the lease
 
-	version  eventstore.ExpectedVersion
-	position eventstore.Position // in the log; only replace sets it
+	version eventstore.ExpectedVersion
 }
 
 func (c *checkpoints) read(ctx context.Context, name string) (r record, err error) {
@@ -52,7 +52,7 @@ func (c *checkpoints) read(ctx context.Context, name string) (r record, err erro
 
 // replace stores a record in place of the one that has the version of next.
 func (c *checkpoints) replace(ctx context.Context, name string, next *record) (err error) {
-	next.version, next.position, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
+	next.version, err = replaceStored(ctx, c.client, c.prefix+name, next.version, "checkpoint", next)
 	return err
 }
 
@@ -65,6 +65,7 @@ func (c *checkpoints) Load(ctx context.Context, name string) (eventstore.Checkpo
 	if err != nil {
 		return eventstore.Checkpoint{}, err
 	}
+	listener.ReportCheckpointID(ctx, r.ID)
 	return *r.At, nil
 }
 
@@ -74,7 +75,7 @@ func (c *checkpoints) Save(ctx context.Context, name string, at eventstore.Check
 	if err != nil {
 		return err
 	}
-	r.At = &at
+	r.At, r.ID = &at, listener.CheckpointID(ctx)
 	return c.replace(ctx, name, &r)
 }
 
@@ -235,7 +236,7 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 		}
 		return nil, err
 	}
-	return &lease{checkpoints: c, name: name, life: life, connection: connection, first: r, last: r}, nil
+	return &lease{checkpoints: c, name: name, life: life, connection: connection, last: r}, nil
 }
 
 // lease is a lease that this process has.
@@ -245,8 +246,7 @@ type lease struct {
 	part string // of the program that has the lease
 	life int    // as processes.life returned it
 
-	connection int64  // on which the process has read the record
-	first      record // with which it has acquired the lease
+	connection int64 // on which the process has read the record
 
 	mu   sync.Mutex // guards last
 	last record
@@ -265,18 +265,19 @@ func (l *lease) Renew(context.Context) error {
 }
 
 // Load returns the checkpoint without a request, because only this process changes it.
-func (l *lease) Load(context.Context, string) (eventstore.Checkpoint, error) {
+func (l *lease) Load(ctx context.Context, _ string) (eventstore.Checkpoint, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.last.At == nil {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in %q", listener.ErrNoCheckpoint, l.prefix+l.name)
 	}
+	listener.ReportCheckpointID(ctx, l.last.ID)
 	return *l.last.At, nil
 }
 
 // Save returns ErrFenced if another process has the lease.
 func (l *lease) Save(ctx context.Context, _ string, at eventstore.Checkpoint) error {
-	return l.update(ctx, func(r *record) { r.At = &at })
+	return l.update(ctx, func(r *record) { r.At, r.ID = &at, listener.CheckpointID(ctx) })
 }
 
 // Release makes the lease free, and keeps the checkpoint. If that fails, tidy tries again.

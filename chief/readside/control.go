@@ -100,7 +100,7 @@ func (c *control) update(ctx context.Context, change func(*agreement) (bool, err
 		if store, err := change(a); err != nil || !store {
 			return a, err
 		}
-		if a.version, _, err = replaceStored(ctx, c.client, c.stream, a.version, "readsides", a); err == nil {
+		if a.version, err = replaceStored(ctx, c.client, c.stream, a.version, "readsides", a); err == nil {
 			return a, nil
 		}
 		if !errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.Retryable(err) {

@@ -72,11 +72,6 @@ func (w *worker) handle(ctx context.Context, e eventstore.ResolvedEvent) error {
 
 // call calls the handler of the read side with an event.
 func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
-	if !w.missesNothing(ctx, e.Checkpoint()) {
-		w.cancel()
-		<-ctx.Done() // An error before that would count as a failure of the handler.
-		return ctx.Err()
-	}
 	select {
 	case w.calling <- struct{}{}:
 		defer func() { <-w.calling }()
@@ -84,9 +79,6 @@ func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
 		return ctx.Err()
 	}
 	err := w.callHandler(ctx, w.settings, e)
-	if err == nil {
-		w.handled = handledEvent{e.Event.ID, e.Position}
-	}
 	if ctx.Err() == nil {
 		w.note(ctx, e, err)
 	}

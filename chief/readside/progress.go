@@ -1,47 +1,29 @@
 package readside
 
 import (
+	"cmp"
 	"context"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
 // This file decides which checkpoint a worker saves.
 //
-// After a new connection, the server may run on a backup. New events then get positions that the worker has passed already, and
-// it would leave them out. A checkpoint that the server has stored is always right, because the server has stored it after
-// its events. So after a new connection the worker ends, and a new one continues at the stored checkpoint.
+// After a new connection, the server may run on a backup. The listener of a worker notices that, and leaves out no events. But a
+// read side must also continue by itself. A checkpoint in the backup is always right, because the server has stored it after its
+// events. So a worker never replaces it with one of the lost history, and a new worker continues there.
 
 // connectionOf returns a number that changes when the client loses its connection.
 func connectionOf(c *eventstore.Client) int64 { return c.Transport().Connection() }
 
 func (w *worker) hasReconnected() bool { return connectionOf(w.client) != w.lease.connection }
 
-// missesNothing reports whether the worker has certainly got all events up to a checkpoint. After a new connection, that is so
-// for the events that are older than its lease, if the server still has the lease. The worker must go on with those: a page
+// noteNotice ends the worker after a new connection, because its lease may be lost too. It lets the worker catch up first: a page
 // that is too large ends the connection too, and a new worker would ask for the same page.
-func (w *worker) missesNothing(ctx context.Context, at eventstore.Checkpoint) bool {
-	connection := connectionOf(w.client)
-	switch {
-	case connection == w.lease.connection:
-		return true
-	case !isBefore(at, eventstore.AtPosition(w.lease.first.position)):
-		return false
-	case connection != w.checked:
-		if r, err := w.checkpoints.read(ctx, w.checkpoint); err != nil || r.Lease != w.lease.first.Lease {
-			return false
-		}
-		w.checked = connection
-	}
-	return true
-}
-
-// noteNotice ends the worker if no event comes from a new connection. Otherwise missesNothing decides.
 func (w *worker) noteNotice(n subscription.Notice) {
 	if n.Kind != subscription.NoticeFellBehind && n.Kind != subscription.NoticeResubscribed && w.hasReconnected() {
 		w.cancel()
@@ -72,7 +54,7 @@ func (s shardStore) Acquire(ctx context.Context, name, owner string, _ time.Dura
 	if err != nil {
 		return nil, err
 	}
-	s.w.lease, s.w.checked, s.w.handled = l, l.connection, handledEvent{} // the listener begins at the checkpoint of this lease
+	s.w.lease = l
 	return shardLease{l, s.w}, nil
 }
 
@@ -82,32 +64,42 @@ type shardLease struct {
 	w *worker
 }
 
-// Save stores the checkpoint, unless that is of no use or events before it may be missing.
+// Save stores the checkpoint, unless that is of no use or the server does not have the events before it.
 func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	if l.w.missesNothing(ctx, at) {
-		if saved, err := l.Load(ctx, name); err == nil && l.w.isIdle(saved, at) {
-			return nil
-		}
-		var before *eventstore.Checkpoint
-		err := l.update(ctx, func(r *record) { before, r.At = r.At, &at })
-		if err != nil || l.w.missesNothing(ctx, at) {
-			return err
-		}
-		// The client may have sent the request again on the new connection.
-		if err := l.update(ctx, func(r *record) { r.At = before }); err != nil {
+	id, connection := listener.CheckpointID(ctx), connectionOf(l.client)
+	mark := history.Parse(at, id).Mark
+	if connection != l.connection {
+		if ok, err := l.w.isInHistory(ctx, mark); !ok {
 			return err
 		}
 	}
-	defer l.w.cancel()
-	if !l.w.handled.isStored(ctx, l.w.pages) {
+	if saved, err := l.Load(ctx, name); err == nil && l.w.isIdle(saved, at) {
 		return nil
 	}
-	handled := eventstore.AfterPosition(l.w.handled.position) // so that a lost connection alone sends no event twice
-	return l.update(ctx, func(r *record) {
-		if r.At == nil || isBefore(*r.At, handled) {
-			r.At = &handled
-		}
-	})
+	var before record
+	err := l.update(ctx, func(r *record) { before, r.At, r.ID = *r, &at, id })
+	if err != nil || connectionOf(l.client) == connection {
+		return err
+	}
+	// The client may have sent the request again on the new connection.
+	ok, err := l.w.isInHistory(ctx, mark)
+	if ok {
+		return nil
+	}
+	return cmp.Or(l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID }), err)
+}
+
+// isInHistory reports whether the server has the record of a mark. If it has not, the worker ends.
+func (w *worker) isInHistory(ctx context.Context, mark history.Mark) (bool, error) {
+	all := history.Stream{Client: w.client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{eventstore.RequireLeader(true)}}
+	switch verdict, err := all.Check(ctx, mark); {
+	case verdict == history.Unknown:
+		return false, err
+	case verdict.Holds() && !mark.IsZero():
+		return true, nil
+	}
+	w.cancel()
+	return false, nil
 }
 
 // idleDistance is how far the log may grow, in positions, before a shard saves a checkpoint although the service has no new
@@ -118,23 +110,4 @@ const idleDistance = 1 << 20
 // makes the log longer, so that the shards would otherwise save for ever.
 func (w *worker) isIdle(saved, at eventstore.Checkpoint) bool {
 	return !isBefore(saved, w.seen) && offsetOf(at) < offsetOf(saved)+idleDistance
-}
-
-// handledEvent is the last event that the handler of a worker has handled. The zero value is none.
-type handledEvent struct {
-	id       uuid.UUID
-	position eventstore.Position
-}
-
-// isStored reports whether the server still has the event at the same position.
-func (h handledEvent) isStored(ctx context.Context, p *pages) bool {
-	if h == (handledEvent{}) {
-		return false
-	}
-	var e eventstore.ResolvedEvent
-	err := p.inTurn(ctx, func() (err error) {
-		e, err = p.client.ReadEvent(ctx, eventstore.AllStreams, eventstore.AtPosition(h.position), eventstore.RawLinks(), eventstore.RequireLeader(true))
-		return err
-	})
-	return err == nil && e.Original().ID == h.id
 }

@@ -68,10 +68,8 @@ type worker struct {
 	isReported bool     // the other processes know about the failure
 
 	// Only the goroutine of the worker uses these too. See progress.go.
-	lease   *lease                // the last one that the listener has acquired
-	checked int64                 // the last connection on which the server still had this lease
-	seen    eventstore.Checkpoint // after the last event of the service, in any shard
-	handled handledEvent
+	lease *lease                // the last one that the listener has acquired
+	seen  eventstore.Checkpoint // after the last event of the service, in any shard
 }
 
 // startWorker starts a worker that goes on after ctx has ended.

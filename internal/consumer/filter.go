@@ -1,6 +1,6 @@
 // Package consumer holds what subscriptions, listeners and persistent subscriptions have in common: the filter of a
-// configuration, event numbers of checkpoints, the end of the log, calls of a handler that may panic, the context of such a
-// call, and memory for copies of events.
+// configuration, event numbers of checkpoints, calls of a handler that may panic, the context of such a call,
+// and memory for copies of events.
 package consumer
 
 import (

@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 )
 
 var (
@@ -38,6 +39,11 @@ func (m Mark) isSame(other Mark) bool {
 	return m.Last == other.Last && (m.ID == other.ID || m.ID == uuid.Nil || other.ID == uuid.Nil)
 }
 
+// in compares the mark with a page that begins at its event.
+func (m Mark) in(page *eventstore.Page) history.Verdict {
+	return (&history.Mark{At: eventstore.At(m.Last), ID: m.ID}).In(page)
+}
+
 // End is Span.Until for all events.
 const End = math.MaxInt64
 
@@ -62,10 +68,10 @@ func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, a
 		count = int(min(span.Tail+1, PageSize))
 	}
 	page, err := s.ReadPage(ctx, stream, from, count)
-	switch {
+	switch verdict := at.in(&page); {
 	case err != nil:
 		return at, err
-	case page.Last < at.Last, at.ID != uuid.Nil && idOf(page, at.Last) != at.ID:
+	case verdict == history.Unreached, at.ID != uuid.Nil && verdict != history.Same: // a state must not outlive deleted events either
 		return at, ErrOtherEvents
 	case at.ID != uuid.Nil:
 		page.Events = page.Events[1:]
@@ -110,14 +116,6 @@ func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, a
 		}
 	}
 	return at, nil
-}
-
-// idOf returns the id of the first event of a page if that has the number, and otherwise zero.
-func idOf(page eventstore.Page, number int64) uuid.UUID {
-	if len(page.Events) == 0 || page.Events[0].Original().Number != number {
-		return uuid.Nil
-	}
-	return page.Events[0].Original().ID
 }
 
 // Events returns the events of a stream from an event number on, up to its current end.

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/history"
 )
 
 // outcome says what has become of the events of a round.
@@ -78,7 +79,7 @@ func (s *Streams) confirm(ctx context.Context, stream string, base *Mark, checke
 			return outcome{err: err}
 		case base.Last == Unknown:
 			return outcome{first: page.Last + 1}
-		case page.Last != base.Last || base.ID != uuid.Nil && idOf(page, base.Last) != base.ID:
+		case page.Last != base.Last || base.ID != uuid.Nil && base.in(&page) != history.Same:
 			return outcome{err: errOutdated}
 		}
 	}
@@ -95,7 +96,7 @@ func (s *Streams) confirm(ctx context.Context, stream string, base *Mark, checke
 	}
 	if o.stored > 0 && base.ID != uuid.Nil && s.Connection() != connection { // the client may have sent it to a restored server
 		page, err := s.ReadPage(ctx, stream, base.Last, 1)
-		if id := idOf(page, base.Last); err == nil && id != uuid.Nil && id != base.ID {
+		if err == nil && base.in(&page) == history.Changed {
 			err = errOtherPast
 		}
 		if err != nil {

@@ -23,7 +23,8 @@ import (
 )
 
 // Store is a listener.TxStore[*bbolt.Tx]. In its bucket, the keys are the names of checkpoints, and the values are
-// the checkpoints as text. It is safe for concurrent use.
+// the checkpoints as text. The id of a checkpoint (see listener.CheckpointID) has the key "$id:" and its name. The store is
+// safe for concurrent use.
 type Store struct {
 	db     *bbolt.DB
 	bucket []byte
@@ -33,6 +34,8 @@ var (
 	_ listener.TxStore[*bbolt.Tx] = (*Store)(nil)
 	_ listener.Remover            = (*Store)(nil)
 )
+
+func idKey(name string) []byte { return []byte("$id:" + name) }
 
 // New returns a store in a bucket of db, and creates the bucket if needed. If the bucket is removed, the next save
 // creates it again. It must not be used for anything else. With bbolt.Options.NoSync, a crash can lose checkpoints.
@@ -57,7 +60,9 @@ func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint
 		return at, err
 	}
 	err = s.db.View(func(tx *bbolt.Tx) error {
-		at, err = s.read(tx, name)
+		if at, err = s.read(tx, name); err == nil {
+			listener.ReportCheckpointID(ctx, string(tx.Bucket(s.bucket).Get(idKey(name))))
+		}
 		return err
 	})
 	return at, err
@@ -68,7 +73,12 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return s.db.Update(func(tx *bbolt.Tx) error { return s.write(tx, name, at) })
+	return s.db.Update(func(tx *bbolt.Tx) error {
+		if err := s.write(tx, name, at); err != nil {
+			return err
+		}
+		return s.writeID(ctx, tx, name)
+	})
 }
 
 // Remove removes the checkpoint with this name, in its own transaction.
@@ -78,7 +88,7 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 	}
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		if bucket := tx.Bucket(s.bucket); bucket != nil {
-			return bucket.Delete([]byte(name))
+			return errors.Join(bucket.Delete([]byte(name)), bucket.Delete(idKey(name)))
 		}
 		return nil
 	})
@@ -97,11 +107,14 @@ func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at 
 		if err != nil && !errors.Is(err, listener.ErrNoCheckpoint) {
 			return err
 		}
-		at, err = do(tx, at)
+		next, err := do(tx, at)
 		if err != nil {
 			return err
 		}
-		return s.write(tx, name, at)
+		if err := s.write(tx, name, next); err != nil || next == at {
+			return err
+		}
+		return s.writeID(ctx, tx, name)
 	})
 }
 
@@ -128,4 +141,12 @@ func (s *Store) write(tx *bbolt.Tx, name string, at eventstore.Checkpoint) error
 		return fmt.Errorf("key %q in bucket %q: %w", name, s.bucket, err)
 	}
 	return nil
+}
+
+// writeID replaces or removes the id of a checkpoint, after write.
+func (s *Store) writeID(ctx context.Context, tx *bbolt.Tx, name string) error {
+	if id := listener.CheckpointID(ctx); id != "" {
+		return tx.Bucket(s.bucket).Put(idKey(name), []byte(id))
+	}
+	return tx.Bucket(s.bucket).Delete(idKey(name))
 }

@@ -95,7 +95,7 @@ func (d Dialect) statements(table string) (*statements, error) {
 )`)
 	s.clock = in(`SELECT {now}`)
 	s.probe = in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`)
-	s.load = in(`SELECT checkpoint FROM {table} WHERE name = ?`)
+	s.load = in(`SELECT checkpoint, (SELECT checkpoint FROM {table} WHERE name = ?) FROM {table} WHERE name = ?`)
 	s.save = in(`INSERT INTO {table} (name, checkpoint) VALUES (?, ?) ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint`)
 	s.forget = in(`UPDATE {table} SET checkpoint = NULL WHERE name = ?`)
 	s.clean = in(`DELETE FROM {table} WHERE name = ? AND token = 0`)

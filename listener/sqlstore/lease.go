@@ -133,23 +133,24 @@ func (l *lease) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	if err := l.check(name); err != nil {
 		return err
 	}
-	return l.change(ctx, l.store.saveWithLease, at.String(), l.ttl.Milliseconds(), name, l.token)
+	saveID := l.store.idWriter(ctx, name, listener.CheckpointID(ctx))
+	return l.change(ctx, saveID, l.store.saveWithLease, at.String(), l.ttl.Milliseconds(), name, l.token)
 }
 
 func (l *lease) Renew(ctx context.Context) error {
 	if l.activeTxs.Load() > 0 {
 		return nil // Renew would wait for the transaction, which protects the lease until it ends
 	}
-	return l.change(ctx, l.store.renew, l.ttl.Milliseconds(), l.name, l.token)
+	return l.change(ctx, nil, l.store.renew, l.ttl.Milliseconds(), l.name, l.token)
 }
 
 func (l *lease) Release(ctx context.Context) error {
-	return l.change(ctx, l.store.release, l.name, l.token)
+	return l.change(ctx, nil, l.store.release, l.name, l.token)
 }
 
-// change changes the row if it still has the token of this lease.
-func (l *lease) change(ctx context.Context, statement string, args ...any) error {
-	changed, err := l.store.exec(ctx, min(l.ttl, sqltx.IdleLimit), statement, args...)
+// change changes the row if it still has the token of this lease. See Store.exec for then.
+func (l *lease) change(ctx context.Context, then func(*sql.Tx) error, statement string, args ...any) error {
+	changed, err := l.store.exec(ctx, min(l.ttl, sqltx.IdleLimit), then, statement, args...)
 	if err == nil && changed == 0 {
 		err = listener.ErrFenced
 	}

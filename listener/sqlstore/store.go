@@ -8,6 +8,9 @@
 //	l, err := listener.NewTx(client, listener.Config{Name: "balances", Stream: "bank"}, store,
 //		func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error { ... })
 //
+// The id of a checkpoint (see listener.CheckpointID) is in a row of its own, whose name is "$id:" and the name of the
+// checkpoint. Both rows change in one transaction. The id has no effect after a statement has changed only the checkpoint.
+//
 // # Leases
 //
 // The lease of a listener is in the same row as its checkpoint. It has an owner, a token that grows each time an
@@ -137,9 +140,9 @@ func (s *Store) Load(ctx context.Context, name string) (eventstore.Checkpoint, e
 	if err := s.checkName(name); err != nil {
 		return eventstore.Checkpoint{}, err
 	}
-	var checkpoint sql.NullString
+	var checkpoint, id sql.NullString
 	err := s.tx.Do(ctx, 0, func(tx *sql.Tx) error {
-		err := tx.QueryRowContext(ctx, s.load, name).Scan(&checkpoint)
+		err := tx.QueryRowContext(ctx, s.load, idName(name), name).Scan(&checkpoint, &id)
 		if errors.Is(err, sql.ErrNoRows) {
 			return nil
 		}
@@ -151,6 +154,7 @@ func (s *Store) Load(ctx context.Context, name string) (eventstore.Checkpoint, e
 	if !checkpoint.Valid {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w %q in table %s", listener.ErrNoCheckpoint, name, s.table)
 	}
+	listener.ReportCheckpointID(ctx, id.String)
 	return s.parse(name, checkpoint)
 }
 
@@ -159,7 +163,7 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	if err := s.checkName(name); err != nil {
 		return err
 	}
-	_, err := s.exec(ctx, sqltx.IdleLimit, s.save, name, at.String())
+	_, err := s.exec(ctx, sqltx.IdleLimit, s.idWriter(ctx, name, listener.CheckpointID(ctx)), s.save, name, at.String())
 	return s.wrap(ctx, name, err)
 }
 
@@ -168,24 +172,45 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 	if err := s.checkName(name); err != nil {
 		return err
 	}
-	_, err := s.exec(ctx, sqltx.IdleLimit, s.forget, name)
+	_, err := s.exec(ctx, sqltx.IdleLimit, s.idWriter(ctx, name, ""), s.forget, name)
 	if err == nil {
-		_, err = s.exec(ctx, sqltx.IdleLimit, s.clean, name)
+		_, err = s.exec(ctx, sqltx.IdleLimit, nil, s.clean, name)
 	}
 	return s.wrap(ctx, name, err)
 }
 
 // exec executes a statement in a transaction with the isolation level of the store. With a stricter default of the
-// database, the statement could fail when another transaction changes the row.
-func (s *Store) exec(ctx context.Context, limit time.Duration, statement string, args ...any) (changed int64, err error) {
+// database, the statement could fail when another transaction changes the row. If the statement has changed a row, exec
+// calls then in the same transaction, unless that is nil.
+func (s *Store) exec(ctx context.Context, limit time.Duration, then func(*sql.Tx) error, statement string, args ...any) (changed int64, err error) {
 	err = s.tx.Do(ctx, limit, func(tx *sql.Tx) error {
 		result, err := tx.ExecContext(ctx, statement, args...)
 		if err == nil {
 			changed, err = result.RowsAffected()
 		}
-		return err
+		if err != nil || changed == 0 || then == nil {
+			return err
+		}
+		return then(tx)
 	})
 	return changed, err
+}
+
+// idName returns the name of the row with the id of a checkpoint. A further column would need a migration, and another
+// text in the column of the checkpoint would stop instances of earlier releases.
+func idName(name string) string { return "$id:" + name }
+
+// idWriter returns a function that replaces the id of a checkpoint, or removes it if id is empty. The transaction must have
+// locked the row of the checkpoint.
+func (s *Store) idWriter(ctx context.Context, name, id string) func(*sql.Tx) error {
+	return func(tx *sql.Tx) (err error) {
+		if id == "" {
+			_, err = tx.ExecContext(ctx, s.clean, idName(name))
+		} else {
+			_, err = tx.ExecContext(ctx, s.save, idName(name), id)
+		}
+		return err
+	}
 }
 
 // InTx implements listener.TxStore. It does not need the lease. The transaction is rolled back when ctx ends.
@@ -225,7 +250,10 @@ func (s *Store) inTx(
 			}
 			return sqltx.NotBusy{Err: err}
 		}
-		return save(tx, next.String())
+		if err := save(tx, next.String()); err != nil || next == at {
+			return err
+		}
+		return s.idWriter(ctx, name, listener.CheckpointID(ctx))(tx)
 	})
 	var byHandler sqltx.NotBusy
 	switch {

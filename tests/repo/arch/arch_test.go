@@ -68,7 +68,8 @@ var table = []row{
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
-	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause"}},
+	{pkg: "internal/history", imports: []string{".", "messages", "internal/bookkeeping", "internal/pause"}},
+	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause"},
 		tests: []string{"listener"}, // an example uses one handler for both
@@ -76,7 +77,7 @@ var table = []row{
 	{pkg: "internal/page", imports: []string{".", "admin"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
@@ -85,7 +86,7 @@ var table = []row{
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/erasure"},
-	{pkg: "internal/engine", imports: []string{".", "typed", "internal/pause", "internal/erasure"}},
+	{pkg: "internal/engine", imports: []string{".", "typed", "internal/history", "internal/pause", "internal/erasure"}},
 	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}, tests: []string{"typed"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
@@ -224,7 +225,8 @@ var table = []row{
 	},
 	{
 		pkg: "chief/readside", imports: []string{
-			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "chief", "chief/chiefpb", "chief/internal/unary",
+			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history",
+			"chief", "chief/chiefpb", "chief/internal/unary",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},

@@ -1,7 +1,8 @@
-package consumer
+package history
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -10,12 +11,40 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// EndOfLog returns the last valid checkpoint of $all, or End if the server does not say it. It can be after the last event
+// End returns the last valid checkpoint, to which a reader compares the checkpoint that it doubts. Unlike the last event
+// that a read returns, it counts events that were deleted, and the records that $all hides.
+func (s Stream) End(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+	if s.isAll() {
+		return endOfLog(ctx, s.Client, doubted, s.Options)
+	}
+	page, err := s.Client.ReadPage(ctx, s.Name, eventstore.End, 1, s.options(eventstore.RawLinks(), eventstore.Backward())...)
+	if errors.Is(err, eventstore.ErrStreamNotFound) { // Last is valid all the same
+		err = nil
+	}
+	return eventstore.At(page.Last + 1), err
+}
+
+// IsBeyond reports whether a checkpoint is after an event that does not exist, for a subscription that the server has
+// confirmed with this end. The checkpoint At(n) of a stream is valid before event n exists.
+func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoint) (bool, error) {
+	switch {
+	case !isBefore(confirmed, at):
+		return false, nil
+	case at.Exclusive() && (!s.isAll() || !s.Client.Transport().GRPC()): // over gRPC the confirmation misses records that $all hides
+		return true, nil
+	case !s.isAll():
+		return false, nil
+	}
+	end, err := s.End(ctx, at) // the end of the log is after the confirmed position
+	return err == nil && isBefore(end, at), err
+}
+
+// endOfLog returns the last valid checkpoint of $all, or End if the server does not say it. It can be after the last event
 // that a read returns. A forward read from (-1, -1) returns it, which ReadPage does not send.
 //
 // gRPC reports only the last event that a read returns. So there the result is doubted, if that is later and the log
 // reaches it: a server refuses to read backward from beyond its log.
-func EndOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
+func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Checkpoint, opts []eventstore.CallOption) (eventstore.Checkpoint, error) {
 	page, err := readOne(ctx, c, &messages.AllRead{Commit: -1, Prepare: -1, Count: 1}, opts)
 	if err != nil || page.Result != messages.ReadAllSuccess {
 		return eventstore.End, err

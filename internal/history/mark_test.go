@@ -1,0 +1,33 @@
+package history
+
+import (
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// Stores have these texts, so they must always be understood.
+func TestTheTextsOfIDs(t *testing.T) {
+	const a, b = "0b1c2d3e-0000-4000-8000-00000000000a", "0b1c2d3e-0000-4000-8000-00000000000b"
+	id, target := uuid.MustParse(a), uuid.MustParse(b)
+	for text, p := range map[string]Point{
+		"after 41,at 41," + a:                      {eventstore.After(41), Mark{At: eventstore.At(41), ID: id}},
+		"after 41,at 41," + a + "," + b + ",large": {eventstore.After(41), Mark{At: eventstore.At(41), ID: id, Target: target, IsLarge: true}},
+		"at C:90/P:0,at C:70/P:50," + a: {
+			eventstore.AtPosition(eventstore.Position{Commit: 90}), Mark{At: eventstore.AtPosition(eventstore.Position{Commit: 70, Prepare: 50}), ID: id},
+		},
+		"": {Checkpoint: eventstore.After(41)},
+	} {
+		require.Equal(t, text, p.ID())
+		require.Equal(t, p, Parse(p.Checkpoint, text))
+		require.Equal(t, p, Parse(p.Checkpoint, text+",a later field"))
+	}
+	for _, text := range []string{
+		"after 40,at 40," + a, "after 41,at 42," + a, "after 41,start," + a, "after 41,after 40," + a, "after 41,at C:1/P:1," + a, "after 41,at 41,x", "after 41",
+	} {
+		require.Equal(t, Point{Checkpoint: eventstore.After(41)}, Parse(eventstore.After(41), text), text)
+	}
+}

@@ -1,0 +1,101 @@
+package history
+
+import (
+	"context"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// Trail is what a reader knows about the history that it has passed. It is for one goroutine at a time.
+//
+// Point is the last checkpoint that a mark vouches for. The checkpoint of the reader can be later, because a server does
+// not send the events that a filter leaves out. Extend closes this gap.
+type Trail struct {
+	Stream
+	Point
+
+	connection int64   // on which the reader has last subscribed
+	verdict    Verdict // about the mark
+}
+
+// See moves the point after an event that the reader has received.
+func (t *Trail) See(e *eventstore.ResolvedEvent) { t.Point, t.verdict = After(e), Same }
+
+// Resume is called when the reader has subscribed. It reports whether that was on a new connection. Then the mark must be
+// checked.
+func (t *Trail) Resume() (isNew bool) {
+	connection := t.Client.Transport().Connection()
+	if isNew = connection != t.connection; isNew || t.verdict == Unknown {
+		t.connection = connection
+		t.Doubt()
+	}
+	return isNew
+}
+
+// IsCut reports whether the client has lost its connection since Resume. Replies may come from another history then.
+func (t *Trail) IsCut() bool { return t.Client.Transport().Connection() != t.connection }
+
+// Doubt says that the mark must be checked before the reader continues.
+func (t *Trail) Doubt() {
+	if t.verdict = Unknown; t.Mark.IsZero() {
+		t.verdict = Gone
+	}
+}
+
+// Verdict returns the result of Verify. It is Unknown while the mark must be checked.
+func (t *Trail) Verdict() Verdict { return t.verdict }
+
+// Verify checks the mark. The errors are those of Stream.Check.
+func (t *Trail) Verify(ctx context.Context) (err error) {
+	t.verdict, err = t.Check(ctx, t.Mark)
+	return err
+}
+
+// Extend moves the point to the checkpoint of the reader if that is later, which takes a request. It returns the point,
+// which is unchanged after a failure.
+func (t *Trail) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
+	if isBefore(t.Checkpoint, to) {
+		t.markAt(ctx, to)
+	}
+	return t.Point
+}
+
+// Identify gives a mark to the point of a reader that has begun at the end of its stream, and returns the point.
+func (t *Trail) Identify(ctx context.Context) Point {
+	t.markAt(ctx, t.Checkpoint)
+	return t.Point
+}
+
+// markTimeout is how long a reader waits for a new mark. It can continue without one.
+const markTimeout = 5 * time.Second
+
+func (t *Trail) markAt(ctx context.Context, to eventstore.Checkpoint) {
+	if !t.verdict.Holds() || t.IsCut() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
+	defer cancel()
+	m, err := t.markBefore(ctx, to)
+	if err != nil || t.IsCut() { // on another connection, the record says nothing about the history that the reader has passed
+		return
+	}
+	if t.Checkpoint = to; isBefore(t.Mark.At, m.At) {
+		t.Mark = m
+	}
+}
+
+type trailKey struct{}
+
+// WithTrail returns a context for subscription.Open, which makes the subscription keep its trail in t. Config.From must be
+// the checkpoint of t. The caller must call Extend from time to time, between two calls of Recv: on a new connection, the
+// subscription moves back to the point of the trail, because the gap after it may have new events.
+func WithTrail(ctx context.Context, t *Trail) context.Context {
+	return context.WithValue(ctx, trailKey{}, t)
+}
+
+// TrailOf returns what WithTrail has put into ctx, or nil.
+func TrailOf(ctx context.Context) *Trail {
+	t, _ := ctx.Value(trailKey{}).(*Trail)
+	return t
+}

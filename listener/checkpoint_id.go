@@ -1,0 +1,98 @@
+package listener
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore/internal/history"
+)
+
+// CheckpointID is for a Store that lets listeners notice the restore of a backup across restarts. It returns the id of the
+// checkpoint that Save got with ctx. In InTx it returns that of the checkpoint that do has returned; if do has not changed
+// the checkpoint, keep the stored id.
+//
+// The id identifies the events before the checkpoint. It is one line of at most 255 ASCII characters. Store it atomically
+// with the checkpoint, and pass it to ReportCheckpointID in Load. It is empty if the listener does not know it, or if the
+// caller is not a listener. Then remove the stored id.
+//
+// The stores of this module do this. A store that wraps one of them only has to pass the context on.
+func CheckpointID(ctx context.Context) string {
+	c, ok := ctx.Value(storeCallKey{}).(*storeCall)
+	if !ok {
+		return ""
+	}
+	c.isAsked.Store(true)
+	return c.saving.ID()
+}
+
+// ReportCheckpointID is for the Load of a Store that got ctx. It passes the id that was stored with the checkpoint to the
+// listener. See CheckpointID.
+func ReportCheckpointID(ctx context.Context, id string) {
+	if c, ok := ctx.Value(storeCallKey{}).(*storeCall); ok {
+		c.loaded.Store(&id)
+	}
+}
+
+type storeCallKey struct{}
+
+// storeCall carries an id through one call of a store. It is in the context, so that it also passes through stores that
+// wrap others and know nothing of ids.
+type storeCall struct {
+	saving  history.Point
+	isAsked atomic.Bool // the store has called CheckpointID
+	loaded  atomic.Pointer[string]
+}
+
+func (c *storeCall) in(ctx context.Context) context.Context {
+	return context.WithValue(ctx, storeCallKey{}, c)
+}
+
+// unstoredIDs has the ids of a checkpoint whose store does not keep them. A save that has failed may have been applied.
+type unstoredIDs struct{ saved, failed history.Point }
+
+// loadPoint loads a checkpoint with its id.
+func (l *Listener) loadPoint(ctx context.Context, store Store, name string) (history.Point, error) {
+	var call storeCall
+	at, err := store.Load(call.in(ctx), name)
+	if err != nil {
+		return history.Point{}, err
+	}
+	if id := call.loaded.Load(); id != nil && *id != "" {
+		return history.Parse(at, *id), nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch known := l.unstored[name]; at {
+	case known.saved.Checkpoint:
+		return known.saved, nil
+	case known.failed.Checkpoint:
+		return known.failed, nil
+	}
+	return history.Point{Checkpoint: at}, nil
+}
+
+// savePoint saves a checkpoint with its id.
+func (l *Listener) savePoint(ctx context.Context, store Store, name string, p history.Point) error {
+	call := storeCall{saving: p}
+	err := store.Save(call.in(ctx), name, p.Checkpoint)
+	l.noteSave(ctx, name, &call, err)
+	return err
+}
+
+// noteSave keeps an id in memory if the store has not asked for it.
+func (l *Listener) noteSave(ctx context.Context, name string, call *storeCall, err error) {
+	l.mu.Lock()
+	known := l.unstored[name]
+	if known.failed = call.saving; err == nil {
+		known.saved = call.saving
+	}
+	if l.unstored[name] = known; call.isAsked.Load() {
+		delete(l.unstored, name)
+	}
+	l.mu.Unlock()
+	if err == nil && !call.isAsked.Load() && !call.saving.Mark.IsZero() && !l.hasLoggedIDs.Swap(true) {
+		l.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the store of a listener does not keep the ids of checkpoints, "+
+			"so a restore of the server cannot be detected across restarts; see listener.CheckpointID", slog.String("listener", l.cfg.Name))
+	}
+}
