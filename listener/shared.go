@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"sync"
 
@@ -129,8 +130,12 @@ func (s *sharedSource) recvOnce(ctx context.Context) (e eventstore.ResolvedEvent
 		s.stopRecv = stop
 		e, err = s.sub.Recv(wait)
 		s.stopRecv = nil
+		if wait.Err() != nil && errors.Is(err, wait.Err()) {
+			err = ctx.Err() // the caller does not expect the error of wait
+			return e, err == nil, err
+		}
 		if err != nil {
-			return e, ctx.Err() == nil && wait.Err() != nil, err
+			return e, false, err
 		}
 	} else {
 		if e, err = s.consumer.Recv(ctx); err != nil {

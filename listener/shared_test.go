@@ -183,3 +183,15 @@ func TestAFanoutThatComesAndGoes(t *testing.T) {
 		}
 	})
 }
+
+// The save timer expires while the listener moves from its own subscription to the fan-out.
+func TestASlowOnCaughtUpDoesNotEndAListenerWithAFanout(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		appendTo(t, c, "account-1", "a")
+		fan, stopFanout := startFanout(t, c)
+		defer stopFanout()
+		cfg := listener.Config{Fanout: fan, OnCaughtUp: func(context.Context) { time.Sleep(2 * time.Second) }}
+		accounts(&cfg)
+		require.NoError(t, runFor(t, newOfKind(t, "plain", c, cfg, succeed), time.Minute))
+	})
+}
