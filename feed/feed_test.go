@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/feed"
+	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -352,5 +353,20 @@ func TestInvalidConfigurations(t *testing.T) {
 		require.ErrorContains(t, err, "the source is nil")
 		_, err = feed.New(c, p.config(1), numbers, nil)
 		require.ErrorContains(t, err, "the index is nil")
+	})
+}
+
+func TestAFeedNoticesARestoreOfTheServer(t *testing.T) {
+	restore.Run(t, func(t *testing.T, servers *restore.Pair) {
+		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		write(t, servers.Original.Direct, 3)
+		write(t, servers.Backup.Direct, 5)
+		_, stop := start(t, servers.Original.Direct, p.config(1), p)
+		after(time.Second)
+		require.NoError(t, stop())
+		_, stop = start(t, servers.Backup.Direct, p.config(1), p)
+		after(time.Second)
+		require.ErrorIs(t, stop(), eventstore.ErrHistoryChanged)
+		p.want(t, 1, 3)
 	})
 }

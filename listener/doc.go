@@ -52,6 +52,14 @@
 // limit their number. By default these are the events of up to a second. With NewBatch and Config.SaveEvery it is one
 // batch. With NewTx no result is stored twice, but what the handler does outside the transaction can happen again.
 //
+// # After the restore of a backup
+//
+// New events then reuse the numbers and positions of lost events, and the listener would skip those before its checkpoint.
+// So it keeps the id of an event with the checkpoint, and compares it with the server when it starts and after each
+// reconnect. If the server has another event there, Run returns eventstore.ErrHistoryChanged, and if it has none yet,
+// ErrBeyondEnd. To continue, correct what the handler has written, and save a checkpoint from before the change with
+// Store.Save. A store of your own needs CheckpointID for the check to work across restarts.
+//
 // # States
 //
 // Listener.Status returns the state of a listener:

@@ -376,6 +376,18 @@ func (s withoutIDs) Save(_ context.Context, name string, at eventstore.Checkpoin
 	return s.Store.Save(context.Background(), name, at) //nolint:contextcheck // see above
 }
 
+// The stored checkpoint is valid on both servers, because the later ones could not be saved.
+func TestAFailedSaveDoesNotHideARestore(t *testing.T) {
+	restore.Run(t, func(t *testing.T, p *restore.Pair) {
+		p.Original.Write(t, "account-1", "old")
+		p.Backup.Write(t, "account-1", "new")
+		store := &counting{Store: listener.MemoryStore(), fail: errors.New("the disk is full")}
+		time.AfterFunc(5*time.Second, p.Restore)
+		l := newOfKind(t, "plain", p.Client, listener.Config{Stream: "account-1", Store: store}, succeed)
+		require.ErrorIs(t, runFor(t, l, time.Minute), eventstore.ErrHistoryChanged)
+	})
+}
+
 func TestStoresOfPrograms(t *testing.T) {
 	for name, store := range map[string]listener.Store{"wrapper": &counting{Store: listener.MemoryStore()}, "own": withoutIDs{listener.MemoryStore()}} {
 		restore.Run(t, func(t *testing.T, p *restore.Pair) {

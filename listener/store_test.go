@@ -16,14 +16,19 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
 )
 
 func TestStores(t *testing.T) {
-	t.Run("memory", func(t *testing.T) { storetest.Store(t, listener.MemoryStore()) })
+	t.Run("memory", func(t *testing.T) {
+		storetest.Store(t, listener.MemoryStore())
+		storetest.IDs(t, listener.MemoryStore())
+	})
 	t.Run("file", func(t *testing.T) {
 		storetest.Store(t, listener.FileStore(filepath.Join(t.TempDir(), "made", "when", "needed")))
+		storetest.IDs(t, listener.FileStore(t.TempDir()))
 	})
 	t.Run("stream", func(t *testing.T) {
 		t.Parallel() // the tests of leases mostly wait
@@ -33,6 +38,8 @@ func TestStores(t *testing.T) {
 			stores[i] = listener.StreamStore(srv.Client(t), "checkpoint-")
 		}
 		storetest.Store(t, stores[0])
+		storetest.IDs(t, stores[0])
+		storetest.IDs(t, struct{ listener.Store }{stores[0]}) // without a lease
 		storetest.Leaser(t, stores[0].(storetest.LeaserStore), stores[1].(storetest.LeaserStore))
 	})
 	t.Run("stores of other tests", func(t *testing.T) {
@@ -310,5 +317,24 @@ func TestTheStreamOfACheckpointGetsItsLimitBack(t *testing.T) {
 		_, err = c.SetMetadata(t.Context(), "checkpoint-l", eventstore.Any, eventstore.StreamMetadata{MaxCount: 99})
 		require.NoError(t, err)
 		require.EqualValues(t, 99, metadataAfter(10).MaxCount, "another limit is kept")
+	})
+}
+
+// A person corrects the first line of the file, and leaves the id.
+func TestAnEditedFileLosesItsID(t *testing.T) {
+	restore.Run(t, func(t *testing.T, p *restore.Pair) {
+		dir := t.TempDir()
+		cfg := listener.Config{Name: "l", Stream: "account-1", Store: listener.FileStore(dir)}
+		p.Original.Write(t, "account-1", restore.Texts("old", 3)...)
+		p.Backup.Write(t, "account-1", restore.Texts("new", 5)...)
+		require.NoError(t, runFor(t, newOfKind(t, "plain", p.Original.Direct, cfg, succeed), time.Minute))
+		path := filepath.Join(dir, "l.checkpoint")
+		content, err := os.ReadFile(path)
+		require.NoError(t, err)
+		edited := strings.ReplaceAll(strings.Replace(string(content), "after 2", "after 3", 1), "\n", "\r\n")
+		require.NoError(t, os.WriteFile(path, []byte(edited), 0o600))
+		var got texts
+		require.NoError(t, runFor(t, newOfKind(t, "plain", p.Backup.Direct, cfg, got.handle), time.Minute))
+		require.Equal(t, []string{"new0004"}, got.take())
 	})
 }

@@ -32,6 +32,7 @@ func TestStore(t *testing.T) {
 		require.NoError(t, err)
 		return b
 	}
+	storetest.TxIDs(t, store)
 	storetest.TxStore(t, store, storetest.Effects[*bbolt.Tx]{
 		Put: func(tx *bbolt.Tx, key, value string) error { return effects(tx).Put([]byte(key), []byte(value)) },
 		Get: func(tx *bbolt.Tx, key string) string { return string(effects(tx).Get([]byte(key))) },

@@ -22,7 +22,7 @@ type clusterHistory struct {
 	// followed has the events that the subscription of each stream delivered, and listened those of its listener.
 	followed map[string][]delivered
 	listened map[string][]delivered
-	beyond   map[string][]delivered     // a listener found its checkpoint past the end, after this event
+	beyond   map[string][]delivered     // a listener found its checkpoint past the end or in another history, after this event
 	handled  map[string]map[string]bool // the labels that the group of each stream has delivered
 
 	// Events that were rolled back. An embedded cluster reports them. For a real cluster, findLostAppends works them

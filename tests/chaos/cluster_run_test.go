@@ -287,7 +287,10 @@ func (h *clusterHistory) listen(ctx context.Context, t *testing.T, c *eventstore
 		var beyond *listener.BeyondEndError
 		switch {
 		case err == nil:
-		case errors.As(err, &beyond):
+		case errors.As(err, &beyond), errors.Is(err, eventstore.ErrHistoryChanged):
+			if beyond == nil { // it is not known where the change begins
+				beyond = &listener.BeyondEndError{Checkpoint: l.Status().Checkpoint, End: eventstore.Start}
+			}
 			number, _ := beyond.Checkpoint.Number()
 			tick := h.tick()
 			h.mu.Lock()

@@ -49,16 +49,20 @@ func writeFiles(ctx context.Context, folder string, all []samples.Checkpoint) er
 }
 
 func writeBolt(ctx context.Context, folder string, all []samples.Checkpoint) error {
+	if err := withBolt(folder, func(s listener.Store) error { return samples.Save(ctx, s, all) }); err != nil {
+		return err
+	}
+	return pack(filepath.Join(folder, boltFile))
+}
+
+func withBolt(folder string, use func(listener.Store) error) error {
 	db, err := bbolt.Open(filepath.Join(folder, boltFile), 0o600, nil)
 	if err != nil {
 		return err
 	}
 	store, err := boltstore.New(db, boltBucket)
 	if err == nil {
-		err = samples.Save(ctx, store, all)
+		err = use(store)
 	}
-	if err = errors.Join(err, db.Close()); err != nil {
-		return err
-	}
-	return pack(filepath.Join(folder, boltFile))
+	return errors.Join(err, db.Close())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/boltstore"
 	"github.com/goeventstore/eventstore/tests/internal/samples"
@@ -45,5 +46,24 @@ func TestCheckpointsInBolt(t *testing.T) {
 			use(t, store, all)
 			require.NoError(t, db.Close())
 		}
+	})
+}
+
+func TestCheckpointsWithIDs(t *testing.T) {
+	samples.Each(t, root, "ids", func(t *testing.T, folder string, all []samples.Checkpoint) {
+		dir := t.TempDir()
+		require.NoError(t, os.CopyFS(dir, os.DirFS(folder)))
+		samples.CheckID(t, listener.FileStore(dir), all)
+
+		require.NoError(t, unpack(filepath.Join(folder, boltFile+".gz"), dir))
+		require.NoError(t, withBolt(dir, func(s listener.Store) error { samples.CheckID(t, s, all); return nil }))
+
+		record, err := os.ReadFile(filepath.Join(folder, recordFile))
+		require.NoError(t, err)
+		require.NoError(t, samples.WithServer(t.Context(), func(c *eventstore.Client) error {
+			_, err := c.AppendOne(t.Context(), idsPrefix+samples.IDName, eventstore.NoStream, eventstore.EventData{Type: "checkpoint", Data: record})
+			samples.CheckID(t, listener.StreamStore(c, idsPrefix), all)
+			return err
+		}))
 	})
 }

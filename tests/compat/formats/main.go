@@ -8,6 +8,7 @@
 //	killed     the log of a server whose process was killed while it wrote
 //	unfinished the same, in the middle of a large append
 //	all        the log of a server with groups on $all, their checkpoints and a parked message
+//	ids        a checkpoint with its id, as listener.FileStore, listener/boltstore and listener.StreamStore keep it
 //
 // tests/external/sqlformats does the same for listener/sqlstore. A cluster has its logs in memory only.
 //
@@ -64,6 +65,7 @@ var writers = map[string]func(ctx context.Context, folder string, all []samples.
 	"killed":     writeKilled,
 	"unfinished": writeUnfinished,
 	"all":        writeGroupsOnAll,
+	"ids":        writeIDs,
 }
 
 // writeSamples writes the samples with these names, or all.

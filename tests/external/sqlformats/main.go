@@ -27,14 +27,15 @@ const (
 
 func main() {
 	out := flag.String("out", "", "`folder` for the sample, which has the file checkpoints.txt")
+	ids := flag.Bool("ids", false, "write the sample sqlids, which has a checkpoint with its id, instead of sql")
 	flag.Parse()
-	if err := write(context.Background(), *out); err != nil {
+	if err := write(context.Background(), *out, *ids); err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, "sqlformats:", err)
 		os.Exit(1)
 	}
 }
 
-func write(ctx context.Context, out string) (err error) {
+func write(ctx context.Context, out string, ids bool) (err error) {
 	all, err := samples.ReadCheckpoints(out)
 	if err != nil {
 		return err
@@ -51,14 +52,19 @@ func write(ctx context.Context, out string) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(samples.Save(ctx, store, all), samples.Lease(ctx, store, all)); err != nil {
+	folder := filepath.Join(out, "sql")
+	if ids {
+		folder, err = folder+"ids", samples.Listen(ctx, store, samples.SampleEvent)
+	} else {
+		err = errors.Join(samples.Save(ctx, store, all), samples.Lease(ctx, store, all))
+	}
+	if err != nil {
 		return err
 	}
 	text, err := dump(ctx, db)
 	if err != nil {
 		return err
 	}
-	folder := filepath.Join(out, "sql")
 	if err := os.Mkdir(folder, 0o750); err != nil { // a sample that is there stays as it is
 		return err
 	}

@@ -35,6 +35,21 @@ func TestCheckpointsAndLeasesInPostgres(t *testing.T) {
 	})
 }
 
+func TestACheckpointWithAnID(t *testing.T) {
+	samples.Each(t, root, "sqlids", func(t *testing.T, folder string, all []samples.Checkpoint) {
+		db, err := openMemory()
+		require.NoError(t, err)
+		defer func() { require.NoError(t, db.Close()) }()
+		sample, err := os.ReadFile(filepath.Join(folder, dumpFile))
+		require.NoError(t, err)
+		_, err = db.ExecContext(t.Context(), string(sample))
+		require.NoError(t, err)
+		store, err := sqlstore.New(t.Context(), db, sqlstore.SQLite, table)
+		require.NoError(t, err)
+		samples.CheckID(t, store, all)
+	})
+}
+
 // root is where the samples are.
 const root = "../../../testdata/formats"
 

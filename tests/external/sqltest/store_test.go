@@ -66,6 +66,7 @@ func TestStoresSQLite(t *testing.T) {
 		e := effects(t, database{dialect: sqlstore.SQLite}, db)
 		storetest.TxStore(t, s, e)
 		storetest.TxLeaser(t, s, s, e)
+		storetest.TxIDs(t, s)
 	})
 }
 
@@ -88,6 +89,7 @@ func TestStoresPostgres(t *testing.T) {
 	e := effects(t, d, d.open(t))
 	storetest.TxStore(t, d.store(t), e)
 	storetest.TxLeaser(t, d.store(t), d.store(t), e)
+	storetest.TxIDs(t, d.store(t))
 }
 
 // With a stricter default isolation level of the database, a transaction that has waited for the row must still

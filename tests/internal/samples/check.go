@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -83,4 +84,12 @@ func CheckLeases(t *testing.T, store listener.Leaser, all []Checkpoint) {
 		require.NoError(t, l.Save(t.Context(), c.Name, c.At))
 		require.NoError(t, l.Release(t.Context()))
 	}
+}
+
+// CheckID checks that a store has the checkpoint IDName with the id of SampleEvent.
+func CheckID(t *testing.T, store listener.Store, all []Checkpoint) {
+	t.Helper()
+	Check(t, store, all)
+	require.NoError(t, Listen(t.Context(), store, SampleEvent))
+	require.ErrorContains(t, Listen(t.Context(), store, uuid.New()), "had the id "+SampleEvent.String())
 }

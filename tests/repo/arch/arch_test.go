@@ -111,7 +111,8 @@ var table = []row{
 	},
 	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/pause", "internal/sqltx"}},
 	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/sqltx"}},
-	{pkg: "internal/testkit/storetest", imports: []string{".", "listener"}},
+	{pkg: "internal/testkit/storetest", imports: []string{".", "listener", "eventstoretest"}},
+	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
 	{
 		pkg: "server", imports: []string{
