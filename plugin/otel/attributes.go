@@ -69,6 +69,7 @@ var errorTypes = []struct {
 	{eventstore.ErrStreamNotFound, "stream_not_found"},
 	{eventstore.ErrStreamDeleted, "stream_deleted"},
 	{eventstore.ErrEventNotFound, "event_not_found"},
+	{eventstore.ErrHistoryChanged, "history_changed"},
 	{eventstore.ErrInvalidTransaction, "invalid_transaction"},
 	{eventstore.ErrMetadata, "metadata"},
 	{eventstore.ErrScavengeInProgress, "scavenge_in_progress"},

@@ -18,6 +18,8 @@ const IDName = "ids"
 var SampleEvent = uuid.MustParse("0b1c2d3e-0000-4000-8000-00000000000a")
 
 // WithServer calls f with a client of a new server.
+//
+//nolint:contextcheck // a server has no context
 func WithServer(ctx context.Context, f func(*eventstore.Client) error) (err error) {
 	srv, err := server.Start(server.Config{HTTP: server.Off})
 	if err != nil {
