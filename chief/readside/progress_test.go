@@ -1,6 +1,7 @@
 package readside_test
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"os"
@@ -30,6 +31,20 @@ import (
 type database struct {
 	*server.Server
 	listener atomic.Pointer[bufconn.Listener]
+	dropSave atomic.Bool // the next request that saves a checkpoint is lost
+}
+
+// droppingConn is a connection to a database.
+type droppingConn struct {
+	net.Conn
+	d *database
+}
+
+func (c droppingConn) Write(b []byte) (int, error) {
+	if bytes.Contains(b, []byte(`{"at":`)) && c.d.dropSave.Swap(false) {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
 }
 
 // open starts the server with the files in a folder.
@@ -52,7 +67,10 @@ func newDatabase(t *testing.T) *database {
 
 func (d *database) client(t *testing.T) *eventstore.Client {
 	t.Helper()
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return d.listener.Load().DialContext(ctx) }
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := d.listener.Load().DialContext(ctx)
+		return droppingConn{conn, d}, err
+	}
 	c, err := eventstore.Connect(t.Context(), "tcp://admin:changeit@127.0.0.1:1113", eventstore.WithDialer(dial))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close()) })
@@ -116,6 +134,26 @@ func TestNoEventIsLeftOutAfterARestore(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The client sends a save again after the reconnect, so that the restored server gets a checkpoint of the lost events.
+func TestASaveThatReachesARestoredServerIsUndone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := newDatabase(t)
+		client := db.client(t)
+		var got received
+		start(t, client, readside.Config{Shards: 1, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}})
+		events(t, client, 1, "ann")
+		time.Sleep(3 * time.Second)
+		folder := db.backup(t)
+		db.dropSave.Store(true)
+		events(t, client, 10, "lost")
+		time.Sleep(1500 * time.Millisecond)
+		require.False(t, db.dropSave.Load())
+		db.restore(t, folder, func(c *eventstore.Client) { events(t, c, 50, "next") })
+		time.Sleep(10 * time.Second)
+		require.Len(t, got.of("next"), 50)
+	})
 }
 
 // In the backup, one process has all shards. It has given half of them to another one since.
