@@ -86,8 +86,13 @@ func (l shardLease) Save(ctx context.Context, name string, at eventstore.Checkpo
 	if ok {
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout) // the worker has ended
+	defer cancel()
 	return cmp.Or(l.update(ctx, func(r *record) { r.At, r.ID = before.At, before.ID }), err)
 }
+
+// undoTimeout is how long Save tries to put the previous checkpoint back.
+const undoTimeout = 5 * time.Second
 
 // isInHistory reports whether the server has the record of a mark. If it has not, the worker ends.
 func (w *worker) isInHistory(ctx context.Context, mark history.Mark) (bool, error) {
