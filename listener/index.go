@@ -43,7 +43,7 @@ func (l *Listener) readUntil(
 // endOfPatch returns what End means for a patch. That is the end of the stream, or of a user-defined index.
 func (l *Listener) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error) {
 	if !l.index().IsUserDefined() {
-		return l.endOfStream(ctx)
+		return l.endOf(ctx, l.cfg.Stream)
 	}
 	for e, err := range l.client.ReadAll(ctx, eventstore.End,
 		eventstore.Options(l.cfg.CallOptions...), *l.filter, eventstore.Backward(), eventstore.Limit(1)) {

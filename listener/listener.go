@@ -15,6 +15,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -116,23 +117,27 @@ type Listener struct {
 	makeSink   func(name string, s Store) (sink, error)
 	replaySlot chan struct{} // holds one value, which the running Patch or ReplayFailed has taken
 
-	mu      sync.Mutex // guards the fields below
-	status  Status
-	rate    rate
-	backlog backlog
-	running bool
-	stop    context.CancelFunc // ends the context of Run; nil when Run is not running
-	sub     source             // nil when the listener is not subscribed
-	waiters *waiters           // nil when nobody is in WaitFor
+	mu       sync.Mutex // guards the fields below
+	status   Status
+	mark     history.Mark           // of status.Checkpoint
+	origin   origin                 // of the current subscription
+	unstored map[string]unstoredIDs // by the name of the checkpoint
+	rate     rate
+	backlog  backlog
+	running  bool
+	stop     context.CancelFunc // ends the context of Run; nil when Run is not running
+	sub      source             // nil when the listener is not subscribed
+	waiters  *waiters           // nil when nobody is in WaitFor
 	pauseState
 	reminders     [problemCount]pause.Reminder
 	problemsSince [problemCount]time.Time // when each problem began
 	emptyErr      error                   // why the stream has no events
 	leaseOwner    leaseOwner              // the instance that has the lease, while this one waits for it
 
-	problems atomic.Uint32 // a bit for each problem that exists
-	calls    calls         // of the handler
-	saves    calls         // of the checkpoint
+	problems     atomic.Uint32 // a bit for each problem that exists
+	hasLoggedIDs atomic.Bool   // that the store does not keep them
+	calls        calls         // of the handler
+	saves        calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
 	hasFollowed bool             // the listener has subscribed since Run began
@@ -152,7 +157,7 @@ func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 		return nil, err
 	}
 	l.makeSink = func(name string, s Store) (sink, error) {
-		return &handlerSink{checkpointSaver: checkpointSaver{name: name, store: s}, handle: h, calls: &l.calls}, nil
+		return &handlerSink{checkpointSaver: checkpointSaver{l: l, name: name, store: s}, handle: h}, nil
 	}
 	return l, nil
 }
@@ -221,6 +226,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	l.replaySlot = make(chan struct{}, 1)
 	l.replaySlot <- struct{}{}
 	l.changed = make(chan struct{})
+	l.unstored = make(map[string]unstoredIDs)
 	return l, nil
 }
 
@@ -238,9 +244,11 @@ func defaultBackoff() backoff.BackOff {
 //   - OnInit fails,
 //   - the checkpoint cannot be loaded when Run begins, or not be saved within 5 s at the end,
 //   - the checkpoint is past the end of the stream (*BeyondEndError),
+//   - the server has other events before the checkpoint than the listener has handled (eventstore.ErrHistoryChanged),
 //   - the handler fails and Config.OnFailure does not allow more attempts (*HandlerError),
-//   - the subscription ends, because the stream was hard-deleted, access was denied, the client was closed, or the
-//     server has rejected the credentials for 10 minutes.
+//   - the client is closed (eventstore.ErrClosed), in any state. The context of the handler then ends too,
+//   - the subscription ends, because the stream was hard-deleted, access was denied, or the server has rejected the
+//     credentials for 10 minutes.
 //
 // After all other errors of the server and the store, Run waits and tries again. They are in Status.LastError. The
 // client's logger gets a warning when such a problem begins, and again after pauses that grow from a minute to an hour.
@@ -253,198 +261,18 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if store, ok := l.cfg.Store.(Leaser); ok {
-		err = l.runLeased(ctx, store)
-	} else {
-		err = l.followWithRestarts(ctx, l.cfg.Store)
-	}
+	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
+		if store, ok := l.cfg.Store.(Leaser); ok {
+			return l.runLeased(ctx, store)
+		}
+		return l.followWithRestarts(ctx, l.cfg.Store)
+	})
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
 	}
 	logEnd(l.cfg.Logger, err)
 	l.end(err)
 	return err
-}
-
-// followWithRestarts follows the stream from the checkpoint in the store. It starts again from the stored checkpoint
-// after each pause, and when another process has moved the checkpoint back.
-func (l *Listener) followWithRestarts(ctx context.Context, store Store) error {
-	to, err := l.makeSink(l.cfg.Name, store)
-	if err != nil {
-		return err
-	}
-	if l.cfg.OnInit != nil {
-		err := l.untilStoreWorks(ctx, ctx, func() error {
-			return l.calls.do(func() error { return l.cfg.OnInit(ctx) })
-		})
-		switch {
-		case isStoreError(err): // ctx has ended while OnInit was waiting for the database
-			return nil
-		case err != nil:
-			return unlessEnded(ctx, fmt.Errorf("OnInit: %w", err))
-		}
-	}
-	waits := pause.Endless(l.cfg.Backoff())
-	var pastEndSince time.Time
-	for {
-		deliveryCtx, err := l.waitUntilResumed(ctx)
-		if err != nil {
-			return nil //nolint:nilerr // Run returns nil when ctx has ended
-		}
-		began := time.Now()
-		err, saveErr := l.followOnce(ctx, deliveryCtx, store, to)
-		if l.endDelivery(ctx, err, saveErr) {
-			if saveErr != nil {
-				l.report(saveFails, saveErr)
-			}
-			continue
-		}
-		again, err := l.recheckPastEnd(ctx, errors.Join(err, saveErr), &pastEndSince)
-		if again {
-			continue
-		}
-		if ctx.Err() != nil || !l.followsAgain(err) {
-			return err
-		}
-		l.update(func(s *Status) { s.LastError = err })
-		if time.Since(began) > stableAfter {
-			waits = pause.Endless(l.cfg.Backoff())
-		}
-		if err := pause.For(ctx, waits.NextBackOff()); err != nil {
-			return unlessEnded(ctx, err)
-		}
-	}
-}
-
-// stableAfter is how long the listener must follow the stream before it begins with the shortest wait again.
-const stableAfter = 10 * time.Second
-
-// followsAgain reports whether the listener follows the stream again after followOnce has returned this error.
-func (l *Listener) followsAgain(err error) bool {
-	switch {
-	case errors.Is(err, errCheckpointMoved):
-		return true
-	case errors.Is(err, errNoLease), isFinal(err):
-		return false
-	case isStoreError(err):
-		l.report(storeFails, err)
-		return true
-	case l.hasFollowed && (mayPass(err) || l.trouble.MayPass(err)):
-		l.report(streamFails, err)
-		return true
-	}
-	return false
-}
-
-// followOnce follows the stream from the checkpoint in the store until deliveryCtx ends. ctx is the context of the
-// handler; when it ends, deliveryCtx ends too. followOnce returns the error that ended it, and the error of saving
-// the checkpoint at the end.
-func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
-	from, err := store.Load(deliveryCtx, l.cfg.Name)
-	fresh := errors.Is(err, ErrNoCheckpoint)
-	switch {
-	case fresh:
-		from = l.cfg.From
-		l.noteNoCheckpoint(ctx, err)
-	case err != nil:
-		err = fmt.Errorf("load the checkpoint: %w", err)
-		if _, isLeased := store.(Lease); isLeased || l.hasFollowed {
-			err = wrapStoreError(err)
-		}
-		return unlessEnded(deliveryCtx, err), nil
-	}
-	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
-	defer end(nil)
-	r := run{Listener: l, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
-	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
-	caughtUp := false
-	r.sub, err = l.open(deliveryCtx, subscription.Config{
-		Stream: l.cfg.Stream, From: from, Where: l.cfg.Where, PageSize: l.cfg.PageSize, CallOptions: l.cfg.CallOptions,
-		OnNotice: func(n subscription.Notice) {
-			switch {
-			case l.isPastEnd(n):
-				end(pastEndError{n.Checkpoint, caughtUp})
-			case n.Kind == subscription.NoticeCaughtUp:
-				caughtUp = true
-			case n.Kind == subscription.NoticeFellBehind && !errors.Is(n.Err, eventstore.ErrOverflow) && !errors.Is(n.Err, ErrSlow):
-				l.noteNoBacklog() // the last event can be much older than the loss of the connection
-			case n.Kind == subscription.NoticeNoStream && n.Err != nil:
-				l.noteEmptyStream(n.Err)
-			}
-			r.onNotice(n)
-		},
-	})
-	if err != nil {
-		return unlessEnded(deliveryCtx, err), nil
-	}
-	defer func() { _ = r.sub.Close() }()
-	l.hasFollowed = true
-	l.trouble.Over()
-	l.solved(streamFails)
-	l.solved(storeFails)
-	r.checkpoint = r.sub.Checkpoint()
-	l.update(func(s *Status) {
-		s.State, s.Checkpoint, l.hasCheckpoint, l.hasSubscribed = StateFollowing, r.checkpoint, true, true
-		l.useSource(r.sub)
-	})
-	defer l.update(func(*Status) { l.useSource(nil) })
-	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
-	var watcher sync.WaitGroup
-	watcher.Go(func() { l.watchCalls(watching, &l.calls, handlerHangs, errHangs) })
-	watcher.Go(func() { l.watchCalls(watching, &l.saves, saveHangs, errSaveHangs) })
-	watcher.Go(func() { l.watchEnd(watching) })
-	defer func() { stopWatching(); watcher.Wait() }()
-	if fresh {
-		err := l.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from, r.checkpoint) })
-		if err != nil {
-			return unlessEnded(deliveryCtx, err), nil
-		}
-	}
-	if l.cfg.Parallel > 1 {
-		err = newParallel(&r).loop(ctx)
-	} else {
-		err = r.loop(ctx)
-	}
-	if errors.Is(err, errNoLease) || errors.Is(context.Cause(ctx), errNoLease) {
-		return unlessEnded(deliveryCtx, err), nil // this instance must not save any more
-	}
-	// The checkpoint must be saved although ctx has ended, but the save needs a time limit.
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSave)
-	defer cancel()
-	saveErr = r.saveAtTheEnd(last)
-	if err = unlessEnded(deliveryCtx, err); err != nil && errors.Is(saveErr, errNoLease) {
-		saveErr = nil // another instance has the lease and continues; Run must return err
-	}
-	if pastEnd := (pastEndError{}); errors.As(context.Cause(deliveryCtx), &pastEnd) {
-		return pastEnd, saveErr
-	}
-	return err, saveErr
-}
-
-// open subscribes to the stream.
-func (l *Listener) open(ctx context.Context, cfg subscription.Config) (source, error) {
-	if l.cfg.Fanout != nil {
-		return openShared(ctx, l.client, cfg, l.cfg.Fanout)
-	}
-	return subscription.Open(ctx, l.client, cfg)
-}
-
-// noteNoCheckpoint logs that the listener begins at Config.From. The error of the store says where it has looked, so
-// that people notice a wrong folder. It is not logged again after a pause if no event was handled in between. It is a
-// warning if this run has had a checkpoint.
-func (l *Listener) noteNoCheckpoint(ctx context.Context, err error) {
-	l.mu.Lock()
-	at := l.status.Checkpoint
-	l.mu.Unlock()
-	if l.hasFollowed && at == l.cfg.From {
-		return
-	}
-	level := slog.LevelInfo
-	if l.hasFollowed {
-		level = slog.LevelWarn
-	}
-	l.cfg.Logger.LogAttrs(ctx, level, "a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
-		slog.String("from", l.cfg.From.String()), slog.Any("reason", err))
 }
 
 // lastSave is how long the save at the end of a run may take. A transaction that has begun when the run ends has the

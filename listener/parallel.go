@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -53,10 +54,10 @@ type parallel struct {
 // receivedItem is what the subscription has returned: an event, a notice, the end of the subscription, or a checkpoint
 // before which no more events are picked.
 type receivedItem struct {
-	event      eventstore.ResolvedEvent
-	notice     *subscription.Notice
-	checkpoint *eventstore.Checkpoint
-	err        error
+	event  eventstore.ResolvedEvent
+	notice *subscription.Notice
+	point  *history.Point
+	err    error
 }
 
 // delayedNotice is a notice that is reported when all events before it are handled.
@@ -67,10 +68,10 @@ type delayedNotice struct {
 
 // pendingEvent is an event that was received, or a checkpoint without an event.
 type pendingEvent struct {
-	event      eventstore.ResolvedEvent
-	checkpoint eventstore.Checkpoint // after the event
-	retry      *retryState           // set after the first failure
-	done       bool
+	event [1]eventstore.ResolvedEvent
+	point history.Point // after the event
+	step  step
+	done  bool
 }
 
 // keyQueue holds the events of one key, in order.
@@ -83,7 +84,7 @@ type keyQueue struct {
 
 func newParallel(r *run) *parallel {
 	return &parallel{
-		run: r, lastTaken: r.checkpoint, received: make(chan receivedItem), finished: make(chan *keyQueue, r.cfg.Parallel),
+		run: r, lastTaken: r.point.Checkpoint, received: make(chan receivedItem), finished: make(chan *keyQueue, r.cfg.Parallel),
 		retryDue: make(chan *keyQueue, r.cfg.Parallel*pendingPerWorker), queues: make(map[string]*keyQueue),
 	}
 }
@@ -106,7 +107,7 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 			p.ready = p.ready[1:]
 			p.handling++
 			f := l.events[0] // the loop appends to l.events while the event is handled
-			others.Go(func() { l.lastError = p.handleEvent(ctx, f); p.finished <- l })
+			others.Go(func() { l.lastError = f.step.attempt(ctx, p.deliveryCtx); p.finished <- l })
 		}
 		p.reportNotices(ctx)
 		switch {
@@ -176,8 +177,8 @@ func (p *parallel) receive(ctx context.Context) {
 		e, err := p.receivePicked(wait)
 		item := receivedItem{event: e, err: err}
 		if err != nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
-			checkpoint := p.sub.Checkpoint()
-			item = receivedItem{checkpoint: &checkpoint}
+			point := p.sub.Point(ctx)
+			item = receivedItem{point: &point}
 		}
 		cancel()
 		if !p.send(ctx, item) || item.err != nil {
@@ -195,52 +196,35 @@ func (p *parallel) send(ctx context.Context, item receivedItem) bool {
 	}
 }
 
-// handleEvent handles an event, or stores a link to it if it is given up on. It runs on its own goroutine.
-func (p *parallel) handleEvent(ctx context.Context, f *pendingEvent) error {
-	if f.retry != nil && f.retry.isGivenUp {
-		_, err := p.giveUp(ctx, f.retry)
-		return err
-	}
-	err := p.untilStoreWorks(ctx, p.deliveryCtx, func() error {
-		_, _, err := p.sink.apply(ctx, p.deliveryCtx, eventstore.Start, []eventstore.ResolvedEvent{f.event})
-		return err
-	})
-	if err != nil && finalError(ctx, err) == nil && !isStoreError(err) {
-		p.update(func(s *Status) { s.State, s.Failures, s.LastError = StateRetrying, s.Failures+1, err })
-		p.report(handlerFails, err)
-	}
-	return err
-}
-
 func (p *parallel) takeReceived(item receivedItem) {
 	switch {
 	case item.err != nil:
 		p.endErr, p.isEnding = item.err, true
-		p.skipRetries = p.skipRetries || errors.Is(item.err, eventstore.ErrClosed)
 		return
 	case item.notice != nil:
 		p.notices = append(p.notices, delayedNotice{notice: *item.notice, after: p.taken})
 		return
-	case item.checkpoint != nil:
-		if c, err := item.checkpoint.Compare(p.lastTaken); err == nil && c > 0 {
-			p.pending = append(p.pending, &pendingEvent{checkpoint: *item.checkpoint, done: true})
+	case item.point != nil:
+		if isAfter(item.point.Checkpoint, p.lastTaken) {
+			p.pending = append(p.pending, &pendingEvent{point: *item.point, done: true})
 			p.taken++
-			p.lastTaken = *item.checkpoint
+			p.lastTaken = item.point.Checkpoint
 			p.completePending()
 		}
 		return
 	case p.isOwnFailure(&item.event):
 		return
 	}
+	f := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, point: history.After(&item.event)}
+	f.step = p.newStep(f.event[:])
 	var key string
 	if err := consumer.Call(func() error { key = p.cfg.Key(item.event); return nil }); err != nil {
-		p.fail((&retryState{event: item.event}).handlerError(err))
+		p.fail(f.step.handlerError(err))
 		return
 	}
-	f := &pendingEvent{event: item.event, checkpoint: item.event.Checkpoint()}
 	p.pending = append(p.pending, f)
 	p.taken++
-	p.lastTaken = f.checkpoint
+	p.lastTaken = f.point.Checkpoint
 	l := p.queues[key]
 	if l == nil {
 		l = &keyQueue{key: key}
@@ -266,12 +250,8 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 	}
 	f.done = true
 	p.unhandled--
-	handled := 1
-	if f.retry != nil {
+	if f.step.attempts > 0 {
 		p.failing--
-		if f.retry.isGivenUp {
-			handled = 0
-		}
 	}
 	l.events[0] = nil
 	if l.events = l.events[1:]; len(l.events) > 0 {
@@ -280,7 +260,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		delete(p.queues, l.key)
 	}
 	p.update(func(s *Status) {
-		p.countHandled(handled)
+		p.countProgress(f.step.result)
 		if p.failing == 0 {
 			s.State, s.LastError = StateFollowing, nil
 		}
@@ -295,7 +275,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 func (p *parallel) completePending() {
 	cleared := 0
 	for len(p.pending) > 0 && p.pending[0].done {
-		p.checkpoint = p.pending[0].checkpoint
+		p.point = p.pending[0].point
 		p.pending[0] = nil
 		p.pending = p.pending[1:]
 		cleared++
@@ -306,7 +286,7 @@ func (p *parallel) completePending() {
 	}
 	p.solved(streamEmpty)
 	p.completed += int64(cleared)
-	p.update(func(s *Status) { s.Checkpoint = p.checkpoint })
+	p.update(func(*Status) { p.showPoint() })
 	p.countUnsaved(cleared)
 }
 
@@ -314,21 +294,20 @@ func (p *parallel) completePending() {
 func (p *parallel) notePending() {
 	var oldest *eventstore.ResolvedEvent
 	if len(p.pending) > 0 {
-		oldest = &p.pending[0].event
+		oldest = &p.pending[0].event[0]
 	}
 	p.noteTaken(p.unhandled, oldest)
 }
 
 // scheduleRetry delays a queue whose first event has failed.
 func (p *parallel) scheduleRetry(ctx context.Context, l *keyQueue, f *pendingEvent) {
-	if finalError(ctx, l.lastError) != nil || isStoreError(l.lastError) {
+	if interruption(ctx, p.deliveryCtx, l.lastError) != nil {
 		return // the next run handles it again
 	}
-	if f.retry == nil {
-		f.retry = newRetryState(&p.cfg, f.event)
+	if f.step.attempts == 0 {
 		p.failing++
 	}
-	d, err := f.retry.nextRetry(l.lastError)
+	d, err := f.step.nextWait(l.lastError)
 	switch {
 	case err != nil:
 		p.fail(err)

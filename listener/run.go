@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -18,11 +19,11 @@ type run struct {
 	*Listener
 	sink       sink
 	sub        source
-	checkpoint eventstore.Checkpoint // after the last handled event
-	isUnsaved  bool                  // checkpoint is not saved
-	sinceSave  int                   // events handled since the last attempt to save
-	savedAt    time.Time             // of that attempt
-	isCaughtUp bool                  // as the last notice says
+	point      history.Point // after the last handled event
+	isUnsaved  bool          // point is not saved
+	sinceSave  int           // events handled since the last attempt to save
+	savedAt    time.Time     // of that attempt
+	isCaughtUp bool          // as the last notice says
 
 	batch         []eventstore.ResolvedEvent // taken from the subscription, not handled yet
 	heldNotices   []subscription.Notice      // received after the events in batch, reported when these are handled
@@ -117,7 +118,7 @@ func (r *run) gatherEvent(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c, err := e.Checkpoint().Compare(r.checkpoint); err == nil && c <= 0 {
+		if c, err := e.Checkpoint().Compare(r.point.Checkpoint); err == nil && c <= 0 {
 			continue // another process has already handled it
 		}
 		if r.isOwnFailure(&e) {
@@ -160,24 +161,27 @@ func (l *Listener) picks() bool { return l.filter != nil || l.cfg.Pick != nil }
 // handleBatch handles the events of the batch. If that fails, it handles them one at a time, so that only the event
 // that fails is retried, and Config.OnFailure counts the attempts of that event alone.
 func (r *run) handleBatch(ctx context.Context) error {
-	failed, first := r.applyEvents(ctx, r.batch)
-	if first == nil {
+	all := r.newStep(r.batch)
+	failure := all.attempt(ctx, r.deliveryCtx)
+	if failure == nil {
+		r.solved(handlerFails)
+		r.advance(all.result, len(r.batch))
 		return nil
 	}
-	if err := finalError(ctx, first); err != nil {
+	if err := interruption(ctx, r.deliveryCtx, failure); err != nil {
 		return err
 	}
-	if isStoreError(first) {
-		return r.deliveryCtx.Err() // the listener was paused while it waited for the store
-	}
 	for i := range r.batch {
-		err := first
-		if i != failed && len(r.batch) > 1 {
-			_, err = r.applyEvents(ctx, r.batch[i:i+1])
+		one, first := r.newStep(r.batch[i:i+1]), failure
+		if i != all.failed && len(r.batch) > 1 {
+			first = one.attempt(ctx, r.deliveryCtx)
+		} else { // the events before it have cleared the error
+			r.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
 		}
-		if err := r.handleFailure(ctx, i, err); err != nil {
+		if err := one.retry(ctx, r.deliveryCtx, first); err != nil {
 			return err
 		}
+		r.advance(one.result, 1)
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
@@ -185,72 +189,18 @@ func (r *run) handleBatch(ctx context.Context) error {
 	return nil
 }
 
-// applyEvents passes events to the sink and updates the status.
-func (r *run) applyEvents(ctx context.Context, events []eventstore.ResolvedEvent) (failed int, err error) {
-	var p progress
-	err = r.untilStoreWorks(ctx, r.deliveryCtx, func() (err error) {
-		p, failed, err = r.sink.apply(ctx, r.deliveryCtx, r.checkpoint, events)
-		return err
-	})
-	if err != nil {
-		if finalError(ctx, err) == nil && !isStoreError(err) {
-			r.update(func(s *Status) { s.State, s.Failures, s.LastError = StateRetrying, s.Failures+1, err })
-			r.report(handlerFails, err)
-		}
-		return failed, err
-	}
-	r.solved(handlerFails)
-	r.solved(streamEmpty)
-	r.advance(p, len(events))
-	return 0, nil
-}
-
-// handleFailure retries event i of the batch after a failure, or gives up on it, as Config.OnFailure says.
-func (r *run) handleFailure(ctx context.Context, i int, failure error) error {
-	if failure == nil {
-		return nil
-	}
-	if isStoreError(failure) && r.deliveryCtx.Err() != nil {
-		return r.deliveryCtx.Err()
-	}
-	if finalError(ctx, failure) == nil {
-		r.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
-	}
-	t := newRetryState(&r.cfg, r.batch[i])
-	return t.retry(ctx, r.deliveryCtx, failure, func() error {
-		if err := r.checkClient(); err != nil {
-			return err
-		}
-		if !t.isGivenUp {
-			_, err := r.applyEvents(ctx, r.batch[i:i+1])
-			return err
-		}
-		p, err := r.giveUp(ctx, t)
-		if err == nil {
-			r.advance(p, 1)
-		}
-		return err
-	})
-}
-
-// giveUp stores a link to an event that is given up, and then skips the event.
-func (r *run) giveUp(ctx context.Context, t *retryState) (p progress, err error) {
-	err = r.giveUpAndSkip(ctx, t, func() (err error) {
-		p, err = r.sink.skipTo(ctx, r.checkpoint, t.event.Checkpoint())
-		return err
-	})
-	if err == nil {
-		r.update(func(s *Status) { s.GivenUp++ })
-	}
-	return p, err
+func (r *run) newStep(events []eventstore.ResolvedEvent) step {
+	return step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: events}
 }
 
 // advance moves the checkpoint after the sink has handled or skipped a number of events.
 func (r *run) advance(p progress, events int) {
-	r.checkpoint = p.checkpoint
+	r.solved(streamEmpty)
+	r.point = p.point
 	r.update(func(s *Status) {
-		s.State, s.Checkpoint, s.LastError = StateFollowing, r.checkpoint, nil
-		r.countHandled(p.handled)
+		s.State, s.LastError = StateFollowing, nil
+		r.showPoint()
+		r.countProgress(p)
 		r.backlog.taken -= events
 	})
 	if !p.saved {
@@ -308,13 +258,24 @@ func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 	}
 }
 
+// showPoint copies the point to the status. Listener.mu must be locked.
+func (r *run) showPoint() { r.status.Checkpoint, r.mark = r.point.Checkpoint, r.point.Mark }
+
+// lastMark is how long a run that ends waits for the mark of a checkpoint after events that are not picked.
+const lastMark = time.Second
+
 // advancePastOthers moves the checkpoint over events that are not picked.
 func (r *run) advancePastOthers(ctx context.Context) error {
-	checkpoint := r.sub.Checkpoint()
-	if c, err := checkpoint.Compare(r.checkpoint); !r.picks() || err != nil || c <= 0 {
-		return nil //nolint:nilerr // a checkpoint at the end cannot be compared
+	if !r.picks() || r.isUnsaved && !r.isCaughtUp && r.deliveryCtx.Err() == nil { // the request for the mark would delay the catch-up
+		return nil
 	}
-	p, err := r.sink.skipTo(ctx, r.checkpoint, checkpoint)
+	marking, cancel := withGrace(r.deliveryCtx, lastMark)
+	defer cancel()
+	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
+	if !isAfter(to.Checkpoint, r.point.Checkpoint) {
+		return nil
+	}
+	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to)
 	if err != nil {
 		if finalError(ctx, err) == nil {
 			r.update(func(s *Status) { s.LastError = err }) // the next event or the next timer retries it
@@ -324,8 +285,8 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 		return err
 	}
 	r.solved(streamEmpty)
-	r.checkpoint = p.checkpoint
-	r.update(func(s *Status) { s.Checkpoint = r.checkpoint })
+	r.point = p.point
+	r.update(func(*Status) { r.showPoint() })
 	if !p.saved {
 		r.isUnsaved = true
 	}
@@ -345,7 +306,7 @@ func (r *run) stopSaveTimer() {
 	switch {
 	case r.picks():
 		r.startSaveTimer(max(r.cfg.SaveAfter, saveOthersAfter))
-	case r.checkpoint.IsStart(): // there may be no event for a long time
+	case r.point.Checkpoint.IsStart(): // there may be no event for a long time
 		r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, time.Minute)
 	}
 	r.remindOfEmptyStream()
@@ -400,7 +361,7 @@ func (r *run) save(ctx context.Context) error {
 	}
 	r.saves.active.Add(1)
 	defer r.saves.end()
-	if err := r.sink.save(ctx, r.checkpoint); err != nil {
+	if err := r.sink.save(ctx, r.point); err != nil {
 		return err
 	}
 	r.isUnsaved = false

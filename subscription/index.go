@@ -10,7 +10,8 @@ import (
 )
 
 // A server writes its indexes after the log. So the pages of an index can end long before the confirmed position, and the
-// events in between arrive as new ones. That holds only for the node that has confirmed: another one may be further behind.
+// events in between arrive as new ones. That holds only for the node that has confirmed: another one may be further behind, so
+// checkPage subscribes again after a new connection.
 
 // isCategory reports whether the filter was made by eventstore.Category. The server applies only its prefix.
 func (s *Subscription) isCategory() bool { return consumer.CategoryOf(s.filter) != "" }

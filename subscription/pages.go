@@ -12,8 +12,7 @@ import (
 
 // pages has the pager of a subscription.
 type pages struct {
-	shared     consumer.Pager // nil if the subscription reads all pages itself
-	connection int64          // on which the server has confirmed
+	shared consumer.Pager // nil if the subscription reads all pages itself
 
 	mu  sync.Mutex // is held while own is in use
 	own consumer.Pager
@@ -31,7 +30,7 @@ func (p *pages) close() {
 
 // beginPages is called after each confirmation. No page from before it may say where the stream ends.
 func (s *Subscription) beginPages() {
-	s.next, s.pages.connection = s.from, s.client.Transport().Connection()
+	s.next = s.from
 	opts := []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}
 	if s.cfg.PageSize > 0 {
 		opts = append(opts, eventstore.PageSize(s.cfg.PageSize))
@@ -65,10 +64,6 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 		return s.checkPastEnd(ctx)
 	}
 	p, err := s.requestPage(ctx)
-	if s.followsIndex() && ctx.Err() == nil && (s.pages.connection != s.client.Transport().Connection() || errors.Is(s.exchange.Err(), eventstore.ErrConnectionLost)) {
-		_ = s.exchange.Close()
-		return s.resubscribe(eventstore.ErrConnectionLost)
-	}
 	last := afterNumber(p.Last)
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):

@@ -1,5 +1,5 @@
 // Package consumer holds what subscriptions, listeners and persistent subscriptions have in common: the filter of a
-// configuration and its index, event numbers of checkpoints, the end of the log, calls of a handler that may panic, the
+// configuration and its index, event numbers of checkpoints, calls of a handler that may panic, the
 // context of such a call, and memory for copies of events.
 package consumer
 

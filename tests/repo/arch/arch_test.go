@@ -70,7 +70,8 @@ var table = []row{
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging", "internal/index"}},
 	{pkg: "internal/bookkeeping", imports: []string{"."}},
-	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/pause", "internal/index"}},
+	{pkg: "internal/history", imports: []string{".", "messages", "internal/bookkeeping", "internal/pause"}},
+	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index"},
 		tests: []string{"listener"}, // an example uses one handler for both
@@ -78,7 +79,7 @@ var table = []row{
 	{pkg: "internal/page", imports: []string{".", "admin", "internal/index"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/pause", "internal/index"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
@@ -87,7 +88,7 @@ var table = []row{
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/erasure"},
-	{pkg: "internal/engine", imports: []string{".", "internal/paging", "typed", "internal/pause", "internal/erasure"}},
+	{pkg: "internal/engine", imports: []string{".", "typed", "internal/paging", "internal/history", "internal/pause", "internal/erasure"}},
 	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}, tests: []string{"typed"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
@@ -112,7 +113,8 @@ var table = []row{
 	},
 	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/pause", "internal/sqltx"}},
 	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/sqltx"}},
-	{pkg: "internal/testkit/storetest", imports: []string{".", "listener"}},
+	{pkg: "internal/testkit/storetest", imports: []string{".", "listener", "eventstoretest"}},
+	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
 	{
 		pkg: "server", imports: []string{
@@ -230,7 +232,8 @@ var table = []row{
 	},
 	{
 		pkg: "chief/readside", imports: []string{
-			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "chief", "chief/chiefpb", "chief/internal/unary",
+			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history",
+			"chief", "chief/chiefpb", "chief/internal/unary",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},
