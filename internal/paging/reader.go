@@ -71,8 +71,8 @@ type Reader struct {
 func (r *Reader) Begin(shared *Shared, q Query) {
 	r.shared, r.query, r.pages, r.guessedWrong = shared, q, 0, false
 	r.size = sizer{usual: cmp.Or(q.PageSize, UsualCount), fixed: q.PageSize > 0}
-	if !r.size.fixed {
-		r.size.probe = !shared.t.GRPC // the bridge ends a large page early
+	r.size.probe = !r.size.fixed && !shared.t.GRPC // the bridge ends a large page early
+	if r.usesExperience() {
 		known := shared.recall(&q)
 		if r.size.eventBytes, r.size.arrival = known.eventBytes, known.arrival; q.Use == CatchUp {
 			r.size.limit = known.currentLimit()
@@ -82,6 +82,10 @@ func (r *Reader) Begin(shared *Shared, q Query) {
 		r.size.taken = int64(r.size.usual)
 	}
 }
+
+// usesExperience is false if the caller has chosen the size of the first page. A catch-up begins again on each new connection,
+// and must not ask for a page that was too large once more.
+func (r *Reader) usesExperience() bool { return !r.size.fixed || r.query.Use == CatchUp }
 
 // Fetch makes the page at a place the current one. left is how many events the caller still wants, or 0 for all. For a
 // catch-up it is only an estimate. The reply is
@@ -360,7 +364,7 @@ func (r *Reader) noteShrunk(q *request) {
 }
 
 func (r *Reader) shareLimit() {
-	if !r.size.fixed {
+	if r.usesExperience() {
 		r.shared.learn(&r.query, func(e *experience) { e.lowerLimit(r.size.limit) })
 	}
 }

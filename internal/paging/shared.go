@@ -21,7 +21,18 @@ type Shared struct {
 }
 
 // kind has what reads with similar pages have in common.
-type kind struct{ category, filter string }
+type kind struct {
+	category, filter string
+	pageSize         int32 // that the caller of a catch-up has chosen
+}
+
+func kindOf(q *Query) kind {
+	k := kind{category: categoryOf(q.Stream), filter: q.Filter}
+	if q.Use == CatchUp {
+		k.pageSize = q.PageSize
+	}
+	return k
+}
 
 // experience is what the last read of a kind has learned.
 type experience struct {
@@ -62,7 +73,7 @@ func (s *Shared) giveBack(n int64) { s.extra.Add(-n) }
 func (s *Shared) recall(q *Query) (e experience) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if known := s.kinds[kind{categoryOf(q.Stream), q.Filter}]; known != nil {
+	if known := s.kinds[kindOf(q)]; known != nil {
 		e = *known
 	}
 	return e
@@ -70,7 +81,7 @@ func (s *Shared) recall(q *Query) (e experience) {
 
 // learn changes what is known about reads like this one.
 func (s *Shared) learn(q *Query, change func(*experience)) {
-	k := kind{categoryOf(q.Stream), q.Filter}
+	k := kindOf(q)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.kinds[k]
