@@ -5,8 +5,8 @@ go 1.25.0
 require (
 	github.com/alecthomas/kong v1.17.0
 	github.com/cenkalti/backoff/v4 v4.3.0
-	github.com/goeventstore/eventstore v0.0.0-20261227050635-354ca1c9f050
-	github.com/goeventstore/eventstore/plugin/otel v0.0.0-20261226054315-b600c503431f
+	github.com/goeventstore/eventstore v0.0.0-20261227085418-b393f76cc7ac
+	github.com/goeventstore/eventstore/plugin/otel v0.0.0-20261227085436-c107523e14d6
 	github.com/google/uuid v1.6.0
 	github.com/jackc/pgx/v5 v5.8.0
 	github.com/sony/gobreaker/v2 v2.4.0
