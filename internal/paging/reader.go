@@ -88,9 +88,8 @@ func (r *Reader) Begin(shared *Shared, q Query) {
 func (r *Reader) usesExperience() bool { return !r.size.fixed || r.query.Use == CatchUp }
 
 // Fetch makes the page at a place the current one. left is how many events the caller still wants, or 0 for all. For a
-// catch-up it is only an estimate. The reply is
-// in the call, which is valid until the next Fetch or Close. After an error, the call is nil if nothing was sent. The caller
-// must call Opened after it has decoded the head of the reply.
+// catch-up it is only an estimate. The reply is in the call, which is valid until the next Fetch or Close. After an error, the
+// call may be nil. The caller must call Opened after it has decoded the head of the reply.
 func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Call, error) {
 	if !r.returnedAt.IsZero() {
 		r.size.handled(r.covered, time.Since(r.returnedAt))
