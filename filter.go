@@ -39,7 +39,7 @@ func StreamPrefix(prefixes ...string) Filter {
 }
 
 // Category selects the events of the streams whose names begin with the category and a dash, such as account-7 for
-// "account". It leaves out links and other events whose types begin with $.
+// "account". It leaves out links and other events whose types begin with $. A category has no dash, and does not begin with $.
 //
 // It selects the same events on every server, and its checkpoints stay valid after an upgrade. Forward reads and subscriptions
 // take the stored events from the server's index of the category if there is one, which saves scanning the log. Where the

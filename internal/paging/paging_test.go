@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
-func newTestRequest(count int32, fixed, mayRepeat bool) *request {
-	q := &request{t: new(transport.Transport), fixed: fixed, mayRepeat: mayRepeat}
+func newTestRequest(count int32, fixed bool) *request {
+	q := &request{t: new(transport.Transport), fixed: fixed}
 	q.encode(&Query{Stream: "s"}, count)
 	return q
 }
@@ -28,7 +28,7 @@ func TestPagesGrowOnlyWhileTheyAreFast(t *testing.T) {
 		"a slow caller":  {eventBytes: 300, handling: 5 * time.Second, want: UsualCount},
 	} {
 		s := sizer{usual: UsualCount}
-		s.arrived(newTestRequest(500, false, false), 500, 500*tt.eventBytes, tt.arrival, 7*time.Second)
+		s.arrived(newTestRequest(500, false), 500, 500*tt.eventBytes, tt.arrival, 7*time.Second)
 		s.handled(500, tt.handling)
 		require.Equal(t, tt.want, s.count(true), name)
 		s.fixed = true
@@ -37,7 +37,7 @@ func TestPagesGrowOnlyWhileTheyAreFast(t *testing.T) {
 }
 
 func TestAPageThatHasGrownShrinksQuickly(t *testing.T) {
-	q := newTestRequest(MaxCount, false, false)
+	q := newTestRequest(MaxCount, false)
 	var counts []int32
 	for q.Shrink(conn.ErrAnswerTooLarge) {
 		counts = append(counts, q.count())
@@ -46,9 +46,10 @@ func TestAPageThatHasGrownShrinksQuickly(t *testing.T) {
 }
 
 // The first events of a page can be small, and the later ones so large that the server closes the connection.
-func TestAWholePageIsRepeatedOnlyOnce(t *testing.T) {
-	q := newTestRequest(500, true, true)
-	for _, repeats := range []bool{true, false} {
+func TestAWholePageIsNotRepeatedForever(t *testing.T) {
+	q := newTestRequest(500, true)
+	q.repeats = 2
+	for _, repeats := range []bool{true, true, false} {
 		require.False(t, q.Shrink(conn.ErrLost))
 		require.True(t, q.Shrink(conn.ErrLost))
 		require.EqualValues(t, 250, q.count())

@@ -56,7 +56,7 @@ type Reader struct {
 	page         *request   // the current one, or the one that has failed
 	returnedAt   time.Time  // when the caller got it; zero if it has failed
 	covered      int32      // how many events it stands for
-	pages        int        // how many the caller has got
+	pages        int        // how many the caller has got, without a probe of the event size
 	ahead        []*request // the next pages, in their order
 	guessedWrong bool       // one of them did not begin where the next page begins
 	cursor       int64      // the id of the bridge's cursor, or 0
@@ -205,7 +205,10 @@ func (r *Reader) newRequest(at Place, count int32, left, extra, room int64) (q *
 		q = new(request)
 	}
 	t := r.shared.t
-	*q = request{t: t, at: at, extra: extra, fixed: r.size.fixed, mayRepeat: r.query.Use == OnePage}
+	*q = request{t: t, at: at, extra: extra, fixed: r.size.fixed}
+	if r.query.Use == OnePage {
+		q.repeats = maxRepeats
+	}
 	m := q.encode(&r.query, count)
 	if t.GRPC && r.query.Use != OnePage && at.Count == 0 {
 		ahead := aheadFactor * r.size.taken
@@ -239,7 +242,9 @@ func (r *Reader) IsStale() bool { return r.page.connection != r.shared.t.Connect
 func (r *Reader) Opened(events int, hasMatch bool) {
 	q := r.page
 	r.returnedAt = time.Now()
-	r.pages++
+	if isProbe := r.size.probe && r.size.eventBytes == 0 && events > 0; !isProbe || r.query.Use != Unknown {
+		r.pages++ // a caller that gets past a probe has not shown that its read is long
+	}
 	r.covered = max(int32(events), min(q.count(), r.size.usual)) // a filter or a gap can leave a page empty
 	if r.size.search = 0; r.scans(q.at) {
 		if q.at.Filter != nil {

@@ -39,7 +39,7 @@ type request struct {
 	fixed      bool  // the caller has chosen it
 	timeouts   int   // attempts that timed out while much data arrived
 	losses     int   // attempts that ended with the connection, before the reply began to arrive
-	mayRepeat  bool  // the caller expects asked events, so a needless shrinking is undone
+	repeats    int   // how often a needless shrinking may be undone, because the caller expects asked events
 	suspected  bool  // the page has shrunk only because of losses
 	connection int64 // on which the reply has arrived
 }
@@ -94,14 +94,14 @@ func (q *request) Shrink(cause error) bool {
 	case n <= 1:
 		return false
 	case errors.Is(cause, messages.ErrFrameTooLarge), errors.Is(cause, conn.ErrAnswerTooLarge):
-		n, q.mayRepeat = q.muchLess(), false
+		n, q.repeats = q.muchLess(), 0
 	case errors.As(cause, &cut):
-		n, q.mayRepeat = int32(min(int64(n/2), int64(n)*pageBytes/int64(max(cut.Size, 1)))), false
+		n = int32(min(int64(n/2), int64(n)*pageBytes/int64(max(cut.Size, 1))))
 	case errors.As(cause, new(*conn.SlowError)):
 		if q.timeouts++; q.timeouts < 2 { // the request or the reply may just have been lost
 			return false
 		}
-		n, q.mayRepeat = n/2, false
+		n /= 2
 	case errors.Is(cause, conn.ErrLost): // the server may have closed the connection because of the page
 		if q.losses++; q.losses < 2 && (q.fixed || q.t.GRPC) {
 			return false
@@ -125,13 +125,16 @@ func (q *request) muchLess() int32 {
 	return min(q.count()/4, probeCount)
 }
 
-// Repeat implements transport.Page. It asks for the whole page once more if a smaller one shows that its size was probably not
+// maxRepeats ends the attempts for a page whose first events are small, and whose later ones do close the connection.
+const maxRepeats = 5
+
+// Repeat implements transport.Page. It asks for the whole page again if a smaller one shows that its size was probably not
 // why the connections were lost.
 func (q *request) Repeat(size int) bool {
 	q.connection = q.t.Connection()
-	if !q.suspected || !q.mayRepeat || int64(size)*int64(q.asked) > pageBytes*int64(q.count()) {
+	if !q.suspected || q.repeats == 0 || int64(size)*int64(q.asked) > pageBytes*int64(q.count()) {
 		return false
 	}
-	*q.size, q.mayRepeat, q.losses = q.asked, false, 0
+	*q.size, q.repeats, q.losses, q.suspected = q.asked, q.repeats-1, 0, false
 	return true
 }

@@ -33,7 +33,9 @@ func TestAReaderThatStopsOrIsSlowCostsTheServerLittle(t *testing.T) {
 				return int((w.received.Load() - before) / wireSize)
 			}
 			ctx, slowly := t.Context(), func(int64) { time.Sleep(20 * time.Millisecond) }
+			require.LessOrEqual(t, sent(c.ReadStream(ctx, stream, es.Start), 41, nil), 500, "%s: the first read of a category", protocol)
 			require.LessOrEqual(t, sent(c.ReadStream(ctx, stream, es.Start), 1, nil), 500, protocol)
+			require.LessOrEqual(t, sent(c.ReadAll(ctx, es.Start, es.Category("account"), es.Limit(50)), 50, nil), 500, protocol)
 			require.LessOrEqual(t, sent(c.ReadAll(ctx, es.Start, es.StreamPrefix(stream)), 1, nil), 500, protocol)
 			require.LessOrEqual(t, sent(c.ReadStream(ctx, stream, es.Start, es.Limit(600)), 600, nil), 600, protocol)
 			require.LessOrEqual(t, sent(c.ReadStream(ctx, stream, es.Start), 501, nil), 13_000, protocol)

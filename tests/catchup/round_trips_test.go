@@ -44,8 +44,8 @@ func TestRoundTripsOfACatchUp(t *testing.T) {
 			read      func(*es.Client) events
 			tcp, grpc int
 		}{
-			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 13, 6},
-			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 26, 6},
+			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 14, 6},
+			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 27, 6},
 			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 13, 6},
 			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 14, 8},
 			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 27, 8},
