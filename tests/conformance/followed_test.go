@@ -296,7 +296,12 @@ func TestAHardDeleteIsTheEnd(t *testing.T) {
 		hardDelete(t, stream)
 		ended(t, live)
 		if written > 0 {
-			ended(t, reads) // the next page comes from a deleted stream
+			_, err := reads.Recv(ctx)
+			for n := 1; err == nil && n < written; n++ { // over gRPC, the other events were read ahead
+				_, err = reads.Recv(ctx)
+			}
+			require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
+			ended(t, reads)
 		} else {
 			_, err := reads.Recv(ctx)
 			require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
