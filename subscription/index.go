@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
@@ -12,9 +11,6 @@ import (
 // A server writes its indexes after the log. So the pages of an index can end long before the confirmed position, and the
 // events in between arrive as new ones. That holds only for the node that has confirmed: another one may be further behind, so
 // checkPage subscribes again after a new connection.
-
-// isCategory reports whether the filter was made by eventstore.Category. The server applies only its prefix.
-func (s *Subscription) isCategory() bool { return consumer.CategoryOf(s.filter) != "" }
 
 func (s *Subscription) followsIndex() bool { return index.Of(s.serverFilter) != "" }
 

@@ -87,7 +87,8 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 		return s.openIndex(ctx, session)
 	}
 	err = session.WithFilter(func(serverFilters bool) error {
-		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || s.isCategory()
+		// Of a Category, the server applies only the prefix.
+		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || consumer.CategoryOf(s.filter) != ""
 		x, confirmed, err = s.openOnce(ctx, session)
 		return err
 	})

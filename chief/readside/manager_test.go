@@ -1,12 +1,9 @@
 package readside_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
 	"github.com/goeventstore/eventstore/chief/readside"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 )
 
 // shardOf returns what List says about the shard of an entity.
@@ -188,8 +186,8 @@ func TestPauseDuringACall(t *testing.T) {
 // After a repair, Resume ends the wait before the next attempt. Restart forgets what was skipped, because it comes again.
 func TestResumeAndRestartAfterARepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		client := run(t).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&lockedWriter{w: &log}, nil))))
+		var log locked.Text
+		client := run(t).Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 		events(t, client, 3, "ann")
 		got, skips := received{fail: failFor("ann 2")}, received{fail: failFor("ann 2")}
 		p := start(t, client, readside.Config{Sides: []readside.Side{
@@ -215,18 +213,6 @@ func TestResumeAndRestartAfterARepair(t *testing.T) {
 		require.Contains(t, log.String(), `msg="a read handler fails, and gets the event again" read_side=accounts`)
 		require.NotContains(t, log.String(), "listener")
 	})
-}
-
-// lockedWriter lets several goroutines write.
-type lockedWriter struct {
-	mu sync.Mutex
-	w  io.Writer
-}
-
-func (l *lockedWriter) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.w.Write(b)
 }
 
 // The manager answers soon while EventStore does not reply.

@@ -54,7 +54,7 @@ func indexStart(p Position, backward bool) Position {
 	return p.forServer()
 }
 
-// lastOf returns the position of the last event in an index, or with nil in $all. It is endOfAll if there is none.
+// lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is endOfAll.
 func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
 	if filter != nil {
 		return r.edgeOf(ctx, filter, true)

@@ -22,7 +22,7 @@ const (
 	aheadFactor = 16
 )
 
-// After returns the size of the next page in a storage that is no server. count is that of the last page, and advised is its
+// After returns the size of the next page in a storage other than a server. count is that of the last page, and advised is its
 // NextCount, or 0.
 func After(count, advised int) int {
 	if count = min(2*count, MaxCount); advised > 0 {

@@ -2,7 +2,7 @@
 // them together.
 //
 // The indexes are lists of positions in memory. Readers bring them up to date from the log, so they cost a writer
-// nothing, and a server whose indexes nobody reads has none.
+// nothing, and a server builds its indexes only when they are first read.
 package indexes
 
 import (
