@@ -18,9 +18,10 @@ import (
 
 // Exit codes of failures.
 const (
-	exitFailed = 1
-	exitUsage  = 2
-	exitPipe   = 141 // what shells report for a program that SIGPIPE has ended
+	exitFailed   = 1
+	exitUsage    = 2
+	exitProblems = 3   // status has found some
+	exitPipe     = 141 // what shells report for a program that SIGPIPE has ended
 )
 
 // commandLine has the commands of the program.
@@ -30,6 +31,7 @@ type commandLine struct {
 	Append      appendEvents       `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
 	Read        read               `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
 	Tail        tail               `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
+	Status      showStatus         `cmd:"" help:"Show what is wrong: the nodes, and each group, projection and listener with its lag."`
 	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
 	Page        showPage           `cmd:"" help:"Serve a web page that shows the streams, events and groups of a server."`
 	Copy        copyStreams        `cmd:"" help:"Copy streams, a category or everything to another server."`
@@ -137,6 +139,8 @@ func run(ctx context.Context, args []string, std streams) int {
 	switch err := parsed.Run(); {
 	case errors.Is(err, errClosedPipe):
 		return exitPipe
+	case errors.Is(err, errProblems):
+		return exitProblems
 	case err != nil:
 		printError(std.err, passwords.Hide(err))
 		return exitFailed

@@ -59,6 +59,13 @@ func (c confirmation) confirm(ctx context.Context, std streams, format string, a
 	return err
 }
 
+// done tells a person what a command has changed, such as "Created the user ada". Scripts get no further output.
+func (std streams) done(format string, args ...any) {
+	if std.outTerminal {
+		_, _ = fmt.Fprintf(std.err, "%s.\n", printable(fmt.Sprintf(format, args...)))
+	}
+}
+
 // askPassword reads a password from the terminal without showing it, or else from the next line of the standard input.
 func askPassword(ctx context.Context, std streams, prompt string) (string, error) {
 	read := func() (string, error) { return readAnswer(std.in) }

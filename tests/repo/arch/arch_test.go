@@ -73,11 +73,13 @@ var table = []row{
 	{pkg: "internal/history", imports: []string{".", "messages", "internal/bookkeeping", "internal/pause"}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
-	{pkg: "internal/page", imports: []string{".", "admin", "internal/index"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc"}},
+	{pkg: "internal/groupconfig", imports: []string{"."}},
+	{pkg: "internal/health", imports: []string{".", "admin"}},
+	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health"}, tests: []string{"persistent"}},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig"}},
 	// listeners
 	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
