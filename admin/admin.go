@@ -61,6 +61,16 @@ type Admin struct {
 	scheme string
 
 	unknownHost func(error) error // target.UnknownHost for the text of New. As a function, it cannot be printed
+
+	reads    *eventstore.Client // of WithClient, or nil
+	readOpts []eventstore.CallOption
+}
+
+// WithClient returns a copy of a that reads streams through c, with opts.
+func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
+	with := *a
+	with.reads, with.readOpts = c, opts
+	return &with
 }
 
 // New returns an Admin. text is a target as for eventstore.Connect, or http(s)://[user:password@]host[:port]. New does

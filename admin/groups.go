@@ -35,7 +35,14 @@ type Group struct {
 	// A group on $all has these positions instead of LastProcessed and LastKnown, which are 0. A position is zero
 	// before the first checkpoint or event, and for other groups.
 	LastProcessedPosition, LastKnownPosition eventstore.Position
+
+	Checkpoint    eventstore.Checkpoint // the stored checkpoint, after the last finished event; zero (Start) if there is none
+	OldestWaiting time.Time             // when the oldest waiting event was written; zero if there is none, or it is unknown
+	Filter        string                // the server-side filter of a group on $all; "" if it has none, or it cannot be read
 }
+
+// LagIsLowerBound reports whether more messages may wait than Lag says.
+func (g *Group) LagIsLowerBound() bool { return !g.isLive() && g.Stream == eventstore.AllStreams }
 
 // Lag returns the number of messages that are neither acknowledged nor parked. While the Status is "Live", the server has
 // all of them in memory, and the number is exact.
