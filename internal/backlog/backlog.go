@@ -1,0 +1,139 @@
+// Package backlog counts the events that wait after a checkpoint. The lag of groups, listeners and projections comes from it.
+package backlog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// DefaultLimit is the Limit of a Query that has none.
+const DefaultLimit = 20_000
+
+// firstPage is small, because most consumers are near the end, and events can be large.
+const firstPage = 64
+
+// Query says which events wait.
+type Query struct {
+	Stream string                // or eventstore.AllStreams
+	From   eventstore.Checkpoint // where the consumer continues. Nothing waits at End
+	// Where selects events as in a subscription: in $all by the event itself, and in a stream by the target of a link, unless
+	// Options has RawLinks. Zero selects all.
+	Where eventstore.Filter
+	// Keep selects among the events that Where has selected. nil keeps all.
+	Keep func(*eventstore.Event) bool
+	// Limit is after about how many events of the stream or the log the count ends. A stream without Where and Keep is not
+	// scanned, and has no limit.
+	Limit int
+	// Until is when a scan ends at the latest, after its current page. Zero means that only Limit ends it.
+	Until   time.Time
+	Options []eventstore.ReadOption // for each read, such as a login
+}
+
+// Backlog is the result of a count.
+type Backlog struct {
+	Events       int64
+	IsLowerBound bool      // the count has ended before the end of the stream
+	Oldest       time.Time // when the first event was written; zero if Events is 0
+	// First is the checkpoint after the first event. It changes when the consumer gets past that event, and only then.
+	First eventstore.Checkpoint
+	// Next is where the count has ended. A Query that begins there counts the remaining events, and new ones.
+	Next eventstore.Checkpoint
+}
+
+// Count counts the events of a query. Events that were truncated or have expired do not count in a stream, but do in $all,
+// which still delivers them. Nothing waits in a stream that is missing or deleted.
+func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) {
+	count := scan
+	switch {
+	case q.From.IsEnd():
+		return Backlog{Next: q.From}, nil
+	case q.Stream != eventstore.AllStreams && q.Where.IsZero() && q.Keep == nil:
+		count = subtract
+	}
+	b, err := count(ctx, c, &q)
+	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrStreamDeleted) {
+		return Backlog{Next: q.From}, nil
+	}
+	return b, err
+}
+
+// subtract counts by event numbers. A stream loses events only at its start, so there are no gaps after the first one.
+func subtract(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
+	opts := append(slices.Clip(q.Options), eventstore.RawLinks())
+	for first, err := range c.ReadStream(ctx, q.Stream, q.From, append(opts, eventstore.Limit(1))...) {
+		if err != nil {
+			return Backlog{}, err
+		}
+		last, err := c.ReadEvent(ctx, q.Stream, eventstore.End, opts...)
+		if errors.Is(err, eventstore.ErrEventNotFound) { // all have just expired
+			break
+		}
+		if err != nil {
+			return Backlog{}, err
+		}
+		return Backlog{
+			Events: max(last.Original().Number-first.Original().Number, 0) + 1,
+			Oldest: first.Original().Created, First: first.Checkpoint(), Next: last.Checkpoint(),
+		}, nil
+	}
+	return Backlog{Next: q.From}, nil
+}
+
+// scan counts by reading the events.
+func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) {
+	opts := slices.Clip(q.Options)
+	isAll := q.Stream == eventstore.AllStreams
+	if isAll || q.Where.IsZero() {
+		opts = append(opts, eventstore.RawLinks())
+	}
+	if isAll && !q.Where.IsZero() {
+		opts = append(opts, q.Where)
+	}
+	b := Backlog{Next: q.From}
+	for left, size := cmp.Or(q.Limit, DefaultLimit), firstPage; ; {
+		size = min(size, left)
+		page, err := c.ReadPage(ctx, q.Stream, b.Next, size, opts...)
+		if err != nil {
+			return Backlog{}, err
+		}
+		for i := range page.Events {
+			if e := &page.Events[i]; q.selects(e) {
+				if b.Events++; b.Events == 1 {
+					b.Oldest, b.First = e.Original().Created, e.Checkpoint()
+				}
+			}
+		}
+		switch n := len(page.Events); {
+		case !page.End:
+			b.Next = page.Next
+		case n > 0:
+			b.Next = page.Events[n-1].Checkpoint()
+		}
+		left -= size
+		if page.End {
+			return b, nil
+		}
+		if left <= 0 || !q.Until.IsZero() && time.Now().After(q.Until) {
+			b.IsLowerBound = true
+			return b, nil
+		}
+		if page.NextCount > size { // the events are small
+			size = min(8*size, eventstore.MaxPageSize)
+		} else {
+			size = max(page.NextCount, 1)
+		}
+	}
+}
+
+func (q *Query) selects(e *eventstore.ResolvedEvent) bool {
+	subject := e.Event
+	if subject == nil {
+		subject = e.Link
+	}
+	return (e.All || q.Where.IsZero() || q.Where.Match(subject)) && (q.Keep == nil || q.Keep(subject))
+}
