@@ -112,7 +112,7 @@ func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 			return fmt.Errorf("%s does not exist: see eventstore groups list", &d.oneGroup)
 		}
 		parked, err := extentOf(ctx, c, admin.ParkedStream(d.Stream, d.Group))
-		amount := counted(parked.events(), "parked message")
+		amount := counted(parked.Events(), "parked message")
 		if errors.Is(err, eventstore.ErrAccessDenied) {
 			amount = "its parked messages, which only administrators can count"
 		} else if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {

@@ -70,7 +70,7 @@ func countHidden(ctx context.Context, c *eventstore.Client) (hidden int64, err e
 			if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) && !errors.Is(err, eventstore.ErrStreamDeleted) {
 				return 0, err
 			}
-			hidden += max(s.stored-x.events(), 0)
+			hidden += max(s.stored-x.Events(), 0)
 		}
 	}
 	return hidden, err

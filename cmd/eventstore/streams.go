@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/seek"
 )
 
 // streamCommands is the command streams.
@@ -65,7 +66,7 @@ func (s *streamInfo) Run(ctx context.Context, std streams) error {
 			Oldest   time.Time       `json:"oldest,omitzero"`
 			Newest   time.Time       `json:"newest,omitzero"`
 			Metadata json.RawMessage `json:"metadata,omitempty"`
-		}{s.Stream, x.events(), x.first, x.last, x.oldest, x.newest, metadata})
+		}{s.Stream, x.Events(), x.First, x.Last, x.Oldest, x.Newest, metadata})
 	})
 }
 
@@ -80,7 +81,7 @@ type deleteStream struct {
 func (d *deleteStream) Run(ctx context.Context, std streams) error {
 	return d.manage(ctx, std, func(c *eventstore.Client) error {
 		x, err := extentOf(ctx, c, d.Stream)
-		expected := eventstore.ExpectedVersion(x.last)
+		expected := eventstore.ExpectedVersion(x.Last)
 		if d.Hard && errors.Is(err, eventstore.ErrStreamNotFound) {
 			if m, _ := c.Metadata(ctx, d.Stream); m.SoftDeleted() {
 				err = nil
@@ -96,7 +97,7 @@ func (d *deleteStream) Run(ctx context.Context, std streams) error {
 		if d.Hard {
 			remove, how = c.HardDelete, "for good, so that its name can never be used again"
 		}
-		if err := d.confirm(ctx, std, "delete the stream %q with %s %s", d.Stream, counted(x.events(), "event"), how); err != nil {
+		if err := d.confirm(ctx, std, "delete the stream %q with %s %s", d.Stream, counted(x.Events(), "event"), how); err != nil {
 			return err
 		}
 		_, err = remove(ctx, d.Stream, expected)
@@ -118,8 +119,8 @@ func (t *truncateStream) Run(ctx context.Context, std streams) error {
 		switch {
 		case err != nil:
 			return err
-		case t.Before < 0 || t.Before > x.last+1: // a higher number would also hide events that are written later
-			return fmt.Errorf("--before must be 0 to %d, because the last event of %q is %d, got %d", x.last+1, t.Stream, x.last, t.Before)
+		case t.Before < 0 || t.Before > x.Last+1: // a higher number would also hide events that are written later
+			return fmt.Errorf("--before must be 0 to %d, because the last event of %q is %d, got %d", x.Last+1, t.Stream, x.Last, t.Before)
 		}
 		if err := t.confirmHiding(ctx, std, t.Stream, x, t.Before); err != nil {
 			return err
@@ -129,9 +130,9 @@ func (t *truncateStream) Run(ctx context.Context, std streams) error {
 }
 
 // confirmHiding asks if events before the number first can be read now.
-func (c confirmation) confirmHiding(ctx context.Context, std streams, stream string, x extent, first int64) error {
-	if first <= x.first {
+func (c confirmation) confirmHiding(ctx context.Context, std streams, stream string, x seek.Extent, first int64) error {
+	if first <= x.First {
 		return nil
 	}
-	return c.confirm(ctx, std, "hide %d of the %s of the stream %q, and the next scavenge removes them", first-x.first, counted(x.events(), "event"), stream)
+	return c.confirm(ctx, std, "hide %d of the %s of the stream %q, and the next scavenge removes them", first-x.First, counted(x.Events(), "event"), stream)
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/seek"
 )
 
 type streamMetadata struct {
@@ -101,11 +102,11 @@ func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *even
 	}
 	var first int64
 	if m.MaxCount > 0 {
-		first = x.last + 1 - m.MaxCount
+		first = x.Last + 1 - m.MaxCount
 	}
 	if err == nil && m.MaxAge > 0 {
 		var expired *eventstore.ResolvedEvent
-		if expired, err = lastBefore(ctx, c, s.Stream, time.Now().Add(-m.MaxAge)); expired != nil {
+		if expired, err = (seek.Finder{Client: c}).LastBefore(ctx, s.Stream, time.Now().Add(-m.MaxAge)); expired != nil {
 			first = max(first, expired.Original().Number+1)
 		}
 	}
