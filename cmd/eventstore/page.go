@@ -22,7 +22,7 @@ type showPage struct {
 
 	HTTP     string   `name:"http" placeholder:"URL" help:"Address of the HTTP API, such as http://host:2123, for a TCP target whose port is not 1113."`
 	Listen   string   `default:"127.0.0.1:2180" placeholder:"ADDR" help:"Address of the page (default: ${default}). Port 0 is any free port."`
-	Host     []string `placeholder:"NAME" help:"Host name that browsers use without TLS, or that a proxy passes on. localhost, IP addresses and the host of --listen always work."`
+	Host     []string `placeholder:"NAME" help:"Host name, without a port, that browsers use without TLS or through a proxy. Without a proxy, localhost, IP addresses and the host of --listen always work."`
 	TLSCert  string   `name:"tls-cert" placeholder:"FILE" help:"Certificate of the page, as a PEM file."`
 	TLSKey   string   `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
 	Insecure bool     `help:"Allow connections from other machines without TLS."`
@@ -49,7 +49,9 @@ func (p *showPage) Validate() error {
 		return fmt.Errorf("--listen: other machines can connect to %q, and the network could read passwords and events: "+
 			"set --tls-cert and --tls-key, or allow it with --insecure", p.Listen)
 	}
-	p.Host = append(p.Host, host)
+	if net.ParseIP(host) == nil && !isLocal(host) { // the others always work, and need not count as a proxy
+		p.Host = append(p.Host, host)
+	}
 	return p.checkWith(p.HTTP)
 }
 

@@ -11,10 +11,8 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -30,7 +28,7 @@ type Config struct {
 	Client func(ctx context.Context) (*eventstore.Client, error)
 	// Admin returns a client for the HTTP API with this login, and with no other. user is empty without a login.
 	Admin func(ctx context.Context, user, password string) (*admin.Admin, error)
-	// Hosts has the names that browsers may use without TLS, besides localhost and IP addresses.
+	// Hosts has the names that browsers may use without TLS, besides localhost and IP addresses, and those of proxies.
 	Hosts []string
 }
 
@@ -88,31 +86,18 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	header.Set("Cross-Origin-Opener-Policy", "same-origin")
 	header.Set("Referrer-Policy", "same-origin")
 	header.Set("Cache-Control", "no-store")
-	switch {
-	case r.TLS == nil && !h.trustsHost(r.Host):
-		http.Error(w, "the page does not know this host name: use its IP address, or see --host of eventstore page", http.StatusMisdirectedRequest)
-	case strings.HasPrefix(r.URL.Path, "/api/") && !isFromPage(r):
-		http.Error(w, "only the page itself may send this request", http.StatusForbidden)
-	default:
-		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-		h.mux.ServeHTTP(w, r)
+	if err := h.checkHost(r); err != nil {
+		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
+		return
 	}
-}
-
-// trustsHost reports whether the header Host has a name that no other site can own. The owner of any other name could
-// have pointed it at this machine. With TLS the browser checks the name against the certificate.
-func (h *handler) trustsHost(host string) bool {
-	name := (&url.URL{Host: host}).Hostname()
-	same := func(trusted string) bool { return trusted != "" && strings.EqualFold(name, trusted) }
-	return same("localhost") || net.ParseIP(name) != nil || slices.ContainsFunc(h.cfg.Hosts, same)
-}
-
-// isFromPage reports whether a script of the page has sent a request. A browser lets another site set keyHeader only
-// after asking the handler, which never agrees.
-func isFromPage(r *http.Request) bool {
-	site, origin := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin")
-	_, originHost, _ := strings.Cut(origin, "://")
-	return r.Header.Get(keyHeader) != "" && (site == "same-origin" || site == "" && (origin == "" || originHost == r.Host))
+	if strings.HasPrefix(r.URL.Path, "/api/") {
+		if err := h.checkOrigin(r); err != nil {
+			http.Error(w, err.Error(), http.StatusForbidden)
+			return
+		}
+	}
+	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
+	h.mux.ServeHTTP(w, r)
 }
 
 // request is a request to a route below /api/.

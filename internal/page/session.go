@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
 	"sync"
 	"time"
 
@@ -49,8 +50,15 @@ type sessionID [sha256.Size]byte
 // idOf returns a hash of the secrets, so that the time of a search says nothing about them.
 func idOf(cookie, key string) sessionID { return sha256.Sum256([]byte(cookie + " " + key)) }
 
-// cookieName has the port, so that pages on several ports of a host keep their own cookies.
-func cookieName(r *http.Request) string { return "eventstore-page-" + (&url.URL{Host: r.Host}).Port() }
+// cookieName has the port, so that pages on several ports of a host keep their own cookies. If a proxy has removed the
+// port, it has the one that the page listens on.
+func cookieName(r *http.Request) string {
+	port := (&url.URL{Host: r.Host}).Port()
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); ok && port == "" {
+		port = strconv.Itoa(local.Port)
+	}
+	return "eventstore-page-" + port
+}
 
 func requestID(r *http.Request) sessionID {
 	cookie, err := r.Cookie(cookieName(r))
@@ -60,9 +68,10 @@ func requestID(r *http.Request) sessionID {
 	return idOf(cookie.Value, r.Header.Get(keyHeader))
 }
 
+// setCookie sets no path. So the browser uses that of the API, also below the prefix of a proxy.
 func setCookie(header http.Header, r *http.Request, value string, maxAge int) {
 	cookie := http.Cookie{ //nolint:gosec // without TLS, browsers would refuse a cookie with Secure
-		Name: cookieName(r), Value: value, Path: "/", MaxAge: maxAge, HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode,
+		Name: cookieName(r), Value: value, MaxAge: maxAge, HttpOnly: true, Secure: usesTLS(r), SameSite: http.SameSiteStrictMode,
 	}
 	header.Add("Set-Cookie", cookie.String())
 }
