@@ -19,9 +19,12 @@ func (f Finder) searchAll(ctx context.Context, t time.Time) (*eventstore.Resolve
 	if first, err := f.First(ctx, eventstore.AllStreams, eventstore.Start); first == nil || !first.Original().Created.Before(t) {
 		return nil, err
 	}
-	examined, nextSkip := 0, longStream
+	from, examined, nextSkip := eventstore.End, 0, longStream
+	if f.Resume != (eventstore.Position{}) {
+		from = eventstore.AfterPosition(f.Resume)
+	}
 reading:
-	for from := eventstore.End; ; {
+	for {
 		for e, err := range f.Client.ReadAll(ctx, from, f.options(eventstore.Backward(), eventstore.Borrowed())...) {
 			if err != nil {
 				return nil, err

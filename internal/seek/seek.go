@@ -18,6 +18,9 @@ type Finder struct {
 	// MaxEvents limits how many events of $all a search examines. 0 is no limit. Other streams need no limit, because
 	// their search is binary.
 	MaxEvents int
+
+	// Resume is the Position of a LimitError. A search of $all for the same time then continues there.
+	Resume eventstore.Position
 }
 
 // LimitError reports that a search of $all has examined Finder.MaxEvents events without reaching the time.

@@ -85,6 +85,10 @@ func TestFinder(t *testing.T) {
 			var limit *seek.LimitError
 			require.ErrorAs(t, err, &limit)
 			require.True(t, minute(17).Equal(limit.Created), limit.Created)
+
+			e, err := seek.Finder{Client: c, MaxEvents: 2000, Resume: limit.Position}.LastBefore(t.Context(), eventstore.AllStreams, minute(15))
+			require.NoError(t, err)
+			require.Equal(t, "short-14", e.Event.Stream)
 		}
 	})
 }
