@@ -3,39 +3,50 @@
 package health
 
 import (
-	"context"
-	"errors"
+	"cmp"
+	"fmt"
+	"slices"
 	"time"
-
-	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/admin"
 )
-
-// Server says how to reach the server that is checked.
-type Server struct {
-	Client *eventstore.Client
-	// CallOptions are used for each request of Client, such as the login of a user of the web UI.
-	CallOptions []eventstore.CallOption
-	// Admin returns a client for the HTTP API of the leader.
-	Admin func(ctx context.Context) (*admin.Admin, error)
-}
-
-// Checker checks one server for one user. Its zero value has the defaults. It is safe for concurrent use.
-type Checker struct {
-	// StalledAfter is how long an event may wait without any progress before that is a problem.
-	StalledAfter time.Duration
-}
-
-// Check returns the present state of a server.
-func (c *Checker) Check(context.Context, Server) (Report, error) {
-	return Report{}, errors.ErrUnsupported
-}
 
 // Report is the state of a server.
 type Report struct {
 	Time  time.Time
 	Items []Item   // problems first
 	Notes []string // what could not be checked, and why
+	// Incomplete says that a part of the check has failed, so that a report without problems proves little. Notes has the
+	// reason. A limit, or a missing permission for details, is only a note.
+	Incomplete bool
+}
+
+// Problems returns how many items have a problem.
+func (r *Report) Problems() int {
+	n := 0
+	for i := range r.Items {
+		if r.Items[i].Problem {
+			n++
+		}
+	}
+	return n
+}
+
+// sort puts the problems first, and the items that are just ok last.
+func (r *Report) sort() {
+	kinds := []Kind{Node, Group, Projection, Listener}
+	rank := func(i *Item) int {
+		switch {
+		case i.Problem:
+			return 0
+		case i.Verdict != OK && i.Verdict != Disabled:
+			return 1
+		}
+		return 2
+	}
+	slices.SortFunc(r.Items, func(a, b Item) int {
+		return cmp.Or(rank(&a)-rank(&b), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind),
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
+	})
+	slices.Sort(r.Notes)
 }
 
 // Kind says what an Item describes.
@@ -47,6 +58,24 @@ const (
 	Group      Kind = "group"
 	Projection Kind = "projection"
 	Listener   Kind = "listener"
+)
+
+// The verdicts. docs/status.md explains them.
+const (
+	OK          = "ok"
+	Behind      = "behind"
+	Stalled     = "stalled"
+	NoConsumers = "no consumers"
+	Parked      = "parked"
+	Filtered    = "filtered"
+	Stopped     = "stopped"
+	Faulted     = "faulted"
+	Disabled    = "disabled"
+	Missing     = "missing"
+	Down        = "down"
+	NotReady    = "not ready"
+	NoLeader    = "no leader"
+	Unknown     = "unknown"
 )
 
 // Item is a node, a group, a projection or a listener.
@@ -63,4 +92,26 @@ type Item struct {
 	OldestWaiting   time.Time // when the oldest waiting event was written; zero if there is none or it is not known
 	Consumers       *int      // of a group
 	Parked          *int64    // of a group; nil if it is not known
+	Filter          string    // the server-side filter of a group on $all
+}
+
+// mayWait reports whether events wait, or whether that cannot be ruled out.
+func (i *Item) mayWait() bool { return i.Lag == nil || *i.Lag > 0 || i.LagIsLowerBound }
+
+func (i *Item) set(verdict string, isProblem bool, format string, args ...any) {
+	i.Verdict, i.Problem, i.Detail = verdict, isProblem, fmt.Sprintf(format, args...)
+}
+
+// Age formats a duration in its largest unit, rounded down, such as 45s, 3m, 5h or 12d.
+func Age(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d >= 2*day:
+		return fmt.Sprintf("%dd", d/day)
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	}
+	return fmt.Sprintf("%ds", max(d, 0)/time.Second)
 }

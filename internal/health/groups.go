@@ -1,0 +1,129 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/backlog"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
+)
+
+func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
+	if k.Client != nil {
+		a = a.WithClient(k.Client, k.CallOptions...)
+	}
+	groups, err := a.Groups(ctx)
+	if err != nil {
+		k.fail("Groups", err)
+		return
+	}
+	each(groups, func(g *admin.Group) { k.add(k.checkGroup(ctx, a, g)) })
+}
+
+func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) Item {
+	s := groupSample(g)
+	var parked *int64
+	k.limited(func() {
+		b, err := k.count(ctx, backlog.Query{Stream: admin.ParkedStream(g.Stream, g.Name)})
+		if err != nil {
+			k.noteUnknown("The number of parked messages", &s.Item, err)
+		} else {
+			parked = &b.Events
+		}
+		if hasConsumers(g) && s.mayWait() {
+			s.progressed = k.checkpointTime(ctx, g)
+		}
+	})
+	p := keepsUp
+	if hasConsumers(g) {
+		p = k.watch(ctx, &s, func() bool {
+			now, err := groupAgain(ctx, a, g)
+			if err != nil {
+				k.noteUnknown("The progress", &s.Item, err)
+				return false
+			}
+			g, s = &now, groupSample(&now)
+			return true
+		})
+	}
+	item := s.Item
+	item.Parked = parked
+	if *item.Lag > 0 && item.OldestWaiting.IsZero() {
+		k.noteUnknown("The age of the waiting events", &item, errors.New("they could not be read"))
+	}
+	judgeGroup(&item, g, p)
+	return item
+}
+
+// hasConsumers also counts consumers that take messages over HTTP, and have no connection.
+func hasConsumers(g *admin.Group) bool { return g.Connections > 0 || g.InFlight > 0 }
+
+func judgeGroup(item *Item, g *admin.Group, p pace) {
+	item.setPace(p, "Its consumers are connected but finish no message; look for a handler that hangs or keeps failing.")
+	switch parked := item.Parked != nil && *item.Parked > 0; {
+	case !hasConsumers(g) && item.mayWait():
+		item.set(NoConsumers, true, "No worker is connected to take its events; start one, or delete the group if it is not needed.")
+	case item.Problem:
+	case parked:
+		item.set(Parked, true, "Messages were given up on; see why with \"eventstore groups parked\", then replay or discard them.")
+	case !hasConsumers(g):
+		item.set(NoConsumers, false, "No worker is connected, but no event waits yet.")
+	}
+	if item.Filter != "" {
+		if item.Verdict == OK {
+			item.Verdict = Filtered
+		}
+		item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has a filter (%s): %s.", item.Detail, item.Filter, groupconfig.FilterRisk))
+	}
+}
+
+// groupSample has counters that grow when messages are finished. The server's own count also grows when it delivers them again.
+func groupSample(g *admin.Group) sample {
+	lag, consumers := g.Lag(), g.Connections
+	s := sample{Item: Item{
+		Kind: Group, Name: g.Name, Stream: g.Stream, Filter: g.Filter, Consumers: &consumers,
+		Lag: &lag, LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
+	}}
+	if g.Filter == "" { // otherwise the checkpoint also moves without the consumers
+		s.counters[0] = counterOf(g.Checkpoint)
+	}
+	switch {
+	case s.LagIsLowerBound:
+		s.counters[1] = g.Processed // there is nothing better between two checkpoints
+	case g.Stream == eventstore.AllStreams:
+		s.counters[2], s.counters[3] = -lag, g.OldestWaiting.UnixMicro()
+	default:
+		s.counters[2] = g.LastKnown - lag
+	}
+	return s
+}
+
+// checkpointTime returns when a group last stored its checkpoint, or zero.
+func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
+	if k.Client == nil || g.Filter != "" {
+		return time.Time{}
+	}
+	stream := strings.TrimSuffix(admin.ParkedStream(g.Stream, g.Name), "parked") + "checkpoint"
+	e, err := k.Client.ReadEvent(ctx, stream, eventstore.End, k.readOptions()...)
+	if err != nil {
+		return time.Time{} // the group is watched instead
+	}
+	return e.Original().Created
+}
+
+func groupAgain(ctx context.Context, a *admin.Admin, g *admin.Group) (admin.Group, error) {
+	now, err := a.Group(ctx, g.Stream, g.Name)
+	if errors.Is(err, admin.ErrNotFound) { // real servers have some names only in their list
+		all, _ := a.Groups(ctx)
+		if i := slices.IndexFunc(all, func(o admin.Group) bool { return o.Stream == g.Stream && o.Name == g.Name }); i >= 0 {
+			return all[i], nil
+		}
+	}
+	return now, err
+}

@@ -1,0 +1,136 @@
+package health
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+)
+
+const (
+	// watchTime is how long a consumer is watched before it is called stalled. By default, a group stores its checkpoint every
+	// 2 s, and a listener every second.
+	watchTime = 2500 * time.Millisecond
+	// memoryTime is how long a sample is compared with later ones. After that, a difference does not say when the progress was.
+	memoryTime = 30 * time.Second
+)
+
+// sample is one look at a consumer that should be working.
+type sample struct {
+	Item
+
+	counters   [4]int64  // the consumer has made progress if one of them has grown
+	progressed time.Time // the last progress that the server knows of, or zero
+}
+
+// pace is the result of watching a consumer.
+type pace int
+
+const (
+	keepsUp   pace = iota // no event has waited for StalledAfter
+	catchesUp             // events have waited that long, but the consumer makes progress
+	stalls                // events have waited that long, and it makes none
+	isUnclear             // it has made no progress while it was watched, but the age of the events is not known
+)
+
+// history has the last sample of each consumer.
+type history struct {
+	mu     sync.Mutex
+	tracks map[trackKey]track
+}
+
+type trackKey struct {
+	kind         Kind
+	stream, name string
+}
+
+type track struct {
+	counters    [4]int64
+	first, last time.Time // of the samples
+	progressed  time.Time // zero if no progress is known
+}
+
+func (h *history) forgetOld() {
+	for key, t := range h.tracks {
+		if time.Since(t.last) > memoryTime {
+			delete(h.tracks, key)
+		}
+	}
+}
+
+func (h *history) add(s *sample) track {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	key, now := trackKey{s.Kind, s.Stream, s.Name}, time.Now()
+	t, isKnown := h.tracks[key]
+	if !isKnown {
+		t.first, t.counters = now, s.counters
+	}
+	for i, n := range s.counters {
+		if n > t.counters[i] || !s.mayWait() {
+			t.progressed = now
+		}
+	}
+	if s.progressed.After(t.progressed) {
+		t.progressed = s.progressed
+	}
+	t.counters, t.last = s.counters, now
+	if h.tracks == nil {
+		h.tracks = map[trackKey]track{}
+	}
+	h.tracks[key] = t
+	return t
+}
+
+// watch finds out whether a consumer makes progress. If s and the earlier checks leave that open, it calls again to update s, at
+// most twice. again reports whether it has succeeded.
+func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
+	limit := k.stalledAfter()
+	for wait := time.Second; ; wait = watchTime {
+		t := k.history.add(s)
+		hasAge := !s.OldestWaiting.IsZero()
+		hasProgress := time.Since(t.progressed) < limit
+		left := min(watchTime, limit) - time.Since(t.first)
+		switch {
+		case !s.mayWait(), hasAge && time.Since(s.OldestWaiting) < limit, hasProgress && !hasAge:
+			return keepsUp
+		case hasProgress:
+			return catchesUp
+		case left <= 0 && (hasAge || s.Lag != nil && *s.Lag > 0 && time.Since(t.first) >= limit):
+			return stalls
+		case left <= 0, pause.For(ctx, min(wait, left)) != nil:
+			return isUnclear
+		}
+		var ok bool
+		if k.limited(func() { ok = again() }); !ok {
+			return isUnclear
+		}
+	}
+}
+
+// setPace sets the verdict of a consumer that should be working. advice is for one that is stalled.
+func (i *Item) setPace(p pace, advice string) {
+	switch p {
+	case keepsUp:
+		i.Verdict = OK
+	case catchesUp:
+		i.set(Behind, false, "It is working through older events; check that the lag shrinks.")
+	case stalls:
+		i.set(Stalled, true, "%s", advice)
+	case isUnclear:
+		i.set(Unknown, false, "No progress was seen, and it is not known whether events have waited for long; check again.")
+	}
+}
+
+// counterOf returns a number that grows with a checkpoint.
+func counterOf(c eventstore.Checkpoint) int64 {
+	if p, ok := c.Position(); ok {
+		return p.Commit + p.Prepare // only Prepare grows inside a transaction
+	}
+	if n, ok := c.Number(); ok {
+		return n
+	}
+	return -1
+}
