@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"iter"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -120,46 +117,4 @@ func decodeStrictly(b []byte, into any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	return d.Decode(into)
-}
-
-// printer prints events as lines of JSON. The caller must flush its buffer.
-type printer struct {
-	to      *bufio.Writer
-	encoder *json.Encoder
-}
-
-func newPrinter(w io.Writer) *printer {
-	to := bufio.NewWriter(w)
-	return &printer{to, newEncoder(to)}
-}
-
-// printedEvent returns the event to print, or a link whose event does not exist.
-func printedEvent(e *eventstore.ResolvedEvent) *eventstore.Event {
-	if e.Event == nil {
-		return e.Link
-	}
-	return e.Event
-}
-
-func (p *printer) printAll(events iter.Seq2[eventstore.ResolvedEvent, error]) error {
-	for e, err := range events {
-		if err == nil {
-			err = p.print(&e)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (p *printer) print(e *eventstore.ResolvedEvent) error {
-	line := newEventLine(printedEvent(e))
-	if e.All {
-		line.Position = e.Position.String()
-	}
-	if e.Link != nil && e.Event != nil {
-		line.Link = &linkLine{e.Link.Stream, e.Link.Number}
-	}
-	return p.encoder.Encode(line)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/index"
@@ -37,25 +38,51 @@ func (f *filters) filter() eventstore.Filter {
 	return eventstore.Filter{}
 }
 
+// view has the flags that read and tail share.
+type view struct {
+	filters `embed:""`
+
+	NoLinks  bool `help:"Leave out links, such as those that projections write."`
+	NoSystem bool `help:"Leave out events whose type or stream begins with $$: those of the server, metadata, and in $$all also links."`
+
+	output `embed:""`
+}
+
 // source is what a command reads.
 type source struct {
 	stream string
 	where  eventstore.Filter // what a server can apply, to $all only; may be zero
 	local  eventstore.Filter // what the command applies; may be zero
+
+	noLinks, noSystem bool
 }
 
 // source returns what the flags select from a stream. The name of an index stands for $all with this index as its filter.
-func (f *filters) source(stream string) source {
+func (v *view) source(stream string) source {
+	s := source{stream: stream, local: v.filter(), noLinks: v.NoLinks, noSystem: v.NoSystem}
 	switch {
 	case index.IsName(stream):
-		return source{stream: eventstore.AllStreams, where: eventstore.StreamPrefix(stream), local: f.filter()}
-	case stream == eventstore.AllStreams:
-		return source{stream: stream, where: f.filter()}
+		s.stream, s.where = eventstore.AllStreams, eventstore.StreamPrefix(stream)
+	case stream != eventstore.AllStreams:
+	case s.local.IsZero() && v.NoSystem: // the server then sends less
+		s.where = eventstore.ExcludeSystemEvents()
+	default:
+		s.where, s.local = s.local, eventstore.Filter{}
 	}
-	return source{stream: stream, local: f.filter()}
+	return s
 }
 
 func (s source) picks(e *eventstore.ResolvedEvent) bool {
+	if s.noLinks && e.Link != nil {
+		return false
+	}
+	judged := printedEvent(e) // so that a stream such as $ce-account keeps its events
+	if e.All {
+		judged = e.Original()
+	}
+	if s.noSystem && (strings.HasPrefix(judged.Type, "$") || strings.HasPrefix(judged.Stream, "$")) {
+		return false
+	}
 	return s.local.IsZero() || s.local.Match(printedEvent(e))
 }
 
@@ -66,7 +93,7 @@ func (s source) events(
 	if !s.where.IsZero() {
 		opts = append(opts, s.where)
 	}
-	if s.local.IsZero() {
+	if s.local.IsZero() && !s.noLinks && !s.noSystem {
 		if count > 0 {
 			opts = append(opts, eventstore.Limit(count))
 		}

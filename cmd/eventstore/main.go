@@ -29,7 +29,7 @@ type commandLine struct {
 	Serve       serve              `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
 	Gateway     gatewayCommand     `cmd:"" help:"Let TCP clients use a server that has only gRPC, until an interrupt or SIGTERM."`
 	Append      appendEvents       `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
-	Read        read               `cmd:"" help:"Print the events of a stream, one line of JSON for each."`
+	Read        read               `cmd:"" help:"Print the events of a stream."`
 	Tail        tail               `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
 	Status      showStatus         `cmd:"" help:"Show what is wrong: the nodes, and each group, projection and listener with its lag."`
 	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
@@ -48,8 +48,9 @@ type commandLine struct {
 	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
 	Backup      backup             `cmd:"" help:"Store a copy of the log of eventstore serve in a file."`
 	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log of eventstore serve."`
-	Version     version            `cmd:"" help:"Print the version of this program."`
+	Version     version            `cmd:"" help:"Print the version of this program. --version does the same."`
 	Completion  program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
+	Help        help               `cmd:"" help:"Explain a command."`
 }
 
 // streams has the standard input, output and error.
@@ -120,8 +121,15 @@ func run(ctx context.Context, args []string, std streams) int {
 	if program.Complete(parser, args, flagValues) {
 		return 0
 	}
+	args, incomplete := translateHelp(parser.Model.Node, args)
+	if incomplete {
+		parser.Stdout = std.err
+	}
 	parsed, err := parser.Parse(args)
-	if helped {
+	switch {
+	case incomplete:
+		return exitUsage
+	case helped:
 		return 0
 	}
 	if failed := (*kong.ParseError)(nil); errors.As(err, &failed) {

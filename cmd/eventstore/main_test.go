@@ -201,7 +201,6 @@ func TestAddressInUse(t *testing.T) {
 
 func TestWrongCommandLines(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
-		{"", `expected one of "serve",`},
 		{"server", "unexpected argument server"},
 		{"serve --tls", "unknown flag --tls"},
 		{"serve more", "unexpected argument more"},

@@ -19,6 +19,10 @@ type output struct {
 	Output string `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"table, or json for one line of JSON for each row (default: table on a terminal, otherwise json)."`
 }
 
+func (o output) isTable(std streams) bool {
+	return o.Output == "table" || o.Output != "json" && std.outTerminal
+}
+
 // tableRows is how many rows a table keeps in memory to align them.
 const tableRows = 1000
 
@@ -31,7 +35,7 @@ type table struct {
 
 // table returns a table on the standard output. The caller must flush it.
 func (o output) table(std streams) *table {
-	if o.Output == "table" || o.Output != "json" && std.outTerminal {
+	if o.isTable(std) {
 		return &table{text: tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)}
 	}
 	return &table{json: newEncoder(std.out)}

@@ -18,7 +18,8 @@ func TestEscapeSequencesAreShownAsText(t *testing.T) {
 	to := "--connect=" + target(t)
 	for _, args := range [][]string{
 		{"append", name},
-		{"read", name},
+		{"read", name, "-o", "json"},
+		{"read", "$all"},
 		{"read", name + "none"},
 		{"streams", "list"},
 		{"streams", "list", "-o", "json"},

@@ -18,7 +18,7 @@ type read struct {
 	Backward bool   `help:"Read from newer to older events."`
 	Count    int64  `placeholder:"N" help:"Print at most N events."`
 
-	filters `embed:""`
+	view `embed:""`
 
 	from origin
 }
@@ -48,7 +48,7 @@ func (r *read) Run(ctx context.Context, std streams) error {
 		if r.Backward {
 			opts = append(opts, eventstore.Backward())
 		}
-		p := newPrinter(std.out)
-		return errors.Join(p.printAll(source.events(ctx, c, from, r.Count, opts...)), p.to.Flush())
+		p := newPrinter(r.output, std)
+		return errors.Join(p.printAll(source.events(ctx, c, from, r.Count, opts...)), p.flush())
 	})
 }

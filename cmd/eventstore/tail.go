@@ -21,7 +21,7 @@ type tail struct {
 
 	From string `placeholder:"EVENT" help:"Print all events from here on, instead of the last ones: an event number, a position such as C:1/P:1 for $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
 
-	filters `embed:""`
+	view `embed:""`
 
 	from origin
 }
@@ -39,7 +39,7 @@ func (l *tail) Validate() (err error) {
 
 // Run prints the events. With -f an interrupt is the normal end, and not an error.
 func (l *tail) Run(ctx context.Context, std streams) error {
-	err := l.withClient(ctx, std, func(c *eventstore.Client) error { return l.print(ctx, c, newPrinter(std.out)) })
+	err := l.withClient(ctx, std, func(c *eventstore.Client) error { return l.print(ctx, c, newPrinter(l.output, std)) })
 	if l.Follow && ctx.Err() != nil {
 		return nil //nolint:nilerr // it was interrupted
 	}
@@ -51,7 +51,7 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 	if l.Follow && errors.Is(err, eventstore.ErrStreamNotFound) {
 		from, err = eventstore.Start, nil // wait for the first event
 	}
-	if err = errors.Join(err, p.to.Flush()); err != nil || !l.Follow {
+	if err = errors.Join(err, p.flush()); err != nil || !l.Follow {
 		return err
 	}
 	source := l.source(l.Stream)
@@ -61,7 +61,7 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 	}
 	for e, err := range s.Events(ctx) {
 		if err == nil && source.picks(&e) {
-			err = errors.Join(p.print(&e), p.to.Flush())
+			err = errors.Join(p.print(&e), p.flush())
 		}
 		if err != nil {
 			return errors.Join(err, s.Close())

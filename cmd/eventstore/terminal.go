@@ -19,6 +19,15 @@ func standardStreams() streams {
 	return streams{os.Stdin, os.Stdout, os.Stderr, is(os.Stdin), is(os.Stdout), is(os.Stderr)}
 }
 
+// width returns the number of columns of the standard output, or 0 if it is no terminal.
+func (std streams) width() (columns int) {
+	w, _ := std.out.(pipeWriter)
+	if f, isFile := w.to.(*os.File); isFile && std.outTerminal {
+		columns, _, _ = term.GetSize(int(f.Fd()))
+	}
+	return max(columns, 0)
+}
+
 // errClosedPipe says that the reader of the standard output has ended. The program then ends without a message.
 var errClosedPipe = errors.New("the standard output is closed")
 

@@ -1,0 +1,184 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// printer prints events as lines of JSON or as a table. The caller must flush it.
+type printer struct {
+	to      *bufio.Writer
+	encoder *json.Encoder // nil for a table
+	table   *eventTable   // nil for JSON
+}
+
+func newPrinter(o output, std streams) *printer {
+	to := bufio.NewWriter(std.out)
+	if o.isTable(std) {
+		return &printer{to: to, table: &eventTable{to: to, lineWidth: std.width()}}
+	}
+	return &printer{to: to, encoder: newEncoder(to)}
+}
+
+// printedEvent returns the event to print, or a link whose event does not exist.
+func printedEvent(e *eventstore.ResolvedEvent) *eventstore.Event {
+	if e.Event == nil {
+		return e.Link
+	}
+	return e.Event
+}
+
+func (p *printer) printAll(events iter.Seq2[eventstore.ResolvedEvent, error]) error {
+	for e, err := range events {
+		if err == nil {
+			err = p.print(&e)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *printer) print(e *eventstore.ResolvedEvent) error {
+	if p.table != nil {
+		if p.table.add(e); len(p.table.rows) < tableRows {
+			return nil
+		}
+		return p.flush()
+	}
+	line := newEventLine(printedEvent(e))
+	if e.All {
+		line.Position = e.Position.String()
+	}
+	if e.Link != nil && e.Event != nil {
+		line.Link = &linkLine{e.Link.Stream, e.Link.Number}
+	}
+	return p.encoder.Encode(line)
+}
+
+func (p *printer) flush() error {
+	if p.table != nil {
+		p.table.write()
+	}
+	return p.to.Flush()
+}
+
+// Widths in a table of events.
+const (
+	maxColumnWidth = 60  // a longer name is printed whole, but does not widen its column
+	minDataWidth   = 30  // also if the line then wraps
+	pipeDataWidth  = 100 // if the width of a line is not known
+	maxDataBytes   = 4096
+)
+
+// eventTable aligns events. A tabwriter forgets its widths at each flush, and tail -f flushes each row. Here columns only
+// grow.
+type eventTable struct {
+	to        *bufio.Writer
+	lineWidth int        // 0 if it is not known
+	widths    []int      // of the columns before the data. nil before the first row
+	rows      [][]string // that are not written yet
+}
+
+// add adds a row. For a link it has the stream and the number of the link, and the rest of its event.
+func (t *eventTable) add(e *eventstore.ResolvedEvent) {
+	event, original := printedEvent(e), e.Original()
+	number, created := strconv.FormatInt(original.Number, 10), event.Created.UTC().Format(time.RFC3339)
+	data := dataCell(event.Data)
+	if event != original {
+		data = fmt.Sprintf("-> %d@%s %s", event.Number, printable(event.Stream), data)
+	}
+	names, row := []string{"NUMBER", "CREATED", "TYPE", "DATA"}, []string{number, created, printable(event.Type), data}
+	if e.All {
+		names, row = append([]string{"STREAM"}, names...), append([]string{printable(original.Stream)}, row...)
+	}
+	if t.widths == nil {
+		t.widths, t.rows = make([]int, len(names)-1), [][]string{names}
+	}
+	t.rows = append(t.rows, row)
+}
+
+// write writes the rows. An error stays in the buffer.
+func (t *eventTable) write() {
+	for _, row := range t.rows {
+		for i := range t.widths {
+			if width := textWidth(row[i]); width <= maxColumnWidth {
+				t.widths[i] = max(t.widths[i], width)
+			}
+		}
+	}
+	for _, row := range t.rows {
+		var line strings.Builder
+		for i, width := range t.widths {
+			line.WriteString(row[i] + strings.Repeat(" ", max(width-textWidth(row[i]), 0)+2))
+		}
+		room := pipeDataWidth
+		if t.lineWidth > 0 {
+			room = max(t.lineWidth-textWidth(line.String()), minDataWidth)
+		}
+		_, _ = fmt.Fprintln(t.to, line.String()+shorten(row[len(t.widths)], room))
+	}
+	t.rows = t.rows[:0]
+}
+
+// dataCell returns the beginning of the data of an event, on one line.
+func dataCell(data []byte) string {
+	if !utf8.Valid(data) {
+		return fmt.Sprintf("(%s, binary)", counted(int64(len(data)), "byte"))
+	}
+	if line := onOneLine(data); line != nil {
+		data = line
+	}
+	if len(data) > maxDataBytes {
+		return printable(strings.ToValidUTF8(string(data[:maxDataBytes]), "")) + "..."
+	}
+	return cmp.Or(printable(string(data)), "-")
+}
+
+// shorten cuts a text that is wider than width, and ends it with three dots.
+func shorten(text string, width int) string {
+	const dots = "..."
+	used, end := 0, 0
+	for i, r := range text {
+		if used <= width-len(dots) {
+			end = i
+		}
+		if used += runeWidth(r); used > width {
+			return text[:end] + dots
+		}
+	}
+	return text
+}
+
+// textWidth returns how many columns of a terminal a text takes.
+func textWidth(text string) (width int) {
+	for _, r := range text {
+		width += runeWidth(r)
+	}
+	return width
+}
+
+// runeWidth knows the common combining and wide characters. The exact tables are in golang.org/x/text, which would be a
+// new dependency for a little alignment.
+func runeWidth(r rune) int {
+	switch {
+	case r < utf8.RuneSelf:
+		return 1
+	case unicode.In(r, unicode.Mn, unicode.Me, unicode.Cf):
+		return 0
+	case 0x2E80 <= r && r <= 0xA4CF, 0xAC00 <= r && r <= 0xD7A3, 0xFF01 <= r && r <= 0xFF60, 0x1F300 <= r && r <= 0x3FFFF:
+		return 2 // Chinese and Japanese, Korean, full-width forms, emoji and rare Chinese
+	}
+	return 1
+}
