@@ -59,7 +59,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 	return a.withClient(ctx, std, func(c *eventstore.Client) error {
 		out := newEncoder(std.out)
 		lines, failed := readLines(ctx, std.in)
-		last := eventstore.NoStream
+		last, events := eventstore.NoStream, int64(0)
 		for n := 1; ; n++ {
 			var line []byte
 			select {
@@ -68,7 +68,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			case line = <-lines:
 			}
 			if line == nil {
-				return <-failed
+				return std.doneUnless(<-failed, "Appended %s to %q", counted(events, "event"), a.Stream)
 			}
 			if n == 1 {
 				line = bytes.TrimPrefix(line, []byte("\uFEFF")) // the byte-order mark of some editors
@@ -97,7 +97,7 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
 				return fmt.Errorf("line %d is not stored, because event %d has its id: to store it too, give another --expected; earlier lines are stored", n, written.Last)
 			}
-			last = written.Last
+			last, events = written.Last, events+1
 			if a.expected != eventstore.Any {
 				a.expected = written.Last
 			}

@@ -40,6 +40,7 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
+	std.done("Stored the backup in %q", b.File)
 	return newEncoder(std.out).Encode(struct {
 		File  string `json:"file"`
 		Bytes int64  `json:"bytes"`

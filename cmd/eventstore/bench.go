@@ -27,7 +27,7 @@ type benchCommands struct {
 // Help is called by kong. It is the text below the summary.
 func (*benchCommands) Help() string {
 	return "Each run appends to a new stream whose name begins with bench-, and deletes it at the end. " +
-		"The events stay in $all until a scavenge."
+		"The events stay in $all at least until a scavenge."
 }
 
 // bench has the flags of a measurement.

@@ -24,12 +24,14 @@ const (
 // refusedLimit is how long a server may refuse connections without --timeout. The program then ends within two seconds.
 const refusedLimit = 1500 * time.Millisecond
 
+const refusedAdvice = ": start the server, check the target, or wait with --timeout 30s"
+
 // connectLimit is how long connecting may take without --timeout.
 const connectLimit = 10 * time.Second
 
 // connection has the flags that all client commands share.
 type connection struct {
-	Connect string        `placeholder:"TARGET" help:"Server to connect to: a target such as kurrentdb://admin@host:2113, or the name of a context (default: $$GOEVENTSTORE_URL, or else tcp://admin:changeit@127.0.0.1:1113)."`
+	Connect string        `placeholder:"TARGET" help:"Server to connect to: a target such as kurrentdb://admin@host:2113, or the name of a context (default: $$GOEVENTSTORE_URL, or else the default context, or else tcp://admin:changeit@127.0.0.1:1113)."`
 	Timeout time.Duration `placeholder:"DURATION" help:"Wait this long for the server, such as 30s (default: 10s, and less than 2s if it refuses connections)."`
 
 	remote `kong:"-"`
@@ -50,7 +52,14 @@ func (c *connection) checkWith(httpURL string) error {
 	case os.Getenv(urlVariable) != "":
 		return c.resolve(urlVariable, os.Getenv(urlVariable), httpURL)
 	}
-	err := c.resolve("--connect", "tcp://admin@127.0.0.1:1113", httpURL)
+	name, err := defaultContext()
+	switch {
+	case err != nil:
+		return err
+	case name != "": // if it does not exist, the command must not go to another server
+		return c.resolve("the default of eventstore context use", name, httpURL)
+	}
+	err = c.resolve("--connect", "tcp://admin@127.0.0.1:1113", httpURL)
 	c.target.Password = cmp.Or(c.target.Password, "changeit")
 	return err
 }
@@ -129,7 +138,7 @@ func (r *remote) connect(ctx context.Context, std streams, opts ...eventstore.Op
 	opts = append([]eventstore.Option{eventstore.WithLogger(slog.New(slog.DiscardHandler)), eventstore.WithDialer(dial)}, opts...)
 	client, err := eventstore.ConnectTarget(ctx, r.target, opts...)
 	if cause := gaveUp.Load(); err != nil && cause != nil {
-		return nil, fmt.Errorf("connect to %s: %w: start the server, check the target, or wait with --timeout 30s", r.target.Addr, *cause)
+		return nil, fmt.Errorf("connect to %s: %w%s", r.target.Addr, *cause, refusedAdvice)
 	}
 	return client, err
 }

@@ -134,7 +134,7 @@ func TestTheFileOfAContext(t *testing.T) {
 	const sample = `{"target":"tcp://admin@old:1123","password":"s3cret","http":"http://old:2123"}` + "\n"
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	var stderr strings.Builder
-	args := []string{"context", "add", "old", "tcp://admin@old:1123", "--http", "http://old:2123"}
+	args := []string{"context", "add", "old", "tcp://admin@old:1123", "--http", "http://old:2123", "--no-check"}
 	require.Zero(t, run(t.Context(), args, streams{in: strings.NewReader("\uFEFFs3cret\r\n"), err: &stderr}), &stderr)
 	path := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "eventstore", "contexts", "old.json")
 	stored, err := os.ReadFile(path)

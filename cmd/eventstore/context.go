@@ -13,8 +13,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
-
-	"github.com/alecthomas/kong"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/newfile"
@@ -24,7 +23,8 @@ import (
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
 type contexts struct {
-	Add    addContext    `cmd:"" help:"Store a server under a name, for --connect NAME. Asks for the password."`
+	Add    addContext    `cmd:"" help:"Store a server under a name, for --connect NAME. Asks for the password, and checks it."`
+	Use    useContext    `cmd:"" help:"Set the context that commands use without --connect and GOEVENTSTORE_URL."`
 	List   listContexts  `cmd:"" help:"Print the contexts, without passwords."`
 	Delete deleteContext `cmd:"" help:"Remove a context."`
 }
@@ -56,6 +56,26 @@ func contextPath(name string) (string, error) {
 	return filepath.Join(folder, name+".json"), err
 }
 
+// contextNames returns the names of the contexts, sorted.
+func contextNames() (names []string, err error) {
+	folder, err := contextFolder()
+	if err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(folder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, f := range files {
+		if name, found := strings.CutSuffix(f.Name(), ".json"); found {
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+var errNoContext = errors.New("no context has this name: see eventstore context list")
+
 func findContext(name string) (saved savedContext, err error) {
 	path, err := contextPath(name)
 	var info fs.FileInfo
@@ -83,6 +103,8 @@ type addContext struct {
 	Name   string `arg:"" help:"Name of the context."`
 	Target string `arg:"" help:"Server, such as kurrentdb://admin@host:2113 or tcp://admin@host:1113."`
 	HTTP   string `name:"http" placeholder:"URL" help:"Address of the HTTP API, for a TCP target whose port is not 1113."`
+
+	NoCheck bool `help:"Do not connect to check the login, for example because the user does not exist yet."`
 
 	target eventstore.Target
 }
@@ -124,10 +146,38 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 			_, _ = fmt.Fprintf(std.err, "The context has no password. Commands will use %s, or ask.\n", passwordVariable)
 		}
 	}
+	if saved.Password != "" && !a.NoCheck {
+		a.target.Password = saved.Password
+		if err := checkLogin(ctx, std, &remote{target: a.target}); err != nil {
+			return err
+		}
+	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return newfile.Write(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
+	err = newfile.Write(path, func(f *os.File) error { return newEncoder(f).Encode(saved) }) //nolint:gosec // it is stored on purpose
+	return std.doneUnless(err, "Added the context %q", a.Name)
+}
+
+// loginLimit is how long checkLogin may take. A server that has just started may reject a correct login for 3 s.
+const loginLimit = 6 * time.Second
+
+// checkLogin returns an error if the server rejects the login. If it cannot ask, it only warns, because scripts add
+// contexts before their servers run.
+func checkLogin(ctx context.Context, std streams, r *remote) error {
+	limited, cancel := context.WithTimeout(ctx, loginLimit)
+	defer cancel()
+	err := r.withClient(limited, std, func(*eventstore.Client) error { return nil }, eventstore.WithAuthenticate())
+	switch {
+	case ctx.Err() != nil:
+		return errInterrupted
+	case errors.Is(err, eventstore.ErrNotAuthenticated):
+		return fmt.Errorf("%s rejects the login of %q: check the user and the password, or store them anyway with --no-check", r.target.Addr, r.target.User)
+	case err != nil:
+		reason := strings.TrimSuffix(err.Error(), refusedAdvice)
+		_, _ = fmt.Fprintf(std.err, "Warning: the login is not checked: %s\n", printable(reason))
+	}
+	return nil
 }
 
 type listContexts struct {
@@ -137,67 +187,52 @@ type listContexts struct {
 // Run prints the contexts.
 func (l *listContexts) Run(std streams) error {
 	type row struct {
-		Name   string `json:"name"`
-		Target string `json:"target"`
-		HTTP   string `json:"http,omitempty"`
+		Name    string `json:"name"`
+		Target  string `json:"target"`
+		HTTP    string `json:"http,omitempty"`
+		Default *bool  `json:"default,omitempty"` // nil unless it is true
 	}
-	folder, err := contextFolder()
-	if err != nil {
-		return err
-	}
-	files, failed := os.ReadDir(folder)
-	if errors.Is(failed, fs.ErrNotExist) {
-		return nil
-	}
+	names, unlisted := contextNames()
+	chosen, failed := defaultContext()
 	var rows []row
-	for _, f := range files {
-		if name, found := strings.CutSuffix(f.Name(), ".json"); found {
-			saved, err := findContext(name)
-			target, invalid := eventstore.ParseTarget(saved.Target)
-			if err = cmp.Or(err, invalid); err == nil {
-				rows = append(rows, row{name, withoutPassword(target), secure.HidePassword(saved.HTTP)})
+	for _, name := range names {
+		saved, err := findContext(name)
+		target, invalid := eventstore.ParseTarget(saved.Target)
+		if err = cmp.Or(err, invalid); err == nil {
+			r := row{Name: name, Target: withoutPassword(target), HTTP: secure.HidePassword(saved.HTTP)}
+			if isDefault := name == chosen; isDefault {
+				r.Default = &isDefault
 			}
-			failed = errors.Join(failed, err)
+			rows = append(rows, r)
 		}
+		failed = errors.Join(failed, err)
 	}
-	return errors.Join(printRows(l.output, std, rows...), failed)
+	return errors.Join(printRows(l.output, std, rows...), unlisted, failed)
 }
 
 type deleteContext struct {
 	Name string `arg:"" help:"Name of the context."`
 }
 
-// Run removes the file of the context.
-func (d *deleteContext) Run() error {
+// Run removes the file of the context. If that was the default, there is none afterwards.
+func (d *deleteContext) Run(std streams) error {
 	path, err := contextPath(d.Name)
 	if err == nil {
 		err = os.Remove(path)
 	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("no context has this name: see eventstore context list")
+	switch chosen, _ := defaultContext(); {
+	case errors.Is(err, fs.ErrNotExist):
+		return errNoContext
+	case err != nil:
+		return err
+	case chosen != d.Name:
+		std.done("Deleted the context %q", d.Name)
+		return nil
 	}
-	return err
+	return std.doneUnless(setDefaultContext(""), "Deleted the context %q. There is no default context now", d.Name)
 }
 
 // withoutPassword returns the text of a target. That of Target.String has a replacement for the password.
 func withoutPassword(t eventstore.Target) string {
 	return strings.Replace(t.String(), ":xxxxx@", "@", 1)
-}
-
-// flagValues returns the completions of a flag. Those of a target are the names of the contexts, or none after an error.
-func flagValues(flag *kong.Flag) (names []string) {
-	if flag.PlaceHolder != "TARGET" {
-		return flag.EnumSlice()
-	}
-	folder, err := contextFolder()
-	if err != nil {
-		return nil
-	}
-	files, _ := os.ReadDir(folder)
-	for _, f := range files {
-		if name, found := strings.CutSuffix(f.Name(), ".json"); found && contextName.MatchString(name) {
-			names = append(names, name)
-		}
-	}
-	return names
 }

@@ -90,6 +90,7 @@ func (c *copyStreams) Run(ctx context.Context, std streams) error {
 			defer stop()
 		}
 		report, err := m.run(ctx, job)
+		c.done(std, &report, err, "Copied", to.Client.State().Addr)
 		if !job.InUse || c.DryRun || c.Output != "auto" {
 			return c.print(std, &report, err)
 		}

@@ -51,6 +51,7 @@ func (e *exportFile) Run(ctx context.Context, std streams) error {
 		} else {
 			err = newfile.Write(e.File, export)
 		}
+		e.done(std, &report, err, "Exported", e.File)
 		return e.print(std, &report, err)
 	})
 }
@@ -112,6 +113,7 @@ func (i *importFile) from(ctx context.Context, std streams, f *os.File, name str
 		job.From, job.To = transfer.FromFile(recordsOf(f, name)), transfer.ToServer(transfer.Server{Client: to})
 		job.Unordered = i.Unordered
 		report, err := (&mover{std: std}).run(ctx, job)
+		i.done(std, &report, err, "Imported", to.State().Addr)
 		return i.print(std, &report, err)
 	})
 }

@@ -42,7 +42,7 @@ type commandLine struct {
 	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and see their lag and parked messages."`
 	Users       userCommands       `cmd:"" help:"Manage users."`
 	Projections projectionCommands `cmd:"" help:"List, start and stop projections."`
-	Scavenge    scavenge           `cmd:"" help:"Remove deleted, truncated and expired events for good."`
+	Scavenge    scavenge           `cmd:"" help:"Make a node free the disk space of deleted, truncated and expired events."`
 	Cluster     clusterNodes       `cmd:"" help:"Print the nodes of a cluster."`
 	Bench       benchCommands      `cmd:"" help:"Measure how fast a server appends, reads and delivers events."`
 	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
@@ -118,7 +118,7 @@ func run(ctx context.Context, args []string, std streams) int {
 	if err != nil {
 		panic(err) // the tags of a command are not valid
 	}
-	if program.Complete(parser, args, flagValues) {
+	if program.CompleteNames(parser, args, func(r program.Request) []string { return completions(ctx, r) }) {
 		return 0
 	}
 	args, incomplete := translateHelp(parser.Model.Node, args)

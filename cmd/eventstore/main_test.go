@@ -36,10 +36,13 @@ func TestMain(m *testing.M) {
 	executable, err = os.Executable()
 	// The processes that tests start inherit these. With the race detector, each would wait a second at its end.
 	err = errors.Join(err, os.Setenv(asCommand, "1"), os.Setenv("GORACE", os.Getenv("GORACE")+" atexit_sleep_ms=0"))
-	if err != nil {
+	// No test may use the default context of the person who runs it.
+	settings, failed := os.MkdirTemp("", "eventstore-settings-")
+	if err = errors.Join(err, failed, os.Setenv("XDG_CONFIG_HOME", settings)); err != nil {
 		panic(err)
 	}
 	m.Run()
+	_ = os.RemoveAll(settings)
 }
 
 // process is a running program.

@@ -45,6 +45,13 @@ func (f *moveFlags) job(category string) transfer.Job {
 	return transfer.Job{Select: f.selected(category), Groups: !f.NoGroups, DryRun: f.DryRun}
 }
 
+// done confirms a run that has written without an error, such as "Copied 3 events of 1 stream to host:2113".
+func (f *moveFlags) done(std streams, r *transfer.Report, err error, verb, to string) {
+	if err == nil && !f.DryRun {
+		std.done("%s %s of %s to %s", verb, counted(r.Events, "event"), counted(int64(r.Streams), "stream"), to)
+	}
+}
+
 // print prints the result of a run that has ended with err. A run that was cut short has none.
 func (f *moveFlags) print(std streams, r *transfer.Report, err error) error {
 	if err != nil && (!f.DryRun || len(r.Errors) == 0) {

@@ -55,9 +55,9 @@ func TestListingStreamsHasALimit(t *testing.T) {
 			_, err := c.AppendOne(t.Context(), name, eventstore.Any, eventstore.EventData{Type: "t"})
 			require.NoError(t, err)
 		}
-		_, err := scanStreams(t.Context(), c, "", 250)
+		_, err := scanStreams(t.Context(), c, "", 250, 0)
 		require.ErrorContains(t, err, "there are more than 2; give a longer prefix")
-		_, err = scanStreams(t.Context(), c, "a", 250)
+		_, err = scanStreams(t.Context(), c, "a", 250, 0)
 		return err
 	}))
 }

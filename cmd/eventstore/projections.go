@@ -84,7 +84,9 @@ type enableProjection struct {
 
 // Run starts the projection.
 func (e *enableProjection) Run(ctx context.Context, std streams) error {
-	return e.withLeader(ctx, std, func(a *admin.Admin) error { return a.EnableProjection(ctx, e.Name) })
+	return e.withLeader(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.EnableProjection(ctx, e.Name), "Enabled the projection %q", e.Name)
+	})
 }
 
 type disableProjection struct {
@@ -93,5 +95,7 @@ type disableProjection struct {
 
 // Run stops the projection.
 func (d *disableProjection) Run(ctx context.Context, std streams) error {
-	return d.withLeader(ctx, std, func(a *admin.Admin) error { return a.DisableProjection(ctx, d.Name) })
+	return d.withLeader(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.DisableProjection(ctx, d.Name), "Disabled the projection %q", d.Name)
+	})
 }

@@ -24,6 +24,7 @@ func (s *salvage) Run(ctx context.Context, std streams) error {
 	for _, damage := range result.Damage {
 		_, _ = fmt.Fprintln(std.err, "damaged:", printable(fmt.Sprint(damage)))
 	}
+	std.done("Saved %s in %q", counted(result.Events, "event"), s.To)
 	out := json.NewEncoder(escapingWriter{std.out})
 	for _, lost := range result.Lost {
 		err = errors.Join(err, out.Encode(struct {

@@ -18,26 +18,25 @@ type scavenge struct {
 // Validate is called by kong.
 func (s *scavenge) Validate() error { return s.check() }
 
+// Help is called by kong. It is the text below the summary.
+func (*scavenge) Help() string {
+	return "What a scavenge removes cannot be restored. But it does not remove everything that is hidden. " + scavengeLimits +
+		"\n\nEach node of a cluster needs its own scavenge: connect to one after the other."
+}
+
+const scavengeLimits = "A scavenge keeps the last event of each stream that is not hard-deleted. " +
+	"Servers before 22.10 also keep everything in the active chunk, which is up to the last 256 MiB of the log."
+
 // Run starts a scavenge. Servers before 5.0 reply when it has ended, and later ones at once.
 func (s *scavenge) Run(ctx context.Context, std streams) error {
 	return s.manage(ctx, std, func(c *eventstore.Client) error {
-		amount := "all deleted, truncated and expired events"
-		if !s.Yes {
-			if std.errTerminal {
-				_, _ = fmt.Fprintln(std.err, "Reading $all to count the events. --yes skips this.")
-			}
-			switch n, err := countHidden(ctx, c); {
-			case errors.Is(err, eventstore.ErrAccessDenied):
-				amount += " (only users who may read $all can count them)"
-			case errors.Is(err, errTooManyStreams):
-				amount += " (there are too many streams to count them)"
-			case err != nil:
-				return err
-			default:
-				amount += fmt.Sprintf(" (%d in the streams of applications)", n)
-			}
+		amount, err := s.amount(ctx, std, c)
+		if err != nil {
+			return err
 		}
-		if err := s.confirm(ctx, std, "remove %s from %s for good", amount, c.State().Addr); err != nil {
+		_, _ = fmt.Fprintln(std.err, scavengeLimits)
+		const what = "scavenge the node %s, which can permanently remove deleted, truncated and expired events%s"
+		if err := s.confirm(ctx, std, what, c.State().Addr, amount); err != nil {
 			return err
 		}
 		result, err := c.Scavenge(ctx)
@@ -45,11 +44,13 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		if result.ID != "" {
+			std.done("Started a scavenge of %s. Its result will be in the stream $scavenges", c.State().Addr)
 			return printRecord(s.output, std, struct {
 				State string `json:"state"`
 				ID    string `json:"id"`
 			}{"started", result.ID})
 		}
+		std.done("Scavenged %s, which freed %s", c.State().Addr, counted(max(result.Saved, 0), "byte"))
 		return printRecord(s.output, std, struct {
 			State   string  `json:"state"`
 			Seconds float64 `json:"seconds"`
@@ -58,20 +59,55 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// countHidden returns how many events are in the log, but cannot be read from their streams.
-func countHidden(ctx context.Context, c *eventstore.Client) (hidden int64, err error) {
-	found, err := scanStreams(ctx, c, "", scanMemory)
+// amount returns the end of the question, which says how many events the scavenge can remove.
+func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client) (string, error) {
+	if s.Yes {
+		return "", nil
+	}
+	if std.errTerminal {
+		_, _ = fmt.Fprintln(std.err, "Reading $all to count the events. --yes skips this.")
+	}
+	switch n, active, err := countRemovable(ctx, c, chunkSize); {
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		return " (only users who may read $all can count them)", nil
+	case errors.Is(err, errTooManyStreams):
+		return " (there are too many streams to count them)", nil
+	case err != nil:
+		return "", err
+	case n == 0:
+		return " (none in the streams of applications)", nil
+	default:
+		return fmt.Sprintf(" (up to %d in the streams of applications, of which the active chunk has %d)", n, active), nil
+	}
+}
+
+// chunkSize is how many positions each file of the log of a real server has.
+const chunkSize = 256 << 20
+
+// countRemovable returns how many events a scavenge can remove, and how many of these are in the active chunk. chunk
+// is the size of a chunk.
+func countRemovable(ctx context.Context, c *eventstore.Client, chunk int64) (all, active int64, err error) {
+	last, err := c.ReadEvent(ctx, eventstore.AllStreams, eventstore.End, eventstore.RawLinks())
+	if err != nil {
+		return 0, 0, err
+	}
+	found, err := scanStreams(ctx, c, "", scanMemory, last.Position.Commit/chunk*chunk)
 	for name, s := range found {
+		var kept int64 // the newest events of the stream
 		switch {
+		case s.tombstone: // which is its last event
 		case s.deleted:
-			hidden += s.stored
-		case s.hasMetadata && s.stored > 0:
+			kept = 1
+		case s.hasMetadata && s.stored > 1:
 			x, err := extentOf(ctx, c, name)
 			if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) && !errors.Is(err, eventstore.ErrStreamDeleted) {
-				return 0, err
+				return 0, 0, err
 			}
-			hidden += max(s.stored-x.Events(), 0)
+			kept = max(x.Events(), 1)
+		default:
+			continue
 		}
+		all, active = all+max(s.stored-kept, 0), active+max(int64(s.recent)-kept, 0)
 	}
-	return hidden, err
+	return all, active, err
 }

@@ -15,10 +15,16 @@ import (
 type streamCommands struct {
 	List     listStreams    `cmd:"" help:"Print the streams, sorted by name. It reads $$all, and needs no projections."`
 	Info     streamInfo     `cmd:"" help:"Print how many events a stream has, their times, and its metadata."`
-	Delete   deleteStream   `cmd:"" help:"Delete a stream."`
+	Delete   deleteStream   `cmd:"" help:"Delete a stream. Its events stay in $$all at least until a scavenge."`
 	Truncate truncateStream `cmd:"" help:"Hide the events of a stream before an event number."`
 	Metadata streamMetadata `cmd:"" help:"Print or change the metadata of a stream."`
 	ACL      streamACL      `cmd:"" name:"acl" help:"Print or change the access list of a stream."`
+}
+
+// Help is called by kong. It is the text below the summary.
+func (*streamCommands) Help() string {
+	return "Deleted, truncated and expired events are hidden from reads of their stream. They stay in $all and on the disk " +
+		"at least until a scavenge: see eventstore help scavenge."
 }
 
 // oneStream has the arguments of a command for one stream.
@@ -74,7 +80,7 @@ type deleteStream struct {
 	singleStream `embed:""`
 	confirmation `embed:""`
 
-	Hard bool `help:"Delete it for good. Its name can never be used again."`
+	Hard bool `help:"Also block its name, so that it can never be used again."`
 }
 
 // Run deletes the stream. It fails if the stream gets more events while the user is asked.
@@ -95,13 +101,13 @@ func (d *deleteStream) Run(ctx context.Context, std streams) error {
 		}
 		remove, how := c.Delete, "and its metadata"
 		if d.Hard {
-			remove, how = c.HardDelete, "for good, so that its name can never be used again"
+			remove, how = c.HardDelete, "and block its name, so that it can never be used again"
 		}
 		if err := d.confirm(ctx, std, "delete the stream %q with %s %s", d.Stream, counted(x.Events(), "event"), how); err != nil {
 			return err
 		}
 		_, err = remove(ctx, d.Stream, expected)
-		return err
+		return std.doneUnless(err, "Deleted the stream %q. Its events stay in $all and on the disk at least until a scavenge", d.Stream)
 	})
 }
 
@@ -125,7 +131,8 @@ func (t *truncateStream) Run(ctx context.Context, std streams) error {
 		if err := t.confirmHiding(ctx, std, t.Stream, x, t.Before); err != nil {
 			return err
 		}
-		return c.TruncateBefore(ctx, t.Stream, t.Before)
+		hidden := counted(max(t.Before-x.First, 0), "event")
+		return std.doneUnless(c.TruncateBefore(ctx, t.Stream, t.Before), "Truncated the stream %q, which hid %s", t.Stream, hidden)
 	})
 }
 
@@ -134,5 +141,5 @@ func (c confirmation) confirmHiding(ctx context.Context, std streams, stream str
 	if first <= x.First {
 		return nil
 	}
-	return c.confirm(ctx, std, "hide %d of the %s of the stream %q, and the next scavenge removes them", first-x.First, counted(x.Events(), "event"), stream)
+	return c.confirm(ctx, std, "hide %d of the %s of the stream %q, and a scavenge can then remove them permanently", first-x.First, counted(x.Events(), "event"), stream)
 }

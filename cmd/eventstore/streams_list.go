@@ -32,7 +32,7 @@ func (l *listStreams) Run(ctx context.Context, std streams) error {
 		Updated time.Time `json:"updated"`
 	}
 	return l.manage(ctx, std, func(c *eventstore.Client) error {
-		found, err := scanStreams(ctx, c, l.Prefix, scanMemory)
+		found, err := scanStreams(ctx, c, l.Prefix, scanMemory, math.MaxInt64)
 		if err != nil {
 			return err
 		}
@@ -57,12 +57,15 @@ var errTooManyStreams = errors.New("too many streams")
 type scannedStream struct {
 	stored, last int64 // how many events are in the log, and the number of the last one
 	updated      time.Time
+	recent       int32 // how many of the stored events are recent
 	deleted      bool
+	tombstone    bool // it is hard-deleted
 	hasMetadata  bool
 }
 
-// scanStreams reads $all, and returns the streams with a prefix. Without one it leaves out those of the server.
-func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memory int) (map[string]*scannedStream, error) {
+// scanStreams reads $all, and returns the streams with a prefix. Without one it leaves out those of the server. Events are
+// recent from the position recent on.
+func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memory int, recent int64) (map[string]*scannedStream, error) {
 	const bytesPerStream = 110
 	opts := []eventstore.ReadOption{eventstore.RawLinks(), eventstore.Borrowed()}
 	if prefix != "" {
@@ -93,9 +96,12 @@ func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memor
 			var m eventstore.StreamMetadata
 			s.hasMetadata, s.deleted = true, json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
 		case isTombstone(e):
-			s.deleted = true
+			s.deleted, s.tombstone = true, true
 		default:
 			s.stored, s.last, s.updated = s.stored+1, e.Number, e.Created
+			if resolved.Position.Commit >= recent {
+				s.recent++
+			}
 		}
 	}
 	return found, nil

@@ -19,8 +19,8 @@ type streamMetadata struct {
 	output       `embed:""`
 	confirmation `embed:""`
 
-	MaxCount     *int64            `placeholder:"N" help:"Keep only the last N events. 0 removes the limit."`
-	MaxAge       *time.Duration    `placeholder:"DURATION" help:"Keep events only this long, such as 720h. 0 removes the limit."`
+	MaxCount     *int64            `placeholder:"N" help:"Hide all but the last N events. 0 removes the limit."`
+	MaxAge       *time.Duration    `placeholder:"DURATION" help:"Hide events that are older than this, such as 720h. 0 removes the limit."`
 	CacheControl *time.Duration    `placeholder:"DURATION" help:"Let HTTP clients cache the stream this long. 0 removes it."`
 	Set          map[string]string `mapsep:"none" placeholder:"KEY=JSON" help:"Set a key of the application. Can be used several times."`
 	Unset        []string          `sep:"none" placeholder:"KEY" help:"Remove a key of the application. Can be used several times."`
@@ -76,6 +76,7 @@ func (s *streamMetadata) Run(ctx context.Context, std streams) error {
 			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
 				return err
 			}
+			std.done("Changed the metadata of %q", s.Stream)
 		}
 		whole, err := m.MarshalJSON()
 		if err != nil {
@@ -136,12 +137,12 @@ type streamACL struct {
 	oneStream `embed:""`
 	output    `embed:""`
 
-	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody. An empty value leaves only administrators."`
+	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody. An empty value leaves only administrators. Whoever may read $$all still sees the events there."`
 	Write     *string `placeholder:"ROLES" help:"Who may append."`
 	Delete    *string `placeholder:"ROLES" help:"Who may delete the stream."`
 	MetaRead  *string `placeholder:"ROLES" help:"Who may read the metadata."`
 	MetaWrite *string `placeholder:"ROLES" help:"Who may change the metadata."`
-	Reset     bool    `help:"Use the defaults of the server for the rights that no flag names."`
+	Reset     bool    `help:"Use the defaults of the server for the permissions that no flag names."`
 }
 
 // Validate is called by kong.
@@ -186,6 +187,7 @@ func (s *streamACL) Run(ctx context.Context, std streams) error {
 			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
 				return err
 			}
+			std.done("Changed the access list of %q", s.Stream)
 		}
 		return printRows(s.output, std, rows...)
 	})

@@ -75,6 +75,14 @@ func (std streams) done(format string, args ...any) {
 	}
 }
 
+// doneUnless calls done if err is nil, and returns err.
+func (std streams) doneUnless(err error, format string, args ...any) error {
+	if err == nil {
+		std.done(format, args...)
+	}
+	return err
+}
+
 // askPassword reads a password from the terminal without showing it, or else from the next line of the standard input.
 func askPassword(ctx context.Context, std streams, prompt string) (string, error) {
 	read := func() (string, error) { return readAnswer(std.in) }

@@ -21,6 +21,12 @@ type userCommands struct {
 	Delete   deleteUser  `cmd:"" help:"Delete a user."`
 }
 
+// stillConnected is a limit of real servers: they check the login of a subscription or of a TCP connection only once.
+const stillConnected = "Subscriptions and TCP connections that are open may keep their access until they end"
+
+// Help is called by kong. It is the text below the summary.
+func (*userCommands) Help() string { return "A change applies to new logins. " + stillConnected + "." }
+
 type listUsers struct {
 	httpConnection `embed:""`
 	output         `embed:""`
@@ -116,7 +122,7 @@ func (c *createUser) Run(ctx context.Context, std streams) error {
 		if u.Password, err = c.newPassword(ctx, std); err != nil {
 			return err
 		}
-		return a.CreateUser(ctx, u)
+		return std.doneUnless(a.CreateUser(ctx, u), "Created the user %q", c.Login)
 	})
 }
 
@@ -141,7 +147,7 @@ func (c *updateUser) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		c.apply(&u.FullName, &u.Groups)
-		return a.UpdateUser(ctx, c.Login, u.FullName, u.Groups)
+		return std.doneUnless(a.UpdateUser(ctx, c.Login, u.FullName, u.Groups), "Updated the user %q", c.Login)
 	})
 }
 
@@ -158,9 +164,9 @@ func (s *setPassword) Run(ctx context.Context, std streams) error {
 		}
 		err = a.ResetPassword(ctx, s.Login, password)
 		if errors.Is(err, eventstore.ErrAccessDenied) && s.Login == s.target.User {
-			return a.ChangePassword(ctx, s.Login, s.target.Password, password)
+			err = a.ChangePassword(ctx, s.Login, s.target.Password, password)
 		}
-		return err
+		return std.doneUnless(err, "Changed the password of %q", s.Login)
 	})
 }
 
@@ -170,7 +176,9 @@ type enableUser struct {
 
 // Run enables the user.
 func (e *enableUser) Run(ctx context.Context, std streams) error {
-	return e.withAdmin(ctx, std, func(a *admin.Admin) error { return a.EnableUser(ctx, e.Login) })
+	return e.withAdmin(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.EnableUser(ctx, e.Login), "Enabled the user %q", e.Login)
+	})
 }
 
 type disableUser struct {
@@ -179,7 +187,9 @@ type disableUser struct {
 
 // Run disables the user.
 func (d *disableUser) Run(ctx context.Context, std streams) error {
-	return d.withAdmin(ctx, std, func(a *admin.Admin) error { return a.DisableUser(ctx, d.Login) })
+	return d.withAdmin(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.DisableUser(ctx, d.Login), "Disabled the user %q. %s", d.Login, stillConnected)
+	})
 }
 
 type deleteUser struct {
@@ -197,6 +207,6 @@ func (d *deleteUser) Run(ctx context.Context, std streams) error {
 		if err != nil {
 			return err
 		}
-		return a.DeleteUser(ctx, d.Login)
+		return std.doneUnless(a.DeleteUser(ctx, d.Login), "Deleted the user %q. %s", d.Login, stillConnected)
 	})
 }

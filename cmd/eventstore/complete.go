@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// Limits of a completion that asks the server.
+const (
+	completionTime    = time.Second
+	completionStreams = 1000 // how many streams it offers
+)
+
+// completions returns the values for a flag or an argument. After a failure there are none.
+func completions(ctx context.Context, r program.Request) []string {
+	command, flag := r.Command.Path(), r.Value.Flag
+	group, _, _ := strings.Cut(command, " ")
+	switch name := r.Value.Name; {
+	case flag != nil && flag.PlaceHolder == "TARGET" && command != "gateway",
+		flag == nil && (command == "context use" || command == "context delete"):
+		names, _ := contextNames()
+		return names
+	case name == "dialect":
+		return server.DialectNames()
+	case name == "from":
+		return []string{"start", "end"}
+	case name == "expected":
+		return []string{"any", "none", "exists"}
+	case name == "stream" && group == "groups" && command != "groups create", name == "group" && command != "groups create":
+		return askServer(ctx, r, groupNames)
+	case (name == "stream" || name == "prefix" || name == "exclude") && command != "import":
+		return askServer(ctx, r, streamNames)
+	case name == "login" && command != "users create":
+		return askServer(ctx, r, userNames)
+	case name == "name" && group == "projections":
+		return askServer(ctx, r, projectionNames)
+	}
+	return nil
+}
+
+// askServer returns what list finds on the server that the command would use. list uses no streams, so that it cannot ask
+// for a password or print anything.
+func askServer(ctx context.Context, r program.Request, list func(context.Context, *remote, program.Request) ([]string, error)) []string {
+	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	defer cancel()
+	to := httpConnection{connection: connection{Connect: r.Given["connect"]}, HTTP: r.Given["http"]}
+	if to.check() != nil {
+		return nil
+	}
+	names, err := list(ctx, &to.remote, r)
+	if err != nil {
+		return nil
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// streamNames returns the streams that were written last. Servers have no list of streams, so it reads $all backward
+// while there is time.
+func streamNames(ctx context.Context, to *remote, r program.Request) (names []string, err error) {
+	opts := []eventstore.ReadOption{eventstore.Backward(), eventstore.RawLinks(), eventstore.Borrowed()}
+	if r.Prefix != "" {
+		opts = append(opts, eventstore.StreamPrefix(r.Prefix, "$$"+r.Prefix))
+	}
+	if command := r.Command.Path(); r.Prefix != "" && (command == "read" || command == "tail" || command == "groups create") {
+		names = append(names, eventstore.AllStreams)
+	}
+	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
+		seen := map[string]bool{}
+		for resolved, err := range c.ReadAll(ctx, eventstore.End, opts...) {
+			if err != nil && ctx.Err() == nil {
+				return err
+			}
+			if err != nil || len(names) >= completionStreams {
+				break
+			}
+			e := resolved.Original()
+			name, isMetadata := strings.CutPrefix(e.Stream, "$$")
+			if seen[name] || r.Prefix == "" && strings.HasPrefix(name, "$") {
+				continue
+			}
+			var m eventstore.StreamMetadata
+			deleted := isTombstone(e) || isMetadata && json.Unmarshal(e.Data, &m) == nil && m.SoftDeleted()
+			if isMetadata && !deleted {
+				continue
+			}
+			name = strings.Clone(name)
+			if seen[name] = true; !deleted {
+				names = append(names, name)
+			}
+		}
+		return nil
+	})
+	return names, err
+}
+
+// groupNames returns the streams that have groups, or the groups of the given stream.
+func groupNames(ctx context.Context, to *remote, r program.Request) (names []string, err error) {
+	add := func(stream, group string) {
+		if r.Value.Name == "stream" {
+			names = append(names, stream)
+		} else if stream == r.Given["stream"] {
+			names = append(names, group)
+		}
+	}
+	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error { // this needs no HTTP API
+		groups, err := groupconfig.Read(ctx, c)
+		for _, g := range groups {
+			add(g.Stream, g.Name)
+		}
+		return err
+	})
+	if errors.Is(err, eventstore.ErrAccessDenied) { // and this needs no administrator
+		err = to.withLeader(ctx, streams{}, func(a *admin.Admin) error {
+			groups, err := a.Groups(ctx)
+			for _, g := range groups {
+				add(g.Stream, g.Name)
+			}
+			return err
+		})
+	}
+	return names, err
+}
+
+func userNames(ctx context.Context, to *remote, _ program.Request) (names []string, err error) {
+	err = to.withAdmin(ctx, streams{}, func(a *admin.Admin) error {
+		users, err := a.Users(ctx)
+		for _, u := range users {
+			names = append(names, u.Login)
+		}
+		return err
+	})
+	return names, err
+}
+
+func projectionNames(ctx context.Context, to *remote, _ program.Request) (names []string, err error) {
+	err = to.withLeader(ctx, streams{}, func(a *admin.Admin) error {
+		projections, err := a.Projections(ctx)
+		for _, p := range projections {
+			names = append(names, p.Name)
+		}
+		return err
+	})
+	return names, err
+}

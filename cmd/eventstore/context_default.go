@@ -1,0 +1,93 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// defaultFile is in the folder of the contexts, and has the name of the default one. Older releases read only the files
+// that end with .json.
+const defaultFile = "default"
+
+// defaultContext returns the name of the default context, or "". The context may not exist.
+func defaultContext() (string, error) {
+	folder, err := contextFolder()
+	path := filepath.Join(folder, defaultFile)
+	if err == nil {
+		_, err = os.Lstat(path)
+	}
+	if err != nil {
+		return "", nil //nolint:nilerr // a user without a usable home folder, as in a container, has no default
+	}
+	b, err := os.ReadFile(path) //nolint:gosec // the name is a constant
+	name := strings.TrimSpace(string(b))
+	if err == nil && !contextName.MatchString(name) {
+		return "", fmt.Errorf("%s does not name a context: run eventstore context use NAME, or eventstore context use --none", path)
+	}
+	return name, err
+}
+
+// setDefaultContext stores the name of the default context. With "" there is none.
+func setDefaultContext(name string) error {
+	folder, err := contextFolder()
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(folder, defaultFile)
+	if name == "" {
+		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	next, err := os.CreateTemp(folder, defaultFile+".incomplete-*") // other commands must never see an empty file
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.Remove(next.Name()) }()
+	_, err = fmt.Fprintln(next, name)
+	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
+		return err
+	}
+	return os.Rename(next.Name(), path)
+}
+
+type useContext struct {
+	Name string `arg:"" optional:"" help:"Name of the context."`
+	None bool   `help:"Have no default context."`
+}
+
+// Validate is called by kong.
+func (u *useContext) Validate() error {
+	if u.None == (u.Name != "") {
+		return errors.New("give either the name of a context or --none")
+	}
+	return nil
+}
+
+// Run sets the default context.
+func (u *useContext) Run(std streams) error {
+	if !u.None {
+		if names, err := contextNames(); !slices.Contains(names, u.Name) {
+			return cmp.Or(err, errNoContext)
+		}
+	}
+	if err := setDefaultContext(u.Name); err != nil {
+		return err
+	}
+	if u.None {
+		std.done("There is no default context now")
+		return nil
+	}
+	std.done("The default context is now %q", u.Name)
+	if set := os.Getenv(urlVariable); set != "" && set != u.Name {
+		_, _ = fmt.Fprintf(std.err, "Warning: %s is set, and takes precedence over the default context.\n", urlVariable)
+	}
+	return nil
+}

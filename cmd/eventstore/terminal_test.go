@@ -1,0 +1,30 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/alecthomas/kong"
+	"github.com/stretchr/testify/require"
+)
+
+// A new command must be in this list, or in the script that checks the confirmations.
+func TestEachCommandThatChangesSomethingSaysSo(t *testing.T) {
+	changeNothing := []string{
+		"read", "tail", "status", "ping", "translate", "cluster", "version", "completion", "help",
+		"streams info", "groups info", "groups parked", "projections state",
+		"serve", "gateway", "page", // they run until an interrupt
+		"bench append", "bench read", "bench follow", // they delete what they write
+	}
+	script, err := os.ReadFile("testdata/script/done.txt")
+	require.NoError(t, err)
+	for _, command := range kong.Must(new(commandLine)).Model.Leaves(false) {
+		if path := command.Path(); command.Name != "list" && !slices.Contains(changeNothing, path) && !strings.HasPrefix(path, "groups") {
+			checked := regexp.MustCompile(`(?m)^terminal .*eventstore ` + path + ` .*\nstderr '(\^|\\A)[A-Z]`)
+			require.True(t, checked.Match(script), "%s must call std.done, and done.txt must check it", path)
+		}
+	}
+}

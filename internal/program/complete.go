@@ -1,0 +1,156 @@
+package program
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/alecthomas/kong"
+)
+
+// filesAnswer is printed instead of completions where the shell should offer files.
+const filesAnswer = "<files>"
+
+// Request describes the value that a shell wants to complete.
+type Request struct {
+	Command *kong.Node
+	Value   *kong.Value       // of a flag or an argument
+	Prefix  string            // what is typed of it
+	Given   map[string]string // the flags and arguments before it, by their names
+}
+
+// Complete is CompleteNames for a program that completes only the values of flags.
+func Complete(parser *kong.Kong, args []string, values func(*kong.Flag) []string) bool {
+	return CompleteNames(parser, args, func(r Request) []string {
+		if r.Value.Flag == nil {
+			return nil
+		}
+		return values(r.Value.Flag)
+	})
+}
+
+// CompleteNames prints completions, one on each line, if args come from one of the scripts. It reports whether they do.
+// It knows commands, flags, enums and files, and calls names for all other values.
+//
+//	__complete-words WORD...     the words up to the cursor, without quotes
+//	__complete-bash LINE WORD    the line up to the cursor, and the end of it that bash replaces
+//	__complete WORD...           from stored scripts of older releases, which offer files if there is no answer
+func CompleteNames(parser *kong.Kong, args []string, names func(Request) []string) bool {
+	var found []string
+	var files bool
+	switch {
+	case len(args) >= 2 && args[0] == "__complete":
+		found, _ = complete(parser.Model.Node, args[1:], names)
+		found = slices.DeleteFunc(found, func(word string) bool { return escape(word, 0) != word }) // that of bash does not quote
+	case len(args) >= 2 && args[0] == "__complete-words":
+		found, files = complete(parser.Model.Node, args[1:], names)
+	case len(args) == 3 && args[0] == "__complete-bash":
+		found, files = completeForBash(parser.Model.Node, args[1], args[2], names)
+	default:
+		return false
+	}
+	if files {
+		found = []string{filesAnswer}
+	}
+	for _, word := range found {
+		_, _ = fmt.Fprintln(parser.Stdout, word)
+	}
+	return true
+}
+
+// complete returns what the last word can become, or that it is a file.
+func complete(root *kong.Node, words []string, names func(Request) []string) (found []string, files bool) {
+	r, onlyArguments := follow(root, words[:len(words)-1])
+	r.Prefix = words[len(words)-1]
+	var joined string // such as --flag=
+	waiting := r.Value != nil && r.Value.Flag != nil
+	if !waiting && !onlyArguments && strings.HasPrefix(r.Prefix, "-") {
+		name, value, hasValue := strings.Cut(r.Prefix, "=")
+		flag := findFlag(r.Command, name)
+		if !hasValue || flag == nil {
+			for _, f := range slices.Concat(r.Command.AllFlags(true)...) {
+				found = append(found, "--"+f.Name)
+			}
+			return offered(found, r.Prefix, ""), false
+		}
+		r.Value, r.Prefix, joined = flag.Value, value, name+"="
+	}
+	switch v := r.Value; {
+	case v == nil:
+		for _, child := range r.Command.Children {
+			if !child.Hidden {
+				found = append(found, child.Name)
+			}
+		}
+	case v.Flag == nil && v.Name == "file", v.Flag != nil && (v.Flag.PlaceHolder == "FILE" || v.Flag.PlaceHolder == "DIR"):
+		return nil, true
+	case v.Enum != "":
+		found = v.EnumSlice()
+	default:
+		found = names(r)
+	}
+	return offered(found, r.Prefix, joined), false
+}
+
+// follow returns the request for the word after words. Its Value is nil if no flag or argument can take that word.
+// onlyArguments reports that -- has ended the flags.
+func follow(root *kong.Node, words []string) (r Request, onlyArguments bool) {
+	r = Request{Command: root, Given: map[string]string{}}
+	var waiting *kong.Flag // for its value
+	arguments := 0
+	for _, word := range words {
+		child := slices.IndexFunc(r.Command.Children, func(n *kong.Node) bool { return n.Name == word || slices.Contains(n.Aliases, word) })
+		switch {
+		case waiting != nil && word == "=": // older scripts for bash split --flag=value
+		case waiting != nil:
+			r.Given[waiting.Name], waiting = word, nil
+		case word == "--" && !onlyArguments:
+			onlyArguments = true
+		case len(word) > 1 && word[0] == '-' && !onlyArguments:
+			name, value, hasValue := strings.Cut(word, "=")
+			if flag := findFlag(r.Command, name); flag != nil && hasValue {
+				r.Given[flag.Name] = value
+			} else if flag != nil && !flag.IsBool() {
+				waiting = flag
+			}
+		case child >= 0:
+			r.Command = r.Command.Children[child]
+		case arguments < len(r.Command.Positional):
+			r.Given[r.Command.Positional[arguments].Name] = word
+			arguments++
+		}
+		if r.Command.Name == "help" && r.Command.Parent == root { // its arguments are commands
+			r.Command = root
+		}
+	}
+	if waiting != nil {
+		r.Value = waiting.Value
+	} else if arguments < len(r.Command.Positional) {
+		r.Value = r.Command.Positional[arguments]
+	}
+	return r, onlyArguments
+}
+
+// findFlag returns the flag that a word such as --output or -o names, or nil.
+func findFlag(command *kong.Node, word string) *kong.Flag {
+	for _, f := range command.Flags {
+		if word == "--"+f.Name || f.Short != 0 && word == "-"+string(f.Short) {
+			return f
+		}
+	}
+	return nil
+}
+
+// offered returns the words that have a prefix, each after before. It leaves out those with characters that a terminal or a
+// shell may take for a command.
+func offered(words []string, prefix, before string) (found []string) {
+	isCommand := func(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) }
+	for _, word := range words {
+		if word != "" && word != filesAnswer && strings.HasPrefix(word, prefix) && utf8.ValidString(word) && !strings.ContainsFunc(word, isCommand) {
+			found = append(found, before+word)
+		}
+	}
+	return found
+}
