@@ -60,17 +60,10 @@ type Admin struct {
 	side   target.HTTPSide
 	scheme string
 
-	unknownHost func(error) error // target.UnknownHost for the text of New. As a function, it cannot be printed
-
-	reads    *eventstore.Client // of WithClient, or nil
-	readOpts []eventstore.CallOption
-}
-
-// WithClient returns a copy of a that reads streams through c, with opts.
-func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
-	with := *a
-	with.reads, with.readOpts = c, opts
-	return &with
+	// As functions, these cannot be printed with the password in them.
+	unknownHost func(error) error                                     // target.UnknownHost for the text of New
+	connect     func(ctx context.Context) (*eventstore.Client, error) // to the target of New
+	given       func() (*eventstore.Client, []eventstore.CallOption)  // the arguments of WithClient, or nil
 }
 
 // New returns an Admin. text is a target as for eventstore.Connect, or http(s)://[user:password@]host[:port]. New does
@@ -81,6 +74,7 @@ func New(text string, opts ...eventstore.Option) (*Admin, error) {
 		return nil, &eventstore.OpError{Op: "admin", Err: err}
 	}
 	a := &Admin{side: side, scheme: "http://", unknownHost: func(err error) error { return target.UnknownHost(text, err) }}
+	a.connect = connector(text, side, opts)
 	if side.TLS != nil {
 		a.scheme = "https://"
 	}
@@ -129,6 +123,8 @@ type request struct {
 	body   any    // sent as JSON; nil sends no body
 	accept string // default: application/json
 	into   any    // where the reply is decoded; nil ignores it, and a *[]byte takes it unchanged
+
+	rawLinks bool // a read of a stream does not resolve links
 }
 
 // segments joins texts to a path, and escapes each of them.
@@ -256,6 +252,9 @@ func (a *Admin) send(ctx context.Context, base string, r *request, authorization
 	q.Header.Set("Accept", "application/json")
 	if r.accept != "" {
 		q.Header.Set("Accept", r.accept)
+	}
+	if r.rawLinks {
+		q.Header.Set("ES-ResolveLinkTos", "false") //nolint:canonicalheader // as servers spell it
 	}
 	if r.body != nil {
 		q.Header.Set("Content-Type", "application/json")

@@ -207,14 +207,19 @@ func TestGroups(t *testing.T) {
 	})
 	groups, err := a.Groups(ctx)
 	require.NoError(t, err)
-	require.Equal(t, []admin.Group{{Stream: "s", Name: "g", Status: "Live", LastProcessed: 13, LastKnown: 34, Connections: 2, InFlight: 1}}, groups)
-	require.EqualValues(t, 21, groups[0].Lag())
+	require.Len(t, groups, 1)
+	require.EqualExportedValues(t, admin.Group{
+		Stream: "s", Name: "g", Status: "Live", LastProcessed: 13, LastKnown: 34, Connections: 2, InFlight: 1,
+	}, groups[0])
+	require.Equal(t, eventstore.After(13), groups[0].Checkpoint)
+	require.EqualValues(t, 1, groups[0].Lag(), "the other 20 events after the checkpoint may be acknowledged")
+	require.True(t, groups[0].LagIsLowerBound())
 	groups, err = a.GroupsOf(ctx, "none")
 	require.NoError(t, err)
 	require.Empty(t, groups)
 	g, err := a.Group(ctx, "s/1", "h")
 	require.NoError(t, err)
-	require.Equal(t, admin.Group{
+	require.EqualExportedValues(t, admin.Group{
 		Stream: "s/1", Name: "h", Status: "Live", PerSecond: 7, Processed: 4, LastProcessed: -1, LastKnown: 3, ReadBuffer: 3, LiveBuffer: 2,
 		RetryBuffer: 1, InFlight: 9, Connections: 1,
 		Consumers: []admin.Consumer{{From: "127.0.0.1:5", User: "u", PerSecond: 1.5, Processed: 3, Slots: 4, InFlight: 2}},

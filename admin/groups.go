@@ -2,30 +2,30 @@ package admin
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
-	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// Group is the present state of a persistent subscription. In a list, the fields that say so can be zero.
+// Group is the present state of a persistent subscription.
+//
+// Some servers report only a summary of a group whose name or stream contains ?, #, / or \. Its buffers are then 0 and
+// its Consumers nil. In a list, its Settings are zero too, unless the user is an administrator.
 type Group struct {
 	Stream, Name  string
-	Status        string        // "Live", "Behind", ...
-	Settings      GroupSettings // can be zero in a list
+	Status        string // "Live", "Behind", ...
+	Settings      GroupSettings
 	PerSecond     float64
-	Processed     int64 // total number of messages
+	Processed     int64 // deliveries since the server has loaded the group, with repeated ones
 	LastProcessed int64 // event number of the last checkpoint, -1 before the first one
 	LastKnown     int64 // number of the last event of the stream, -1 before the first one; see Lag
-	ReadBuffer    int   // can be zero in a list, like the next two fields
+	ReadBuffer    int
 	LiveBuffer    int64
 	RetryBuffer   int
 	InFlight      int // sent to consumers and not acknowledged yet
@@ -36,28 +36,26 @@ type Group struct {
 	// before the first checkpoint or event, and for other groups.
 	LastProcessedPosition, LastKnownPosition eventstore.Position
 
-	Checkpoint    eventstore.Checkpoint // the stored checkpoint, after the last finished event; zero (Start) if there is none
-	OldestWaiting time.Time             // when the oldest waiting event was written; zero if there is none, or it is unknown
-	Filter        string                // the server-side filter of a group on $all; "" if it has none, or it cannot be read
+	// Checkpoint is where the group continues after a restart, such as After(41). It is zero before the first checkpoint.
+	// Some servers do not report a checkpoint that they have loaded, and only administrators can then see it.
+	Checkpoint eventstore.Checkpoint
+	// OldestWaiting is when the oldest event that counts for Lag was written. Servers do not say which event that is. So
+	// this is the time of the newest event that it can be, and the true one is never younger. It is exact if Lag is
+	// exact and the messages are finished in order. It is zero if nothing waits, or if the events cannot be read.
+	OldestWaiting time.Time
+	// Filter describes the server-side filter of a group on $all, such as `stream prefix "order-"`. It is empty if the
+	// group has none, or if the user may not read it. By default, only administrators may.
+	Filter string
+
+	lag     lagRange
+	parked  int64
+	counted bool // parked is known
+	summary bool // the server has not reported the buffers and the consumers
 }
 
-// LagIsLowerBound reports whether more messages may wait than Lag says.
-func (g *Group) LagIsLowerBound() bool { return !g.isLive() && g.Stream == eventstore.AllStreams }
-
-// Lag returns the number of messages that are neither acknowledged nor parked. While the Status is "Live", the server has
-// all of them in memory, and the number is exact.
-//
-// Otherwise Lag is the number of events after the last checkpoint, and some of them may be acknowledged already. Such a
-// group knows only the events that it has read. So LastKnown is then read from the stream, if the server offers streams over
-// HTTP and the user may read it. Servers from 20.6 on need the option EnableAtomPubOverHttp for that. Without it, and for a
-// group on $all, more events can wait than Lag says.
-func (g *Group) Lag() int64 {
-	inMemory := int64(g.ReadBuffer + g.RetryBuffer + g.InFlight) // the live buffer has copies of these and older events
-	if g.isLive() && g.Settings != (GroupSettings{}) {
-		return inMemory
-	}
-	return max(g.LastKnown-max(g.LastProcessed, g.Settings.StartFrom-1, -1), inMemory)
-}
+// Parked returns the number of parked messages, and false if they could not be counted. By default, only administrators
+// may count them.
+func (g *Group) Parked() (int64, bool) { return g.parked, g.counted }
 
 func (g *Group) isLive() bool { return strings.Contains(g.Status, "Live") }
 
@@ -203,61 +201,20 @@ func (g *group) toGroup() Group {
 	}
 }
 
-// Groups returns the groups of all streams. The list of the server does not say how many messages wait. So Groups also calls
-// Group for each group whose checkpoint is not at the end of its stream.
-func (a *Admin) Groups(ctx context.Context) ([]Group, error) {
-	return a.groups(ctx, request{op: "list groups", path: "/subscriptions"})
-}
-
-// GroupsOf returns the groups of one stream. The result is empty when the stream has no groups.
-func (a *Admin) GroupsOf(ctx context.Context, stream string) ([]Group, error) {
-	if strings.Contains(stream, "/") { // real servers have no path for such a stream
-		all, err := a.Groups(ctx)
-		return slices.DeleteFunc(all, func(g Group) bool { return g.Stream != stream }), err
+// settingsOf converts the stored settings of a group.
+func settingsOf(c *groupconfig.Group) GroupSettings {
+	s := GroupSettings{
+		ResolveLinks: c.ResolveLinks, MessageTimeout: time.Duration(c.MessageTimeout) * time.Millisecond,
+		ExtraStatistics: c.Statistics, MaxRetries: c.MaxRetries, LiveBuffer: c.LiveBuffer, Buffer: c.Buffer,
+		ReadBatch: c.ReadBatch, CheckpointAfter: time.Duration(c.CheckpointAfter) * time.Millisecond,
+		MinCheckpoint: c.CheckpointMin, MaxCheckpoint: c.CheckpointMax, MaxSubscribers: c.MaxSubscribers, Strategy: c.Strategy,
 	}
-	found, err := a.groups(ctx, request{op: "list groups", stream: stream, path: segments("subscriptions", stream)})
-	if errors.Is(err, ErrNotFound) {
-		return nil, nil
+	s.StartFrom, _ = c.From.Number()
+	s.StartPosition, _ = c.From.Position()
+	if c.From.IsEnd() && c.Stream == eventstore.AllStreams {
+		s.StartPosition = eventstore.Position{Commit: -1, Prepare: -1}
+	} else if c.From.IsEnd() {
+		s.StartFrom = -1
 	}
-	return found, err
-}
-
-func (a *Admin) groups(ctx context.Context, r request) ([]Group, error) {
-	var reply []group
-	r.method, r.into = http.MethodGet, &reply
-	if err := a.do(ctx, r); err != nil {
-		return nil, err
-	}
-	found := make([]Group, len(reply))
-	for i := range reply {
-		g := reply[i].toGroup()
-		if g.Lag() > 0 || !g.isLive() || g.Stream == eventstore.AllStreams {
-			whole, err := a.Group(ctx, g.Stream, g.Name)
-			if err == nil { // otherwise the group was just deleted, or it has a slash in its names
-				whole.PerSecond, whole.Consumers = g.PerSecond, nil // each request begins a new measurement of the rates
-				g = whole
-			} else if ctx.Err() != nil {
-				return nil, err
-			}
-		}
-		found[i] = g
-	}
-	return found, nil
-}
-
-// Group returns one group with all fields.
-func (a *Admin) Group(ctx context.Context, stream, name string) (Group, error) {
-	var reply group
-	err := a.do(ctx, request{
-		op: "get group " + name, stream: stream, method: http.MethodGet, path: segments("subscriptions", stream, name, "info"), into: &reply,
-	})
-	g := reply.toGroup()
-	if err == nil && !g.isLive() && stream != eventstore.AllStreams {
-		const op = "read the end of the stream"
-		if page, err := a.newestPage(ctx, op, stream, stream, 1, ""); err == nil { // see Lag for the errors
-			next, _ := a.nextNumber(op, stream, page)
-			g.LastKnown = max(g.LastKnown, next-1)
-		}
-	}
-	return g, err
+	return s
 }

@@ -59,22 +59,22 @@ func TestBothTimeoutsOfNeverAreNever(t *testing.T) {
 
 // Servers from 21.6 on send the event number 0 where older ones send -1, because there is no such event. The replies
 // "20.10" and "23.10" are parts of real ones.
-func TestLagBeforeTheFirstCheckpoint(t *testing.T) {
+func TestNumbersBeforeTheFirstCheckpoint(t *testing.T) {
 	for name, tt := range map[string]struct {
-		reply                string
-		processed, last, lag int64
+		reply           string
+		processed, last int64
 	}{
-		"20.10": {`"lastProcessedEventNumber": -1, "lastKnownEventNumber": 3`, -1, 3, 4},
+		"20.10": {`"lastProcessedEventNumber": -1, "lastKnownEventNumber": 3`, -1, 3},
 		"23.10": {`"lastProcessedEventNumber": 0, "lastCheckpointedEventPosition": null,
-			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, -1, 3, 4},
+			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, -1, 3},
 		"21.6": {`"lastProcessedEventNumber": 0, "lastProcessedEventPosition": null,
-			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, -1, 3, 4},
+			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, -1, 3},
 		"a checkpoint at the first event": {`"lastProcessedEventNumber": 0, "lastCheckpointedEventPosition": "0",
-			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, 0, 3, 3},
+			"lastKnownEventNumber": 3, "lastKnownEventPosition": "3"`, 0, 3},
 		"an empty stream": {`"lastProcessedEventNumber": 0, "lastCheckpointedEventPosition": null,
-			"lastKnownEventNumber": 0, "lastKnownEventPosition": null`, -1, -1, 0},
+			"lastKnownEventNumber": 0, "lastKnownEventPosition": null`, -1, -1},
 		"a group on $all": {`"eventStreamId": "$all", "lastProcessedEventNumber": 0, "lastCheckpointedEventPosition": null,
-			"lastKnownEventNumber": 0, "lastKnownEventPosition": "C:1512/P:1512"`, 0, 0, 0},
+			"lastKnownEventNumber": 0, "lastKnownEventPosition": "C:1512/P:1512"`, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := canned(t, func(w http.ResponseWriter, r *http.Request) {
@@ -91,7 +91,7 @@ func TestLagBeforeTheFirstCheckpoint(t *testing.T) {
 			for _, g := range append(all, one) {
 				require.Equal(t, tt.processed, g.LastProcessed)
 				require.Equal(t, tt.last, g.LastKnown)
-				require.Equal(t, tt.lag, g.Lag())
+				require.True(t, g.LagIsLowerBound(), "the stream cannot be read")
 			}
 		})
 	}

@@ -31,9 +31,8 @@ const firstWithStopAt = 20
 // than the number of the oldest one. Servers do not check it, and park messages again that were replayed before.
 func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopAt int64) error {
 	op := "replay parked messages of group " + name
-	if stopAt < 1 {
-		err := fmt.Errorf("%w: stopAt must be at least 1, got %d", eventstore.ErrArgument, stopAt)
-		return &eventstore.OpError{Op: op, Stream: stream, Err: err}
+	if err := checkStopAt(op, stream, stopAt); err != nil {
+		return err
 	}
 	info, err := a.Info(ctx)
 	if err != nil {
@@ -41,7 +40,7 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 	}
 	major, _, _ := strings.Cut(info.Version, ".")
 	if n, err := strconv.Atoi(major); err == nil && n < firstWithStopAt {
-		return a.failed(op, stream, fmt.Errorf("%w: version %s", ErrUnsupported, info.Version))
+		return a.failed(op, stream, fmt.Errorf("%w: version %s can replay only all parked messages", ErrUnsupported, info.Version))
 	}
 	switch oldest, _, err := a.parkedRange(ctx, op, stream, name); {
 	case errors.Is(err, eventstore.ErrAccessDenied): // it may still be allowed to replay
@@ -53,21 +52,33 @@ func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopA
 	return a.replay(ctx, stream, name, query("stopAt", strconv.FormatInt(stopAt, 10)))
 }
 
-func (a *Admin) replay(ctx context.Context, stream, name, query string) error {
-	return a.do(ctx, request{
-		op: "replay parked messages of group " + name, stream: stream, method: http.MethodPost,
-		path: segments("subscriptions", stream, name, "replayParked") + query,
-	})
+func checkStopAt(op, stream string, stopAt int64) error {
+	if stopAt < 1 {
+		err := fmt.Errorf("%w: stopAt must be at least 1, got %d", eventstore.ErrArgument, stopAt)
+		return &eventstore.OpError{Op: op, Stream: stream, Err: err}
+	}
+	return nil
 }
+
+func (a *Admin) replay(ctx context.Context, stream, name, query string) error {
+	op := "replay parked messages of group " + name
+	if err := a.checkPath(ctx, op, stream, name); err != nil {
+		return err
+	}
+	return a.do(ctx, request{op: op, stream: stream, method: http.MethodPost, path: segments("subscriptions", stream, name, "replayParked") + query})
+}
+
+// groupStreams is how the names of the streams with checkpoints and parked messages begin.
+const groupStreams = "$persistentsubscription-"
 
 // ParkedStream returns the name of the stream where the server keeps the parked messages of a group, as links.
 func ParkedStream(stream, name string) string {
-	return "$persistentsubscription-" + stream + "::" + name + "-parked"
+	return groupStreams + stream + "::" + name + "-parked"
 }
 
 // ParkedMessage is a parked message of a group.
 type ParkedMessage struct {
-	Number int64 // in the stream of parked messages; -1 when the event does not exist any more
+	Number int64 // in the stream of parked messages; -1 if the server does not tell it
 	// The parked event. When it does not exist any more, only Stream and EventNumber are set.
 	Stream      string
 	EventNumber int64
@@ -77,48 +88,68 @@ type ParkedMessage struct {
 	Added       time.Time // when it was parked
 }
 
+// setReason sets the fields that are in the metadata of the link.
+func (m *ParkedMessage) setReason(metadata []byte) {
+	var why struct {
+		Added  time.Time `json:"added"`
+		Reason string    `json:"reason"`
+	}
+	if json.Unmarshal(metadata, &why) == nil {
+		m.Reason, m.Added = why.Reason, why.Added
+	}
+}
+
 // maxParked is how many messages Parked returns at most.
 const maxParked = 1000
 
 // Parked returns the newest parked messages of a group, the newest first. It returns at most count messages, and never
 // more than 1,000.
 func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]ParkedMessage, error) {
+	count = min(max(count, 1), maxParked)
+	r := a.readerOfParked(ctx, stream, name)
+	if r == nil {
+		return a.parkedOverHTTP(ctx, stream, name, count)
+	}
+	defer r.close()
+	var found []ParkedMessage
+	for m, err := range r.parked(ctx, stream, name, count) {
+		if err != nil {
+			return nil, err
+		}
+		found = append(found, m)
+	}
+	return found, nil
+}
+
+func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count int) ([]ParkedMessage, error) {
 	op := "read parked messages of group " + name
-	page, err := a.newestPage(ctx, op, stream, ParkedStream(stream, name), min(max(count, 1), maxParked), "?embed=body")
+	if err := a.checkPath(ctx, op, stream, name); err != nil {
+		return nil, err
+	}
+	page, err := a.newestPage(ctx, op, stream, name, count, "?embed=body")
 	if errors.Is(err, ErrNotFound) {
-		page, err = a.viewParked(ctx, op, stream, name, "head", min(max(count, 1), maxParked), "?embed=body")
+		page, err = a.viewParked(ctx, op, stream, name, "head", count, "?embed=body")
 	}
 	if errors.Is(err, ErrNotFound) {
-		return nil, a.checkPath(ctx, stream, name)
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
 	}
 	found := make([]ParkedMessage, len(page.Entries))
 	for i, e := range page.Entries {
 		m := ParkedMessage{Number: e.PositionNumber, Stream: e.StreamID, EventNumber: e.EventNumber, EventID: e.EventID, EventType: e.EventType}
-		if e.StreamID == "" {
-			number, of, _ := strings.Cut(e.Title, "@")
-			m.Stream, m.Number = of, -1
-			m.EventNumber, _ = strconv.ParseInt(number, 10, 64)
+		if e.StreamID == "" { // the event does not exist any more, and the entry has only a title
+			m.Number = -1
+			if next, err := a.nextNumber(op, stream, page); err == nil {
+				m.Number = next - 1 - int64(i)
+			}
+			m.setTarget(e.Title)
 		}
-		var why struct {
-			Added  time.Time `json:"added"`
-			Reason string    `json:"reason"`
-		}
-		if json.Unmarshal([]byte(e.LinkMetadata), &why) == nil {
-			m.Reason, m.Added = why.Reason, why.Added
-		}
+		m.setReason([]byte(e.LinkMetadata))
 		found[i] = m
 	}
-	return found, err
-}
-
-// checkPath is called when there is no parked message. Then the group has never parked one, or its name or that of the
-// stream has a slash. Real servers have no path for such a group, and checkPath returns the error that says so.
-func (a *Admin) checkPath(ctx context.Context, stream, name string) error {
-	if !strings.Contains(stream+name, "/") {
-		return nil
-	}
-	_, err := a.Group(ctx, stream, name)
-	return err
+	return found, nil
 }
 
 // ParkedCount returns how many messages of a group are parked.
@@ -141,14 +172,16 @@ type parkedPage struct {
 	} `json:"entries"`
 }
 
-// newestPage reads the newest events of the stream from. For parked messages, it returns ErrNotFound when the group has
-// never parked one. Servers from 20.6 on also return it for each stream, unless they run with EnableAtomPubOverHttp.
-// viewParked works on these servers.
-func (a *Admin) newestPage(ctx context.Context, op, stream, from string, count int, query string) (parkedPage, error) {
+// atomJSON is the media type of a page of a stream.
+const atomJSON = "application/vnd.eventstore.atom+json"
+
+// newestPage reads the newest parked messages. It returns ErrNotFound when the group has never parked one. Servers from
+// 20.6 on always return it, unless they run with EnableAtomPubOverHttp. viewParked works on these servers.
+func (a *Admin) newestPage(ctx context.Context, op, stream, name string, count int, query string) (parkedPage, error) {
 	var page parkedPage
 	err := a.do(ctx, request{
-		op: op, stream: stream, method: http.MethodGet, accept: "application/vnd.eventstore.atom+json", into: &page,
-		path: segments("streams", from, "head", "backward", strconv.Itoa(count)) + query,
+		op: op, stream: stream, method: http.MethodGet, accept: atomJSON, into: &page,
+		path: segments("streams", ParkedStream(stream, name), "head", "backward", strconv.Itoa(count)) + query,
 	})
 	return page, err
 }
@@ -167,7 +200,22 @@ func (a *Admin) viewParked(ctx context.Context, op, stream, name, from string, c
 // parkedRange returns the number of the oldest parked message, and the number that the next one will have. They are
 // equal when no message is parked.
 func (a *Admin) parkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
-	page, err := a.newestPage(ctx, op, stream, ParkedStream(stream, name), 1, "")
+	if r := a.readerOfParked(ctx, stream, name); r != nil {
+		defer r.close()
+		err = a.limited(ctx, op, stream, func(ctx context.Context) (err error) {
+			oldest, next, err = r.parkedRange(ctx, stream, name)
+			return err
+		})
+		return oldest, next, err
+	}
+	return a.parkedRangeOverHTTP(ctx, op, stream, name)
+}
+
+func (a *Admin) parkedRangeOverHTTP(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
+	if err := a.checkPath(ctx, op, stream, name); err != nil {
+		return 0, 0, err
+	}
+	page, err := a.newestPage(ctx, op, stream, name, 1, "")
 	if errors.Is(err, ErrNotFound) {
 		return a.viewParkedRange(ctx, op, stream, name)
 	}
@@ -190,7 +238,7 @@ func (a *Admin) parkedRange(ctx context.Context, op, stream, name string) (oldes
 func (a *Admin) viewParkedRange(ctx context.Context, op, stream, name string) (oldest, next int64, err error) {
 	page, err := a.viewParked(ctx, op, stream, name, "head", maxParked, "")
 	if errors.Is(err, ErrNotFound) {
-		return 0, 0, a.checkPath(ctx, stream, name)
+		return 0, 0, nil
 	}
 	if err == nil {
 		next, err = a.nextNumber(op, stream, page)

@@ -21,6 +21,8 @@ const firstPage = 64
 type Query struct {
 	Stream string                // or eventstore.AllStreams
 	From   eventstore.Checkpoint // where the consumer continues. Nothing waits at End
+	// To ends a scan before the first event that is after this checkpoint. Zero means the end.
+	To eventstore.Checkpoint
 	// Where selects events as in a subscription: in $all by the event itself, and in a stream by the target of a link, unless
 	// Options has RawLinks. Zero selects all.
 	Where eventstore.Filter
@@ -102,7 +104,12 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 			return Backlog{}, err
 		}
 		for i := range page.Events {
-			if e := &page.Events[i]; q.selects(e) {
+			e := &page.Events[i]
+			if order, _ := e.Checkpoint().Compare(q.To); order > 0 && !q.To.IsStart() {
+				b.Next = q.To
+				return b, nil
+			}
+			if q.selects(e) {
 				if b.Events++; b.Events == 1 {
 					b.Oldest, b.First = e.Original().Created, e.Checkpoint()
 				}

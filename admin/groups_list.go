@@ -1,0 +1,185 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// Groups returns the groups of all streams, with their lag. It makes a few requests for each group, for 16 groups at a time.
+func (a *Admin) Groups(ctx context.Context) ([]Group, error) {
+	found, err := a.summaries(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	return a.completeList(ctx, found)
+}
+
+// GroupsOf returns the groups of one stream. The result is empty when the stream has no groups.
+func (a *Admin) GroupsOf(ctx context.Context, stream string) ([]Group, error) {
+	found, err := a.summaries(ctx, stream)
+	if err != nil {
+		return nil, err
+	}
+	return a.completeList(ctx, found)
+}
+
+// Group returns one group with all fields.
+func (a *Admin) Group(ctx context.Context, stream, name string) (Group, error) {
+	g, err := a.find(ctx, stream, name)
+	if err != nil {
+		return Group{}, err
+	}
+	one := []Group{g}
+	if err := a.measureAll(ctx, one); err != nil {
+		return Group{}, err
+	}
+	if one[0].summary && one[0].Settings == (GroupSettings{}) {
+		return Group{}, a.failed("get group "+name, stream, errNoPath)
+	}
+	return one[0], nil
+}
+
+// summaries returns the server's list of the groups of a stream, or of all groups for "".
+func (a *Admin) summaries(ctx context.Context, stream string) ([]Group, error) {
+	var reply []group
+	r := request{op: "list groups", stream: stream, method: http.MethodGet, path: "/subscriptions", into: &reply}
+	ofStream := stream != "" && fitsInPath(stream)
+	if ofStream {
+		r.path += segments(stream)
+	}
+	if err := a.do(ctx, r); err != nil && (!ofStream || !errors.Is(err, ErrNotFound)) {
+		return nil, err
+	}
+	found := make([]Group, 0, len(reply))
+	for i := range reply {
+		if g := reply[i].toGroup(); stream == "" || g.Stream == stream {
+			g.summary = true
+			found = append(found, g)
+		}
+	}
+	return found, nil
+}
+
+// completeList adds what the server's list does not have.
+func (a *Admin) completeList(ctx context.Context, groups []Group) ([]Group, error) {
+	forEach(groups, func(g *Group) {
+		// After an error, such as for a group that was just deleted, the summary stays and its lag is a lower bound.
+		if whole, err := a.details(ctx, g.Stream, g.Name); err == nil {
+			whole.PerSecond, whole.Consumers = g.PerSecond, nil // each request begins a new measurement of the rates
+			*g = whole
+		}
+	})
+	if err := a.measureAll(ctx, groups); err != nil {
+		return nil, err
+	}
+	return groups, nil
+}
+
+// measureAll adds what only the streams can tell. It fails only if ctx ends. All reads together get the time of one
+// request, and at most half of the time that ctx has left.
+func (a *Admin) measureAll(ctx context.Context, groups []Group) error {
+	limit := a.side.Timeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(deadline)/2)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	r := a.newReader(limited)
+	defer r.close()
+	forEach(groups, func(g *Group) {
+		oldest, next, err := r.parkedRange(limited, g.Stream, g.Name)
+		g.parked, g.counted = max(next-oldest, 0), err == nil
+		r.measure(limited, g)
+	})
+	if err := ctx.Err(); err != nil {
+		return a.failed("count waiting messages", "", err)
+	}
+	return nil
+}
+
+// groupsAtOnce is for how many groups requests are in flight.
+const groupsAtOnce = 16
+
+// forEach calls f for each group, concurrently, and waits for the calls.
+func forEach(groups []Group, f func(*Group)) {
+	var wg sync.WaitGroup
+	var taken atomic.Int64
+	for range min(len(groups), groupsAtOnce) {
+		wg.Go(func() {
+			for n := taken.Add(1); n <= int64(len(groups)); n = taken.Add(1) {
+				f(&groups[n-1])
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// fitsInPath reports whether all servers understand a name in a path. No real server takes a slash. 4.1 also gives 404
+// for the other characters, or replies as for another name.
+func fitsInPath(name string) bool { return !strings.ContainsAny(name, `?#/\`) }
+
+// errNoPath says that a server cannot handle a request because of the names in its path.
+var errNoPath error = noPathError{}
+
+type noPathError struct{}
+
+func (noPathError) Error() string {
+	return `the server's HTTP API cannot address names with a slash, or before version 20 with ?, # or \: use a group with ` +
+		"other names; an administrator with a tcp:// or kurrentdb:// target can still see this one and discard its parked messages"
+}
+
+// Is also matches ErrNotFound, because that is the server's reply.
+func (noPathError) Is(target error) bool { return target == ErrUnsupported || target == ErrNotFound }
+
+// details returns what the server reports about one group.
+func (a *Admin) details(ctx context.Context, stream, name string) (Group, error) {
+	var reply group
+	op := "get group " + name
+	err := a.do(ctx, request{op: op, stream: stream, method: http.MethodGet, path: segments("subscriptions", stream, name, "info"), into: &reply})
+	if err == nil && !fitsInPath(stream+name) && (reply.Stream != stream || reply.Name != name) {
+		err = a.failed(op, stream, ErrNotFound)
+	}
+	return reply.toGroup(), err
+}
+
+// find returns the details of a group, or its summary if the server has no path for it.
+func (a *Admin) find(ctx context.Context, stream, name string) (Group, error) {
+	g, err := a.details(ctx, stream, name)
+	if err == nil || fitsInPath(stream+name) || !isWrongPath(err) {
+		return g, err
+	}
+	all, err := a.summaries(ctx, stream)
+	if err != nil {
+		return Group{}, err
+	}
+	if i := slices.IndexFunc(all, func(g Group) bool { return g.Name == name }); i >= 0 {
+		return all[i], nil
+	}
+	return Group{}, a.failed("get group "+name, stream, ErrNotFound)
+}
+
+// isWrongPath reports whether an error can be the reply to a path that the server has misread.
+func isWrongPath(err error) bool {
+	var status *StatusError
+	return errors.Is(err, ErrNotFound) || errors.Is(err, eventstore.ErrProtocol) || errors.As(err, &status) && status.Status/100 == 4
+}
+
+// checkPath returns an error unless requests with the names of a group in their path reach this group.
+func (a *Admin) checkPath(ctx context.Context, op, stream, name string) error {
+	if fitsInPath(stream + name) {
+		return nil
+	}
+	g, err := a.find(ctx, stream, name)
+	if err == nil && g.summary {
+		return a.failed(op, stream, errNoPath)
+	}
+	return err
+}

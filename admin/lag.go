@@ -1,0 +1,243 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/backlog"
+)
+
+// A server reports the messages that a group has in memory, but not how far the group has read. There are three cases:
+//
+//   - A live group has read everything.
+//   - A group that has seen no append since it was loaded has an empty live buffer. It has read up to its last known event.
+//   - For any other group, the last known event is the end of the stream. The events after the checkpoint wait, except
+//     for those that are finished already. Only a limit of that number is known: see mostFinished.
+
+// Lag returns the number of messages that are neither acknowledged nor parked, or a lower bound: see LagIsLowerBound.
+// While the group works, it can be a second old.
+func (g *Group) Lag() int64 { return max(g.lag.least, g.inMemory()) }
+
+// LagIsLowerBound reports whether more messages may wait than Lag says. That is so in these cases, unless the group is live:
+//
+//   - The user may not read the stream or the checkpoint, or the reads fail or take longer than the timeout of one request.
+//   - More than 20,000 events of $all are left to scan, or the scans of one call take more than 3 seconds.
+//   - Events were appended while the group was behind, and the server's figures leave open how many messages after the
+//     checkpoint are finished. LagAtMost is then usually close to the truth.
+func (g *Group) LagIsLowerBound() bool {
+	most, known := g.LagAtMost()
+	return !known || most > g.Lag()
+}
+
+// LagAtMost returns how many messages wait at most, and false if that is not known. It equals Lag when that is exact.
+// Otherwise it also counts the finished messages after the checkpoint, which the group delivers again after a restart.
+func (g *Group) LagAtMost() (int64, bool) {
+	return max(g.lag.most, g.Lag()), g.lag.hasMost || g.isLive() && !g.summary
+}
+
+// lagRange is what the streams tell about the lag.
+type lagRange struct {
+	least, most int64
+	hasMost     bool
+}
+
+// inMemory leaves out the live buffer, which has copies of other events.
+func (g *Group) inMemory() int64 { return int64(g.ReadBuffer) + g.unfinished() }
+
+// unfinished returns the number of messages that were delivered or replayed, and are not finished.
+func (g *Group) unfinished() int64 { return int64(g.RetryBuffer + g.InFlight) }
+
+// lastKnown returns the checkpoint after the last event that the server has passed to the group, and false if there is none.
+func (g *Group) lastKnown() (eventstore.Checkpoint, bool) {
+	return g.after(g.LastKnown, g.LastKnownPosition)
+}
+
+func (g *Group) after(number int64, p eventstore.Position) (eventstore.Checkpoint, bool) {
+	switch onAll := g.Stream == eventstore.AllStreams; {
+	case onAll && p != eventstore.Position{}:
+		return eventstore.AfterPosition(p), true
+	case !onAll && number >= 0:
+		return eventstore.After(number), true
+	}
+	return eventstore.Start, false
+}
+
+// measurement finds the lag of one group.
+type measurement struct {
+	*Group
+
+	reader    *reader
+	where     eventstore.Filter
+	origin    eventstore.Checkpoint // the checkpoint, or else the start. End if it is not known
+	writtenAt time.Time             // of the checkpoint
+	dated     bool                  // writtenAt is known. It is zero if there is no checkpoint
+}
+
+// measure sets the lag, the checkpoint, the oldest waiting event and the filter of a group. What it cannot read stays unknown.
+func (r *reader) measure(ctx context.Context, g *Group) {
+	m := measurement{Group: g, reader: r}
+	start, countable := m.readSettings()
+	m.readCheckpoint(ctx, start)
+	known, hasKnown := g.lastKnown()
+	switch {
+	case !countable:
+	case g.summary:
+		m.fromCheckpoint(ctx, eventstore.End)
+	case g.isLive():
+		m.findOldest(ctx, known)
+	case hasKnown && g.LiveBuffer == 0 && g.Settings.LiveBuffer > 0:
+		unread := m.span(ctx, known, eventstore.End, backlog.DefaultLimit)
+		g.lag = lagRange{g.inMemory() + unread.count, g.inMemory() + unread.count, unread.complete}
+		if m.findOldest(ctx, known); g.inMemory() == 0 {
+			g.OldestWaiting = unread.created(0)
+		}
+	case hasKnown && g.LiveBuffer > 0:
+		m.fromCheckpoint(ctx, known)
+	default: // it has not read its first page yet
+		m.fromCheckpoint(ctx, eventstore.End)
+	}
+}
+
+// readSettings returns the start of the group, or End if it is not known. countable is false if a filter may be missing.
+func (m *measurement) readSettings() (start eventstore.Checkpoint, countable bool) {
+	if m.Stream != eventstore.AllStreams && !m.summary {
+		return m.Settings.ForCreate().From, true
+	}
+	stored := m.reader.config(m.Group)
+	if stored == nil {
+		return eventstore.End, m.Stream != eventstore.AllStreams
+	}
+	if m.summary {
+		m.Settings = settingsOf(stored)
+	}
+	m.Filter, m.where = stored.Filter.String(), stored.Filter.Where()
+	return stored.From, true
+}
+
+// checkpointStream returns the name of the stream with the checkpoints of a group.
+func checkpointStream(stream, name string) string {
+	return groupStreams + stream + "::" + name + "-checkpoint"
+}
+
+// readCheckpoint sets the checkpoint and the origin. After it has loaded a group, 4.1 reports no checkpoint until it
+// writes the next one.
+func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Checkpoint) {
+	checkpoint, reported := m.after(m.LastProcessed, m.LastProcessedPosition)
+	m.Checkpoint, m.origin = checkpoint, checkpoint
+	if reported && m.isLive() && !m.summary && m.inMemory() == 0 {
+		return
+	}
+	e, err := m.reader.event(ctx, checkpointStream(m.Stream, m.Name), lastEvent)
+	if m.dated = err == nil || errors.Is(err, ErrNotFound); e != nil {
+		m.writtenAt = e.Created
+	}
+	switch {
+	case reported:
+	case m.dated && e == nil:
+		m.origin = start
+	case e != nil && checkpoint.UnmarshalText([]byte("after "+strings.Trim(string(e.Data), "\"\\ \r\n"))) == nil:
+		m.Checkpoint, m.origin = checkpoint, checkpoint
+		m.LastProcessed, _ = checkpoint.Number()
+		m.LastProcessedPosition, _ = checkpoint.Position()
+	default:
+		m.origin = eventstore.End
+	}
+}
+
+// fromCheckpoint sets the lag from the number of events between the checkpoint and end.
+func (m *measurement) fromCheckpoint(ctx context.Context, end eventstore.Checkpoint) {
+	from, hasOrigin := m.origin, !m.origin.IsEnd()
+	if !hasOrigin {
+		// The events in the live buffer came after the group was loaded. Until this buffer is full or a delivery makes room
+		// for a read, it has all of them. If the group started at the end, it waits for no others.
+		from = m.newest(ctx, end, m.LiveBuffer)
+	}
+	s := m.span(ctx, from, end, backlog.DefaultLimit)
+	if !hasOrigin && m.dated && m.writtenAt.IsZero() && m.Processed == 0 {
+		hasOrigin = s.count == m.LiveBuffer && s.count < int64(m.Settings.LiveBuffer)
+	}
+	finished, inOrder := m.mostFinished(), m.mostUnstored(s)
+	if hasOrigin && m.unfinished() == 0 && !m.summary && !m.isPinned() { // then nothing holds the checkpoint back
+		finished = min(finished, inOrder)
+	}
+	m.lag.least = s.count - finished
+
+	// Messages in memory can be from before the span: replayed ones, and events that were truncated after they were read.
+	// The checkpoint of a filtered group can be past any number of waiting events.
+	m.lag.hasMost = hasOrigin && s.complete && m.Filter == ""
+	m.lag.most = s.count + min(s.hidden, m.inMemory())
+	switch {
+	case !m.lag.hasMost:
+	case m.summary:
+		m.lag.hasMost = s.hidden == 0 && !m.mayHaveReplayed(ctx)
+	case m.unfinished() > 0 && (m.Processed == 0 || m.mayHaveReplayed(ctx)):
+		m.lag.most += m.unfinished()
+	}
+
+	if s.complete {
+		finished = min(finished, s.count-m.Lag())
+	}
+	if hasOrigin {
+		finished = min(finished, inOrder)
+	}
+	if m.Lag() > 0 {
+		m.OldestWaiting = s.created(max(finished, 0))
+	}
+}
+
+// mostFinished returns how many events after the checkpoint are finished at most, minus the replayed messages that wait.
+// The server forgets what is finished when it loads a group, and counts each delivery since then.
+func (m *measurement) mostFinished() int64 {
+	if m.isPinned() && m.Processed > 0 { // 26.1 keeps events for a busy consumer in the retry buffer, without a delivery
+		return m.Processed - int64(m.InFlight)
+	}
+	return m.Processed - m.unfinished()
+}
+
+// isPinned reports whether the group can deliver an event before an older one.
+func (m *measurement) isPinned() bool { return strings.HasPrefix(m.Settings.Strategy, "Pinned") }
+
+// checkpointDelay is how long after its time a checkpoint is certainly written. Servers check once a second.
+const checkpointDelay = 2 * time.Second
+
+// mostUnstored returns how many events of s, which begins at the checkpoint, are at most before the first unfinished
+// one. With more, the server would have written another checkpoint.
+func (m *measurement) mostUnstored(s span) int64 {
+	if m.Settings == (GroupSettings{}) {
+		return s.count
+	}
+	limit, wait := m.Settings.MaxCheckpoint, m.Settings.CheckpointAfter+checkpointDelay
+	if m.dated && m.Settings.CheckpointAfter > 0 && time.Since(m.writtenAt) > wait && time.Since(s.created(0)) > wait {
+		limit = min(limit, m.Settings.MinCheckpoint)
+	}
+	return int64(max(limit-1, 0))
+}
+
+// mayHaveReplayed reports whether parked messages may have been replayed. Each replay writes the metadata of their stream.
+func (m *measurement) mayHaveReplayed(ctx context.Context) bool {
+	e, err := m.reader.event(ctx, "$$"+ParkedStream(m.Stream, m.Name), lastEvent)
+	return e != nil || err != nil && !errors.Is(err, ErrNotFound)
+}
+
+// findOldest sets OldestWaiting from the messages in memory, of which none is after end.
+func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint) {
+	waiting := m.inMemory()
+	if waiting == 0 || end.IsStart() {
+		return
+	}
+	if m.origin.IsEnd() {
+		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
+		return
+	}
+	enough := waiting + min(m.Processed, int64(m.Settings.MaxCheckpoint))
+	limit := int64(backlog.DefaultLimit)
+	if m.Filter == "" {
+		limit = min(limit, 2*enough) // some events of $all are not for groups
+	}
+	if s := m.span(ctx, m.origin, end, limit); s.complete || s.count >= enough {
+		m.OldestWaiting = s.created(max(min(s.count-waiting, m.mostUnstored(s)), 0))
+	}
+}

@@ -1,0 +1,168 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// ParkedReason stands for the parked messages of a group that have the same reason.
+type ParkedReason struct {
+	Reason         string
+	Count          int64
+	Oldest, Newest ParkedMessage
+}
+
+// maxByReason is how many messages ParkedByReason reads at most.
+const maxByReason = 10_000
+
+// ParkedByReason groups the newest 10,000 parked messages by their reason, the most frequent first. If it cannot connect
+// (see WithClient), it reads the newest 1,000 over HTTP. Compare the sum of the counts with ParkedCount to see whether there
+// are more.
+func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]ParkedReason, error) {
+	r := a.newReader(ctx)
+	defer r.close()
+	var found []ParkedReason
+	index := map[string]int{}
+	for m, err := range r.parked(ctx, stream, name, maxByReason) {
+		if err != nil {
+			return nil, err
+		}
+		i, known := index[m.Reason]
+		if !known {
+			i, index[m.Reason] = len(found), len(found)
+			found = append(found, ParkedReason{Reason: m.Reason, Newest: m})
+		}
+		found[i].Count++
+		found[i].Oldest = m
+	}
+	slices.SortStableFunc(found, func(a, b ParkedReason) int { return cmp.Compare(b.Count, a.Count) })
+	return found, nil
+}
+
+// DiscardParkedUpTo removes the parked messages whose ParkedMessage.Number is less than stopAt, which must be at least 1.
+// The group does not deliver them again, and their events stay in their streams. Messages that are parked later are not
+// affected, however large stopAt is. It works with all versions, and needs an administrator and a client: see WithClient.
+//
+// A replay that runs at the same time can still deliver the messages, or make them parked again. The parkedMessageCount
+// in the statistics of a real server includes them until the next replay or restart. ParkedCount does not.
+func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stopAt int64) error {
+	op := "discard parked messages of group " + name
+	if err := checkStopAt(op, stream, stopAt); err != nil {
+		return err
+	}
+	if _, err := a.find(ctx, stream, name); err != nil {
+		return err
+	}
+	r := a.newReader(ctx)
+	defer r.close()
+	c, err := r.client()
+	if err != nil {
+		return a.failed(op, stream, fmt.Errorf("this needs a connection over TCP or gRPC; use a tcp:// or kurrentdb:// target: %w", err))
+	}
+	return a.limited(ctx, op, stream, func(ctx context.Context) error {
+		oldest, next, err := r.parkedRange(ctx, stream, name)
+		if stopAt = min(stopAt, next); err != nil || stopAt <= oldest {
+			return err
+		}
+		// TruncateBefore keeps a higher number, also one that a replay writes in the meantime.
+		return c.TruncateBefore(ctx, ParkedStream(stream, name), stopAt, eventstore.Options(r.opts...), eventstore.RequireLeader(true))
+	})
+}
+
+// limited gives f the time of one request. A client that loses its connection would wait for the next one.
+func (a *Admin) limited(ctx context.Context, op, stream string, f func(context.Context) error) error {
+	limited, cancel := context.WithTimeout(ctx, a.side.Timeout)
+	defer cancel()
+	err := f(limited)
+	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+		return a.failed(op, stream, fmt.Errorf("%w after %v", eventstore.ErrTimeout, a.side.Timeout))
+	}
+	return err
+}
+
+// readerOfParked returns a reader with a client if that is better for parked messages than HTTP, and otherwise nil.
+func (a *Admin) readerOfParked(ctx context.Context, stream, name string) *reader {
+	if a.given == nil && fitsInPath(stream+name) {
+		return nil
+	}
+	r := a.newReader(ctx)
+	if _, err := r.client(); err != nil {
+		return nil
+	}
+	return r
+}
+
+// parkedRange is like Admin.parkedRange.
+func (r *reader) parkedRange(ctx context.Context, stream, name string) (oldest, next int64, err error) {
+	if _, err := r.client(); err != nil {
+		return r.admin.parkedRangeOverHTTP(ctx, "count parked messages of group "+name, stream, name)
+	}
+	first, err := r.event(ctx, ParkedStream(stream, name), 0)
+	if first == nil {
+		return 0, 0, err
+	}
+	last, err := r.event(ctx, ParkedStream(stream, name), lastEvent)
+	if last == nil { // they were just replayed
+		return 0, 0, err
+	}
+	return first.Number, last.Number + 1, nil
+}
+
+// parked returns at most count parked messages, the newest first.
+func (r *reader) parked(ctx context.Context, stream, name string, count int) iter.Seq2[ParkedMessage, error] {
+	return func(yield func(ParkedMessage, error) bool) {
+		c, err := r.client()
+		if err != nil {
+			var found []ParkedMessage
+			found, err = r.admin.parkedOverHTTP(ctx, stream, name, min(count, maxParked))
+			for _, m := range found {
+				if !yield(m, nil) {
+					return
+				}
+			}
+		} else {
+			opts := []eventstore.ReadOption{
+				eventstore.Options(r.opts...), eventstore.RequireLeader(true), eventstore.Backward(), eventstore.Limit(int64(count)),
+			}
+			err = r.admin.limited(ctx, "read parked messages of group "+name, stream, func(ctx context.Context) error {
+				for e, err := range c.ReadStream(ctx, ParkedStream(stream, name), eventstore.End, opts...) {
+					if err != nil || !yield(parkedMessageOf(e), nil) {
+						return err
+					}
+				}
+				return nil
+			})
+		}
+		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
+			yield(ParkedMessage{}, err)
+		}
+	}
+}
+
+// parkedMessageOf converts an event of a stream of parked messages. The result shares no memory with it.
+func parkedMessageOf(e eventstore.ResolvedEvent) ParkedMessage {
+	link := e.Original()
+	m := ParkedMessage{Number: link.Number}
+	m.setReason(link.Metadata)
+	if to := e.Event; to != nil && e.Link != nil {
+		m.Stream, m.EventNumber, m.EventID, m.EventType = strings.Clone(to.Stream), to.Number, to.ID, strings.Clone(to.Type)
+	} else {
+		m.setTarget(string(link.Data))
+	}
+	return m
+}
+
+// setTarget sets the event from the text of a link, such as 7@orders.
+func (m *ParkedMessage) setTarget(link string) {
+	number, stream, _ := strings.Cut(link, "@")
+	m.Stream = stream
+	m.EventNumber, _ = strconv.ParseInt(number, 10, 64)
+}

@@ -1,0 +1,176 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/target"
+)
+
+// WithClient returns a copy of a that reads the streams of groups through c, with opts such as eventstore.As. c must be
+// connected to the same server or cluster, and stays the caller's to close.
+//
+// Without a client, each call that needs these streams connects to the target of New, and disconnects before it returns.
+func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
+	with := *a
+	with.given, opts = nil, slices.Clone(opts)
+	if c != nil {
+		with.given = func() (*eventstore.Client, []eventstore.CallOption) { return c, opts }
+	}
+	return &with
+}
+
+// connectLimit is how long a call waits for a connection of its own.
+const connectLimit = 2 * time.Second
+
+// connector returns a function that connects to the target of New. For an HTTP address it uses gRPC, which has the same port.
+func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context) (*eventstore.Client, error) {
+	opts = slices.Clone(opts)
+	return func(ctx context.Context) (*eventstore.Client, error) {
+		converted, isHTTP := target.FromHTTP(text)
+		t, err := eventstore.ParseTarget(converted)
+		if err != nil {
+			return nil, err
+		}
+		if isHTTP {
+			t.Scheme, t.Addr = "kurrentdb", side.Addrs[0]
+		}
+		ctx, cancel := context.WithTimeout(ctx, connectLimit)
+		defer cancel()
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := side.Dial(ctx, network, addr)
+			if err != nil && (t.Scheme == "tcp" || t.Scheme == "kurrentdb") { // there is no other node to try
+				cancel()
+			}
+			return c, err
+		}
+		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
+		return eventstore.ConnectTarget(ctx, t, append(slices.Clip(opts), eventstore.WithDialer(dial), quiet)...)
+	}
+}
+
+// reader reads streams during one call. It is safe for concurrent use.
+type reader struct {
+	admin   *Admin
+	opts    []eventstore.CallOption
+	client  func() (*eventstore.Client, error)  // connects at its first call, unless the Admin has a client
+	configs func() ([]groupconfig.Group, error) // reads at its first call
+	own     *eventstore.Client
+
+	scanUntil time.Time
+}
+
+// newReader returns a reader that the caller must close.
+func (a *Admin) newReader(ctx context.Context) *reader {
+	r := &reader{admin: a, scanUntil: time.Now().Add(scanTime)}
+	var given *eventstore.Client
+	if a.given != nil {
+		given, r.opts = a.given()
+	}
+	r.client = sync.OnceValues(func() (c *eventstore.Client, err error) {
+		if given == nil {
+			r.own, err = a.connect(ctx)
+			return r.own, err
+		}
+		if state := given.State(); state.Phase != eventstore.Connected { // its calls would wait for the connection
+			return nil, fmt.Errorf("the client is %s", state)
+		}
+		return given, nil
+	})
+	r.configs = sync.OnceValues(func() ([]groupconfig.Group, error) {
+		c, err := r.client()
+		if err != nil {
+			return nil, err
+		}
+		return groupconfig.Read(ctx, c, r.opts...)
+	})
+	return r
+}
+
+func (r *reader) close() {
+	if r.own != nil {
+		_ = r.own.Close()
+	}
+}
+
+// readOptions returns the options of a read from the leader that does not resolve links.
+func (r *reader) readOptions(more ...eventstore.ReadOption) []eventstore.ReadOption {
+	return append(groupconfig.ReadOptions(r.opts), more...)
+}
+
+// config returns the stored settings of a group, or nil if they are not known.
+func (r *reader) config(g *Group) *groupconfig.Group {
+	all, _ := r.configs()
+	for i := range all {
+		if c := &all[i]; c.Stream == g.Stream && c.Name == g.Name && c.Err == nil {
+			return c
+		}
+	}
+	return nil
+}
+
+// lastEvent stands for the number of the last event of a stream.
+const lastEvent = -1
+
+// event returns the first event of a stream from a number on, or its lastEvent. It returns nil if there is none. Without
+// a client it reads over HTTP, where ErrNotFound can also mean that the server does not offer streams.
+func (r *reader) event(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
+	c, err := r.client()
+	if err != nil {
+		return r.admin.eventOverHTTP(ctx, stream, from)
+	}
+	var e eventstore.ResolvedEvent
+	if from == lastEvent {
+		e, err = c.LastEvent(ctx, stream, r.readOptions()...)
+	} else {
+		for e, err = range c.ReadStream(ctx, stream, eventstore.At(from), r.readOptions(eventstore.Limit(1))...) {
+			break
+		}
+	}
+	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
+		return nil, nil
+	}
+	return e.Original(), err
+}
+
+// errHidden says that an event is truncated or has expired. Over HTTP, the reply does not say which one is the next.
+var errHidden = errors.New("the event is hidden")
+
+func (a *Admin) eventOverHTTP(ctx context.Context, stream string, from int64) (*eventstore.Event, error) {
+	if !fitsInPath(stream) {
+		return nil, errNoPath
+	}
+	path := segments("streams", stream, "head", "backward", "1")
+	if from != lastEvent {
+		path = segments("streams", stream, strconv.FormatInt(from, 10), "forward", "1")
+	}
+	var page struct {
+		Entries []struct {
+			Number  int64           `json:"positionEventNumber"`
+			Updated time.Time       `json:"updated"`
+			Data    json.RawMessage `json:"data"`
+		} `json:"entries"`
+	}
+	err := a.do(ctx, request{
+		op: "read", stream: stream, method: http.MethodGet, path: path + "?embed=body", accept: atomJSON, rawLinks: true, into: &page,
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case len(page.Entries) == 0:
+		return nil, errHidden
+	}
+	e := page.Entries[0]
+	return &eventstore.Event{Number: e.Number, Created: e.Updated, Data: e.Data}, nil
+}
