@@ -1,0 +1,109 @@
+package admin_test
+
+import (
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// The addresses of a stage, in its network in memory.
+const (
+	stageTCP  = "tcp://admin:changeit@127.0.0.1:1113"
+	stageGRPC = "kurrentdb://admin:changeit@127.0.0.1:2113?tls=false"
+	stageHTTP = "http://admin:changeit@127.0.0.1:2113"
+)
+
+// stage is a server in memory that can restart, with a client and an Admin that connects by itself. It needs a bubble.
+type stage struct {
+	*testing.T
+
+	network *memnet.Network
+	config  server.Config
+	target  string
+	server  *server.Server
+	client  *eventstore.Client
+	admin   *admin.Admin
+}
+
+func newStage(t *testing.T, config server.Config, grpc bool) *stage {
+	t.Helper()
+	s := &stage{T: t, network: memnet.New(), target: stageTCP}
+	if grpc {
+		s.target = stageGRPC
+	}
+	config.TCP, config.HTTP, config.Listen, config.Dialect.TLS = "127.0.0.1:1113", "127.0.0.1:2113", s.network.Listen, false
+	s.config, s.admin = config, s.adminOf(s.target)
+	s.start()
+	t.Cleanup(s.stop)
+	return s
+}
+
+func (s *stage) adminOf(target string, opts ...eventstore.Option) *admin.Admin {
+	a, err := admin.New(target, append([]eventstore.Option{eventstore.WithDialer(s.network.Dial)}, opts...)...)
+	require.NoError(s, err)
+	return a
+}
+
+func (s *stage) start() {
+	var err error
+	s.server, err = server.Start(s.config)
+	require.NoError(s, err)
+	s.client, err = eventstore.Connect(s.Context(), s.target, eventstore.WithDialer(s.network.Dial), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
+	require.NoError(s, err)
+}
+
+func (s *stage) stop() {
+	require.NoError(s, s.client.Close())
+	require.NoError(s, s.server.Close())
+}
+
+func (s *stage) restart() {
+	s.stop()
+	s.start()
+}
+
+// append writes events whose types are "even" and "odd" in turn.
+func (s *stage) append(stream string, count int) {
+	for ; count > 0; count -= 1000 {
+		events := make([]eventstore.EventData, min(count, 1000))
+		for i := range events {
+			events[i].Type = []string{"even", "odd"}[i%2]
+		}
+		_, err := s.client.Append(s.Context(), stream, eventstore.Any, events)
+		require.NoError(s, err)
+	}
+}
+
+func (s *stage) group(stream, name string) *admin.Group {
+	time.Sleep(100 * time.Millisecond)
+	g, err := s.admin.Group(s.Context(), stream, name)
+	require.NoError(s, err)
+	return &g
+}
+
+// createAtTheMovingEnd creates a group with the start -1, as other clients do.
+func (s *stage) createAtTheMovingEnd(stream, name string, c persistent.Settings) {
+	body, err := proto.Marshal(&pb.CreatePersistentSubscription{
+		SubscriptionGroupName: &name, EventStreamId: &stream, ResolveLinkTos: proto.Bool(true), StartFrom: proto.Int64(-1),
+		MessageTimeoutMilliseconds: proto.Int32(1 << 30), RecordStatistics: proto.Bool(false), MaxRetryCount: proto.Int32(int32(c.MaxRetries)),
+		LiveBufferSize: proto.Int32(int32(c.LiveBuffer)), ReadBatchSize: proto.Int32(int32(c.ReadBatch)), BufferSize: proto.Int32(int32(c.Buffer)),
+		PreferRoundRobin: proto.Bool(true), NamedConsumerStrategy: proto.String(string(c.Strategy)), SubscriberMaxCount: proto.Int32(0),
+		CheckpointAfterTime: proto.Int32(int32(c.CheckpointAfter.Milliseconds())),
+		CheckpointMaxCount:  proto.Int32(int32(c.CheckpointMax)), CheckpointMinCount: proto.Int32(int32(c.CheckpointMin)),
+	})
+	require.NoError(s, err)
+	_, err = s.client.Call(s.Context(), messages.Raw(messages.CreatePersistentSubscription, body))
+	require.NoError(s, err)
+	require.EqualValues(s, -1, s.group(stream, name).Settings.StartFrom)
+}
