@@ -153,7 +153,7 @@ func (r *remote) withClient(ctx context.Context, std streams, f func(*eventstore
 }
 
 // manage is withClient for a command that does not wait for ever when it loses its server.
-func (r *remote) manage(ctx context.Context, std streams, f func(*eventstore.Client) error) error {
+func (r *remote) manage(ctx context.Context, std streams, f func(*eventstore.Client) error, opts ...eventstore.Option) error {
 	return r.withClient(ctx, std, func(c *eventstore.Client) error {
 		limit := cmp.Or(r.wait, connectLimit)
 		watching, stop := context.WithCancel(ctx)
@@ -165,7 +165,7 @@ func (r *remote) manage(ctx context.Context, std streams, f func(*eventstore.Cli
 			return fmt.Errorf("the connection to %s was lost for %v: %w", r.target.Addr, limit, err)
 		}
 		return err
-	})
+	}, opts...)
 }
 
 // closeWhenLost closes a client that has had no connection for some time, and reports whether it did.

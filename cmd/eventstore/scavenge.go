@@ -56,7 +56,7 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 			Seconds float64 `json:"seconds"`
 			Saved   int64   `json:"removedBytes"`
 		}{"done", result.Took.Seconds(), result.Saved})
-	})
+	}, eventstore.WithRequireLeader(false)) // otherwise the count would move the client from a follower to the leader
 }
 
 // amount returns the end of the question, which says how many events the scavenge can remove.

@@ -55,7 +55,11 @@ if [[ $funcstack[1] == _PROGRAM ]]; then _PROGRAM "$@"; else compdef _PROGRAM PR
 	"fish": `function __PROGRAM
   set -l word (commandline -ct | string unescape)
   set -l found (PROGRAM __complete-words (commandline -opc)[2..] "$word" 2>/dev/null)
-  if test "$found[1]" = '<files>'; __fish_complete_path (commandline -ct); else; string join \n -- $found; end
+  if test "$found[1]" = '<files>'
+    set -l parts (string match -r -- '^(--[^=]*=|)(.*)' (commandline -ct))
+    set found "$parts[2]"(__fish_complete_path "$parts[3]")
+  end
+  string join \n -- $found
 end
 complete -c PROGRAM -f -a '(__PROGRAM)'
 `,
