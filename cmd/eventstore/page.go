@@ -73,6 +73,9 @@ func (p *showPage) Run(ctx context.Context, std streams) error {
 			Admin: func(ctx context.Context, user, password string) (*admin.Admin, error) {
 				return p.leader(ctx, streams{}, eventstore.WithCredentials(user, password))
 			},
+			AnyNode: func(ctx context.Context, user, password string) (*admin.Admin, error) {
+				return p.admin(ctx, streams{}, eventstore.WithCredentials(user, password))
+			},
 		})
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)

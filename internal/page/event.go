@@ -58,14 +58,19 @@ func eventOf(r eventstore.ResolvedEvent) *eventstore.Event {
 
 func placeOf(e *eventstore.Event) place { return place{cut(e.Stream, maxName), e.Number} }
 
+// atOf returns the event number or position in the stream that was read.
+func atOf(r eventstore.ResolvedEvent) string {
+	if r.All {
+		return r.Position.String()
+	}
+	return strconv.FormatInt(r.Original().Number, 10)
+}
+
 func show(r eventstore.ResolvedEvent) shownEvent {
 	e, original := eventOf(r), r.Original()
 	shown := shownEvent{
-		place: placeOf(e), At: strconv.FormatInt(original.Number, 10), ID: e.ID.String(), Type: cut(e.Type, maxName), Created: e.Created,
+		place: placeOf(e), At: atOf(r), ID: e.ID.String(), Type: cut(e.Type, maxName), Created: e.Created,
 		Data: newPreview(e.Data), Metadata: newPreview(e.Metadata), Correlation: correlationOf(e),
-	}
-	if r.All {
-		shown.At = r.Position.String()
 	}
 	if e != original {
 		link := placeOf(original)
@@ -78,9 +83,14 @@ func show(r eventstore.ResolvedEvent) shownEvent {
 		}
 	}
 	if strings.HasPrefix(original.Stream, "$persistentsubscription-") {
-		shown.Reason = strings.TrimPrefix(textIn(original.Metadata, "reason"), "Client explicitly NAK'ed message.\n")
+		shown.Reason = showReason(textIn(original.Metadata, "reason"))
 	}
 	return shown
+}
+
+// showReason leaves out what servers put before the reason that a consumer gives.
+func showReason(reason string) string {
+	return cut(strings.TrimPrefix(reason, "Client explicitly NAK'ed message.\n"), maxName)
 }
 
 func correlationOf(e *eventstore.Event) string { return textIn(e.Metadata, "$correlationId") }

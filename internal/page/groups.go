@@ -4,35 +4,75 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
-// maxCounted is for how many groups of the list the parked messages are counted. Each count takes two requests.
-const maxCounted = 25
+const (
+	maxCounted   = 25  // groups of the list whose parked messages are counted. Each count takes two requests
+	maxConsumers = 100 // of a group that the browser gets
+)
 
 // shownGroup is a group for the browser.
 type shownGroup struct {
-	Stream       string `json:"stream"`
-	Name         string `json:"name"`
-	Status       string `json:"status"`
-	Lag          int64  `json:"lag,string"`
-	Processed    int64  `json:"processed,string"` // the browser computes the rate from it
-	Consumers    int    `json:"consumers"`
-	Parked       string `json:"parked"` // empty if the number is not known
-	ParkedStream string `json:"parkedStream"`
+	Stream          string    `json:"stream"`
+	Name            string    `json:"name"`
+	Status          string    `json:"status"`
+	Lag             int64     `json:"lag,string"`
+	LagIsLowerBound bool      `json:"lagIsLowerBound,omitempty"`
+	OldestWaiting   time.Time `json:"oldestWaiting,omitzero"`
+	Checkpoint      string    `json:"checkpoint,omitempty"` // the number or position of the last finished event
+	Filter          string    `json:"filter,omitempty"`
+	FilterRisk      string    `json:"filterRisk,omitempty"`
+	Processed       int64     `json:"processed,string"` // the browser computes the rate from it
+	Consumers       int       `json:"consumers"`
+	Parked          string    `json:"parked"` // empty if the number is not known
+	ParkedStream    string    `json:"parkedStream"`
+
+	Connections []shownConsumer `json:"connections,omitempty"` // not in a list
+}
+
+// shownConsumer is an admin.Consumer for the browser.
+type shownConsumer struct {
+	From      string `json:"from"`
+	User      string `json:"user"`
+	InFlight  int    `json:"inFlight"`
+	Slots     int    `json:"slots"`
+	Processed int64  `json:"processed,string"`
 }
 
 // showGroup leaves Parked empty.
 func showGroup(g *admin.Group) shownGroup {
-	return shownGroup{
-		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), Processed: g.Processed, Consumers: g.Connections,
-		ParkedStream: admin.ParkedStream(g.Stream, g.Name),
+	shown := shownGroup{
+		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
+		Filter: cut(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
 	}
+	if g.Filter != "" {
+		shown.FilterRisk = groupconfig.FilterRisk
+	}
+	if n, ok := g.Checkpoint.Number(); ok {
+		shown.Checkpoint = strconv.FormatInt(n, 10)
+	} else if p, ok := g.Checkpoint.Position(); ok {
+		shown.Checkpoint = p.String()
+	}
+	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
+		shown.Connections = append(shown.Connections, shownConsumer{cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
+	}
+	return shown
+}
+
+// admin returns a client for the HTTP API that also reads streams, both with the login of the request.
+func (h *handler) admin(ctx context.Context, q *request) (*admin.Admin, error) {
+	a, err := h.cfg.Admin(ctx, q.user, q.password)
+	if err != nil {
+		return nil, err
+	}
+	return a.WithClient(q.client, q.option()), nil
 }
 
 // countParked sets Parked. It is no error if the user may see the group but not its parked messages.
@@ -47,7 +87,7 @@ func (g *shownGroup) countParked(ctx context.Context, a *admin.Admin) error {
 }
 
 func (h *handler) groups(ctx context.Context, q *request) (any, error) {
-	a, err := h.cfg.Admin(ctx, q.user, q.password)
+	a, err := h.admin(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +105,7 @@ func (h *handler) groups(ctx context.Context, q *request) (any, error) {
 }
 
 func (h *handler) group(ctx context.Context, q *request) (any, error) {
-	a, err := h.cfg.Admin(ctx, q.user, q.password)
+	a, err := h.admin(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -76,21 +116,4 @@ func (h *handler) group(ctx context.Context, q *request) (any, error) {
 	shown := showGroup(&g)
 	err = shown.countParked(ctx, a)
 	return shown, err
-}
-
-// replay replays the parked messages of a group, if there are still as many as the user has agreed to.
-func (h *handler) replay(ctx context.Context, q *request) (any, error) {
-	a, err := h.cfg.Admin(ctx, q.user, q.password)
-	if err != nil {
-		return nil, err
-	}
-	stream, name := q.form.Get("stream"), q.form.Get("name")
-	n, err := a.ParkedCount(ctx, stream, name)
-	if err != nil {
-		return nil, err
-	}
-	if agreed := q.form.Get("count"); strconv.FormatInt(n, 10) != agreed {
-		return nil, fmt.Errorf("nothing was replayed, because the number of parked messages is now %d and not %s: replay again", n, agreed)
-	}
-	return struct{}{}, a.ReplayParked(ctx, stream, name)
 }

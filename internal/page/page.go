@@ -1,4 +1,4 @@
-// Package page serves a web page that shows the streams, events and groups of a server. docs/page.md describes it.
+// Package page serves a web page that shows the status, streams, events and groups of a server. docs/page.md describes it.
 //
 // The folder files has the HTML, CSS and JavaScript. The JavaScript calls the routes below /api/. Each of them makes a
 // bounded number of requests to the server, with the login of its session. Live views ask again each second, so that the
@@ -28,6 +28,8 @@ type Config struct {
 	Client func(ctx context.Context) (*eventstore.Client, error)
 	// Admin returns a client for the HTTP API with this login, and with no other. user is empty without a login.
 	Admin func(ctx context.Context, user, password string) (*admin.Admin, error)
+	// AnyNode is Admin for a node that need not be the leader, so that the status can name the nodes without one. It may be nil.
+	AnyNode func(ctx context.Context, user, password string) (*admin.Admin, error)
 	// Hosts has the names that browsers may use without TLS, besides localhost and IP addresses, and those of proxies.
 	Hosts []string
 }
@@ -63,7 +65,11 @@ func New(cfg Config) http.Handler {
 	for pattern, serve := range map[string]func(context.Context, *request) (any, error){
 		"GET /api/session":     h.session,
 		"POST /api/sign-in":    h.signIn,
+		"GET /api/status":      h.status,
 		"GET /api/streams":     streams,
+		"GET /api/stream":      findStream,
+		"GET /api/metadata":    metadata,
+		"GET /api/time":        findTime,
 		"GET /api/events":      events,
 		"GET /api/event":       event,
 		"GET /api/download":    download,
@@ -71,7 +77,10 @@ func New(cfg Config) http.Handler {
 		"GET /api/correlation": correlation,
 		"GET /api/groups":      h.groups,
 		"GET /api/group":       h.group,
+		"GET /api/reasons":     h.reasons,
+		"GET /api/parked":      parked,
 		"POST /api/replay":     h.replay,
+		"POST /api/discard":    h.discard,
 	} {
 		h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { h.call(w, r, serve) })
 	}
@@ -103,7 +112,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // request is a request to a route below /api/.
 type request struct {
 	*http.Request
-	login
+	session
 	form   url.Values  // the query and the body
 	header http.Header // of the reply
 	client *eventstore.Client
@@ -120,7 +129,7 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 	q := &request{Request: r, form: r.Form, header: w.Header()}
 	var result any
 	var err error
-	if q.login, err = h.sessions.find(r); err == nil {
+	if q.session, err = h.sessions.find(r); err == nil {
 		for _, slots := range h.slotsOf(q) {
 			select {
 			case slots <- struct{}{}:
@@ -164,7 +173,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 }
 
 // problem is the reply of a route that has failed. Its status is 200, because browsers log each other status as an
-// error, and a missing stream or right is a normal result here.
+// error, and a missing stream or permission is a normal result here.
 type problem struct {
 	Kind    string `json:"problem"`
 	Message string `json:"message"`

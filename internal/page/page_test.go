@@ -180,7 +180,7 @@ func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
 	overBoth(t, func(t *testing.T, v *visitor) {
 		v.write("secret", eventstore.JSONEvent("t", 1))
 		v.write("open", eventstore.JSONEvent("t", 1))
-		_, err := v.client.SetRawMetadata(t.Context(), "secret", eventstore.Any, []byte(`{"$acl":{"$r":"$admins"}}`))
+		_, err := v.client.SetRawMetadata(t.Context(), "secret", eventstore.Any, []byte(`{"$acl":{"$r":"$admins","$mr":"$admins"}}`))
 		require.NoError(t, err)
 		require.NoError(t, v.admin.CreateUser(t.Context(), admin.NewUser{Login: "guest", FullName: "Guest", Password: "welcome"}))
 		guest, nobody := &visitor{t: t, handler: v.handler, key: noKey}, &visitor{t: t, handler: v.handler, key: noKey}
@@ -189,8 +189,9 @@ func TestEachRequestHasTheRightsOfItsUser(t *testing.T) {
 		for _, other := range []*visitor{guest, nobody} {
 			require.Len(t, v.call("GET events", "stream", "secret").Events, 1)
 			require.Len(t, other.call("GET events", "stream", "open").Events, 1)
-			for _, route := range []string{"streams", "events", "event", "download", "position", "correlation"} {
-				require.Equal(t, "denied", other.call("GET "+route, "stream", "secret", "at", "0", "id", "x").Problem, route)
+			for _, route := range []string{"streams", "events", "event", "download", "position", "correlation", "stream", "time", "metadata", "parked"} {
+				r := other.call("GET "+route, "stream", "secret", "name", "secret", "at", "0", "id", "x", "time", "2026-01-01T00:00:00Z")
+				require.Equal(t, "denied", r.Problem, route)
 			}
 		}
 		require.NoError(t, v.admin.ResetPassword(t.Context(), "guest", "another"))

@@ -79,20 +79,26 @@ func checkpoint(text string) (c eventstore.Checkpoint, err error) {
 	return c, err
 }
 
+// shownStream is a stream with its last event.
+type shownStream struct {
+	place
+	Type    string    `json:"type"`
+	Created time.Time `json:"created,omitzero"`
+}
+
+func showStream(last *eventstore.Event) shownStream {
+	return shownStream{placeOf(last), cut(last.Type, 100), last.Created}
+}
+
 // streams returns the streams of the last events. The stream with the newest event is first.
 func streams(ctx context.Context, q *request) (any, error) {
-	type stream struct {
-		place             // of its last event
-		Type    string    `json:"type"`
-		Created time.Time `json:"created"`
-	}
-	found, seen := []stream{}, make(map[string]bool)
+	found, seen := []shownStream{}, make(map[string]bool)
 	s := scan{stream: eventstore.AllStreams, next: eventstore.End, backward: true, limit: maxSearched}
 	err := s.run(ctx, q, func(r eventstore.ResolvedEvent) bool {
 		e := r.Original()
 		if last := placeOf(e); !seen[last.Stream] {
 			seen[last.Stream] = true
-			found = append(found, stream{last, cut(e.Type, 100), e.Created})
+			found = append(found, showStream(e))
 		}
 		return true
 	})
@@ -106,6 +112,7 @@ type eventList struct {
 	Head     string       `json:"head"`   // of a backward read: where the events begin that are newer than all it has read
 	End      bool         `json:"end"`
 	Searched int          `json:"searched"`
+	Reached  time.Time    `json:"reached,omitzero"` // when the last event that was searched was created
 }
 
 // events returns a page of a stream. In $all it leaves out the events that the filters do not select. The name of an
@@ -117,7 +124,7 @@ func events(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	selects := func(*eventstore.Event) bool { return true }
-	prefix, typ := q.form.Get("prefix"), q.form.Get("type")
+	prefix, typ, id := q.form.Get("prefix"), q.form.Get("type"), q.form.Get("correlation")
 	switch {
 	case index.IsName(s.stream):
 		s.stream, s.index, prefix = eventstore.AllStreams, s.stream, ""
@@ -127,7 +134,8 @@ func events(ctx context.Context, q *request) (any, error) {
 	if s.stream == eventstore.AllStreams {
 		system := q.form.Has("system") || isSystem(prefix) || isSystem(typ)
 		s.limit, selects = maxSearched, func(e *eventstore.Event) bool {
-			return strings.HasPrefix(e.Stream, prefix) && strings.HasPrefix(e.Type, typ) && (system || !isSystem(e.Stream) && !isSystem(e.Type))
+			return strings.HasPrefix(e.Stream, prefix) && strings.HasPrefix(e.Type, typ) &&
+				(system || !isSystem(e.Stream) && !isSystem(e.Type)) && (id == "" || correlationOf(e) == id)
 		}
 	}
 	list := eventList{Events: []shownEvent{}, Head: eventstore.Start.String()}
@@ -135,7 +143,7 @@ func events(ctx context.Context, q *request) (any, error) {
 		if s.count == 1 {
 			list.Head = r.Checkpoint().String()
 		}
-		if selects(r.Original()) {
+		if list.Reached = r.Original().Created; selects(r.Original()) {
 			list.Events = append(list.Events, show(r))
 		}
 		return len(list.Events) < pageEvents

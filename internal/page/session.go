@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/health"
 )
 
 // A session has two secrets. Scripts cannot read the cookie, but browsers send it to each port of the host. Only the page
@@ -78,28 +79,31 @@ func setCookie(header http.Header, r *http.Request, value string, maxAge int) {
 
 type session struct {
 	login
-	ends time.Time
+	checker *health.Checker // remembers what this user has seen
+	ends    time.Time
 }
 
 // sessions has the logins of the people who have signed in. The zero value is ready for use.
 type sessions struct {
+	anonymous health.Checker // for all visitors without a login, who may all see the same
+
 	mu         sync.Mutex
 	all        map[sessionID]session
 	guesses    map[string]int // by address
 	guessesEnd time.Time
 }
 
-// find returns the login of a request.
-func (s *sessions) find(r *http.Request) (login, error) {
+// find returns the session of a request.
+func (s *sessions) find(r *http.Request) (session, error) {
 	if r.Header.Get(keyHeader) == noKey {
-		return login{}, nil
+		return session{checker: &s.anonymous}, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if found := s.all[requestID(r)]; time.Now().Before(found.ends) {
-		return found.login, nil
+		return found, nil
 	}
-	return login{}, fmt.Errorf("%w: the session has ended", eventstore.ErrNotAuthenticated)
+	return session{}, fmt.Errorf("%w: the session has ended", eventstore.ErrNotAuthenticated)
 }
 
 // begin stores a login and returns the secrets of its session.
@@ -119,7 +123,7 @@ func (s *sessions) begin(l login) (cookie, key string) {
 		}
 		delete(s.all, oldest)
 	}
-	s.all[idOf(cookie, key)] = session{l, time.Now().Add(sessionTime)}
+	s.all[idOf(cookie, key)] = session{l, new(health.Checker), time.Now().Add(sessionTime)}
 	return cookie, key
 }
 

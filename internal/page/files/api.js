@@ -9,21 +9,35 @@ export class Problem extends Error {
   }
 }
 
+// The key of the session. A proxy can serve several pages below one origin.
+const keyName = 'key' + location.pathname.slice(1);
+export const sessionKey = () => localStorage.getItem(keyName);
+export const setSessionKey = key => key ? localStorage.setItem(keyName, key) : localStorage.removeItem(keyName);
+
 async function call(route, options) {
-  const key = localStorage.getItem('key');
+  const key = sessionKey();
   const reply = await fetch('api/' + route, {...options, headers: {'Eventstore-Page-Key': key ?? 'none'}}).catch(error => {
     throw options.signal?.aborted ? error : new Problem('failed', 'The program that serves this page does not reply.');
   });
-  if (!reply.ok) throw new Problem('failed', await reply.text());
+  if (!reply.ok) {
+    const isText = reply.headers.get('Content-Type')?.startsWith('text/plain'); // a proxy sends a page of HTML
+    throw new Problem('failed', isText ? await reply.text() : `A proxy has replied with the status ${reply.status}.`);
+  }
   if (reply.headers.get('Content-Type') !== 'application/json') return reply.blob();
   const result = await reply.json();
-  if (result.problem === 'login' && key === localStorage.getItem('key')) localStorage.removeItem('key');
+  if (result.problem === 'login' && key === sessionKey()) setSessionKey('');
   if (result.problem) throw new Problem(result.problem, result.message);
   return result;
 }
 
 export const get = (route, params, signal) => call(`${route}?${query(params)}`, {signal});
 export const post = (route, params = {}) => call(route, {method: 'POST', body: query(params)});
+
+// unless returns a handler for catch that turns these kinds of problems into a result such as {missing: true}.
+export const unless = (...kinds) => error => {
+  if (!kinds.includes(error.kind)) throw error;
+  return {[error.kind]: true};
+};
 
 // reload shows the view of the present URL again.
 export const reload = () => dispatchEvent(new Event('reload'));

@@ -1,10 +1,12 @@
 // Shows the view that the URL names after its #, and signs people in and out.
-import {get, post, Problem, reload} from './api.js';
+import {get, post, Problem, reload, setSessionKey} from './api.js';
+import {correlation} from './correlation.js';
 import {fill, h, heading, note} from './dom.js';
 import {group, groups} from './groups.js';
-import {all, correlation, event, stream, streams} from './streams.js';
+import {status} from './status.js';
+import {all, event, stream, streams} from './streams.js';
 
-const views = new Map(Object.entries({streams, stream, all, event, correlation, groups, group}));
+const views = new Map(Object.entries({status, streams, stream, all, event, correlation, groups, group}));
 const main = document.querySelector('main');
 let leaving = new AbortController();
 
@@ -13,7 +15,10 @@ function signInForm(reason) {
   const submit = async event => {
     event.preventDefault();
     try {
-      localStorage.setItem('key', (await post('sign-in', Object.fromEntries(new FormData(event.target)))).key);
+      setSessionKey((await post('sign-in', Object.fromEntries(new FormData(event.target)))).key);
+      await get('session', {}).catch(error => {
+        throw error.kind !== 'login' ? error : new Problem('failed', 'The cookie of the session has not arrived. Allow cookies for this page, also in a proxy.');
+      });
       reload();
     } catch (error) {
       fill(status, error.kind === 'login' ? 'The user or the password is wrong.' : error.message);
@@ -25,13 +30,14 @@ function signInForm(reason) {
     status, h('button.primary', null, 'Sign in'));
 }
 
+function signIn() {
+  leaving.abort();
+  show(signInForm('Use your login of the server.'));
+}
+
 function showAccount(user) {
-  const signIn = () => {
-    leaving.abort();
-    show(signInForm('Use your login of the server.'));
-  };
   const signOut = () => post('sign-out').catch(() => {}).then(() => { // without the key, the session is of no use
-    localStorage.removeItem('key');
+    setSessionKey('');
     reload();
   });
   fill(document.getElementById('account'), user && h('bdi', null, user),
@@ -43,7 +49,7 @@ function failure(error, user) {
   switch (error.kind) {
     case 'login':
       showAccount('');
-      return signInForm('Your session has ended.');
+      return signInForm(user === '' ? 'Use your login of the server.' : 'Your session has ended.');
     case 'denied':
       return user ? [heading('', 'No access'), note(`The user ${user} may not see this.`)] : signInForm('Use your login of the server.');
     case 'deleted':
@@ -57,13 +63,14 @@ function show(content) {
   document.title = `${main.querySelector('h1').textContent} – eventstore`;
   scrollTo(0, 0);
   main.querySelector('[name=user], h1[tabindex]').focus({preventScroll: true}); // so that Tab goes on in the new view
+  main.querySelector('.target')?.scrollIntoView({block: 'nearest'});
 }
 
 async function route() {
   leaving.abort();
   const {signal} = leaving = new AbortController();
   const [, path, search] = location.hash.match(/^#?([^?]*)\??(.*)$/s);
-  const name = path || 'streams';
+  const name = path || 'status';
   const section = {stream: 'streams', group: 'groups'}[name] ?? name;
   for (const a of document.querySelectorAll('header nav a')) a.ariaCurrent = a.hash === '#' + section ? 'page' : null;
   main.ariaBusy = 'true';
@@ -81,4 +88,5 @@ async function route() {
 }
 
 for (const type of ['hashchange', 'reload', 'storage']) addEventListener(type, route); // storage: another tab signs in or out
+addEventListener('sign-in', signIn);
 route();

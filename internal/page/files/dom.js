@@ -14,6 +14,14 @@ export function fill(element, ...children) {
   return element;
 }
 
+// refill is fill for a part that is updated. It keeps the focus on the same link, button or event.
+export function refill(element, ...children) {
+  const identity = e => e.href ?? e.closest('[data-at]')?.dataset.at ?? e.textContent;
+  const focused = element.contains(document.activeElement) && identity(document.activeElement);
+  fill(element, children);
+  [...element.querySelectorAll('a, button, summary')].find(e => identity(e) === focused)?.focus({preventScroll: true});
+}
+
 // h returns an element. name is a tag with classes, such as 'p.note'. An attribute that is a function is a listener.
 export function h(name, attributes, ...children) {
   const [tag, ...classes] = name.split('.');
@@ -34,13 +42,16 @@ export const url = (view, params = {}) => `#${view}?${query(params)}`.replace(/\
 export const link = (text, view, params) => h('a', {href: url(view, params)}, text);
 export const streamLink = name => link(name, 'stream', {name});
 export const note = (...children) => h('p.note', null, children);
+export const checkbox = (label, attributes) => h('label.check', null, h('input', {type: 'checkbox', ...attributes}), label);
+export const textbox = attributes => h('input', {type: 'search', autocapitalize: 'off', autocomplete: 'off', spellcheck: 'false', ...attributes});
 
 export const heading = (kind, title, ...tools) =>
   h('div.heading', null, h('div', null, kind && h('p.kind', null, kind), h('h1', {tabindex: -1}, title)), h('div.tools', null, tools));
 
-// table returns a table. A title that begins with a space is that of a column of numbers.
+// table returns a table. A title that begins with a space is that of a column of numbers. On a phone, each row is a block
+// whose cells have their titles as labels.
 export function table(titles, rows) {
-  const cell = (tag, content, i) => h(titles[i].startsWith(' ') ? tag + '.number' : tag, null, content);
+  const cell = (tag, content, i) => h(titles[i].startsWith(' ') ? tag + '.number' : tag, {'data-title': titles[i].trim()}, content);
   return h('table.card', null,
     h('thead', null, h('tr', null, titles.map((title, i) => cell('th', title, i)))),
     h('tbody', null, rows.map(row => h('tr', null, row.map((content, i) => cell('td', content, i))))));
@@ -54,9 +65,8 @@ export function size(bytes) {
   return bytes < 1e6 ? `${(bytes / 1e3).toFixed(1)} kB` : `${(bytes / 1e6).toFixed(1)} MB`;
 }
 
-// time shows a time in the zone of the browser, with the date unless it is today.
-export function time(text) {
-  const date = new Date(text);
-  const isToday = date.toDateString() === new Date().toDateString();
-  return h('time', {datetime: text, title: text}, isToday ? date.toLocaleTimeString('sv') : date.toLocaleString('sv')); // as ISO 8601
-}
+// lag shows the lag of a group, a projection or a listener.
+export const lag = item => item.lag !== undefined &&
+  (item.lagIsLowerBound ? h('span', {title: 'At least so many events wait. They were not all counted.'}, `≥\u00a0${number(item.lag)}`) : number(item.lag));
+
+export const parkedCount = n => n && h(n === '0' ? 'span' : 'span.warn', null, number(n));

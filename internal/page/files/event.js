@@ -1,6 +1,7 @@
 // Shows one event: as a row of a list, and with all its fields.
 import {get} from './api.js';
-import {fill, h, link, note, size, streamLink, time} from './dom.js';
+import {fill, h, link, note, size, streamLink} from './dom.js';
+import {time} from './time.js';
 
 const tokens = /"(?:[^"\\]|\\.)*"?|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
 const maxIndent = 20;
@@ -22,7 +23,7 @@ function layOut(text) {
 }
 
 // part shows the data or the metadata of an event that was read from a stream.
-function part(stream, e, name, title) {
+export function part(stream, e, name, title) {
   const {kind, text, cut, size: bytes} = e[name];
   const status = h('p.error', {role: 'alert'});
   const save = async () => {
@@ -59,11 +60,12 @@ export function fields(stream, e) {
       e.correlation && field('Correlation id',
         link(e.correlation, 'correlation', {id: e.correlation, ...inAll ? {stream, at: e.at} : {stream: e.stream, at: e.number}})),
       field('Event id', e.id),
-      field('Created', e.created)));
+      field('Created', time(e.created), h('br'), e.created)));
 }
 
-// row shows an event in one line, which opens. The fields are built when it opens for the first time.
-export function row(stream, e) {
+// row shows an event in one line, which opens. The fields are built when it opens for the first time. tools are
+// shown above them.
+export function row(stream, e, tools = '') {
   const isDead = e.target && stream !== '$all';
   const place = isDead ? e.target : e;
   const gist = e.data.kind === 'binary' ? `binary, ${size(e.data.size)}` : e.data.text.slice(0, 160);
@@ -73,7 +75,7 @@ export function row(stream, e) {
       h('span.type', null, isDead ? 'dead link' : e.type),
       e.reason ? h('span.reason', null, e.reason) : h('span.gist', null, gist),
       time(e.created)));
-  details.addEventListener('toggle', () => details.append(fields(stream, e)), {once: true});
+  details.addEventListener('toggle', () => details.append(tools, fields(stream, e)), {once: true});
   return details;
 }
 

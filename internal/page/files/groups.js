@@ -1,7 +1,8 @@
 // The views of groups.
-import {get, post, repeat} from './api.js';
-import {count, fill, h, heading, link, note, number, streamLink, table, url} from './dom.js';
-import {rows} from './event.js';
+import {get, repeat} from './api.js';
+import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
+import {parkedPart} from './parked.js';
+import {age, time} from './time.js';
 
 const chartTime = 5 * 60_000;
 const maxGroups = 500; // rows of the list
@@ -23,7 +24,6 @@ function record(g) {
 }
 
 const rateText = rate => rate === undefined ? '–' : rate.toLocaleString('en', {maximumFractionDigits: rate < 10 ? 1 : 0});
-const parkedText = g => g.parked ? h(g.parked === '0' ? 'span' : 'span.warn', null, number(g.parked)) : '–';
 
 // chart draws one value of the samples. The newest is at the right edge.
 function chart(all, key) {
@@ -48,84 +48,56 @@ export async function groups(_, signal) {
   const status = h('p.error', {role: 'alert'});
   const update = async () => {
     const {groups} = await get('groups', {}, signal);
-    const focused = list.contains(document.activeElement) && document.activeElement.href;
-    fill(list,
-      groups.length === 0 ? note('The server has no groups.') : table(['Group', 'Stream', ' Lag', ' Per second', ' Consumers', ' Parked'],
+    refill(list,
+      groups.length === 0 ? note('The server has no groups.') : table(['Group', 'Stream', ' Lag', ' Oldest waiting', ' Per second', ' Consumers', ' Parked'],
         groups.slice(0, maxGroups).map(g => [
           link(g.name, 'group', {stream: g.stream, name: g.name}), g.stream,
-          number(g.lag), rateText(record(g).at(-1).rate), g.consumers, parkedText(g),
+          lag(g), age(g.oldestWaiting, Date.now()), rateText(record(g).at(-1).rate), g.consumers, parkedCount(g.parked),
         ])),
       groups.length > maxGroups && h('p.foot', null, `The first ${maxGroups} of ${count(groups.length, 'group')} are shown.`));
-    [...list.querySelectorAll('a')].find(a => a.href === focused)?.focus({preventScroll: true});
   };
   await update();
   repeat(5000, signal, status, update);
   return [heading('', 'Groups'), status, list];
 }
 
-// ask shows a question, and resolves to whether the user agrees.
-function ask(title, text, yes) {
-  const answer = value => ({click: () => dialog.close(value)});
-  const dialog = h('dialog.card', {'aria-labelledby': 'question'}, h('h2', {id: 'question'}, title), h('p', null, text),
-    h('div.tools', null, h('button', answer(''), 'Cancel'), h('button.primary', answer('yes'), yes)));
-  document.querySelector('main').append(dialog);
-  dialog.showModal();
-  return new Promise(resolve => dialog.addEventListener('close', () => {
-    dialog.remove();
-    resolve(dialog.returnValue === 'yes');
-  }));
+const filterWarning = g => h('p.warning', null, h('strong', null, 'This group can lose events. '),
+  'It has the server-side filter ', h('code', null, g.filter), `: ${g.filterRisk}.`);
+
+function facts(g) {
+  const fact = (title, ...value) => h('div', null, h('dt', null, title), h('dd', null, value));
+  return h('dl.card.facts', null,
+    fact('Stream', streamLink(g.stream)),
+    fact('State', g.status),
+    fact('Checkpoint', g.checkpoint ? link(g.checkpoint, 'stream', {name: g.stream, at: g.checkpoint, system: g.stream === '$all' && 1}) : 'none'),
+    fact('Oldest waiting', g.oldestWaiting ? [age(g.oldestWaiting, Date.now()), h('span.muted', null, ' since '), time(g.oldestWaiting)] : '–'));
 }
 
-export async function group({stream, name}, signal) {
-  const facts = h('span');
-  const tiles = h('div.tiles');
-  const parked = h('div');
+function consumers({consumers, connections = []}) {
+  return [
+    h('h2.part', null, 'Consumers'),
+    consumers === 0 ? note('No consumer is connected.') : table(['Address', 'User', ' In flight', ' Free slots', ' Processed'],
+      connections.map(c => [c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
+    connections.length < consumers && h('p.foot', null, `${number(connections.length)} of ${count(consumers, 'consumer')} are shown.`),
+  ];
+}
+
+export async function group(params, signal) {
+  const {stream, name} = params;
+  const state = h('div');
   const status = h('p.error', {role: 'alert'});
-  const outcome = h('p.note', {role: 'status'});
-  const button = h('button.primary', {click: replay}, 'Replay…');
-  let shown; // the group whose parked messages are in the list
+  const parked = parkedPart(params, signal, update);
 
   async function update() {
     const g = await get('group', {stream, name}, signal);
     const all = record(g);
     const tile = (title, value, key) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), chart(all, key));
-    fill(facts, ` · ${g.status} · ${count(g.consumers, 'consumer')}`);
-    fill(tiles, tile('Lag', number(g.lag), 'lag'), tile('Rate per second', rateText(all.at(-1).rate), 'rate'));
-    button.hidden = !Number(g.parked);
-    if (g.parked !== shown?.parked || g.processed !== shown.processed && !parked.querySelector('[open], :focus')) {
-      fill(parked, await parkedList(g, signal));
-      shown = g;
-    }
-  }
-
-  async function replay() {
-    try {
-      const g = await get('group', {stream, name}, signal);
-      const messages = count(g.parked, 'message');
-      if (!await ask(`Replay ${messages}?`, `The server sends them to the consumers of ${name} again. You cannot undo this.`, `Replay ${messages}`)) return;
-      await post('replay', {stream, name, count: g.parked});
-      fill(outcome, `The server replays ${messages}.`);
-      await update();
-    } catch (error) {
-      fill(outcome, error.message);
-    }
+    refill(state, g.filter && filterWarning(g), facts(g),
+      h('div.tiles', null, tile('Lag', lag(g), 'lag'), tile('Rate per second', rateText(all.at(-1).rate), 'rate')), consumers(g));
+    await parked.update(g);
   }
 
   await update();
   repeat(2000, signal, status, update);
-  return [
-    heading('Group', name), h('p.facts', null, streamLink(stream), facts), status, tiles,
-    h('div.heading', null, h('h2', null, 'Parked messages'), button), outcome, parked,
-  ];
-}
-
-async function parkedList(g, signal) {
-  if (!g.parked) return note('You may not read the parked messages.');
-  if (g.parked === '0') return note('No message is parked.');
-  const {events} = await get('events', {stream: g.parkedStream}, signal);
-  return [
-    rows(g.parkedStream, events),
-    h('p.foot', null, `${count(g.parked, 'message')}, the newest first. `,
-      events.length < g.parked && h('a', {href: url('stream', {name: g.parkedStream})}, 'Show all')),
-  ];
+  return [heading('Group', name), status, state, h(params.from ? 'div.target' : 'div', null, parked.elements)];
 }

@@ -5,7 +5,10 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os/exec"
 	"strings"
 	"testing"
@@ -26,8 +29,9 @@ var shots = flag.String("shots", "", "folder for a picture of each step")
 
 // site is a server with its page. page.js gets the exported fields.
 type site struct {
-	Page, HTTP string
-	billing    *persistent.Subscription
+	Page, HTTP          string
+	Proxy, UnknownProxy string // the page behind a proxy, with a name that it knows and with another
+	billing             *persistent.Subscription
 }
 
 // The desktop shows a server over TCP in light colours, and the phone shows one over gRPC in dark colours.
@@ -46,10 +50,10 @@ func TestThePageInChromium(t *testing.T) {
 	require.Contains(t, string(out), "all steps have passed")
 
 	for _, s := range []site{desktop, phone} {
-		for range 2 {
+		for n := range int64(4) {
 			m, err := s.billing.Recv(ctx)
 			require.NoError(t, err, "the consumer gets the replayed messages")
-			require.Equal(t, "InvoiceRequested", m.Event.Type)
+			require.Equal(t, n+1, m.Event.Number, "the first message was discarded")
 		}
 	}
 }
@@ -78,19 +82,32 @@ func newSite(t *testing.T, grpc bool) site {
 	require.NoError(t, err)
 	require.NoError(t, a.CreateUser(t.Context(), admin.NewUser{Login: "guest", FullName: "Guest", Password: "welcome"}))
 	writeEvents(t, c)
-	billing := parkTwo(t, c, a)
+	billing := parkFive(t, c, a)
 	require.NoError(t, srv.WaitForProjections(t.Context()))
 
 	target := srv.URL()
 	if grpc {
 		target = strings.Replace(srv.HTTPURL(), "http", "kurrentdb", 1) + "?tls=false"
 	}
+	if grpc {
+		settings := persistent.DefaultSettings()
+		settings.Where = eventstore.StreamPrefix("order-")
+		require.NoError(t, persistent.Create(t.Context(), connect(strings.Replace(target, "://", "://admin:changeit@", 1)), "$all", "filtered", settings))
+	}
 	anonymous := connect(target)
 	web := httptest.NewServer(page.New(page.Config{
-		Server: "127.0.0.1:1113", Admin: adminAs, Client: func(context.Context) (*eventstore.Client, error) { return anonymous, nil },
+		Server: "events.shop.internal:2113", Hosts: []string{"tools.example"}, Admin: adminAs,
+		Client: func(context.Context) (*eventstore.Client, error) { return anonymous, nil },
 	}))
 	t.Cleanup(web.Close)
-	return site{Page: web.URL, HTTP: srv.HTTPURL(), billing: billing}
+	upstream, err := url.Parse(web.URL)
+	require.NoError(t, err)
+	proxy := httptest.NewServer(http.StripPrefix("/events", &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(upstream) },
+	}))
+	t.Cleanup(proxy.Close)
+	named := func(host string) string { return strings.Replace(proxy.URL, "127.0.0.1", host, 1) + "/events/" }
+	return site{Page: web.URL, HTTP: srv.HTTPURL(), Proxy: named("tools.example"), UnknownProxy: named("other.example"), billing: billing}
 }
 
 func writeEvents(t *testing.T, c *eventstore.Client) {
@@ -108,11 +125,15 @@ func writeEvents(t *testing.T, c *eventstore.Client) {
 	write("files", "$>", "0@gone", "")
 	write("<script>alert(1)</script>/ü?%#&\u202e", "<img src=x onerror=alert(2)>", `{"html":"<script>alert(3)</script>","n":9007199254740993}`, "<b>")
 	for i := range 60 {
-		write("meter-1", "Measured", fmt.Sprintf(`{"watts":%d}`, 400+i), "")
+		write("meter-1", "Measured", fmt.Sprintf(`{"watts":%d}`, 400+i), "reading")
 	}
 	write("salary-1", "Raised", `{"secret":"top"}`, "")
-	_, err := c.SetRawMetadata(t.Context(), "salary-1", eventstore.Any, []byte(`{"$acl":{"$r":"$admins"}}`))
+	_, err := c.SetRawMetadata(t.Context(), "salary-1", eventstore.Any, []byte(`{"$maxCount":100,"$maxAge":2592000,"$acl":{"$r":"$admins"}}`))
 	require.NoError(t, err)
+	write("subscription-3f2b8c1e-7a54-4d09-b6e2-91c0d5a7f348", "SubscriptionRenewalReminderScheduled", `{"days":14}`, "")
+	for order := 1038; order <= 1040; order++ {
+		write("invoices", "InvoiceRequested", fmt.Sprintf(`{"order":%d,"total":9.90}`, order), "")
+	}
 	write("customer-ada", "CustomerRegistered", `{"name":"Ada Lovelace","city":"London"}`, "")
 	write("order-1041", "OrderPlaced", `{"customer":"grace","total":18.50,"currency":"EUR"}`, "checkout-51c0")
 	write("invoices", "InvoiceRequested", `{"order":1041,"total":18.50}`, "checkout-51c0")
@@ -121,21 +142,24 @@ func writeEvents(t *testing.T, c *eventstore.Client) {
 	write("invoices", "InvoiceRequested", `{"order":1042,"total":24.90}`, "checkout-7f3a")
 }
 
-// parkTwo creates the group billing and parks its messages. It returns the consumer.
-func parkTwo(t *testing.T, c *eventstore.Client, a *admin.Admin) *persistent.Subscription {
+// parkFive creates the group billing and parks its messages. It returns the consumer.
+func parkFive(t *testing.T, c *eventstore.Client, a *admin.Admin) *persistent.Subscription {
 	t.Helper()
-	require.NoError(t, persistent.Create(t.Context(), c, "invoices", "billing", persistent.DefaultSettings()))
+	settings := persistent.DefaultSettings()
+	settings.CheckpointMin, settings.CheckpointMax = 1, 1
+	require.NoError(t, persistent.Create(t.Context(), c, "invoices", "billing", settings))
 	sub, err := persistent.Join(t.Context(), c, persistent.Config{Stream: "invoices", Group: "billing"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, sub.Close()) })
-	for _, reason := range []string{"the address has no <b>country</b>", "the tax service does not reply"} {
+	const noTax = "the tax service does not reply"
+	for _, reason := range []string{"the address has no <b>country</b>", noTax, noTax, noTax, noTax} {
 		m, err := sub.Recv(t.Context())
 		require.NoError(t, err)
 		require.NoError(t, m.Nack(t.Context(), persistent.ActionPark, reason))
 	}
 	require.Eventually(t, func() bool {
 		n, err := a.ParkedCount(t.Context(), "invoices", "billing")
-		return err == nil && n == 2
+		return err == nil && n == 5
 	}, time.Minute, time.Millisecond)
 	return sub
 }

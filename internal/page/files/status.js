@@ -1,0 +1,66 @@
+// The first view: what is wrong right now. The verdicts and the figures are those of the report.
+import {get, repeat, sessionKey} from './api.js';
+import {count, h, heading, lag, link, number, parkedCount, refill, streamLink, table} from './dom.js';
+import {age, time} from './time.js';
+
+const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners'};
+const quiet = {ok: 'span.verdict.good', disabled: 'span.verdict.off'};
+
+const nameOf = item => item.kind === 'group' ? link(item.name, 'group', {stream: item.stream, name: item.name}) : h('bdi', null, item.name);
+const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
+
+// figures returns the titles and the values of what is measured for a kind of item.
+const figures = (item, now) => [
+  ['Lag', lag(item)], ['Oldest waiting', age(item.oldestWaiting, now)],
+  ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
+];
+
+const problem = (item, now) => h('li', null,
+  verdict(item),
+  h('div', null,
+    h('h3', null, h('span.muted', null, item.kind), ' ', nameOf(item), item.stream && h('span.muted', null, ' on ', streamLink(item.stream))),
+    h('p', null, item.detail)),
+  h('dl', null, figures(item, now).map(([title, value]) => value && h('div', null, h('dt', null, title), h('dd', null, value)))));
+
+// section shows the items of one kind that are no problem.
+function section(kind, items, now) {
+  const first = item => [nameOf(item), kind !== 'node' && item.detail && h('p.detail', null, item.detail)];
+  return h(`section.items.${kind}`, {'aria-label': kinds[kind]}, kind === 'node'
+    ? table([kinds[kind], 'Verdict', 'Detail'], items.map(item => [first(item), verdict(item), item.detail]))
+    : table([kinds[kind], 'Verdict', 'Stream', ...figures(items[0], now).map(([title]) => ' ' + title)],
+      items.map(item => [first(item), verdict(item), item.stream && streamLink(item.stream), ...figures(item, now).map(([, value]) => value)])));
+}
+
+// summary never calls a server healthy of which only a part was checked.
+function summary({problems, notes, incomplete, total, time: now}) {
+  const isAnonymous = !sessionKey() && notes.length > 0;
+  const [style, title] = problems > 0 ? ['bad', count(problems, 'problem')]
+    : !incomplete ? ['good', 'No problems found']
+      : ['partial', total > 0 ? 'No problems in what could be checked' : 'Nothing could be checked'];
+  return h(`div.summary.${style}`, null,
+    h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.', isAnonymous && ' Sign in to check more.')),
+    isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
+}
+
+function content(report) {
+  const {items, notes, total, time: now} = report;
+  const others = Object.keys(kinds).map(kind => [kind, items.filter(item => item.kind === kind && !item.isProblem)]).filter(([, some]) => some.length > 0);
+  return [
+    summary(report),
+    report.problems > 0 && h('ul.card.problems', null, items.filter(item => item.isProblem).map(item => problem(item, now))),
+    notes.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))],
+    others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
+    others.map(([kind, some]) => section(kind, some, now)),
+    items.length < total && h('p.foot', null, `The first ${number(items.length)} of ${number(total)} are shown. The command eventstore status lists all.`),
+  ];
+}
+
+export async function status(_, signal, progress) {
+  const report = h('div');
+  const error = h('p.error', {role: 'alert'});
+  const update = async () => refill(report, content(await get('status', {}, signal)));
+  progress('Checking the server…');
+  await update();
+  repeat(10_000, signal, error, update);
+  return [heading('', 'Status'), error, report];
+}

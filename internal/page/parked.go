@@ -1,0 +1,118 @@
+package page
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+)
+
+// maxReasons is how many reasons the browser gets, the most frequent first.
+const maxReasons = 20
+
+// shownReason is an admin.ParkedReason for the browser.
+type shownReason struct {
+	Reason      string    `json:"reason"`
+	Count       int64     `json:"count,string"`
+	First       int64     `json:"first,string"` // the number of its oldest message in the parked stream, or -1
+	FirstParked time.Time `json:"firstParked,omitzero"`
+	LastParked  time.Time `json:"lastParked,omitzero"`
+}
+
+// reasons returns the parked messages of a group by their reason.
+func (h *handler) reasons(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	all, err := a.ParkedByReason(ctx, q.form.Get("stream"), q.form.Get("name"))
+	shown := []shownReason{}
+	for _, r := range all[:min(len(all), maxReasons)] {
+		shown = append(shown, shownReason{showReason(r.Reason), r.Count, r.Oldest.Number, r.Oldest.Added, r.Newest.Added})
+	}
+	return map[string]any{"reasons": shown}, err
+}
+
+// selection is the oldest parked messages of a group. A server can remove parked messages only from the oldest on.
+type selection struct {
+	Count int64 `json:"count,string"`
+	Last  int64 `json:"last,string"` // the number of the newest of them in the parked stream
+	All   bool  `json:"all"`
+}
+
+// selectParked returns the parked messages up to the parameter last, or all of them if it is missing.
+func (q *request) selectParked(ctx context.Context) (selection, error) {
+	x, err := q.finder().Extent(ctx, admin.ParkedStream(q.form.Get("stream"), q.form.Get("name")))
+	if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
+		return selection{}, err
+	}
+	last := x.Last
+	if q.form.Has("last") {
+		if last, err = strconv.ParseInt(q.form.Get("last"), 10, 64); err != nil || last < 0 {
+			return selection{}, fmt.Errorf("last must be the number of a parked message, got %q", q.form.Get("last"))
+		}
+		last = min(last, x.Last)
+	}
+	return selection{Count: max(last-x.First+1, 0), Last: last, All: last == x.Last}, nil
+}
+
+// parked returns what replay or discard would change, for the question to the user.
+func parked(ctx context.Context, q *request) (any, error) { return q.selectParked(ctx) }
+
+// checkAgreed returns an error unless n is the number of messages that the user has agreed to.
+func (q *request) checkAgreed(n int64, done string) error {
+	if agreed := q.form.Get("count"); strconv.FormatInt(n, 10) != agreed {
+		return fmt.Errorf("nothing was %s, because the number of parked messages is now %d and not %s: try again", done, n, agreed)
+	}
+	return nil
+}
+
+// replay replays the parked messages of a group: all of them, or those up to the parameter last.
+func (h *handler) replay(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	stream, name := q.form.Get("stream"), q.form.Get("name")
+	s := selection{All: true}
+	if q.form.Has("last") {
+		s, err = q.selectParked(ctx)
+	} else {
+		s.Count, err = a.ParkedCount(ctx, stream, name)
+	}
+	if err == nil {
+		err = q.checkAgreed(s.Count, "replayed")
+	}
+	if err != nil {
+		return nil, err
+	}
+	if q.form.Has("last") {
+		if err = a.ReplayParkedUpTo(ctx, stream, name, s.Last+1); !errors.Is(err, admin.ErrUnsupported) {
+			return struct{}{}, err
+		}
+	}
+	if !s.All {
+		return nil, fmt.Errorf("nothing was replayed, because servers before 20.6 can only replay all parked messages: %w", err)
+	}
+	return struct{}{}, a.ReplayParked(ctx, stream, name)
+}
+
+// discard removes the parked messages of a group up to the parameter last. Messages that are parked meanwhile stay.
+func (h *handler) discard(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	s, err := q.selectParked(ctx)
+	if err == nil {
+		err = q.checkAgreed(s.Count, "discarded")
+	}
+	if err != nil || s.Count == 0 {
+		return struct{}{}, err
+	}
+	return struct{}{}, a.DiscardParkedUpTo(ctx, q.form.Get("stream"), q.form.Get("name"), s.Last+1)
+}
