@@ -303,7 +303,7 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	l.running, l.hasCheckpoint, l.hasFollowed = true, false, false
 	l.problems.Store(0)
 	l.backlog = backlog{}
-	ctx, l.stop = context.WithCancel(l.markInside(ctx))
+	ctx, l.stop = context.WithCancel(context.WithValue(l.markInside(ctx), describedKey{l.cfg.Name}, l))
 	return ctx, nil
 }
 

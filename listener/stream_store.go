@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/checkpoints"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -22,6 +23,9 @@ import (
 // Do not follow these streams. The listener would receive its own checkpoints as events, and save a checkpoint for
 // each of them, forever. So a listener of eventstore.AllStreams needs a filter that does not pick them. The prefix
 // must not be empty.
+//
+// Each record also says which stream and filter the listener follows, and what it is doing. The command eventstore status
+// and the web UI show that.
 //
 // The store keeps the last 10 records of a checkpoint with $maxCount. If the stream or this limit is deleted, it sets the
 // limit again within 10 saves. The store removes a $maxAge of the stream that hides the checkpoint.
@@ -33,13 +37,6 @@ func StreamStore(c *eventstore.Client, prefix string) Store {
 	return &streamStore{client: c, prefix: prefix}
 }
 
-const (
-	recordType = "checkpoint"
-	// recordsKept is the $maxCount of the streams. Only the last record is used. The others help people to see what
-	// has happened.
-	recordsKept = 10
-)
-
 type streamStore struct {
 	client *eventstore.Client
 	prefix string
@@ -47,14 +44,7 @@ type streamStore struct {
 
 var _ Leaser = (*streamStore)(nil)
 
-// record is the data of an event in the stream of a checkpoint.
-type record struct {
-	Checkpoint *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
-	ID         string                 `json:"id,omitempty"`    // of the checkpoint, see CheckpointID
-	Lease      uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
-	Owner      string                 `json:"owner,omitempty"` // of the lease, for people
-	TTL        int64                  `json:"ttlMilliseconds,omitempty"`
-}
+type record = checkpoints.Record
 
 // storedRecord is a record and the number of its event.
 type storedRecord struct {
@@ -93,7 +83,7 @@ func (s *streamStore) readLast(ctx context.Context, stream string) (storedRecord
 		return storedRecord{}, err
 	}
 	r := storedRecord{version: eventstore.ExpectedVersion(e.Event.Number)}
-	if e.Event.Type != recordType {
+	if e.Event.Type != checkpoints.Type {
 		return r, fmt.Errorf("event %d@%s %w: it has type %q; delete the stream to start over",
 			e.Event.Number, stream, errNotCheckpoint, e.Event.Type)
 	}
@@ -127,12 +117,13 @@ func (s *streamStore) uncoverLast(ctx context.Context, stream string) (eventstor
 // appendRecord stores next after the record seen, and replaces seen. If another record was stored since, it returns
 // ErrWrongExpectedVersion.
 func (s *streamStore) appendRecord(ctx context.Context, stream string, seen *storedRecord, next record) error {
-	written, err := s.client.Append(ctx, stream, seen.version, []eventstore.EventData{eventstore.JSONEvent(recordType, next)})
+	next = withListener(ctx, strings.TrimPrefix(stream, s.prefix), seen.record, next)
+	written, err := s.client.Append(ctx, stream, seen.version, []eventstore.EventData{eventstore.JSONEvent(checkpoints.Type, next)})
 	if err != nil {
 		return err
 	}
-	if seen.version == eventstore.NoStream || written.Last%recordsKept == 0 {
-		bookkeeping.Limit(ctx, s.client, stream, recordsKept)
+	if seen.version == eventstore.NoStream || written.Last%checkpoints.Kept == 0 {
+		bookkeeping.Limit(ctx, s.client, stream, checkpoints.Kept)
 	}
 	*seen = storedRecord{next, written.Last}
 	return nil
@@ -183,7 +174,7 @@ func (s *streamStore) Load(ctx context.Context, name string) (eventstore.Checkpo
 	return seen.checkpoint(stream)
 }
 
-func (r *record) checkpoint(stream string) (eventstore.Checkpoint, error) {
+func (r *storedRecord) checkpoint(stream string) (eventstore.Checkpoint, error) {
 	if r.Checkpoint == nil {
 		return eventstore.Checkpoint{}, fmt.Errorf("%w in stream %q", ErrNoCheckpoint, stream)
 	}
@@ -294,13 +285,13 @@ func (l *streamLease) updateRecord(ctx context.Context, to func(record) record) 
 	}
 	return l.store.updateRecord(ctx, l.stream, &l.last, func(r record) (record, error) {
 		if r.Lease != l.acquired.Lease {
-			return r, fmt.Errorf("%w: %s", ErrFenced, r.holder())
+			return r, fmt.Errorf("%w: %s", ErrFenced, holderOf(&r))
 		}
 		return to(r), nil
 	})
 }
 
-func (r *record) holder() string {
+func holderOf(r *record) string {
 	if r.Lease == uuid.Nil {
 		return "it was released"
 	}

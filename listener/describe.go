@@ -1,0 +1,64 @@
+package listener
+
+import (
+	"context"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/checkpoints"
+)
+
+// describedKey is the key under which the context of Run has its listener, so that a StreamStore can describe it, also through
+// stores that wrap it. It has the name, because a handler or a patch can save other checkpoints with that context.
+type describedKey struct{ name string }
+
+// describe returns what the listener follows and does.
+func (l *Listener) describe() *checkpoints.Listener {
+	filter, fits := checkpoints.FilterOf(l.filter)
+	d := &checkpoints.Listener{Name: l.cfg.Name, Stream: l.cfg.Stream, From: l.cfg.From, Filter: filter, Picks: !fits || l.cfg.Pick != nil}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.status
+	l.describeProblem(&s)
+	l.describeBacklog(&s)
+	switch {
+	case l.cfg.OnInit != nil && !l.hasCheckpoint && s.State != StatePaused:
+		d.State = checkpoints.Starting
+	case s.State == StatePaused:
+		d.State = checkpoints.Paused
+	case l.sub != nil && s.Lag == 0 && s.Behind == 0:
+		d.State = checkpoints.CaughtUp
+	}
+	if s.State != StateWaiting { // otherwise the problem is the lease, which it gets with this record
+		d.Problem = s.Problem
+	}
+	if l.sub != nil {
+		d.Handled = &s.Checkpoint
+	}
+	return d
+}
+
+// withListener adds the description of a listener to the record that follows last. If ctx is not that of the listener, it keeps
+// what the listener follows.
+func withListener(ctx context.Context, name string, last, next record) record {
+	l, isListener := ctx.Value(describedKey{name}).(*Listener)
+	switch was := last.Listener; {
+	case isListener:
+		next.Listener = l.describe()
+	case was != nil:
+		d := *was
+		d.Handled, d.State = nil, ""
+		next.Listener = &d
+	default:
+		return next
+	}
+	d := next.Listener
+	if d.Handled != nil && next.Checkpoint != nil && !isAfter(*d.Handled, *next.Checkpoint) {
+		d.Handled = nil
+	}
+	if last.Listener != nil && !isAfter(next.Position(), last.Position()) {
+		d.Advanced = last.Listener.Advanced
+	} else {
+		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
+	}
+	return next
+}
