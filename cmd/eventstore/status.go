@@ -1,6 +1,19 @@
 package main
 
-import "errors"
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/health"
+)
 
 // errProblems says that status has printed problems. The program then ends without a further message.
 var errProblems = errors.New("there are problems")
@@ -8,5 +21,95 @@ var errProblems = errors.New("there are problems")
 // showStatus is the command status.
 type showStatus struct {
 	httpConnection `embed:""`
-	output         `embed:""`
+
+	Output       string        `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"table, or json for the report as one line of JSON (default: table on a terminal, otherwise json)."`
+	StalledAfter time.Duration `default:"1m" placeholder:"DURATION" help:"A consumer is stalled if an event has waited this long, and it has made no progress in that time (default: 1m)."`
+	Listener     []string      `sep:"none" placeholder:"STREAM" help:"Check the listener whose checkpoint is in this stream, instead of searching the log for listeners. Can be repeated."`
+}
+
+// Help is called by kong.
+func (*showStatus) Help() string {
+	return "The exit code is 3 if there are problems, 1 if the check has failed or is incomplete, and otherwise 0."
+}
+
+// Validate is called by kong.
+func (s *showStatus) Validate() error {
+	switch {
+	case s.StalledAfter <= 0:
+		return fmt.Errorf("--stalled-after must be positive, such as 5m, got %v", s.StalledAfter)
+	case slices.Contains(s.Listener, ""), slices.Contains(s.Listener, eventstore.AllStreams):
+		return errors.New("--listener must be the stream with the checkpoint: the prefix of the store and the name, such as checkpoint-balances")
+	}
+	return s.check()
+}
+
+// Run prints the report.
+func (s *showStatus) Run(ctx context.Context, std streams) error {
+	if err := s.login(ctx, std); err != nil {
+		return err
+	}
+	var node *remote
+	var nodeErr error
+	var finding sync.WaitGroup
+	finding.Go(func() { node, nodeErr = s.answeringNode(ctx) })
+	client, connectErr := s.connect(ctx, streams{}, eventstore.WithAuthenticate())
+	finding.Wait()
+	if connectErr == nil {
+		defer func() { _ = client.Close() }() // it has only read
+	} else if nodeErr != nil || errors.Is(connectErr, eventstore.ErrNotAuthenticated) {
+		return connectErr
+	}
+	server := health.Server{Client: client, Admin: func(context.Context) (*admin.Admin, error) { return nil, nodeErr }}
+	if nodeErr == nil {
+		server.Admin = func(ctx context.Context) (*admin.Admin, error) { return node.leader(ctx, streams{}) }
+		server.AnyNode = func(ctx context.Context) (*admin.Admin, error) { return node.admin(ctx, streams{}) }
+	}
+	checker := health.Checker{StalledAfter: s.StalledAfter, Listeners: s.Listener}
+	report, err := checker.Check(ctx, server)
+	if err != nil {
+		return err
+	}
+	if connectErr != nil {
+		report.Notes = append(report.Notes, fmt.Sprintf("There is no connection: %v.", connectErr))
+	}
+	switch err := printReport(output{s.Output}, std, &report); {
+	case err != nil:
+		return err
+	case report.Problems() > 0:
+		return errProblems
+	case report.Incomplete:
+		return fmt.Errorf("the check is incomplete: %s", strings.Join(report.Notes, " "))
+	}
+	return nil
+}
+
+// answeringNode returns the server with only the address whose HTTP API answers first. A node that hangs still accepts
+// connections, so a request for all addresses could wait for it.
+func (r remote) answeringNode(ctx context.Context) (*remote, error) { //nolint:gocritic // a copy, because connect runs at the same time
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.wait, connectLimit))
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	defer cancel()
+	type answer struct {
+		node *remote
+		err  error
+	}
+	addrs := strings.Split(r.target.Addr, ",")
+	answers := make(chan answer, len(addrs)) // each goroutine sends one
+	for _, addr := range addrs {
+		asking.Go(func() {
+			node := r
+			node.target.Addr = addr
+			answers <- answer{&node, node.withAdmin(ctx, streams{}, func(a *admin.Admin) error { return a.Ping(ctx) })}
+		})
+	}
+	var err error
+	for range addrs {
+		a := <-answers
+		if a.err == nil {
+			return a.node, nil
+		}
+		err = cmp.Or(err, a.err)
+	}
+	return nil, err
 }

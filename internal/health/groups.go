@@ -4,15 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/backlog"
 	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
+
+var errUnreadable = errors.New("this user may not read the streams, or the reads have failed or reached their limit")
 
 func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 	if k.Client != nil {
@@ -28,18 +30,9 @@ func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 
 func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) Item {
 	s := groupSample(g)
-	var parked *int64
-	k.limited(func() {
-		b, err := k.count(ctx, backlog.Query{Stream: admin.ParkedStream(g.Stream, g.Name)})
-		if err != nil {
-			k.noteUnknown("The number of parked messages", &s.Item, err)
-		} else {
-			parked = &b.Events
-		}
-		if hasConsumers(g) && s.mayWait() {
-			s.progressed = k.checkpointTime(ctx, g)
-		}
-	})
+	if hasConsumers(g) && s.mayWait() {
+		k.limited(func() { s.progressed = k.checkpointTime(ctx, g) })
+	}
 	p := keepsUp
 	if hasConsumers(g) {
 		p = k.watch(ctx, &s, func() bool {
@@ -53,9 +46,11 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 		})
 	}
 	item := s.Item
-	item.Parked = parked
+	if item.Parked == nil {
+		k.noteUnknown("The number of parked messages", &item, errUnreadable)
+	}
 	if *item.Lag > 0 && item.OldestWaiting.IsZero() {
-		k.noteUnknown("The age of the waiting events", &item, errors.New("they could not be read"))
+		k.noteUnknown("The age of the waiting events", &item, errUnreadable)
 	}
 	judgeGroup(&item, g, p)
 	return item
@@ -83,23 +78,32 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 	}
 }
 
-// groupSample has counters that grow when messages are finished. The server's own count also grows when it delivers them again.
 func groupSample(g *admin.Group) sample {
 	lag, consumers := g.Lag(), g.Connections
-	s := sample{Item: Item{
+	s := sample{counters: map[string]int64{}, Item: Item{
 		Kind: Group, Name: g.Name, Stream: g.Stream, Filter: g.Filter, Consumers: &consumers,
 		Lag: &lag, LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
 	}}
-	if g.Filter == "" { // otherwise the checkpoint also moves without the consumers
-		s.counters[0] = counterOf(g.Checkpoint)
+	if n, ok := g.Parked(); ok {
+		s.Parked = &n
 	}
-	switch {
-	case s.LagIsLowerBound:
-		s.counters[1] = g.Processed // there is nothing better between two checkpoints
-	case g.Stream == eventstore.AllStreams:
-		s.counters[2], s.counters[3] = -lag, g.OldestWaiting.UnixMicro()
-	default:
-		s.counters[2] = g.LastKnown - lag
+	if most, ok := g.LagAtMost(); !s.LagIsLowerBound {
+		s.counters["lag"] = -lag
+	} else if ok {
+		s.LagAtMost = &most
+	}
+	s.deliveries, s.perCheckpoint = g.Processed, math.MaxInt64
+	if c := &g.Settings; g.Filter == "" { // otherwise the checkpoint also moves without the consumers
+		s.counters["checkpoint"] = counterOf(g.Checkpoint)
+		switch {
+		case c.CheckpointAfter > 0 && c.CheckpointAfter < watchTime:
+			s.perCheckpoint = int64(c.MinCheckpoint)
+		case c.MaxCheckpoint > 0:
+			s.perCheckpoint = int64(c.MaxCheckpoint)
+		}
+	}
+	if strings.Contains(g.Status, "Live") && g.Stream != eventstore.AllStreams && !s.LagIsLowerBound {
+		s.counters["finished"], s.perCheckpoint = g.LastKnown-lag, 0
 	}
 	return s
 }

@@ -21,8 +21,12 @@ const (
 type sample struct {
 	Item
 
-	counters   [4]int64  // the consumer has made progress if one of them has grown
-	progressed time.Time // the last progress that the server knows of, or zero
+	counters   map[string]int64 // the consumer has made progress if one has grown that both samples have
+	progressed time.Time        // the last progress that the server knows of, or zero
+
+	// A group counts its deliveries, with those that it repeats. Fewer than perCheckpoint of them are taken as progress. If
+	// more do not move a counter, they are repetitions.
+	deliveries, perCheckpoint int64
 }
 
 // pace is the result of watching a consumer.
@@ -42,12 +46,14 @@ type history struct {
 }
 
 type trackKey struct {
-	kind         Kind
-	stream, name string
+	kind                           Kind
+	stream, name, checkpointStream string
 }
 
 type track struct {
-	counters    [4]int64
+	counters    map[string]int64
+	deliveries  int64
+	baseline    int64     // the deliveries when a counter last grew
 	first, last time.Time // of the samples
 	progressed  time.Time // zero if no progress is known
 }
@@ -63,20 +69,26 @@ func (h *history) forgetOld() {
 func (h *history) add(s *sample) track {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	key, now := trackKey{s.Kind, s.Stream, s.Name}, time.Now()
+	key, now := trackKey{s.Kind, s.Stream, s.Name, s.CheckpointStream}, time.Now()
 	t, isKnown := h.tracks[key]
 	if !isKnown {
-		t.first, t.counters = now, s.counters
+		t.first, t.deliveries, t.baseline = now, s.deliveries, s.deliveries
 	}
-	for i, n := range s.counters {
-		if n > t.counters[i] || !s.mayWait() {
-			t.progressed = now
-		}
+	hasGrown := !s.mayWait()
+	for name, n := range s.counters {
+		before, ok := t.counters[name]
+		hasGrown = hasGrown || ok && n > before
+	}
+	switch {
+	case hasGrown:
+		t.progressed, t.baseline = now, s.deliveries
+	case s.deliveries > t.deliveries && s.deliveries-t.baseline < s.perCheckpoint:
+		t.progressed = now
 	}
 	if s.progressed.After(t.progressed) {
 		t.progressed = s.progressed
 	}
-	t.counters, t.last = s.counters, now
+	t.counters, t.deliveries, t.last = s.counters, s.deliveries, now
 	if h.tracks == nil {
 		h.tracks = map[trackKey]track{}
 	}

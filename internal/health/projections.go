@@ -68,7 +68,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 }
 
 func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sample {
-	s := sample{Item: Item{Kind: Projection, Name: p.Name}, counters: [4]int64{p.Events}}
+	s := sample{Item: Item{Kind: Projection, Name: p.Name}, counters: map[string]int64{"events": p.Events}}
 	sources, err := sourcesOf(p.Position)
 	if len(sources) == 1 {
 		s.Stream = sources[0].Stream
@@ -77,7 +77,7 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 	// the percentage shows that the projection has seen them.
 	isDone := p.Running() && p.Progress >= 100 && p.Buffered == 0
 	if s.Stream != eventstore.AllStreams {
-		s.counters[1] = int64(p.Progress * 10)
+		s.counters["permille"] = int64(p.Progress * 10)
 		if isDone {
 			s.Lag = new(int64)
 			return s

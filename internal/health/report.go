@@ -44,7 +44,7 @@ func (r *Report) sort() {
 	}
 	slices.SortFunc(r.Items, func(a, b Item) int {
 		return cmp.Or(rank(&a)-rank(&b), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind),
-			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.CheckpointStream, b.CheckpointStream))
 	})
 	slices.Sort(r.Notes)
 }
@@ -87,12 +87,14 @@ type Item struct {
 	Problem bool
 	Detail  string // one sentence: what was seen, and what to do
 
-	Lag             *int64 // nil if it is not known, and for a node
-	LagIsLowerBound bool
-	OldestWaiting   time.Time // when the oldest waiting event was written; zero if there is none or it is not known
-	Consumers       *int      // of a group
-	Parked          *int64    // of a group; nil if it is not known
-	Filter          string    // the server-side filter of a group on $all
+	Lag              *int64 // nil if it is not known, and for a node
+	LagIsLowerBound  bool
+	LagAtMost        *int64    // set only if the lag is a lower bound, and an upper one is known
+	OldestWaiting    time.Time // when the oldest waiting event was written; zero if there is none or it is not known
+	Consumers        *int      // of a group
+	Parked           *int64    // of a group; nil if it is not known
+	Filter           string    // the server-side filter of a group on $all
+	CheckpointStream string    // of a listener
 }
 
 // mayWait reports whether events wait, or whether that cannot be ruled out.

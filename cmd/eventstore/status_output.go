@@ -1,0 +1,150 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/health"
+)
+
+// statusJSON is the report for monitoring. docs/status.md lists its keys.
+type statusJSON struct {
+	Time     time.Time        `json:"time"`
+	Problems int              `json:"problems"`
+	Complete bool             `json:"complete"`
+	Items    []statusItemJSON `json:"items"`
+	Notes    []string         `json:"notes"`
+}
+
+type statusItemJSON struct {
+	Kind             health.Kind `json:"kind"`
+	Name             string      `json:"name"`
+	Stream           string      `json:"stream,omitempty"`
+	Verdict          string      `json:"verdict"`
+	Problem          bool        `json:"problem"`
+	Detail           string      `json:"detail,omitempty"`
+	Lag              *int64      `json:"lag,omitempty"`
+	LagIsLowerBound  bool        `json:"lagIsLowerBound,omitempty"`
+	LagAtMost        *int64      `json:"lagAtMost,omitempty"`
+	OldestWaiting    time.Time   `json:"oldestWaiting,omitzero"`
+	WaitingSeconds   *int64      `json:"waitingSeconds,omitempty"`
+	Consumers        *int        `json:"consumers,omitempty"`
+	Parked           *int64      `json:"parked,omitempty"`
+	Filter           string      `json:"filter,omitempty"`
+	CheckpointStream string      `json:"checkpointStream,omitempty"`
+}
+
+type statusRow struct {
+	Verdict   string      `json:"verdict"`
+	Kind      health.Kind `json:"kind"`
+	Name      string      `json:"name"`
+	Stream    string      `json:"stream"`
+	Lag       string      `json:"lag"`
+	Oldest    string      `json:"oldest"`
+	Consumers *int        `json:"consumers"`
+	Parked    string      `json:"parked"`
+}
+
+func printReport(o output, std streams, r *health.Report) error {
+	t := o.table(std)
+	if t.json != nil {
+		return t.add(reportJSON(r))
+	}
+	var advice strings.Builder
+	for i := range r.Items {
+		item := &r.Items[i]
+		if err := t.add(statusRowOf(item, r.Time)); err != nil {
+			return err
+		}
+		if item.Problem || item.Filter != "" || item.Verdict == health.Unknown {
+			advice.WriteString(printable(fmt.Sprintf("%s %s: %s", item.Kind, item.Name, item.Detail)) + "\n")
+		}
+	}
+	if err := t.flush(); err != nil {
+		return err
+	}
+	for _, note := range r.Notes {
+		advice.WriteString("Note: " + printable(note) + "\n")
+	}
+	text := summary(r) + "\n"
+	if advice.Len() > 0 {
+		text = advice.String() + "\n" + text
+	}
+	if len(r.Items) > 0 {
+		text = "\n" + text
+	}
+	_, err := io.WriteString(std.out, text)
+	return err
+}
+
+func statusRowOf(item *health.Item, now time.Time) statusRow {
+	row := statusRow{Verdict: item.Verdict, Kind: item.Kind, Name: item.Name, Stream: item.Stream, Consumers: item.Consumers}
+	if item.Problem {
+		row.Verdict = strings.ToUpper(row.Verdict)
+	}
+	switch {
+	case item.LagAtMost != nil:
+		row.Lag = fmt.Sprintf("%d to %d", *item.Lag, *item.LagAtMost)
+	case item.Lag != nil && item.LagIsLowerBound:
+		row.Lag = fmt.Sprintf("%d+", *item.Lag)
+	case item.Lag != nil:
+		row.Lag = strconv.FormatInt(*item.Lag, 10)
+	case item.Kind != health.Node && item.Verdict != health.Disabled:
+		row.Lag = "?"
+	}
+	if !item.OldestWaiting.IsZero() {
+		row.Oldest = health.Age(now.Sub(item.OldestWaiting))
+	}
+	if item.Parked != nil {
+		row.Parked = strconv.FormatInt(*item.Parked, 10)
+	} else if item.Kind == health.Group {
+		row.Parked = "?"
+	}
+	return row
+}
+
+// summary returns a line such as "2 problems in 1 node, 4 groups, 0 projections and 3 listeners.".
+func summary(r *health.Report) string {
+	counts := map[health.Kind]int64{}
+	for i := range r.Items {
+		if r.Items[i].Verdict != health.NoLeader {
+			counts[r.Items[i].Kind]++
+		}
+	}
+	of := func(k health.Kind) string { return counted(counts[k], string(k)) }
+	problems := "No problems"
+	if n := r.Problems(); n > 0 {
+		problems = counted(int64(n), "problem")
+	}
+	text := fmt.Sprintf("%s in %s, %s, %s and %s", problems, of(health.Node), of(health.Group), of(health.Projection), of(health.Listener))
+	switch {
+	case r.Incomplete:
+		text += ", but the check is incomplete"
+	case len(r.Notes) > 0:
+		text += ", with " + counted(int64(len(r.Notes)), "note")
+	}
+	return text + "."
+}
+
+func reportJSON(r *health.Report) statusJSON {
+	out := statusJSON{
+		Time: r.Time.UTC(), Problems: r.Problems(), Complete: !r.Incomplete,
+		Items: make([]statusItemJSON, len(r.Items)), Notes: append([]string{}, r.Notes...),
+	}
+	for n := range r.Items {
+		i := &r.Items[n]
+		out.Items[n] = statusItemJSON{
+			Kind: i.Kind, Name: i.Name, Stream: i.Stream, Verdict: i.Verdict, Problem: i.Problem, Detail: i.Detail,
+			Lag: i.Lag, LagIsLowerBound: i.LagIsLowerBound, LagAtMost: i.LagAtMost, OldestWaiting: i.OldestWaiting.UTC(),
+			Consumers: i.Consumers, Parked: i.Parked, Filter: i.Filter, CheckpointStream: i.CheckpointStream,
+		}
+		if !i.OldestWaiting.IsZero() {
+			seconds := int64(max(r.Time.Sub(i.OldestWaiting), 0) / time.Second)
+			out.Items[n].WaitingSeconds = &seconds
+		}
+	}
+	return out
+}
