@@ -27,7 +27,9 @@ func (w *world) abortingProxy() string {
 		request.Header = r.Header
 		reply, err := transport.RoundTrip(request)
 		if err != nil {
-			w.Error(err)
+			if r.Context().Err() == nil { // otherwise the gateway has ended the call
+				w.Error(err)
+			}
 			return
 		}
 		defer reply.Body.Close() //nolint:errcheck // it was only read

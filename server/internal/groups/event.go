@@ -12,7 +12,7 @@ import (
 type Event struct {
 	Record   *store.Record // the original event, which acks name; it may be a link
 	Target   *store.Record // the target of the link, nil if there is none
-	Place    *Place        // nil unless a group on $all has read it from the log
+	Place    *Place        // nil unless a group on $all has offered it to a consumer
 	Followed bool          // Record is a link, and was resolved
 	Replayed bool          // it comes from the parked stream
 }

@@ -481,6 +481,7 @@ func (g *Group) send(it *item) outcome {
 	if g.free <= 0 || g.table.size >= MaxInFlight {
 		return noRoom
 	}
+	g.place(&it.Event)
 	c := g.strategy.choose(&it.Event)
 	if c == nil {
 		return skipped

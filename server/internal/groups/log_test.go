@@ -1,6 +1,7 @@
 package groups
 
 import (
+	"encoding/json"
 	"slices"
 	"testing"
 	"time"
@@ -12,11 +13,19 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// logWorld has a log and one consumer of a group on $all. The filter picks the events with a type.
+// LogSettings as they are stored.
+const (
+	storedWithoutFilter      = `{"lossy":true}`
+	storedWithFilter         = `{"filter":{"byType":true,"regexp":"."},"lossy":true}`
+	storedByAnEarlierRelease = `{"filter":{"byType":true,"regexp":"."}}`
+)
+
+// logWorld has a log and one consumer of a group on $all. A filter picks the events with a type.
 type logWorld struct {
 	log        []*store.Record
 	checkpoint store.Position
 	unacked    []*store.Record
+	stored     string // its LogSettings
 	*Group
 }
 
@@ -26,9 +35,23 @@ func (w *logWorld) Drop()                                 {}
 
 func (w *logWorld) restart() {
 	s := settings()
-	s.Log, s.Buffer, s.ReadBatch, s.CheckpointMax = &LogSettings{}, 4, 2, 1
+	s.Buffer, s.ReadBatch, s.CheckpointMax = 4, 2, 1
+	if err := json.Unmarshal([]byte(w.stored), &s.Log); err != nil {
+		panic(err)
+	}
 	w.unacked, w.Group = nil, NewOnLog(s, w.checkpoint, w, func() time.Time { return time.Unix(1e9, 0) })
 	w.Connect(&Consumer{Window: 3, Receiver: w})
+}
+
+func (w *logWorld) picks(r *store.Record) bool { return w.Settings().Log.Filter == nil || r.Type != "" }
+
+func (w *logWorld) append(types ...string) {
+	for _, eventType := range types {
+		n := int64(len(w.log)) // three events share a commit position, as in a transaction
+		r := &store.Record{ID: idOf(n), Commit: n/3*3 + 3, Prepare: n, Type: eventType}
+		w.log = append(w.log, r)
+		w.LiveInLog(Event{Record: r}, w.picks(r))
+	}
 }
 
 // page reads a page of two events if the group wants one.
@@ -36,18 +59,38 @@ func (w *logWorld) page() {
 	if _, ok := w.Wants(); !ok {
 		return
 	}
-	next := w.LogFrom()
-	rest := slices.DeleteFunc(slices.Clone(w.log), func(r *store.Record) bool { return r.Position().Before(next) })
+	p := LogPage{Next: w.LogFrom()}
+	rest := slices.DeleteFunc(slices.Clone(w.log), func(r *store.Record) bool { return r.Position().Before(p.Next) })
 	for _, r := range rest[:min(len(rest), 2)] {
-		w.Examined(Event{Record: r}, r.Type != "")
-		next = r.Position().Next()
+		if w.picks(r) {
+			p.Picked = append(p.Picked, Event{Record: r})
+		}
+		p.First, p.Next, p.Examined = rest[0].Position(), r.Position().Next(), p.Examined+1
 	}
-	w.EndLogPage(next, len(rest) <= 2)
+	p.End = len(rest) <= 2
+	w.PageOfLog(&p)
 }
 
-func TestTheCheckpointOfAGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
+// The rules are those of PersistentSubscription.HandleSkippedEvents and OnCheckpointLoaded in the real server.
+func TestAFilteredGroupLosesWhatARealOneDoes(t *testing.T) {
+	w := &logWorld{checkpoint: NoPosition, stored: storedWithFilter}
+	w.restart()
+	w.page()
+	w.Disconnect(w.consumers...)
+	w.append("waits", "")
+	require.Equal(t, w.log[1].Position(), w.checkpoint, "it has passed the match in the buffer")
+
+	w.append("first after the checkpoint", "second")
+	w.restart()
+	w.page()
+	w.page()
+	require.Equal(t, w.log[3:], w.unacked)
+}
+
+func TestTheCheckpointOfASafeGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		w, acked := &logWorld{checkpoint: NoPosition}, map[*store.Record]bool{}
+		stored := rapid.SampledFrom([]string{storedWithoutFilter, storedByAnEarlierRelease}).Draw(t, "settings")
+		w, acked := &logWorld{checkpoint: NoPosition, stored: stored}, map[*store.Record]bool{}
 		w.restart()
 		ack := func(i int) {
 			r := w.unacked[i]
@@ -55,11 +98,7 @@ func TestTheCheckpointOfAGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 			w.Ack(ID{}, []uuid.UUID{r.ID})
 		}
 		t.Repeat(map[string]func(*rapid.T){
-			"append": func(t *rapid.T) {
-				n := int64(len(w.log)) // three events share a commit position, as in a transaction
-				w.log = append(w.log, &store.Record{ID: idOf(n), Commit: n/3*3 + 3, Prepare: n, Type: rapid.SampledFrom([]string{"", "t"}).Draw(t, "type")})
-				w.Grown()
-			},
+			"append": func(t *rapid.T) { w.append(rapid.SampledFrom([]string{"", "t"}).Draw(t, "type")) },
 			"ack": func(t *rapid.T) {
 				if len(w.unacked) > 0 {
 					ack(rapid.IntRange(0, len(w.unacked)-1).Draw(t, "message"))
@@ -70,7 +109,7 @@ func TestTheCheckpointOfAGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 			"restart": func(*rapid.T) { w.restart() },
 			"": func(t *rapid.T) {
 				for _, r := range w.log {
-					require.True(t, r.Type == "" || acked[r] || w.checkpoint.Before(r.Position()))
+					require.True(t, !w.picks(r) || acked[r] || w.checkpoint.Before(r.Position()))
 				}
 			},
 		})
@@ -79,10 +118,17 @@ func TestTheCheckpointOfAGroupOnAllPassesOnlyFinishedEvents(t *testing.T) {
 				ack(0)
 			}
 		}
-		if len(w.log) > 0 {
-			w.CheckpointWritten()
-			w.Tick()
-			require.Equal(t, w.log[len(w.log)-1].Position(), w.checkpoint)
+		w.page()
+		w.CheckpointWritten()
+		w.append("")
+		for len(w.unacked) > 0 {
+			ack(0)
+		}
+		w.CheckpointWritten()
+		w.Tick()
+		require.Equal(t, w.log[len(w.log)-1].Position(), w.checkpoint)
+		for _, r := range w.log {
+			require.Equal(t, w.picks(r), acked[r])
 		}
 	})
 }

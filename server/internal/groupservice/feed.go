@@ -122,12 +122,6 @@ func (s *Service) deliverNews() {
 	v := s.node.View()
 	for _, t := range written {
 		s.deliverNewEvents(t, v)
-		if t.stream == access.AllStreams {
-			for _, g := range t.groups {
-				g.Grown()
-				s.readLater(g)
-			}
-		}
 	}
 	hungry := s.unfinished
 	s.unfinished = nil
@@ -163,6 +157,9 @@ func (s *Service) tick() {
 
 // deliverNewEvents passes the new events of a stream to its groups.
 func (s *Service) deliverNewEvents(t *topic, v core.View) {
+	if t.stream == access.AllStreams {
+		s.succeeded(t.deliverLog(v))
+	}
 	if t.next == noNext {
 		return
 	}
@@ -196,15 +193,15 @@ func (s *Service) readForGroup(g *group) {
 			return
 		}
 		v := s.node.View()
+		// The group gets all new events before the page is read, so that it can tell which events of the page it has
+		// already.
+		s.deliverNewEvents(g.topic, v)
 		if g.Settings().Log != nil && !r.Parked {
 			if !s.succeeded(g.readLogPage(v, r.Count)) {
 				return
 			}
 			continue
 		}
-		// The group gets all new events before the page is read, so that it can tell which events of the page it has
-		// already.
-		s.deliverNewEvents(g.topic, v)
 		stream, follow := g.topic.stream, g.Settings().ResolveLinks
 		if r.Parked {
 			stream, follow = g.parked, true

@@ -14,8 +14,8 @@ import (
 const (
 	maxFilter = 8 << 10 // bytes of all prefixes, with one more for each
 	// A page ends after so many records or bytes, even if the filter has picked none.
-	maxPageRecords = 128
-	maxPageBytes   = 256 << 10
+	maxPageRecords = 4096
+	maxPageBytes   = 4 << 20
 )
 
 // CompileFilter is core.CompileFilter with the limit of a filter that is stored.
@@ -35,25 +35,48 @@ func writtenByLogGroup(stream string) bool {
 		(strings.HasSuffix(stream, checkpointSuffix) || strings.HasSuffix(stream, parkedSuffix))
 }
 
-// readLogPage passes a page of the log with up to count picked events to a group on $all.
-func (g *group) readLogPage(v core.View, count int) error {
-	next, end := g.LogFrom(), true
-	records, bytes := 0, 0
-	err := v.Store.Log(next, v.At, func(r *store.Record) bool {
-		if end = count > 0 && records < maxPageRecords && bytes < maxPageBytes; !end {
-			return false
-		}
-		next, records, bytes = r.Position().Next(), records+1, bytes+len(r.Encoded)
-		if r.Kind == store.Event && !writtenByLogGroup(r.Stream) {
-			picked := g.filter.Picks(r)
-			g.Examined(eventOf(v, r, picked && g.Settings().ResolveLinks), picked)
-			if picked {
-				count--
+// isForLogGroups reports whether groups on $all see a record.
+func isForLogGroups(r *store.Record) bool {
+	return r.Kind == store.Event && !writtenByLogGroup(r.Stream)
+}
+
+// deliverLog passes the new events of the log to the groups on $all. As on a real server, the filter sees the target of a
+// new link, but a stored link itself.
+func (t *topic) deliverLog(v core.View) error {
+	return v.Store.Log(t.nextInLog, v.At, func(r *store.Record) bool {
+		if t.nextInLog = r.Position().Next(); isForLogGroups(r) {
+			for _, g := range t.groups {
+				e := eventOf(v, r, g.Settings().ResolveLinks)
+				g.LiveInLog(e, g.filter.Picks(e.Subject()))
 			}
 		}
 		return true
 	})
-	g.EndLogPage(next, end && err == nil)
+}
+
+// readLogPage passes a page of the log with up to count picked events to a group on $all. Like a real server, it examines
+// up to CheckpointMax events.
+func (g *group) readLogPage(v core.View, count int) error {
+	p := groups.LogPage{Next: g.LogFrom(), End: true}
+	records, bytes := min(max(count, int(g.Settings().CheckpointMax)), maxPageRecords), maxPageBytes
+	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
+		if p.End = len(p.Picked) < count && records > 0 && bytes > 0; !p.End {
+			return false
+		}
+		p.Next, records, bytes = r.Position().Next(), records-1, bytes-len(r.Encoded)
+		if !isForLogGroups(r) {
+			return true
+		}
+		if p.Examined++; p.Examined == 1 {
+			p.First = r.Position()
+		}
+		if g.filter.Picks(r) {
+			p.Picked = append(p.Picked, eventOf(v, r, g.Settings().ResolveLinks))
+		}
+		return true
+	})
+	p.End = p.End && err == nil
+	g.PageOfLog(&p)
 	return err
 }
 

@@ -163,11 +163,11 @@ func (s *Service) Update(u *access.User, settings *groups.Settings, done Done) {
 // replace creates a group in the place of old, which may be nil.
 func (s *Service) replace(u *access.User, old *group, settings *groups.Settings, done Done) {
 	if l := settings.Log; l != nil {
-		if l.FromEnd { // the position is stored, so that a restart before the first checkpoint loses no event
+		if l.FromEnd {
 			l.Start = store.Position{Commit: s.node.View().At + 1}
 		}
-		if old != nil {
-			l.Filter = old.Settings().Log.Filter
+		if l.Lossy = true; old != nil {
+			l.Filter, l.Lossy = old.Settings().Log.Filter, old.Settings().Log.Lossy
 		}
 	}
 	var unfinished []groups.Event

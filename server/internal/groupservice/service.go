@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
+	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // Service runs the groups of persistent subscriptions. It passes events, acks and the time to the groups, and reads and
@@ -45,6 +46,8 @@ type topic struct {
 	groups []*group
 	next   int64 // the number of the next event for the groups, noNext after a tombstone and for $all
 	marked bool  // it is in news.written; the lock of news guards it
+
+	nextInLog store.Position // for $all: where the next new event is
 }
 
 // group is a group and the names of its streams.
@@ -115,6 +118,7 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		t = &topic{stream: settings.Stream, next: noNext}
 		s.watchStream(t)
 		v := s.node.View()
+		t.nextInLog = store.Position{Commit: v.At + 1}
 		head, err := v.Store.Head(t.stream, v.At)
 		if err != nil {
 			s.unwatchStream(t)
@@ -127,7 +131,10 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		s.deliverNewEvents(t, s.node.View())
 	}
 	g.topic = t
-	if settings.Log != nil {
+	if l := settings.Log; l != nil {
+		if l.FromEnd && l.Lossy {
+			l.Start = t.nextInLog
+		}
 		g.Group = groups.NewOnLog(*settings, parseLogCheckpoint(checkpoint), g, time.Now)
 	} else {
 		g.Group = groups.New(*settings, parseCheckpoint(checkpoint), g, time.Now)

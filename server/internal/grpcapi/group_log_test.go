@@ -66,16 +66,21 @@ func TestAGroupOnAllMovesItsCheckpointWithoutMatches(t *testing.T) {
 		require.Equal(t, groupPosition(last.Position), g.info(groupOnAll).GetCheckpoint())
 
 		g.add("s", 1, 1)
-		g.add("other", 5, 1)
+		last = g.add("other", 5, 1)
 		time.Sleep(2 * time.Second)
-		require.Equal(t, groupPosition(last.Position), g.info(groupOnAll).GetCheckpoint(), "it stays before a message that waits")
+		require.Equal(t, groupPosition(last.Position), g.info(groupOnAll).GetCheckpoint(), "as on a real server, it passes a message that waits")
+	})
+}
 
-		// A scavenge removes the event at the checkpoint.
-		require.NoError(t, g.tcp.TruncateBefore(t.Context(), "other", 3005))
-		_, err := g.tcp.Scavenge(t.Context())
-		require.NoError(t, err)
+func TestAGroupFromTheEndOfAllMovesWhenItIsLoaded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupTest(t, server.Config{})
+		g.ok(g.change("Create", `all{end{} no_filter{}}`, ""))
+		g.add("s", 1, 1)
 		g.ok(g.call(groupService+"RestartSubsystem", nil, &rpcpb.Empty{}))
-		g.join(groupOnAll, 1).gets("0@s")
+		r := g.join(groupOnAll, 1)
+		g.add("s", 1, 1)
+		r.gets("1@s")
 	})
 }
 
@@ -103,7 +108,7 @@ func TestAGroupOnAllDeliversMoreThanItsBuffer(t *testing.T) {
 		g.add("s-before", 1, 1)
 		g.ok(g.change("Create", `all{end{} filter{types{regexp:"^t$"}}}`, ""))
 		g.add("s", 120, 1)
-		g.ok(g.call(groupService+"RestartSubsystem", nil, &rpcpb.Empty{}))
+		synctest.Wait()
 		require.LessOrEqual(t, g.info(groupOnAll).GetBuffered(), int32(50))
 		r := g.join(groupOnAll, 7)
 		for i := range 120 {
