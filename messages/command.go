@@ -69,8 +69,11 @@ const (
 	ClientIdentified Command = 0xF6
 )
 
-// appendStreams is not part of the protocol. Hooks see it for eventstore.Client.AppendStreams, which needs gRPC.
-const appendStreams Command = 0xE0
+// These commands are not part of the protocol. Hooks see them over gRPC.
+const (
+	appendStreams Command = 0xE0 // eventstore.Client.AppendStreams
+	getGroupInfo  Command = 0xE3 // package persistent reads the settings of a group
+)
 
 var commandNames = [256]string{
 	HeartbeatRequest:                          "HeartbeatRequest",
@@ -135,8 +138,11 @@ func (c Command) String() string {
 	if s := commandNames[c]; s != "" {
 		return s
 	}
-	if c == appendStreams {
+	switch c {
+	case appendStreams:
 		return "AppendStreams"
+	case getGroupInfo:
+		return "GetGroupInfo"
 	}
 	return "command 0x" + strconv.FormatUint(uint64(c), 16)
 }

@@ -5,6 +5,7 @@ package persistent_test
 import (
 	"runtime"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -45,20 +46,20 @@ func feed(tb testing.TB, p *scripted.Peer) {
 }
 
 // fed returns a subscription that receives the events of feed.
-func fed(tb testing.TB) *persistent.Subscription {
+func fed(tb testing.TB, where eventstore.Filter) *persistent.Subscription {
 	tb.Helper()
 	network := scripted.Listen(tb, scripted.Identified(func(p *scripted.Peer) { feed(tb, p) }))
 	c, err := eventstore.Connect(tb.Context(), "tcp://"+scripted.Addr, eventstore.WithDialer(network.Dial))
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, c.Close()) })
-	g, err := persistent.Join(tb.Context(), c, persistent.Config{Stream: stream, Group: group, Window: 256})
+	g, err := persistent.Join(tb.Context(), c, persistent.Config{Stream: stream, Group: group, Window: 256, Where: where})
 	require.NoError(tb, err)
 	return g
 }
 
 // Messages, their events and their data are allocated many at a time, and an acknowledgement allocates nothing.
 func TestAllocRecvAndAck(t *testing.T) {
-	g := fed(t)
+	g := fed(t, eventstore.Filter{})
 	ctx := t.Context()
 	step := func() {
 		m, err := g.Recv(ctx)
@@ -85,8 +86,23 @@ func TestAllocRecvAndAck(t *testing.T) {
 	closeTwice(t, g)
 }
 
+// A message that the filter leaves out is neither copied nor given a Message.
+func TestAllocLeftOut(t *testing.T) {
+	g := fed(t, eventstore.StreamPrefix("other-"))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for g.Stats().Filtered < 50_000 {
+		silent(t, g, 20*time.Millisecond)
+	}
+	runtime.ReadMemStats(&after)
+	each := float64(after.Mallocs-before.Mallocs) / float64(g.Stats().Filtered)
+	t.Logf("%.3f allocations a message", each)
+	require.Less(t, each, 0.06) // this includes the allocations of the scripted server
+	closeTwice(t, g)
+}
+
 func BenchmarkRecvAndAck(b *testing.B) {
-	g := fed(b)
+	g := fed(b, eventstore.Filter{})
 	ctx := b.Context()
 	b.ReportAllocs()
 	for b.Loop() {

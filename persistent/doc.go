@@ -2,8 +2,8 @@
 // persistent subscription, which is called a group here. It sends each event of a stream to one of the clients that
 // have joined the group. The client acknowledges the event when it is processed, or gives it back.
 //
-//	err := persistent.Create(ctx, client, "orders", "billing", persistent.DefaultSettings())
-//	sub, err := persistent.Join(ctx, client, persistent.Config{Stream: "orders", Group: "billing", Window: 64})
+//	cfg := persistent.Config{Stream: "orders", Group: "billing", Window: 64}
+//	sub, err := persistent.CreateAndJoin(ctx, client, cfg, persistent.DefaultSettings())
 //	err = sub.Run(ctx, 8, func(ctx context.Context, m *persistent.Message) error { ... })
 //
 // Run acknowledges a message when its handler returns nil. RunEvents does the same with a handler of package listener.

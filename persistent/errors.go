@@ -7,12 +7,14 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Errors that the server reports.
+// Errors that concern a group.
 var (
 	// ErrGroupExists says that the stream already has a group with this name.
 	ErrGroupExists = errors.New("the group exists")
 	// ErrGroupNotFound says that the stream has no group with this name.
 	ErrGroupNotFound = errors.New("group not found")
+	// ErrSettingsDiffer says that CreateAndJoin has found the group with other settings. The text names them.
+	ErrSettingsDiffer = errors.New("the group exists with other settings")
 	// ErrTooManySubscribers says that as many clients have joined the group as its settings allow.
 	ErrTooManySubscribers = errors.New("the group has too many subscribers")
 )

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -208,7 +209,7 @@ func (s *Subscription) handlePending(ctx context.Context, x *transport.Exchange)
 	r := s.pending[0]
 	switch r.Command {
 	case messages.PersistentSubscriptionStreamEventAppeared:
-		return s.decodePending(x.Held())
+		return s.decodePending(ctx, x.Held())
 	case messages.PersistentSubscriptionConfirmation:
 		s.pending = s.pending[1:]
 		return nil // a second confirmation changes nothing
@@ -249,39 +250,48 @@ func (s *Subscription) isGroupDead() bool {
 // slabSize is how many messages are allocated and decoded together at most. They take 4 KiB.
 const slabSize = 39
 
-// decodePending decodes the messages at the beginning of pending and makes them ready. held is how many frames
-// have arrived after pending.
-func (s *Subscription) decodePending(held int) error {
-	slab := make([]Message, len(s.pending))
+// decodePending decodes the messages at the beginning of pending. It makes those ready that Config.Where picks, and
+// acknowledges the others. held is how many frames have arrived after pending.
+func (s *Subscription) decodePending(ctx context.Context, held int) error {
+	var slab []Message
 	now := time.Since(s.epoch)
-	n := 0
-	for n < len(s.pending) && s.pending[n].Command == messages.PersistentSubscriptionStreamEventAppeared {
-		if err := s.decode(&slab[n], s.pending[n].Body, now, len(s.pending)-1-n+held); err != nil {
-			if n == 0 {
-				return err
-			}
+	n, leftOut := 0, s.leftOut[:0]
+	for ; n < len(s.pending) && s.pending[n].Command == messages.PersistentSubscriptionStreamEventAppeared; n++ {
+		m, err := s.decode(s.pending[n].Body)
+		if err != nil && n == 0 {
+			return err
+		} else if err != nil {
 			break // Recv returns the messages before it first, and then this error
 		}
-		n++
+		if !s.picks(ctx, &m.ResolvedEvent) {
+			leftOut = append(leftOut, m.id)
+			continue
+		}
+		if slab == nil {
+			slab = make([]Message, 0, len(s.pending)-n)
+		}
+		m.membership, m.received = s.membership, now
+		slab = append(slab, m)
+		s.cloner.Clone(&slab[len(slab)-1].ResolvedEvent, len(s.pending)-1-n+held)
 	}
 	s.pending = s.pending[n:]
 	s.deadJoins = 0
 	s.retries.Received()
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.ready = slab[:n:n]
+	defer s.unlock()
+	s.ready = append(slices.Clip(slab), s.ready...) // returnToRecv may have added one meanwhile
+	s.ackLeftOut(leftOut)                           //nolint:contextcheck // see send
 	return nil
 }
 
-// decode decodes a message. The body belongs to the exchange, so that what the message keeps of it is copied. waiting
-// is how many further frames have arrived.
-func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waiting int) error {
+// decode decodes a message. Its event refers to the body, which belongs to the exchange, until it is cloned.
+func (s *Subscription) decode(body []byte) (m Message, err error) {
 	if err := s.event.Decode(body, &s.names); err != nil {
-		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
+		return m, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}
 	r := &s.event.Event
 	if !r.HasEvent && !r.HasLink {
-		return fmt.Errorf("%w: a message without a record", eventstore.ErrProtocol)
+		return m, fmt.Errorf("%w: a message without a record", eventstore.ErrProtocol)
 	}
 	m.id = r.Event.ID
 	if r.HasLink {
@@ -289,11 +299,9 @@ func (s *Subscription) decode(m *Message, body []byte, now time.Duration, waitin
 	}
 	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
 	if s.client.Transport().GRPC() {
-		m.All, m.Position = s.cfg.Stream == eventstore.AllStreams, eventstore.Position(bridge.PositionIn(body))
+		m.All, m.Position = s.isAll(), eventstore.Position(bridge.PositionIn(body))
 	}
-	s.cloner.Clone(&m.ResolvedEvent, waiting)
-	m.membership, m.received = s.membership, now
-	return nil
+	return m, nil
 }
 
 // lost ends the membership, so that Recv joins again. It returns cause when that is final.

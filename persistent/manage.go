@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"google.golang.org/protobuf/proto"
 
@@ -16,49 +17,97 @@ import (
 // with this name, whatever its settings are. Create, Update and Delete need the rights of an administrator, or from 5.0
 // on those of $ops. They are not sent again when the reply is lost; see eventstore.MaybeApplied.
 //
-// Over gRPC the stream may be eventstore.AllStreams, and Settings.Where can pick its events.
+// Over gRPC the stream may be eventstore.AllStreams. CreateAndJoin is Create and Join in one call.
 func Create(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
-	err := checkNames(c, stream, group)
-	if err == nil {
-		err = s.check(stream)
-	}
-	if err == nil {
-		var m pb.CreatePersistentSubscriptionCompleted
-		err = call(ctx, c, s.request(messages.CreatePersistentSubscription, stream, s.message(stream, group)), &m, opts)
-		if err == nil {
-			err = resultError(messages.CreatePersistentSubscription, int32(m.GetResult()), m.GetReason(), ErrGroupExists)
-		}
-	}
-	return managed("create group", stream, group, err)
+	return managed("create group", stream, group, target{c, stream, group, opts}.create(ctx, s))
 }
 
 // Update replaces all settings of a group. The server drops all clients of the group, which then join again. The group
-// continues after its stored checkpoint, and delivers later events again. A group on eventstore.AllStreams keeps its
-// filter. Over gRPC, Update cannot set StrategyPinnedByCorrelation.
+// continues after its stored checkpoint, and delivers later events again. With From set to End, it keeps the start that it
+// has. A group on eventstore.AllStreams keeps its filter. Over gRPC, Update cannot set StrategyPinnedByCorrelation.
 func Update(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
-	err := checkNames(c, stream, group)
-	if err == nil {
-		err = s.check(stream)
+	return managed("update group", stream, group, target{c, stream, group, opts}.update(ctx, s))
+}
+
+// target is a group, and the way to reach its server.
+type target struct {
+	client        *eventstore.Client
+	stream, group string
+	opts          []eventstore.CallOption
+}
+
+func (t target) isAll() bool { return t.stream == eventstore.AllStreams }
+
+// logger returns the logger of the client with some attributes, and then the names of the group.
+func (t target) logger(first ...any) *slog.Logger {
+	return t.client.Transport().Logger().With(append(first, slog.String("stream", t.stream), slog.String("group", t.group))...)
+}
+
+func (t target) check(s *Settings) error {
+	if err := checkNames(t.client, t.stream, t.group); err != nil {
+		return err
 	}
+	return s.check(t.stream)
+}
+
+func (t target) create(ctx context.Context, s Settings) error {
+	if err := t.check(&s); err != nil {
+		return err
+	}
+	if !s.Where.IsZero() {
+		s.RawLinks = true // a server would deliver each new event once more for each link to it
+	}
+	send := t.sendCreate
+	if s.From.IsEnd() {
+		send = t.createAtEnd
+	}
+	err := send(ctx, s)
 	if err == nil && !s.Where.IsZero() {
-		err = argument("Update cannot change the filter: leave Where empty to keep it, or delete the group and create it again")
+		t.warnOfFilter(ctx)
 	}
-	if err == nil {
-		m := s.message(stream, group)
-		request := &pb.UpdatePersistentSubscription{
-			SubscriptionGroupName: m.SubscriptionGroupName, EventStreamId: m.EventStreamId, ResolveLinkTos: m.ResolveLinkTos,
-			StartFrom: m.StartFrom, MessageTimeoutMilliseconds: m.MessageTimeoutMilliseconds, RecordStatistics: m.RecordStatistics,
-			LiveBufferSize: m.LiveBufferSize, ReadBatchSize: m.ReadBatchSize, BufferSize: m.BufferSize, MaxRetryCount: m.MaxRetryCount,
-			PreferRoundRobin: m.PreferRoundRobin, CheckpointAfterTime: m.CheckpointAfterTime, CheckpointMaxCount: m.CheckpointMaxCount,
-			CheckpointMinCount: m.CheckpointMinCount, SubscriberMaxCount: m.SubscriberMaxCount, NamedConsumerStrategy: m.NamedConsumerStrategy,
-		}
-		var reply pb.UpdatePersistentSubscriptionCompleted
-		err = call(ctx, c, s.request(messages.UpdatePersistentSubscription, stream, request), &reply, opts)
-		if err == nil {
-			err = resultError(messages.UpdatePersistentSubscription, int32(reply.GetResult()), reply.GetReason(), ErrGroupNotFound)
+	return err
+}
+
+func (t target) update(ctx context.Context, s Settings) (err error) {
+	if err := t.check(&s); err != nil {
+		return err
+	}
+	if !s.Where.IsZero() {
+		return argument("Update cannot change the filter: leave Where empty to keep it, or delete the group and create it again")
+	}
+	if t.isAll() && !s.RawLinks {
+		if s.RawLinks, err = t.needsRawLinks(ctx); err != nil {
+			return err
 		}
 	}
-	return managed("update group", stream, group, err)
+	if s.From.IsEnd() {
+		return t.updateInPlace(ctx, s)
+	}
+	return t.sendUpdate(ctx, s)
+}
+
+func (t target) sendCreate(ctx context.Context, s Settings) error {
+	var m pb.CreatePersistentSubscriptionCompleted
+	if err := call(ctx, t.client, s.request(messages.CreatePersistentSubscription, t.stream, s.message(t.stream, t.group)), &m, t.opts); err != nil {
+		return err
+	}
+	return resultError(messages.CreatePersistentSubscription, int32(m.GetResult()), m.GetReason(), ErrGroupExists)
+}
+
+func (t target) sendUpdate(ctx context.Context, s Settings) error {
+	m := s.message(t.stream, t.group)
+	request := &pb.UpdatePersistentSubscription{
+		SubscriptionGroupName: m.SubscriptionGroupName, EventStreamId: m.EventStreamId, ResolveLinkTos: m.ResolveLinkTos,
+		StartFrom: m.StartFrom, MessageTimeoutMilliseconds: m.MessageTimeoutMilliseconds, RecordStatistics: m.RecordStatistics,
+		LiveBufferSize: m.LiveBufferSize, ReadBatchSize: m.ReadBatchSize, BufferSize: m.BufferSize, MaxRetryCount: m.MaxRetryCount,
+		PreferRoundRobin: m.PreferRoundRobin, CheckpointAfterTime: m.CheckpointAfterTime, CheckpointMaxCount: m.CheckpointMaxCount,
+		CheckpointMinCount: m.CheckpointMinCount, SubscriberMaxCount: m.SubscriberMaxCount, NamedConsumerStrategy: m.NamedConsumerStrategy,
+	}
+	var reply pb.UpdatePersistentSubscriptionCompleted
+	if err := call(ctx, t.client, s.request(messages.UpdatePersistentSubscription, t.stream, request), &reply, t.opts); err != nil {
+		return err
+	}
+	return resultError(messages.UpdatePersistentSubscription, int32(reply.GetResult()), reply.GetReason(), ErrGroupNotFound)
 }
 
 // Delete deletes a group with its checkpoint and its parked messages. The subscriptions of its clients end with

@@ -62,7 +62,7 @@ func TestRunEvents(t *testing.T) {
 		replyToPings(p)
 	}, func(t *testing.T, c *eventstore.Client) {
 		var failure error
-		s := join(t, c, persistent.Config{OnNotice: func(n persistent.Notice) {
+		s := join(t, c, persistent.Config{RetryDelay: persistent.Never, MaxRetries: 10, OnNotice: func(n persistent.Notice) {
 			if n.Kind == persistent.NoticeFailed {
 				failure = n.Err
 			}

@@ -28,7 +28,7 @@ const (
 	// until a message is acknowledged or given back.
 	NoticeWindowFull
 	// NoticeFailed: a handler of Run returned an error that is not a NackError, or panicked. Err is that error. The
-	// message was given back. If that was its last retry, the server parks it without the error; see NackError.
+	// message was given back. If that was its last retry, it is parked; see Config.MaxRetries.
 	NoticeFailed
 	// NoticeNoStream: the stream does not exist yet. The subscription waits for its first event. If a projection of the
 	// server writes the stream, as that of a category, Err names the options that start the projection. The notice is not
@@ -133,7 +133,7 @@ func (s *Subscription) logProblem(n Notice) {
 	s.reminders[n.Kind].Over()
 	s.mu.Unlock()
 	if due {
-		s.logger(n.Message).Warn("a persistent subscription has a problem",
+		s.loggerOf(n.Message).Warn("a persistent subscription has a problem",
 			slog.String("notice", n.Kind.String()), slog.Time("since", since), slog.Any("err", n.Err))
 	}
 }
@@ -142,24 +142,18 @@ func (s *Subscription) logProblem(n Notice) {
 func (s *Subscription) logGivenBack(a Action, reason string, all []*Message) {
 	for _, m := range all {
 		switch {
-		case a == ActionPark, a == ActionRetry && s.isLastRetry(m):
-			s.logger(m).Warn("a message is parked", slog.Int("retries", m.Retries), slog.String("err", reason))
+		case a == ActionPark, a == ActionRetry && s.isLastRetry(m, s.settings.last.Load()):
+			s.loggerOf(m).Warn("a message is parked", slog.Int("retries", m.Retries), slog.String("err", reason))
 		case a == ActionRetry:
 			s.logProblem(Notice{Kind: NoticeFailed, Err: errors.New(reason), Message: m})
 		}
 	}
 }
 
-// isLastRetry reports whether the server parks the message when it is given back, as far as the client knows.
-func (s *Subscription) isLastRetry(m *Message) bool {
-	return s.cfg.MaxRetries > 0 && m.Retries >= s.cfg.MaxRetries
-}
-
-// logger returns the logger of the client with the names of the group, and that of the event if m is not nil.
-func (s *Subscription) logger(m *Message) *slog.Logger {
-	log := s.client.Transport().Logger()
+// loggerOf is logger with the event of m, if m is not nil.
+func (s *Subscription) loggerOf(m *Message) *slog.Logger {
 	if event := (Notice{Message: m}).event(); event != "" {
-		log = log.With(slog.String("event", event))
+		return s.logger(slog.String("event", event))
 	}
-	return log.With(slog.String("stream", s.cfg.Stream), slog.String("group", s.cfg.Group))
+	return s.logger()
 }

@@ -12,12 +12,9 @@ import (
 
 // NackError is returned by a handler of Run or RunEvents to say what the server does with the message. After any other
 // error the message is delivered again, or parked when it has no retry left.
-//
-// When the server parks a message because it has no retry left, it does not store the error of the handler. Set
-// Config.MaxRetries to store it.
 type NackError struct {
 	Action Action        // default: ActionRetry
-	Reason string        // the server stores it with a message that ActionPark parks
+	Reason string        // the server stores it if the message is parked
 	Delay  time.Duration // before an ActionRetry, as in RetryAfter; at most Config.MessageTimeout
 }
 
@@ -39,8 +36,8 @@ var errGoexit = errors.New("the handler called runtime.Goexit")
 
 // Run calls h for each message, on as many goroutines as there are workers. When h returns nil, the message is
 // acknowledged. When it returns a *NackError, the message is given back as that says. After any other error, and after
-// a panic, the message is delivered again after Config.RetryDelay. h must not acknowledge the message itself or give it
-// back. With several workers the order of the messages is lost.
+// a panic, the message is delivered again after Config.RetryDelay, or parked with the error if it has no retry left. h
+// must not acknowledge the message itself or give it back. With several workers the order of the messages is lost.
 //
 // Run returns nil when ctx ends or Close is called, and an error when the subscription ends. ctx is also the context of
 // h. Run waits for the calls of h that have begun, and sends the acknowledgements that wait. If h returns an error
@@ -139,14 +136,12 @@ func (s *Subscription) ackOrNack(ctx context.Context, m *Message, err error) {
 	case !errors.As(err, &nack) && ctx.Err() != nil:
 		s.returnToRecv(m)
 	case nack == nil:
-		if s.isLastRetry(m) {
-			_ = s.Nack(ctx, ActionPark, err.Error(), m) // the server would park it without the error
-		} else {
-			_ = s.RetryAfter(ctx, s.cfg.RetryDelay, err.Error(), m)
-		}
+		s.retryOrPark(ctx, m, s.cfg.RetryDelay, err.Error())
 		s.notify(Notice{Kind: NoticeFailed, Err: err, Message: m})
 	case nack.action() == ActionRetry && nack.Delay > 0:
-		_ = s.RetryAfter(ctx, min(nack.Delay, s.cfg.MessageTimeout-1), nack.Reason, m)
+		s.retryOrPark(ctx, m, nack.Delay, nack.Reason)
+	case nack.action() == ActionRetry:
+		s.retryOrPark(ctx, m, Never, nack.Reason)
 	default:
 		_ = s.Nack(ctx, nack.action(), nack.Reason, m)
 	}

@@ -42,7 +42,7 @@ func TestRunAnswers(t *testing.T) {
 		replyToPings(p)
 	}, func(t *testing.T, c *eventstore.Client) {
 		var failures []error
-		g := join(t, c, persistent.Config{OnNotice: func(n persistent.Notice) {
+		g := join(t, c, persistent.Config{RetryDelay: persistent.Never, MaxRetries: 10, OnNotice: func(n persistent.Notice) {
 			if n.Kind == persistent.NoticeFailed {
 				failures = append(failures, n.Err)
 			}
@@ -87,7 +87,7 @@ func TestRunDelaysRetries(t *testing.T) {
 		deliver(p, id, 1, 0)
 		replyToPings(p)
 	}, func(t *testing.T, c *eventstore.Client) {
-		g := join(t, c, persistent.Config{RetryDelay: 2 * time.Second})
+		g := join(t, c, persistent.Config{RetryDelay: 2 * time.Second, MaxRetries: 10})
 		require.NoError(t, g.Run(t.Context(), 1, func(_ context.Context, m *persistent.Message) error {
 			if m.Retries == 0 {
 				return errors.New("broken")

@@ -54,7 +54,7 @@ const (
 	PinnedByCorrelation = StrategyPinnedByCorrelation
 )
 
-// Never switches off a time of Settings.
+// Never switches off a time of Settings, and Config.RetryDelay.
 const Never time.Duration = -1
 
 // longestTimeout is the longest MessageTimeout that servers have. It is 24 days.
@@ -68,6 +68,10 @@ const longestTimeout = math.MaxInt32 * time.Millisecond
 type Settings struct {
 	// From is the first event that the group delivers: Start, End (only new events), or At or After an event number.
 	// Default: Start.
+	//
+	// Create replaces End with the present end of the stream, and Update keeps that. A server would move a group that is
+	// stored with End to the new end at each restart, until its first checkpoint. If the user may not read the end, Create
+	// and Update log a warning.
 	//
 	// For eventstore.AllStreams it is AtPosition instead of an event number. Servers cannot begin after a position, so
 	// with AfterPosition the group delivers the event at the position too.
@@ -110,11 +114,12 @@ type Settings struct {
 	Strategy Strategy
 	// ExtraStatistics makes the server measure how long messages take.
 	ExtraStatistics bool
-	// Where picks the events of a group on eventstore.AllStreams. Only Create takes it: the filter of a group cannot
-	// change. Default: all events, also those that the server writes for the group itself.
+	// Where makes the server filter a group on eventstore.AllStreams. Use Config.Where instead, because such a group loses
+	// events: the server moves its checkpoint past events that it has not delivered yet, and skips them after a restart, an
+	// election or an Update. Creating or joining such a group logs a warning.
 	//
-	// Servers have no groups on an index, so an index and eventstore.Category are refused. Use StreamPrefix("account-"),
-	// which also picks the links in these streams.
+	// Only Create takes a filter, and it implies RawLinks. Servers have no groups on an index, so an index and
+	// eventstore.Category are refused.
 	Where eventstore.Filter
 }
 
@@ -143,16 +148,16 @@ func (s *Settings) check(stream string) error {
 	refuse(isPosition && !onAll, "From must be an event number, got the position %q", s.From)
 	refuse(isNumber && onAll, "From must be a position in %s, got the event number %q", stream, s.From)
 	refuse(position.Commit < 0 || position.Prepare < 0, "From must not be negative, got %q", s.From)
-	refuse(!onAll && !s.Where.IsZero(), "Where needs a group on %s: servers filter no other stream", eventstore.AllStreams)
+	refuse(!onAll && !s.Where.IsZero(), "Where needs a group on %s: set Config.Where of the workers instead", eventstore.AllStreams)
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
 	}
 	category := consumer.CategoryOf(&s.Where)
 	refuse(onAll && category != "",
-		"Where must not be a Category, because a group cannot leave out its links and system events: use StreamPrefix(%q)", category+"-")
+		"Where must not be a Category, because a server cannot apply that to a group: set Category(%q) as Config.Where of the workers", category)
 	followed := cmp.Or(consumer.IndexOf(stream, &s.Where).Name, stream)
 	refuse(index.IsName(followed), "a group cannot follow the index %q, because the server would deliver nothing: "+
-		"create it on %s with a prefix of streams or of types as its filter", followed, eventstore.AllStreams)
+		"create it on %s, and pick its events with Config.Where", followed, eventstore.AllStreams)
 	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)
 	refuse(isNumber && s.From.Exclusive() && number == math.MaxInt64, "From must be less than the largest event number, got %q", s.From)
 	for _, d := range []struct {

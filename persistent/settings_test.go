@@ -105,12 +105,8 @@ func TestSettingsOnTheWire(t *testing.T) {
 	s := persistent.DefaultSettings()
 	s.From, s.RawLinks, s.ExtraStatistics = eventstore.After(7), true, true
 	s.MessageTimeout, s.CheckpointAfter, s.Strategy = persistent.Never, persistent.Never, persistent.StrategyPinned
-	end := persistent.DefaultSettings()
-	end.From = eventstore.End
-	last := proto.CloneOf(want)
-	last.StartFrom = proto.Int64(-1)
 	runScript(t, func(p *scripted.Peer) {
-		for _, want := range []*pb.CreatePersistentSubscription{want, other, last} {
+		for _, want := range []*pb.CreatePersistentSubscription{want, other} {
 			f := p.Want(messages.CreatePersistentSubscription)
 			var got pb.CreatePersistentSubscription
 			if err := proto.Unmarshal(f.Body, &got); err != nil || !proto.Equal(want, &got) {
@@ -126,7 +122,7 @@ func TestSettingsOnTheWire(t *testing.T) {
 		}
 		replyToPings(p)
 	}, func(t *testing.T, c *eventstore.Client) {
-		for _, s := range []persistent.Settings{persistent.DefaultSettings(), s, end} {
+		for _, s := range []persistent.Settings{persistent.DefaultSettings(), s} {
 			require.NoError(t, persistent.Create(t.Context(), c, stream, group, s))
 			require.NoError(t, persistent.Update(t.Context(), c, stream, group, s))
 		}

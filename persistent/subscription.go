@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -20,94 +19,13 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Config says which group to join. The zero value of each field but Stream and Group is usable.
-type Config struct {
-	Stream, Group string
-	// Window is how many messages the server may send to this client before they are acknowledged. They are all held in
-	// memory. Default: 10.
-	Window int
-	// AckEvery is how many acknowledgements are sent together. It is at most Window and 2,000. Fewer are sent after
-	// AckAfter, when the window is full and Recv waits, by Close, and at the end of Run. Default: half of Window.
-	AckEvery int
-	// AckAfter is the longest time that an acknowledgement waits for others. Default: 10 ms.
-	AckAfter time.Duration
-	// MessageTimeout is the setting of the same name of the group. A retry is never delayed beyond it, because the
-	// server then delivers the message again by itself. Default: 30 s, as in DefaultSettings.
-	MessageTimeout time.Duration
-	// RetryDelay is how long Run waits before it gives a message back whose handler has failed with an error that is
-	// not a NackError. The message stays in the window during that time. Without a delay, a failure that lasts for a
-	// second can use up all retries. Default: no delay.
-	RetryDelay time.Duration
-	// MaxRetries is the setting of the same name of the group, or 0. When a handler of Run fails for the last time, Run
-	// then parks the message with the error. Otherwise the server parks it without the error. With a smaller number than
-	// that of the group, messages are parked too early. Servers before 4.1 do not report Message.Retries, and always park
-	// the message themselves. Default: 0, the server parks it.
-	MaxRetries int
-	// StallAfter is the time after which NoticeNotJoined and NoticeWindowFull are reported. Default: 30 s.
-	StallAfter time.Duration
-	// OnNotice is called by Join, Recv and Run, one call at a time. It must not call them.
-	OnNotice func(Notice)
-	// CallOptions are used for each request of the subscription.
-	CallOptions []eventstore.CallOption
-
-	// Call has options that are applied before CallOptions.
-	//
-	// Deprecated: use CallOptions.
-	Call []eventstore.CallOption
-}
-
-const (
-	defaultWindow         = 10
-	defaultAckAfter       = 10 * time.Millisecond
-	defaultMessageTimeout = 30 * time.Second
-	defaultStallAfter     = 30 * time.Second
-	maxIDs                = 2000            // in a frame
-	closeTime             = 2 * time.Second // for the server to receive the last acknowledgements
-)
-
-func (c *Config) check(client *eventstore.Client) error {
-	c.CallOptions = slices.Concat(c.Call, c.CallOptions)
-	if c.Window == 0 {
-		c.Window = defaultWindow
-	}
-	if c.AckEvery == 0 {
-		c.AckEvery = max(1, c.Window/2)
-	}
-	for d, value := range map[*time.Duration]time.Duration{
-		&c.AckAfter: defaultAckAfter, &c.MessageTimeout: defaultMessageTimeout, &c.StallAfter: defaultStallAfter,
-	} {
-		if *d == 0 {
-			*d = value
-		}
-	}
-	if err := checkNames(client, c.Stream, c.Group); err != nil {
-		return err
-	}
-	switch {
-	case c.Window < 1 || c.Window > math.MaxInt32:
-		return argument("Window must be 1 to %d, got %d", math.MaxInt32, c.Window)
-	case c.MaxRetries < 0:
-		return argument("MaxRetries must be the MaxRetries of the group, or 0, got %d", c.MaxRetries)
-	case c.AckEvery < 1:
-		return argument("AckEvery must be at least 1, got %d", c.AckEvery)
-	case c.AckAfter < 0 || c.MessageTimeout < 0 || c.StallAfter < 0 || c.RetryDelay < 0:
-		return argument("durations must not be negative, got AckAfter %v, MessageTimeout %v, StallAfter %v, RetryDelay %v",
-			c.AckAfter, c.MessageTimeout, c.StallAfter, c.RetryDelay)
-	case c.AckAfter >= c.MessageTimeout:
-		return argument("AckAfter must be less than the MessageTimeout of %v, got %v", c.MessageTimeout, c.AckAfter)
-	case c.RetryDelay >= c.MessageTimeout:
-		return argument("RetryDelay must be less than the MessageTimeout of %v, got %v", c.MessageTimeout, c.RetryDelay)
-	}
-	c.AckEvery = min(c.AckEvery, c.Window, maxIDs)
-	return nil
-}
-
 // Subscription receives the messages that a group sends to this client. Its methods are safe for concurrent use. When
 // several goroutines call Recv, one at a time waits for the server.
 type Subscription struct {
-	client *eventstore.Client
-	cfg    Config
-	epoch  time.Time // when it was created
+	target
+	cfg      Config
+	epoch    time.Time // when it was created
+	settings settingsCache
 
 	recvLock chan struct{} // a lock with room for one value; guards the fields up to pending
 
@@ -124,6 +42,7 @@ type Subscription struct {
 	cloner            consumer.Cloner          // for copies of the events, whose bytes belong to the exchange
 	event             messages.PersistentEvent // the last decoded event, whose memory is reused
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned
+	leftOut           [slabSize]uuid.UUID      // memory for the ids of those that Config.Where leaves out
 	pending           []messages.Reply         // those of frames that are not decoded yet
 
 	// noticeLock holds a value while OnNotice runs. It is not a mutex, because OnNotice may wait, and
@@ -172,6 +91,7 @@ type Stats struct {
 	Buffered  int // messages that wait for Recv
 	Queued    int // acks that are not sent yet
 	Delivered int64
+	Filtered  int64 // messages that Config.Where has left out; they count neither as Delivered nor as Acked
 	Acked     int64
 	Nacked    int64
 	Stale     int64 // acks and nacks that were refused with ErrStale, or not sent before the connection was lost
@@ -180,12 +100,21 @@ type Stats struct {
 // Join joins a group and returns when the server has confirmed. It waits until ctx ends. It fails at once when the
 // server replies with ErrGroupNotFound, ErrTooManySubscribers or eventstore.ErrAccessDenied.
 func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
-	s := &Subscription{
-		client: c, cfg: cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
-		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1),
+	if err := cfg.check(c); err != nil {
+		return nil, wrap("join", cfg.Stream, cfg.Group, err)
 	}
-	if err := s.cfg.check(c); err != nil {
-		return nil, s.wrap("join", err)
+	s, err := join(ctx, c, &cfg)
+	if err == nil && s.isAll() {
+		s.warnIfFiltered(ctx)
+	}
+	return s, err
+}
+
+// join is Join for a Config that is checked.
+func join(ctx context.Context, c *eventstore.Client, cfg *Config) (*Subscription, error) {
+	s := &Subscription{
+		target: cfg.target(c), cfg: *cfg, epoch: time.Now(), recvLock: make(chan struct{}, 1), retries: pause.NewRetries(),
+		delayed: map[*delayed]struct{}{}, noticeLock: make(chan struct{}, 1), settings: settingsCache{lock: make(chan struct{}, 1)},
 	}
 	for s.currentExchange() == nil {
 		if err := s.tryJoin(ctx); err != nil {
@@ -393,7 +322,7 @@ func (s *Subscription) fail(ctx context.Context, err error) error {
 		return s.wrap("receive", err)
 	}
 	if isEnd && !errors.Is(err, eventstore.ErrClosed) {
-		s.logger(nil).ErrorContext(ctx, "a persistent subscription has ended", slog.Any("err", err))
+		s.logger().ErrorContext(ctx, "a persistent subscription has ended", slog.Any("err", err))
 	}
 	return ended
 }

@@ -22,18 +22,7 @@ var (
 func _(ctx context.Context, client *eventstore.Client) error {
 	settings := persistent.DefaultSettings()
 	settings.MessageTimeout = time.Minute
-	err := persistent.Create(ctx, client, "orders", "billing", settings)
-	if err != nil && !errors.Is(err, persistent.ErrGroupExists) {
-		return err
-	}
-	return nil
-}
-
-func _(ctx context.Context, client *eventstore.Client) error {
-	sub, err := persistent.Join(ctx, client, persistent.Config{
-		Stream: "orders", Group: "billing",
-		Window: 64, MessageTimeout: time.Minute, RetryDelay: 5 * time.Second,
-	})
+	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{Stream: "orders", Group: "billing", Window: 64}, settings)
 	if err != nil {
 		return err
 	}
@@ -74,7 +63,13 @@ func _(ctx context.Context, target string) error {
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
-	settings := persistent.DefaultSettings()
-	settings.Where = eventstore.StreamPrefix("order-", "invoice-")
-	return persistent.Create(ctx, client, eventstore.AllStreams, "billing", settings)
+	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{
+		Stream: eventstore.AllStreams, Group: "billing",
+		Where: eventstore.StreamPrefix("order-", "invoice-"), Window: 256,
+	}, persistent.DefaultSettings())
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	return sub.RunEvents(ctx, 8, bill)
 }

@@ -26,10 +26,6 @@ type hotel struct {
 }
 
 func newHotel(ctx context.Context, client *eventstore.Client, db *sql.DB, sendMail func(guest, text string) error) (*hotel, error) {
-	err := persistent.Create(ctx, client, "$ce-room", "mail", persistent.DefaultSettings())
-	if err != nil && !errors.Is(err, persistent.ErrGroupExists) {
-		return nil, err
-	}
 	calendar, err := openCalendar(ctx, client, db)
 	if err != nil {
 		return nil, err
@@ -113,7 +109,7 @@ func (h *hotel) releaseExpired(ctx context.Context) error {
 
 // runMail is a worker. All processes that run it share the events.
 func (h *hotel) runMail(ctx context.Context) error {
-	sub, err := persistent.Join(ctx, h.client, persistent.Config{Stream: "$ce-room", Group: "mail", RetryDelay: 10 * time.Second})
+	sub, err := persistent.CreateAndJoin(ctx, h.client, persistent.Config{Stream: "$ce-room", Group: "mail"}, persistent.DefaultSettings())
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil // the program ends

@@ -40,7 +40,7 @@ type Config struct {
 	// whose call was interrupted, because later ones would overtake them.
 	Interrupted func(cause error)
 
-	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, cursors, and
+	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, GetGroupInfo, cursors, and
 	// the positions of the events in a stream.
 	OwnClient bool
 }

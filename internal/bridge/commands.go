@@ -58,6 +58,7 @@ var commands = [256]command{
 	messages.CreatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.UpdatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.DeletePersistentSubscription:    {once: (*request).deleteGroup},
+	GetGroupInfo:                             {once: (*request).getGroupInfo},
 	messages.ConnectToPersistentSubscription: {lasting: (*request).joinGroup},
 	messages.PersistentSubscriptionAckEvents: {inOrder: (*Bridge).ack},
 	messages.PersistentSubscriptionNakEvents: {inOrder: (*Bridge).nack},

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -72,18 +71,11 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 
 // groupExists asks the node about a group whose call may have hidden an error.
 func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
-	name := &rpcpb.GroupName{Group: group, Source: &rpcpb.GroupName_Stream{Stream: streamName(stream)}}
-	if r.isAll(stream) {
-		name.Source = &rpcpb.GroupName_All{}
-	}
 	if err := r.checkASCII(ctx); err != nil {
 		return false, err
 	}
-	err := r.unary(ctx, r.sender, serviceGroups+"GetInfo", &rpcpb.GroupGetInfo{Options: name}, &rpcpb.Empty{})
-	if _, s := kindOf(err); mayHideError(err, stream, group) || s != nil && s.Trailer("exception") == exceptionNoGroup {
-		return false, nil
-	}
-	return err == nil, err
+	info, err := r.groupInfo(ctx, stream, group)
+	return info != nil, err
 }
 
 // The values of the trailer "exception" for groups.

@@ -1,6 +1,5 @@
-// Package groupconfig reads the settings of groups from the stream in which a server stores them. This stream is the only
-// place that has the filter of a group on $all, and over TCP the only one that has any settings. By default, only
-// administrators may read it.
+// Package groupconfig reads the settings of groups. A server stores them in a stream that only administrators may read by
+// default. That stream is the only place that has the filter of a group on $all, and over TCP the only source of any setting.
 package groupconfig
 
 import (
@@ -199,9 +198,5 @@ func read(ctx context.Context, c *eventstore.Client, stream string, opts []event
 // ReadOptions returns the options for a read that concerns a group: the caller's, without resolving links, and from the
 // leader, which runs the groups.
 func ReadOptions(opts []eventstore.CallOption) []eventstore.ReadOption {
-	all := []eventstore.ReadOption{eventstore.RawLinks()}
-	for _, o := range opts {
-		all = append(all, o)
-	}
-	return append(all, eventstore.RequireLeader(true))
+	return []eventstore.ReadOption{eventstore.RawLinks(), eventstore.Options(opts...), eventstore.RequireLeader(true)}
 }

@@ -1,75 +1,29 @@
 package transfer
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// The streams in which a server stores its groups. Only the embedded server has the second one.
-const (
-	groupsStream      = "$persistentSubscriptionConfig"
-	groupsOfAllStream = groupsStream + "OfAll"
-	checkpointSuffix  = "-checkpoint"
-)
+const checkpointSuffix = "-checkpoint"
 
 // Group is a group and the place where it continues. Export files have it in this form.
 type Group struct {
-	groupSettings
+	groupconfig.Settings
 
-	Next    int64    `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
-	Handled *Handled `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
-	Where   *where   `json:"where,omitempty"`   // for $all
-}
-
-// groupSettings has the names that servers use in groupsStream.
-type groupSettings struct {
-	Stream          string `json:"stream"`
-	Name            string `json:"group"`
-	ResolveLinks    bool   `json:"resolveLinkTos"`
-	Statistics      bool   `json:"extraStatistics"`
-	MessageTimeout  int64  `json:"messageTimeout"` // in milliseconds
-	LiveBuffer      int    `json:"liveBufferSize"`
-	Buffer          int    `json:"historyBufferSize"`
-	MaxRetries      int    `json:"maxRetryCount"`
-	ReadBatch       int    `json:"readBatchSize"`
-	CheckpointAfter int64  `json:"checkPointAfter"` // in milliseconds
-	CheckpointMin   int    `json:"minCheckPointCount"`
-	CheckpointMax   int    `json:"maxCheckPointCount"`
-	MaxSubscribers  int    `json:"maxSubscriberCount"`
-	Strategy        string `json:"namedConsumerStrategy"`
-}
-
-// where is the filter of a group on $all.
-type where struct {
-	ByType   bool     `json:"byType,omitempty"`
-	Regexp   string   `json:"regexp,omitempty"`
-	Prefixes []string `json:"prefixes,omitempty"`
-}
-
-// storedGroup is an entry in groupsStream.
-type storedGroup struct {
-	groupSettings
-
-	RoundRobin    bool                                  `json:"preferRoundRobin"` // before there were names for strategies
-	StartFrom     int64                                 `json:"startFrom"`
-	StartPosition string                                `json:"startPosition"` // from 21.10 on
-	Filter        *struct{ Context, Type, Data string } `json:"filter"`
-	Log           *struct {                             // the embedded server has this for a group on $all
-		Start  eventstore.Position `json:"start"`
-		Filter *where              `json:"filter"`
-	} `json:"log"`
+	Next    int64               `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
+	Handled *Handled            `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
+	Where   *groupconfig.Filter `json:"where,omitempty"`   // for $all
 }
 
 // group is what a run knows about a group.
@@ -77,7 +31,7 @@ type group struct {
 	Group
 
 	start   eventstore.Checkpoint // in its settings
-	created eventstore.Position   // of the oldest event in groupsStream that has it
+	created eventstore.Position   // of the oldest event in groupconfig.Stream that has it
 	last    int64                 // the last event of its stream at that time
 	err     error                 // why it is not copied
 }
@@ -96,33 +50,10 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	return c, nil
 }
 
-func newGroup(stored *storedGroup) *group {
-	g := &group{Group: Group{groupSettings: stored.groupSettings}}
-	if g.Strategy == "" {
-		if g.Strategy = string(persistent.StrategyDispatchToSingle); stored.RoundRobin {
-			g.Strategy = string(persistent.StrategyRoundRobin)
-		}
-	}
-	start := cmp.Or(stored.StartPosition, strconv.FormatInt(stored.StartFrom, 10))
-	if stored.Log != nil {
-		start, g.Where = stored.Log.Start.String(), stored.Log.Filter
-	}
-	switch {
-	case strings.Contains(start, "-"):
-		g.start = eventstore.End
-	case start != "0" && start != eventstore.Position{}.String():
-		g.start, g.err = ParseCheckpoint("at " + start)
-	}
-	if f := stored.Filter; f != nil {
-		g.Where = &where{ByType: strings.EqualFold(f.Context, "eventtype")}
-		switch kind := strings.ToLower(f.Type); {
-		case !g.Where.ByType && !strings.EqualFold(f.Context, "streamid"), kind != "regex" && kind != "prefix":
-			g.err = fmt.Errorf("its filter has the unknown form %q of %q: exclude $all, and create the group yourself", f.Type, f.Context)
-		case kind == "regex":
-			g.Where.Regexp = f.Data
-		default:
-			g.Where.Prefixes = strings.Split(f.Data, ",")
-		}
+func newGroup(stored *groupconfig.Group) *group {
+	g := &group{Group: Group{Settings: stored.Settings, Where: stored.Filter}, start: stored.From}
+	if stored.Err != nil {
+		g.err = fmt.Errorf("%w: exclude %s, and create the group yourself", stored.Err, g.Stream)
 	}
 	if OfServer(g.Stream) && !renumbered(g.Stream) {
 		g.err = errors.New("its stream belongs to the server and is not copied: exclude the stream, and create the group yourself")
@@ -132,20 +63,20 @@ func newGroup(stored *storedGroup) *group {
 
 // listGroups records an event that has all groups. A group that the event before had too keeps its time of creation.
 func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
-	var config struct{ Entries []storedGroup }
-	if err := json.Unmarshal(r.Event.Data, &config); err != nil {
-		return fmt.Errorf("decode the groups in the event %d of %s: %w", r.Event.Number, r.Event.Stream, err)
+	stored, err := groupconfig.Decode(r.Event)
+	if err != nil {
+		return err
 	}
 	before := make(map[string]*group)
 	for _, g := range f.lists[r.Event.Stream] {
 		before[g.checkpoints()] = g
 	}
 	var list []*group
-	for i := range config.Entries {
-		if !p.Select.hasGroupsOf(config.Entries[i].Stream) {
+	for i := range stored {
+		if !p.Select.hasGroupsOf(stored[i].Stream) {
 			continue
 		}
-		g := newGroup(&config.Entries[i])
+		g := newGroup(&stored[i])
 		if g.created, g.last = r.Position, -1; before[g.checkpoints()] != nil {
 			g.created, g.last = before[g.checkpoints()].created, before[g.checkpoints()].last
 		} else if s := p.byName[g.Stream]; s != nil {
@@ -206,17 +137,7 @@ func (g *Group) settings() persistent.Settings {
 		CheckpointAfter: time.Duration(g.CheckpointAfter) * time.Millisecond, MinCheckpoint: g.CheckpointMin,
 		MaxCheckpoint: g.CheckpointMax, MaxSubscribers: g.MaxSubscribers, Strategy: g.Strategy,
 	}.ForCreate()
-	switch w := g.Where; {
-	case w == nil:
-	case w.Regexp != "" && w.ByType:
-		s.Where = eventstore.EventTypeRegexp(w.Regexp)
-	case w.Regexp != "":
-		s.Where = eventstore.StreamRegexp(w.Regexp)
-	case w.ByType:
-		s.Where = eventstore.EventTypePrefix(w.Prefixes...)
-	default:
-		s.Where = eventstore.StreamPrefix(w.Prefixes...)
-	}
+	s.Where = g.Where.Where()
 	return s
 }
 

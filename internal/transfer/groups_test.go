@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/transfer"
 	"github.com/goeventstore/eventstore/persistent"
 )
@@ -20,9 +21,7 @@ func (s side) createGroup(stream, name string, from eventstore.Checkpoint) {
 	s.t.Helper()
 	settings := persistent.DefaultSettings()
 	settings.From, settings.CheckpointMin, settings.CheckpointMax, settings.MaxRetries = from, 1, 1, 7
-	if stream == eventstore.AllStreams {
-		settings.Where = eventstore.EventTypePrefix("added")
-	}
+	settings.RawLinks = stream == eventstore.AllStreams
 	require.NoError(s.t, persistent.Create(s.t.Context(), s.Client, stream, name, settings))
 }
 
@@ -115,6 +114,30 @@ func TestAGroupKeepsItsParkedMessages(t *testing.T) {
 		require.Equal(t, from.shown(admin.ParkedStream("a-1", "g")), to.shown(admin.ParkedStream("a-1", "g")))
 		require.NoError(t, to.server.Admin(t).ReplayParked(t.Context(), "a-1", "g"))
 		require.Contains(t, to.consume("a-1", "g"), "0@a-1")
+	})
+}
+
+func TestEachFilteredGroupIsNamed(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from = from.overGRPC()
+		from.add("a-1")
+		from.createGroup("a-1", "plain", eventstore.Start)
+		names, filtered := []string{"a", "b", "c", "d"}, persistent.DefaultSettings()
+		filtered.Where = eventstore.EventTypePrefix("added")
+		for _, name := range names {
+			require.NoError(t, persistent.Create(t.Context(), from.Client, eventstore.AllStreams, name, filtered))
+		}
+		dry := job(to, from)
+		dry.DryRun = true
+		for _, r := range []transfer.Report{run(t, dry), throughFile(t, to, from)} {
+			require.Len(t, r.Notes, len(names))
+			for i, name := range names {
+				require.Contains(t, r.Notes[i], fmt.Sprintf(`the group %q of $all has a server-side filter (type prefix "added")`, name))
+			}
+		}
+		copied, err := groupconfig.Find(t.Context(), to.Client, eventstore.AllStreams, "a")
+		require.NoError(t, err)
+		require.Equal(t, &groupconfig.Filter{ByType: true, Prefixes: []string{"added"}}, copied.Filter)
 	})
 }
 

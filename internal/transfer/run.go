@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -300,8 +301,11 @@ func (p *plan) summarize(r *Report) {
 	for _, g := range p.groups {
 		if g.err != nil {
 			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
-		} else {
-			r.Groups++
+			continue
+		}
+		if r.Groups++; g.Where != nil {
+			r.Notes = append(r.Notes, fmt.Sprintf("the group %q of %s has a server-side filter (%s), and may have lost events: %s",
+				g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
 		}
 	}
 	for _, n := range p.notes {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // Selection says which streams to copy. The zero value selects all streams except those of the server itself.
@@ -29,7 +30,7 @@ var (
 	projectionStreams = []string{"$ce-*", "$et", "$et-*", "$bc-*", "$category-*", "$streams", "$projections-*", "$idx-*"}
 	serverStreams     = []string{
 		eventstore.AllStreams, settingsStream, "$$*", "$stats-*", "$user-*", "$users", "$users-*", "$scavenges", "$scavenges-*",
-		"$scavengePoints", groupPrefix + "*", groupsStream + "*", "$epoch-information", "$authorization-policy-settings",
+		"$scavengePoints", groupPrefix + "*", groupconfig.Stream + "*", "$epoch-information", "$authorization-policy-settings",
 		"$policies", "$connectors*", "$mem-*",
 	}
 )
@@ -77,7 +78,7 @@ func (s *Selection) filter() eventstore.ReadOption {
 	if s.Category != "" {
 		names = append(names, s.Category+"-", categoryPrefix+s.Category+"::")
 	}
-	prefixes := []string{groupsStream, settingsStream}
+	prefixes := []string{groupconfig.Stream, settingsStream}
 	for _, name := range names {
 		prefixes = append(prefixes, name, metadataPrefix+name, groupPrefix+name, metadataPrefix+groupPrefix+name)
 	}

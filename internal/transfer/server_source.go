@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // FromServer returns a source that reads $all of a server. The user needs the right to do so.
@@ -45,7 +46,7 @@ func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
 	if err != nil {
 		return err
 	}
-	p.groups = append(append([]*group{}, f.lists[groupsStream]...), f.lists[groupsOfAllStream]...)
+	p.groups = append(append([]*group{}, f.lists[groupconfig.Stream]...), f.lists[groupconfig.StreamOfAll]...)
 	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
 		err := f.findFirst(ctx, s)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
@@ -59,7 +60,7 @@ func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
 // leaveOut handles an event of a stream that is not copied.
 func (f *serverSource) leaveOut(p *plan, r *eventstore.ResolvedEvent) error {
 	switch name := r.Event.Stream; {
-	case name == groupsStream, name == groupsOfAllStream:
+	case name == groupconfig.Stream, name == groupconfig.StreamOfAll:
 		if p.Groups {
 			return f.listGroups(p, r)
 		}

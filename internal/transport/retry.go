@@ -25,7 +25,8 @@ func replyTo(c messages.Command) (reply messages.Command, repeatable bool) {
 	case messages.WriteEvents:
 		return messages.WriteEventsCompleted, true
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
-		messages.ReadAllEventsForward, messages.ReadAllEventsBackward, messages.FilteredReadAllEventsForward:
+		messages.ReadAllEventsForward, messages.ReadAllEventsBackward, messages.FilteredReadAllEventsForward,
+		bridge.GetGroupInfo:
 		return c + 1, true
 	case messages.FilteredReadAllEventsBackward:
 		return messages.FilteredReadAllEventsBackwardCompleted, true

@@ -73,10 +73,10 @@ var table = []row{
 	{pkg: "internal/history", imports: []string{".", "messages", "internal/bookkeeping", "internal/pause"}},
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig", "internal/bookkeeping"},
 		tests: []string{"listener"}, // an example uses one handler for both
 	},
-	{pkg: "internal/groupconfig", imports: []string{"."}},
+	{pkg: "internal/groupconfig", imports: []string{".", "internal/bridge", "internal/rpc/rpcpb"}},
 	{pkg: "internal/health", imports: []string{".", "admin"}},
 	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig"}},
@@ -91,7 +91,7 @@ var table = []row{
 	},
 	{pkg: "internal/erasure"},
 	{pkg: "internal/engine", imports: []string{".", "typed", "internal/paging", "internal/history", "internal/pause", "internal/erasure"}},
-	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause"}, tests: []string{"typed"}},
+	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause", "internal/groupconfig"}, tests: []string{"typed"}},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},

@@ -1,0 +1,147 @@
+package persistent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
+)
+
+// CreateAndJoin creates a group if it is missing, and joins it. Each process of a service can call it at its start. Leave
+// MessageTimeout and MaxRetries of cfg zero, because s has them.
+//
+// If the group exists with other settings, CreateAndJoin returns ErrSettingsDiffer and does not join: call Update to change
+// them, or Join to accept them. From is not compared, because it applies only to a new group. A user who may not create
+// groups can join one that exists. If the user may not read its settings, a warning says that they were not compared.
+//
+// A new group on eventstore.AllStreams with cfg.Where gets RawLinks, so that the server does not send each event once more
+// for each link to it.
+func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Settings) (*Subscription, error) {
+	if err := cfg.takeFrom(c, &s); err != nil {
+		return nil, wrap("join", cfg.Stream, cfg.Group, err)
+	}
+	t, toCreate := cfg.target(c), s
+	if t.isAll() && !cfg.Where.IsZero() {
+		toCreate.RawLinks = true
+	}
+	err := t.create(ctx, toCreate)
+	denied := errors.Is(err, eventstore.ErrAccessDenied)
+	if denied || errors.Is(err, ErrGroupExists) {
+		if err := t.compare(ctx, &s, toCreate.RawLinks == s.RawLinks && s.Where.IsZero()); err != nil {
+			return nil, wrap("join", t.stream, t.group, err)
+		}
+	} else if err != nil {
+		return nil, managed("create group", t.stream, t.group, err)
+	}
+	sub, joinErr := join(ctx, c, &cfg)
+	if denied && errors.Is(joinErr, ErrGroupNotFound) {
+		return nil, managed("create group", t.stream, t.group, fmt.Errorf("%w, and the user may not create it: %w", ErrGroupNotFound, err))
+	}
+	return sub, joinErr
+}
+
+// takeFrom completes the Config with the settings of its group, and checks both.
+func (c *Config) takeFrom(client *eventstore.Client, s *Settings) error {
+	if c.MessageTimeout != 0 || c.MaxRetries != 0 {
+		return argument("set MessageTimeout and MaxRetries only in the Settings, got %v and %d in the Config", c.MessageTimeout, c.MaxRetries)
+	}
+	if err := c.target(client).check(s); err != nil {
+		return err
+	}
+	if c.MessageTimeout = s.MessageTimeout; s.MessageTimeout == Never {
+		c.MessageTimeout = longestTimeout
+	}
+	return c.check(client)
+}
+
+// compare returns ErrSettingsDiffer if the group has other settings than want. links says whether RawLinks counts.
+func (t target) compare(ctx context.Context, want *Settings, links bool) error {
+	g, knowsFilter, err := t.settingsWithFilter(ctx)
+	switch {
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		t.logger().WarnContext(ctx, "the settings of a group were not compared", slog.Any("err", err))
+		return nil
+	case err != nil:
+		return fmt.Errorf("read the settings of the group: %w", err)
+	case g == nil: // joining says so
+		return nil
+	}
+	differences := want.differences(g, links)
+	if knowsFilter && !sameFilter(g.Filter.Where(), want.Where) {
+		differences = append(differences, fmt.Sprintf("Where is another filter (%s)", cmp.Or(g.Filter.String(), "none")))
+	}
+	if len(differences) > 0 {
+		return fmt.Errorf("%w: %s; change the group with Update, or accept it with Join", ErrSettingsDiffer, strings.Join(differences, ", "))
+	}
+	if g.Filter != nil || !want.Where.IsZero() {
+		t.warnOfFilter(ctx)
+	}
+	return nil
+}
+
+// settingsWithFilter returns the settings of the group, and whether they include its filter.
+func (t target) settingsWithFilter(ctx context.Context) (g *groupconfig.Group, knowsFilter bool, err error) {
+	if t.isAll() {
+		// Another process may have created the group a moment ago, and the server has not stored it yet.
+		if g, err = groupconfig.Find(ctx, t.client, t.stream, t.group, t.opts...); g != nil {
+			return g, true, nil
+		} else if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+			return nil, false, err
+		}
+	}
+	g, err = groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
+	return g, false, err
+}
+
+func sameFilter(a, b eventstore.Filter) bool {
+	x, _ := a.Message() // nil without a filter
+	y, _ := b.Message()
+	return x.GetContext() == y.GetContext() && x.GetType() == y.GetType() && strings.Join(x.GetData(), ",") == strings.Join(y.GetData(), ",")
+}
+
+// differences returns texts such as "MaxRetries is 5 instead of 10".
+func (s *Settings) differences(g *groupconfig.Group, links bool) (texts []string) {
+	text := func(d time.Duration) string {
+		if d = durationOf(d.Milliseconds()); d == Never {
+			return "Never"
+		}
+		return d.String()
+	}
+	for _, f := range []struct {
+		name      string
+		got, want any
+	}{
+		{"RawLinks", links && !g.ResolveLinks, links && s.RawLinks},
+		{"MessageTimeout", text(durationOf(g.MessageTimeout)), text(s.MessageTimeout)},
+		{"MaxRetries", g.MaxRetries, s.MaxRetries},
+		{"Buffer", g.Buffer, s.Buffer},
+		{"ReadBatch", g.ReadBatch, s.ReadBatch},
+		{"LiveBuffer", g.LiveBuffer, s.LiveBuffer},
+		{"CheckpointAfter", text(durationOf(g.CheckpointAfter)), text(s.CheckpointAfter)},
+		{"CheckpointMin", g.CheckpointMin, s.CheckpointMin},
+		{"CheckpointMax", g.CheckpointMax, s.CheckpointMax},
+		{"MaxSubscribers", g.MaxSubscribers, s.MaxSubscribers},
+		{"Strategy", g.Strategy, string(s.Strategy)},
+		{"ExtraStatistics", g.Statistics, s.ExtraStatistics},
+	} {
+		if f.got != f.want {
+			texts = append(texts, fmt.Sprintf("%s is %v instead of %v", f.name, f.got, f.want))
+		}
+	}
+	return texts
+}
+
+// durationOf converts a time that a server reports in milliseconds. Servers report no limit as 0 or as an extreme number.
+func durationOf(ms int64) time.Duration {
+	if ms <= 0 || ms >= math.MaxInt32 {
+		return Never
+	}
+	return time.Duration(ms) * time.Millisecond
+}
