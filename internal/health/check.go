@@ -22,6 +22,7 @@ const DefaultStalledAfter = time.Minute
 const (
 	checkLimit  = 15 * time.Second // after it, a check reports what it has
 	scanLimit   = time.Second      // for counting the events of one consumer
+	scansLimit  = 6 * time.Second  // after this part of a check, each count reads only one page
 	maxRequests = 32               // at the same time
 )
 
@@ -59,6 +60,7 @@ type check struct {
 	*Checker
 	Server
 
+	began time.Time
 	slots chan struct{} // holds a value for each running request
 
 	mu      sync.Mutex
@@ -77,7 +79,7 @@ func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	case <-ctx.Done():
 		return Report{}, ctx.Err()
 	}
-	k := &check{Checker: c, Server: s, slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
+	k := &check{Checker: c, Server: s, began: time.Now(), slots: make(chan struct{}, maxRequests), unknown: map[string][]string{}}
 	c.history.forgetOld()
 	k.run(ctx)
 	if ctx.Err() != nil {
@@ -98,7 +100,12 @@ func (k *check) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	var parts sync.WaitGroup
-	defer parts.Wait()
+	defer func() {
+		if parts.Wait(); ctx.Err() != nil {
+			k.note("The check has reached its limit of %v.", checkLimit)
+			k.report.Incomplete = true
+		}
+	}()
 	var projections []admin.Projection
 	if leader, err := k.Admin(ctx); err == nil {
 		parts.Go(func() { k.checkNodes(ctx, leader) })
@@ -201,7 +208,7 @@ func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, er
 	if k.Client == nil {
 		return backlog.Backlog{}, errNoClient
 	}
-	q.Until, q.Options = time.Now().Add(scanLimit), eventstore.ReadOptions(k.CallOptions)
+	q.Until, q.Options = time.Now().Add(min(scanLimit, scansLimit-time.Since(k.began))), eventstore.ReadOptions(k.CallOptions)
 	return backlog.Count(ctx, k.Client, q)
 }
 

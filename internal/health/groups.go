@@ -63,7 +63,7 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 	item.setPace(p, "Its consumers are connected but finish no message; look for a handler that hangs or keeps failing.")
 	switch parked := item.Parked != nil && *item.Parked > 0; {
 	case !hasConsumers(g) && item.mayWait():
-		item.set(NoConsumers, true, "No worker is connected to take its events; start one, or delete the group if it is not needed.")
+		item.set(NoConsumers, true, "No worker takes its events; start one, restart one whose handler hangs, or delete the group.")
 	case item.Problem:
 	case parked:
 		item.set(Parked, true, "Messages were given up on; see why with \"eventstore groups parked\", then replay or discard them.")

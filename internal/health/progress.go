@@ -24,8 +24,8 @@ type sample struct {
 	counters   map[string]int64 // the consumer has made progress if one has grown that both samples have
 	progressed time.Time        // the last progress that the server knows of, or zero
 
-	// A group counts its deliveries, with those that it repeats. Fewer than perCheckpoint of them are taken as progress. If
-	// more do not move a counter, they are repetitions.
+	// A group counts its deliveries, with those that it repeats. Fewer than perCheckpoint of them may be progress. If
+	// twice as many do not move a counter, they are repetitions.
 	deliveries, perCheckpoint int64
 }
 
@@ -56,6 +56,7 @@ type track struct {
 	baseline    int64     // the deliveries when a counter last grew
 	first, last time.Time // of the samples
 	progressed  time.Time // zero if no progress is known
+	delivered   time.Time // of the last deliveries that may be progress
 }
 
 func (h *history) forgetOld() {
@@ -83,7 +84,9 @@ func (h *history) add(s *sample) track {
 	case hasGrown:
 		t.progressed, t.baseline = now, s.deliveries
 	case s.deliveries > t.deliveries && s.deliveries-t.baseline < s.perCheckpoint:
-		t.progressed = now
+		t.delivered = now
+	case (s.deliveries-t.baseline)/2 >= s.perCheckpoint:
+		t.delivered = time.Time{}
 	}
 	if s.progressed.After(t.progressed) {
 		t.progressed = s.progressed
@@ -103,8 +106,8 @@ func (k *check) watch(ctx context.Context, s *sample, again func() bool) pace {
 	for wait := time.Second; ; wait = watchTime {
 		t := k.history.add(s)
 		hasAge := !s.OldestWaiting.IsZero()
-		hasProgress := time.Since(t.progressed) < limit
 		left := min(watchTime, limit) - time.Since(t.first)
+		hasProgress := time.Since(t.progressed) < limit || left <= 0 && time.Since(t.delivered) < limit
 		switch {
 		case !s.mayWait(), hasAge && time.Since(s.OldestWaiting) < limit, hasProgress && !hasAge:
 			return keepsUp

@@ -148,10 +148,12 @@ func (s *Scene) Append(stream string, count int) {
 	require.NoError(s.tb, err)
 }
 
-// Create creates a group with the default settings.
+// Create creates a group. Its messages do not time out, because a worker that hangs would then leave the group.
 func (s *Scene) Create(stream, group string) {
 	s.tb.Helper()
-	require.NoError(s.tb, persistent.Create(s.tb.Context(), s.Client, stream, group, persistent.DefaultSettings()))
+	settings := persistent.DefaultSettings()
+	settings.MessageTimeout = persistent.Never
+	require.NoError(s.tb, persistent.Create(s.tb.Context(), s.Client, stream, group, settings))
 }
 
 // Work creates a group and starts a worker. A nil handler acknowledges each message.
