@@ -68,16 +68,16 @@ func askServer(ctx context.Context, r program.Request, list func(context.Context
 // streamNames returns the streams that were written last. Servers have no list of streams, so it reads $all backward
 // while there is time.
 func streamNames(ctx context.Context, to *remote, r program.Request) (names []string, err error) {
-	opts := []eventstore.ReadOption{eventstore.Backward(), eventstore.RawLinks(), eventstore.Borrowed()}
+	where := eventstore.StreamRegexp(`^(\$\$)?[^\$]`) // the streams of applications, and their metadata
 	if r.Prefix != "" {
-		opts = append(opts, eventstore.StreamPrefix(r.Prefix, "$$"+r.Prefix))
+		where = eventstore.StreamPrefix(r.Prefix, "$$"+r.Prefix)
 	}
 	if command := r.Command.Path(); r.Prefix != "" && (command == "read" || command == "tail" || command == "groups create") {
 		names = append(names, eventstore.AllStreams)
 	}
 	err = to.withClient(ctx, streams{}, func(c *eventstore.Client) error {
 		seen := map[string]bool{}
-		for resolved, err := range c.ReadAll(ctx, eventstore.End, opts...) {
+		for resolved, err := range c.ReadAll(ctx, eventstore.End, where, eventstore.Backward(), eventstore.RawLinks(), eventstore.Borrowed()) {
 			if err != nil && ctx.Err() == nil {
 				return err
 			}
@@ -86,7 +86,7 @@ func streamNames(ctx context.Context, to *remote, r program.Request) (names []st
 			}
 			e := resolved.Original()
 			name, isMetadata := strings.CutPrefix(e.Stream, "$$")
-			if seen[name] || r.Prefix == "" && strings.HasPrefix(name, "$") {
+			if seen[name] {
 				continue
 			}
 			var m eventstore.StreamMetadata
