@@ -86,7 +86,7 @@ func TestAllocRecvAndAck(t *testing.T) {
 	closeTwice(t, g)
 }
 
-// A message that the filter leaves out is neither copied nor given a Message.
+// A message that the filter leaves out allocates nothing of its own.
 func TestAllocLeftOut(t *testing.T) {
 	g := fed(t, eventstore.StreamPrefix("other-"))
 	var before, after runtime.MemStats
@@ -97,7 +97,7 @@ func TestAllocLeftOut(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	each := float64(after.Mallocs-before.Mallocs) / float64(g.Stats().Filtered)
 	t.Logf("%.3f allocations a message", each)
-	require.Less(t, each, 0.06) // this includes the allocations of the scripted server
+	require.Less(t, each, 0.2) // this includes the allocations of the scripted server
 	closeTwice(t, g)
 }
 

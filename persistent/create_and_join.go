@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/pause"
 )
 
 // CreateAndJoin creates a group if it is missing, and joins it. Each process of a service can call it at its start. Leave
@@ -32,6 +33,9 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 		toCreate.RawLinks = true
 	}
 	err := t.create(ctx, toCreate)
+	for retries := pause.NewRetries(); eventstore.MaybeApplied(err) && retries.Wait(ctx) == nil; {
+		err = t.create(ctx, toCreate) // the reply was lost, and it does not matter who has created the group
+	}
 	denied := errors.Is(err, eventstore.ErrAccessDenied)
 	if denied || errors.Is(err, ErrGroupExists) {
 		if err := t.compare(ctx, &s, toCreate.RawLinks == s.RawLinks && s.Where.IsZero()); err != nil {
@@ -75,7 +79,7 @@ func (t target) compare(ctx context.Context, want *Settings, links bool) error {
 	}
 	differences := want.differences(g, links)
 	if knowsFilter && !sameFilter(g.Filter.Where(), want.Where) {
-		differences = append(differences, fmt.Sprintf("Where is another filter (%s)", cmp.Or(g.Filter.String(), "none")))
+		differences = append(differences, fmt.Sprintf("Where is %s, which only a new group can change", cmp.Or(g.Filter.String(), "none")))
 	}
 	if len(differences) > 0 {
 		return fmt.Errorf("%w: %s; change the group with Update, or accept it with Join", ErrSettingsDiffer, strings.Join(differences, ", "))

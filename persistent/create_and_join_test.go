@@ -3,6 +3,7 @@ package persistent_test
 import (
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -10,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -33,6 +36,23 @@ func TestManyProcessesCreateAndJoinAtOnce(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"1@" + stream}, w.drain(sub))
 		require.Empty(t, w.log.String())
+	})
+}
+
+func TestCreateAndJoinSurvivesALostReply(t *testing.T) {
+	inWorlds(t, []setup{tcp41}, func(t *testing.T, w *world) {
+		var lost atomic.Bool
+		w.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.CreatePersistentSubscriptionCompleted && !lost.Swap(true) {
+				return eventstoretest.Cut
+			}
+			return eventstoretest.Pass
+		})
+		w.add(stream)
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: stream, Group: group}, persistent.DefaultSettings())
+		require.NoError(t, err)
+		require.True(t, lost.Load())
+		require.Len(t, w.drain(sub), 1)
 	})
 }
 

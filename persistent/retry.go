@@ -44,7 +44,7 @@ func (s *Subscription) retryOrPark(ctx context.Context, m *Message, delay time.D
 // have failed together do not come back together.
 func backoffOf(retries int) time.Duration {
 	d := min(firstBackoff<<min(max(retries, 0), 16), longestBackoff)
-	return d/2 + rand.N(d) //nolint:gosec // it is no secret
+	return d/2 + rand.N(d)
 }
 
 // isLastRetry reports whether the server parks a message when it is given back. g is nil if the settings are not known.

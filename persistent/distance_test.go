@@ -1,0 +1,92 @@
+package persistent_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// Only the leader runs groups, and only it knows the true end of a stream. Each step uses a new client on a follower.
+func TestAClientThatPrefersFollowersManagesGroups(t *testing.T) {
+	for _, s := range everywhere {
+		t.Run(s.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s.dialect.TLS = false
+				nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), eventstoretest.WithServer(server.Config{Dialect: s.dialect}))
+				target, log := nodes.URL(), new(locked.Text)
+				if s.grpc {
+					target = nodes.GRPCURL()
+				}
+				onFollower := func() *eventstore.Client {
+					c, err := eventstore.Connect(t.Context(), target, eventstore.WithDialer(nodes.Dial), eventstore.WithPreference(cluster.Follower),
+						eventstore.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+					require.NoError(t, err)
+					t.Cleanup(func() { require.NoError(t, c.Close()) })
+					return c
+				}
+				w, settings := &world{t: t, client: nodes.Client(t)}, fromEnd
+				w.add(stream)
+				require.NoError(t, persistent.Create(t.Context(), onFollower(), stream, group, settings))
+				w.add(stream)
+				settings.MaxRetries = 1
+				require.NoError(t, persistent.Update(t.Context(), onFollower(), stream, group, settings))
+				cfg := persistent.Config{Stream: stream, Group: group}
+				_, err := persistent.CreateAndJoin(t.Context(), onFollower(), cfg, fromEnd)
+				require.ErrorIs(t, err, persistent.ErrSettingsDiffer)
+				w.client = onFollower()
+				require.Len(t, w.fail(cfg, errors.New("broken"), nil), 1)
+				require.Contains(t, log.String(), `msg="a message is parked" event=1@`+stream)
+				require.NotContains(t, log.String(), endWarning)
+			})
+		})
+	}
+}
+
+// One event in 100 matches. A worker gets a window in each round trip, and waits for nothing else.
+func TestAFilteredWorkerIsLimitedOnlyByItsWindow(t *testing.T) {
+	const roundTrip, events = 20 * time.Millisecond, 5000
+	for _, window := range []int{10, 256} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			srv := eventstoretest.Run(t, eventstoretest.OnNetwork(network), eventstoretest.ForceEmbedded())
+			distance := faultnet.Distance{Inner: network, RoundTrip: roundTrip}
+			c, err := eventstore.Connect(t.Context(), srv.GRPCURL(), eventstore.WithDialer(distance.Dial))
+			require.NoError(t, err)
+			defer func() { require.NoError(t, c.Close()) }()
+			hundred := append(slices.Repeat([]eventstore.EventData{{Type: "other"}}, 99), eventstore.EventData{Type: "placed"})
+			_, err = c.Append(t.Context(), stream, eventstore.Any, slices.Repeat(hundred, events/100))
+			require.NoError(t, err)
+			cfg := persistent.Config{Stream: all, Group: group, Where: eventstore.EventTypePrefix("placed"), Window: window}
+			sub, err := persistent.CreateAndJoin(t.Context(), c, cfg, persistent.DefaultSettings())
+			require.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			begun := time.Now()
+			require.NoError(t, sub.Run(ctx, 1, func(_ context.Context, m *persistent.Message) error {
+				if m.Event.Number == events-1 {
+					cancel()
+				}
+				return nil
+			}))
+			took := time.Since(begun)
+			t.Logf("a window of %d: %.0f events a second", window, events/took.Seconds())
+			require.LessOrEqual(t, took, time.Duration(events/window+2)*roundTrip*5/4)
+			require.NoError(t, sub.Close())
+		})
+	}
+}
