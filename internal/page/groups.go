@@ -3,20 +3,16 @@ package page
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
-const (
-	maxCounted   = 25  // groups of the list whose parked messages are counted. Each count takes two requests
-	maxConsumers = 100 // of a group that the browser gets
-)
+// maxConsumers is how many consumers of a group the browser gets.
+const maxConsumers = 100
 
 // shownGroup is a group for the browser.
 type shownGroup struct {
@@ -25,6 +21,7 @@ type shownGroup struct {
 	Status          string    `json:"status"`
 	Lag             int64     `json:"lag,string"`
 	LagIsLowerBound bool      `json:"lagIsLowerBound,omitempty"`
+	LagAtMost       *int64    `json:"lagAtMost,string,omitempty"`
 	OldestWaiting   time.Time `json:"oldestWaiting,omitzero"`
 	Checkpoint      string    `json:"checkpoint,omitempty"` // the number or position of the last finished event
 	Filter          string    `json:"filter,omitempty"`
@@ -46,11 +43,16 @@ type shownConsumer struct {
 	Processed int64  `json:"processed,string"`
 }
 
-// showGroup leaves Parked empty.
 func showGroup(g *admin.Group) shownGroup {
 	shown := shownGroup{
 		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
 		Filter: cut(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
+	}
+	if most, ok := g.LagAtMost(); ok && shown.LagIsLowerBound {
+		shown.LagAtMost = &most
+	}
+	if n, ok := g.Parked(); ok {
+		shown.Parked = strconv.FormatInt(n, 10)
 	}
 	if g.Filter != "" {
 		shown.FilterRisk = groupconfig.FilterRisk
@@ -75,17 +77,6 @@ func (h *handler) admin(ctx context.Context, q *request) (*admin.Admin, error) {
 	return a.WithClient(q.client, q.option()), nil
 }
 
-// countParked sets Parked. It is no error if the user may see the group but not its parked messages.
-func (g *shownGroup) countParked(ctx context.Context, a *admin.Admin) error {
-	n, err := a.ParkedCount(ctx, g.Stream, g.Name)
-	if err == nil {
-		g.Parked = strconv.FormatInt(n, 10)
-	} else if errors.Is(err, eventstore.ErrAccessDenied) {
-		return nil
-	}
-	return err
-}
-
 func (h *handler) groups(ctx context.Context, q *request) (any, error) {
 	a, err := h.admin(ctx, q)
 	if err != nil {
@@ -97,9 +88,7 @@ func (h *handler) groups(ctx context.Context, q *request) (any, error) {
 	})
 	shown := make([]shownGroup, len(all))
 	for i := range all {
-		if shown[i] = showGroup(&all[i]); i < maxCounted {
-			_ = shown[i].countParked(ctx, a) // the view of the group reports the error
-		}
+		shown[i] = showGroup(&all[i])
 	}
 	return map[string]any{"groups": shown}, err
 }
@@ -113,7 +102,5 @@ func (h *handler) group(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	shown := showGroup(&g)
-	err = shown.countParked(ctx, a)
-	return shown, err
+	return showGroup(&g), nil
 }

@@ -96,7 +96,8 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 		}
 	}
 	if !s.All {
-		return nil, fmt.Errorf("nothing was replayed, because servers before 20.6 can only replay all parked messages: %w", err)
+		return nil, fmt.Errorf("nothing was replayed, because servers before 20.6 can only replay all parked messages, "+
+			"and more than %d are parked", s.Count)
 	}
 	return struct{}{}, a.ReplayParked(ctx, stream, name)
 }

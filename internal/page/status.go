@@ -26,17 +26,19 @@ type shownReport struct {
 
 // shownItem is a health.Item for the browser. What is not known is left out.
 type shownItem struct {
-	Kind            health.Kind `json:"kind"`
-	Name            string      `json:"name"`
-	Stream          string      `json:"stream,omitempty"`
-	Verdict         string      `json:"verdict"`
-	Problem         bool        `json:"isProblem"`
-	Detail          string      `json:"detail,omitempty"`
-	Lag             *int64      `json:"lag,string,omitempty"`
-	LagIsLowerBound bool        `json:"lagIsLowerBound,omitempty"`
-	OldestWaiting   time.Time   `json:"oldestWaiting,omitzero"`
-	Consumers       *int        `json:"consumers,omitempty"`
-	Parked          *int64      `json:"parked,string,omitempty"`
+	Kind             health.Kind `json:"kind"`
+	Name             string      `json:"name"`
+	Stream           string      `json:"stream,omitempty"`
+	CheckpointStream string      `json:"checkpointStream,omitempty"`
+	Verdict          string      `json:"verdict"`
+	Problem          bool        `json:"isProblem"`
+	Detail           string      `json:"detail,omitempty"`
+	Lag              *int64      `json:"lag,string,omitempty"`
+	LagIsLowerBound  bool        `json:"lagIsLowerBound,omitempty"`
+	LagAtMost        *int64      `json:"lagAtMost,string,omitempty"`
+	OldestWaiting    time.Time   `json:"oldestWaiting,omitzero"`
+	Consumers        *int        `json:"consumers,omitempty"`
+	Parked           *int64      `json:"parked,string,omitempty"`
 }
 
 // status returns what is wrong on the server, as far as the user may see it.
@@ -60,9 +62,9 @@ func showReport(report health.Report) shownReport {
 		}
 		if i < maxItems {
 			shown.Items = append(shown.Items, shownItem{
-				Kind: item.Kind, Name: cut(item.Name, maxName), Stream: cut(item.Stream, maxName),
+				Kind: item.Kind, Name: cut(item.Name, maxName), Stream: cut(item.Stream, maxName), CheckpointStream: cut(item.CheckpointStream, maxName),
 				Verdict: item.Verdict, Problem: item.Problem, Detail: cut(item.Detail, maxName),
-				Lag: item.Lag, LagIsLowerBound: item.LagIsLowerBound, OldestWaiting: item.OldestWaiting,
+				Lag: item.Lag, LagIsLowerBound: item.LagIsLowerBound, LagAtMost: item.LagAtMost, OldestWaiting: item.OldestWaiting,
 				Consumers: item.Consumers, Parked: item.Parked,
 			})
 		}

@@ -16,7 +16,7 @@ export async function correlation(params, signal, progress) {
   };
   return [
     id ? heading('Correlation id', id) : heading('', 'Correlation'),
-    h('form.filters', {submit}, input, h('button', null, 'Look up')),
+    h('form.filters.single', {submit}, input, h('button', null, 'Look up')),
     !id ? note('Finds the events whose metadata has this value as $correlationId.') : await (at ? around : lookUp)(params, signal, progress),
   ];
 }
@@ -58,7 +58,7 @@ async function lookUp({id}, signal) {
     const found = [...log.events.map(e => row('$all', e)), ...links.events.filter(e => !inLog.has(name(e))).map(e => row(links.stream, e))];
     const further = () => search().then(() => fill(status), error => signal.aborted || fill(status, error.message));
     refill(result,
-      found.length > 0 ? h('div.card.events', null, found.reverse()) : note('No event with this id was found.'),
+      found.length > 0 ? h('div.card.events', null, found.reverse()) : note(log.denied && links.denied ? 'Nothing could be searched.' : 'No event with this id was found.'),
       h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, the oldest first. `, extent(log, links)),
       !(log.end && links.end) && found.length < maxFound && h('nav.pages', null, h('button', {click: further}, 'Search further back')));
   };

@@ -65,8 +65,10 @@ export function size(bytes) {
   return bytes < 1e6 ? `${(bytes / 1e3).toFixed(1)} kB` : `${(bytes / 1e6).toFixed(1)} MB`;
 }
 
-// lag shows the lag of a group, a projection or a listener.
-export const lag = item => item.lag !== undefined &&
-  (item.lagIsLowerBound ? h('span', {title: 'At least so many events wait. They were not all counted.'}, `≥\u00a0${number(item.lag)}`) : number(item.lag));
+// lag shows the lag of a group, a projection or a listener: 510, or 510+ or 510 to 900 if it is a lower bound.
+export function lag({lag, lagIsLowerBound, lagAtMost}) {
+  if (!lagIsLowerBound) return lag && number(lag);
+  return h('span.bound', {title: `At least ${count(lag, 'event')}. The exact number is not known.`}, number(lag), lagAtMost ? ` to ${number(lagAtMost)}` : '+');
+}
 
-export const parkedCount = n => n && h(n === '0' ? 'span' : 'span.warn', null, number(n));
+export const parkedCount = n => n ? h(n === '0' ? 'span' : 'span.warn', null, number(n)) : '?';

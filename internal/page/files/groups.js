@@ -2,7 +2,7 @@
 import {get, repeat} from './api.js';
 import {count, h, heading, lag, link, note, number, parkedCount, refill, streamLink, table} from './dom.js';
 import {parkedPart} from './parked.js';
-import {age, time} from './time.js';
+import {age} from './time.js';
 
 const chartTime = 5 * 60_000;
 const maxGroups = 500; // rows of the list
@@ -49,7 +49,7 @@ export async function groups(_, signal) {
   const update = async () => {
     const {groups} = await get('groups', {}, signal);
     refill(list,
-      groups.length === 0 ? note('The server has no groups.') : table(['Group', 'Stream', ' Lag', ' Oldest waiting', ' Per second', ' Consumers', ' Parked'],
+      groups.length === 0 ? note('The server has no groups.') : table(['Group', 'Stream', ' Lag', ' Oldest waiting', ' Deliveries/s', ' Consumers', ' Parked'],
         groups.slice(0, maxGroups).map(g => [
           link(g.name, 'group', {stream: g.stream, name: g.name}), g.stream,
           lag(g), age(g.oldestWaiting, Date.now()), rateText(record(g).at(-1).rate), g.consumers, parkedCount(g.parked),
@@ -70,13 +70,13 @@ function facts(g) {
     fact('Stream', streamLink(g.stream)),
     fact('State', g.status),
     fact('Checkpoint', g.checkpoint ? link(g.checkpoint, 'stream', {name: g.stream, at: g.checkpoint, system: g.stream === '$all' && 1}) : 'none'),
-    fact('Oldest waiting', g.oldestWaiting ? [age(g.oldestWaiting, Date.now()), h('span.muted', null, ' since '), time(g.oldestWaiting)] : '–'));
+    fact('Oldest waiting', g.oldestWaiting ? age(g.oldestWaiting, Date.now()) : '–'));
 }
 
 function consumers({consumers, connections = []}) {
   return [
     h('h2.part', null, 'Consumers'),
-    consumers === 0 ? note('No consumer is connected.') : table(['Address', 'User', ' In flight', ' Free slots', ' Processed'],
+    consumers === 0 ? note('No consumer is connected.') : table(['Address', 'User', ' In flight', ' Free slots', ' Deliveries'],
       connections.map(c => [c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
     connections.length < consumers && h('p.foot', null, `${number(connections.length)} of ${count(consumers, 'consumer')} are shown.`),
   ];
@@ -93,11 +93,11 @@ export async function group(params, signal) {
     const all = record(g);
     const tile = (title, value, key) => h('div.card', null, h('p.kind', null, title), h('p.value', null, value), chart(all, key));
     refill(state, g.filter && filterWarning(g), facts(g),
-      h('div.tiles', null, tile('Lag', lag(g), 'lag'), tile('Rate per second', rateText(all.at(-1).rate), 'rate')), consumers(g));
+      h('div.tiles', null, tile('Lag', lag(g), 'lag'), tile('Deliveries per second', rateText(all.at(-1).rate), 'rate')), consumers(g));
     await parked.update(g);
   }
 
   await update();
   repeat(2000, signal, status, update);
-  return [heading('Group', name), status, state, h(params.from ? 'div.target' : 'div', null, parked.elements)];
+  return [heading('Group', name), status, state, parked.elements];
 }

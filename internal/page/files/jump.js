@@ -12,7 +12,7 @@ function parse(text, hasPositions) {
 
 // jumpForm returns the form of a list. view and own make its URL.
 export function jumpForm(view, own, hasPositions) {
-  const label = hasPositions ? 'Time, position or number@stream' : 'Time or event number';
+  const label = hasPositions ? 'Time, position or 7@stream' : 'Time or event number';
   const input = textbox({name: 'jump', required: true, placeholder: label, 'aria-label': label});
   const status = h('p.error', {role: 'alert'});
   const submit = event => {

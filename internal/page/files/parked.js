@@ -35,7 +35,7 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
   const outcome = h('p.note', {role: 'status', tabindex: -1});
   const button = (route, text, last) => h('button', {click: () => act(route, last)}, `${actions[route].verb} ${text}…`);
   const [replayAll, discardAll] = [button('replay', 'all'), button('discard', 'all')];
-  let shown; // the group whose parked messages are in the list
+  let shown; // says which parked messages are in the list
 
   // act replays or discards the messages up to the number last, or all of them.
   async function act(route, last) {
@@ -65,13 +65,16 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
     Object.keys(actions).map(route => button(route, isOldest ? 'this message' : 'up to here', e.at)));
 
   async function update(g) {
-    const isSame = g.parked === shown?.parked && g.processed === shown.processed;
-    if (shown && (isSame || content.querySelector('[open]') || document.querySelector('dialog'))) return;
+    if (shown && (content.querySelector('[open]') || document.querySelector('dialog'))) return;
+    const {last} = Number(g.parked) ? await get('parked', {stream, name}, signal).catch(unless('denied')) : {};
+    const present = `${g.parked} up to ${last}`;
+    if (present === shown) return; // reading the reasons is expensive
     const [{reasons}, page] = !Number(g.parked) ? [{}, {}] : await Promise.all([
       get('reasons', {stream, name}, signal).catch(unless('denied')),
       get('events', {stream: g.parkedStream, from, forward: 1}, signal).catch(unless('denied', 'missing')),
     ]);
-    [shown, replayAll.hidden, discardAll.hidden] = [g, !Number(g.parked), !page.events];
+    if (shown && content.querySelector('[open]')) return;
+    [shown, replayAll.hidden, discardAll.hidden] = [present, !Number(g.parked), !page.events];
     if (g.parked === '0') return fill(content, note('No message is parked.'));
     const to = (text, from) => link(text, 'group', {stream, name, from});
     refill(content,
@@ -81,6 +84,7 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
         h('p.foot', null, page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, the oldest first. `,
           'Open one to replay or discard the messages up to it. ', from !== 'start' && [to('Show the oldest.'), ' '], !page.end && to('Show later ones.', page.next)),
       ]);
+    if (from !== 'start') content.querySelector('details')?.classList.add('target');
   }
 
   return {update, elements: [h('div.heading', null, h('h2', null, 'Parked messages'), h('div.tools', null, replayAll, discardAll)), outcome, content]};

@@ -6,13 +6,17 @@ import {age, time} from './time.js';
 const kinds = {node: 'Nodes', group: 'Groups', projection: 'Projections', listener: 'Listeners'};
 const quiet = {ok: 'span.verdict.good', disabled: 'span.verdict.off'};
 
-const nameOf = item => item.kind === 'group' ? link(item.name, 'group', {stream: item.stream, name: item.name}) : h('bdi', null, item.name);
+function nameOf({kind, name, stream, checkpointStream}) {
+  if (kind === 'group') return link(name, 'group', {stream, name});
+  return checkpointStream ? link(name, 'stream', {name: checkpointStream}) : h('bdi', null, name);
+}
+
 const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdict] ?? 'span.verdict.notable', null, item.verdict);
 
 // figures returns the titles and the values of what is measured for a kind of item.
 const figures = (item, now) => [
-  ['Lag', lag(item)], ['Oldest waiting', age(item.oldestWaiting, now)],
   ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
+  ...item.kind === 'node' ? [] : [['Lag', lag(item) ?? '?'], ['Oldest waiting', age(item.oldestWaiting, now)]],
 ];
 
 const problem = (item, now) => h('li', null,
@@ -20,7 +24,7 @@ const problem = (item, now) => h('li', null,
   h('div', null,
     h('h3', null, h('span.muted', null, item.kind), ' ', nameOf(item), item.stream && h('span.muted', null, ' on ', streamLink(item.stream))),
     h('p', null, item.detail)),
-  h('dl', null, figures(item, now).map(([title, value]) => value && h('div', null, h('dt', null, title), h('dd', null, value)))));
+  h('dl', null, figures(item, now).map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value || '–')))));
 
 // section shows the items of one kind that are no problem.
 function section(kind, items, now) {
@@ -34,11 +38,11 @@ function section(kind, items, now) {
 // summary never calls a server healthy of which only a part was checked.
 function summary({problems, notes, incomplete, total, time: now}) {
   const isAnonymous = !sessionKey() && notes.length > 0;
-  const [style, title] = problems > 0 ? ['bad', count(problems, 'problem')]
-    : !incomplete ? ['good', 'No problems found']
-      : ['partial', total > 0 ? 'No problems in what could be checked' : 'Nothing could be checked'];
+  const style = problems > 0 ? 'bad' : incomplete ? 'notable' : notes.length > 0 ? 'partial' : 'good';
+  const title = problems > 0 ? count(problems, 'problem') : !incomplete ? 'No problems found' : total > 0 ? 'The check is incomplete' : 'Nothing could be checked';
   return h(`div.summary.${style}`, null,
-    h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.', isAnonymous && ' Sign in to check more.')),
+    h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.',
+      isAnonymous ? ' Sign in to check more.' : notes.length > 0 && ' See below what was not checked.')),
     isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
 }
 
@@ -56,7 +60,7 @@ function content(report) {
 }
 
 export async function status(_, signal, progress) {
-  const report = h('div');
+  const report = h('div.report');
   const error = h('p.error', {role: 'alert'});
   const update = async () => refill(report, content(await get('status', {}, signal)));
   progress('Checking the server…');

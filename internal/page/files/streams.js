@@ -13,7 +13,7 @@ export async function streams(params, signal) {
   const recent = await get('streams', {}, signal).catch(error => {
     if (error.kind !== 'denied' || !sessionKey()) throw error;
   });
-  const search = textbox({'aria-label': 'Stream or category', placeholder: 'Search, or name a stream, category or index', value: params.search});
+  const search = textbox({'aria-label': 'Stream or category', placeholder: 'Stream, category or index', value: params.search});
   const system = checkbox('System streams', {checked: !!params.system});
   const result = h('div.streams');
   let exact = {}; // what the server knows about the stream whose name is in the search
@@ -103,7 +103,7 @@ export async function all(params, signal, progress) {
   return [
     heading('', 'All events', tool),
     h('div.toolbar', null,
-      h('form.filters', {submit}, prefix('prefix', 'Stream begins with'), prefix('type', 'Type begins with'),
+      h('form.filters', {submit}, prefix('prefix', 'Stream prefix'), prefix('type', 'Type prefix'),
         checkbox('System events', {name: 'system', value: 1, checked: !!params.system}), h('button', null, 'Filter')),
       jumpForm('all', filter, true)),
     body,

@@ -15,8 +15,8 @@ export function time(text) {
   if (!text) return '';
   const date = new Date(text);
   const isToday = date.toDateString() === new Date().toDateString();
-  const local = isToday ? date.toLocaleTimeString('sv') : date.toLocaleString('sv'); // as ISO 8601
-  return h('time', {datetime: text, title: text}, local, ' ', h('small', null, zone(date)));
+  return h('time', {datetime: text, title: text}, // the locale sv has the form of ISO 8601
+    !isToday && h('span.day', null, date.toLocaleDateString('sv'), ' '), date.toLocaleTimeString('sv'), ' ', h('small', null, zone(date)));
 }
 
 // duration shows seconds in their two largest units, such as 3 h 20 min.

@@ -19,6 +19,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/internal/testkit/incidents"
 	"github.com/goeventstore/eventstore/internal/testkit/npm"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
@@ -30,6 +31,8 @@ var shots = flag.String("shots", "", "folder for a picture of each step")
 // site is a server with its page. page.js gets the exported fields.
 type site struct {
 	Page, HTTP          string
+	Incidents           string // the page of another server, which has these problems
+	Problems            []incidents.Finding
 	Proxy, UnknownProxy string // the page behind a proxy, with a name that it knows and with another
 	billing             *persistent.Subscription
 }
@@ -41,7 +44,9 @@ func TestThePageInChromium(t *testing.T) {
 		testenv.Missing(t, fmt.Errorf("install chromium: %w", err))
 	}
 	desktop, phone := newSite(t, false), newSite(t, true)
-	settings, err := json.Marshal(map[string]any{"chromium": chromium, "shots": *shots, "desktop": desktop, "phone": phone})
+	settings, err := json.Marshal(map[string]any{
+		"chromium": chromium, "shots": *shots, "full": testenv.ByLane(*shots != "", true), "desktop": desktop, "phone": phone,
+	})
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -107,7 +112,26 @@ func newSite(t *testing.T, grpc bool) site {
 	}))
 	t.Cleanup(proxy.Close)
 	named := func(host string) string { return strings.Replace(proxy.URL, "127.0.0.1", host, 1) + "/events/" }
-	return site{Page: web.URL, HTTP: srv.HTTPURL(), Proxy: named("tools.example"), UnknownProxy: named("other.example"), billing: billing}
+	s := site{Page: web.URL, HTTP: srv.HTTPURL(), Proxy: named("tools.example"), UnknownProxy: named("other.example"), billing: billing}
+	s.Incidents, s.Problems = stageIncidents(t, grpc)
+	return s
+}
+
+// stageIncidents returns the page of a server with five incidents.
+func stageIncidents(t *testing.T, grpc bool) (string, []incidents.Finding) {
+	t.Helper()
+	scene := incidents.Stage(t, incidents.Options{GRPC: grpc})
+	anonymous, err := eventstore.Connect(t.Context(), strings.Replace(scene.URL, "admin:changeit@", "", 1))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, anonymous.Close()) })
+	web := httptest.NewServer(page.New(page.Config{
+		Server: "events.shop.internal:2113", Client: func(context.Context) (*eventstore.Client, error) { return anonymous, nil },
+		Admin: func(_ context.Context, user, password string) (*admin.Admin, error) {
+			return admin.New(scene.Server.HTTPURL(), eventstore.WithCredentials(user, password))
+		},
+	}))
+	t.Cleanup(web.Close)
+	return web.URL, scene.Problems
 }
 
 func writeEvents(t *testing.T, c *eventstore.Client) {

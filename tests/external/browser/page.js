@@ -14,13 +14,13 @@ const longType = 'SubscriptionRenewalReminderScheduled';
 async function visit(browser, device, options) {
   const site = settings[device];
   const page = await browser.newPage({...options, reducedMotion: 'reduce'});
-  page.setDefaultTimeout(Number(process.env.UI_T ?? 60_000));
+  page.setDefaultTimeout(60_000);
   const problems = [];
   // The browser logs the refusals behind proxies, and that their names are not secure.
   page.on('console', message => ['error', 'warning'].includes(message.type()) && !message.location().url.includes('.example:') && problems.push(message.text()));
   page.on('pageerror', error => problems.push(error.stack));
   page.on('dialog', dialog => problems.push(`a script has run: ${dialog.message()}`) && dialog.dismiss());
-  page.on('request', request => [site.Page, site.Proxy, site.UnknownProxy].some(address => request.url().includes(new URL(address).origin)) || problems.push(`a request to ${request.url()}`));
+  page.on('request', request => [site.Page, site.Incidents, site.Proxy, site.UnknownProxy].some(address => request.url().includes(new URL(address).origin)) || problems.push(`a request to ${request.url()}`));
 
   const text = () => page.evaluate(() => document.querySelector('main').innerText);
   const until = (condition, argument) => page.waitForFunction(condition, argument, {polling: 20});
@@ -65,7 +65,8 @@ async function visit(browser, device, options) {
   };
 
   try {
-    for (const tour of [events, jumps, lookups, live, groups, status, proxies]) {
+    const elsewhere = settings.full ? [] : {desktop: [lookups, live], phone: [jumps, proxies]}[device]; // the fast lane takes these once
+    for (const tour of [events, jumps, lookups, names, live, groups, proxies, status].filter(t => !elsewhere.includes(t))) {
       await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, signIn, append});
     }
   } catch (error) {
@@ -199,7 +200,7 @@ async function jumps({device, page, texts, see, open, enter, look}) {
   await see('nowhere');
 }
 
-async function lookups({device, page, text, texts, see, go, open, press, click, enter, look}) {
+async function lookups({device, text, texts, see, go, open, press, click, enter, look}) {
   await go(() => click('Correlation'), '$correlationId');
   await enter('input', 'checkout-7f3a', '3 events, the oldest first. Searched all');
   assert.deepEqual(await texts('.type'), ['OrderPlaced', 'PaymentReceived', 'InvoiceRequested']);
@@ -217,8 +218,10 @@ async function lookups({device, page, text, texts, see, go, open, press, click, 
   await press('Metadata');
   await see('"$r": "$admins"');
   await look('metadata');
+}
 
-  // Long names are whole, and the server is named at each width.
+// Long names are whole, and the server is named at each width.
+async function names({page, see, open, look}) {
   await open('all?prefix=s', longType);
   const isCut = e => e.scrollWidth > e.clientWidth || e.clientWidth === 0;
   for (const element of [page.locator('bdi', {hasText: longStream}), page.locator('.type', {hasText: longType}), page.locator('#server')]) {
@@ -263,6 +266,9 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   await page.keyboard.press('Escape');
   await until(() => !document.querySelector('dialog'));
   await look('group');
+  await go(() => click('the tax service does not reply'), '4 of 5 messages');
+  assert.deepEqual(await texts('.target .place .muted'), ['#1']);
+  await go(() => click('Show the oldest.'), '#0');
 
   await press('#0');
   await see('Discard this message…');
@@ -292,7 +298,32 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   }
 }
 
-async function status() {}
+// The first screen names each incident, and nothing else.
+async function status({site, page, text, texts, see, go, press, signIn, look}) {
+  await page.goto(site.Incidents);
+  await see('Sign in to check more.');
+  assert.match(await text(), /Not checked/);
+  await look('status-anonymous');
+  await go(() => press('Sign in'), 'Use your login');
+  await signIn('admin', 'changeit', '5 problems');
+  const [names, verdicts] = [await texts('.problems h3'), await texts('.verdict.bad')];
+  assert.deepEqual(names.map((name, i) => `${name.split(' on ')[0]}: ${verdicts[i]}`), site.Problems.map(p => `${p.Kind} ${p.Name}: ${p.Verdict}`));
+  assert.equal(verdicts.length, 5);
+  assert.match(await text(), /billing.*?Consumers\s+0\s+Parked\s+0\s+Lag\s+30\s+Oldest waiting\s+1\d min.*Everything else.*stock.*totals/s);
+  assert.equal(await page.getAttribute('a:text-is("balances")', 'href'), '#stream?name=checkpoint-balances');
+  await look('status');
+  await go(() => press('emails'), 'the address is not valid');
+
+  // A lag that is a lower bound is marked.
+  await page.route('**/api/status*', async route => {
+    const item = {kind: 'listener', verdict: 'behind', lagIsLowerBound: true};
+    const items = [{...item, name: 'a', lag: '20000'}, {...item, name: 'b', lag: '510', lagAtMost: '100012'}];
+    await route.fulfill({json: {time: new Date(), items, total: 2, problems: 0, notes: []}});
+  });
+  await go(() => page.evaluate(() => location.hash = 'status'), 'No problems found');
+  assert.deepEqual(await texts('td[data-title=Lag]'), ['20,000+', '510 to 100,012']);
+  await look('status-bounds');
+}
 
 // The proxy replaces the header Host, and has the page below a prefix. Only tools.example is a host of the page.
 async function proxies({site, page, see, go, click, signIn, look}) {
