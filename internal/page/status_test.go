@@ -90,9 +90,10 @@ func TestEachSessionHasItsOwnChecker(t *testing.T) {
 		return found.checker
 	}
 	cookie, key := s.begin(login{user: "ada"})
-	require.Same(t, checker(cookie, key), checker(cookie, key))
-	require.NotSame(t, checker(cookie, key), checker(s.begin(login{user: "grace"})))
-	require.NotSame(t, checker(cookie, key), checker("", noKey))
+	first := checker(cookie, key)
+	require.Same(t, first, checker(cookie, key))
+	require.NotSame(t, first, checker(s.begin(login{user: "grace"})))
+	require.NotSame(t, first, checker("", noKey))
 }
 
 func TestAReportIsBounded(t *testing.T) {

@@ -66,7 +66,7 @@ async function visit(browser, device, options) {
 
   try {
     const elsewhere = settings.full ? [] : {desktop: [lookups, live], phone: [jumps, proxies]}[device]; // the fast lane takes these once
-    for (const tour of [events, jumps, lookups, names, live, groups, proxies, status].filter(t => !elsewhere.includes(t))) {
+    for (const tour of [status, events, jumps, lookups, names, live, groups, proxies].filter(t => !elsewhere.includes(t))) {
       await tour({device, site, page, text, texts, until, see, go, open, press, click, enter, look, signIn, append});
     }
   } catch (error) {
@@ -298,7 +298,7 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   }
 }
 
-// The first screen names each incident, and nothing else.
+// The first screen names each incident, and nothing else. This tour is the first, before messages of the scene time out.
 async function status({site, page, text, texts, see, go, press, signIn, look}) {
   await page.goto(site.Incidents);
   await see('Sign in to check more.');
