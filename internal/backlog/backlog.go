@@ -17,6 +17,9 @@ const DefaultLimit = 20_000
 // firstPage is small, because most consumers are near the end, and events can be large.
 const firstPage = 64
 
+// lastPage is how long after Query.Until a server may still search for events over gRPC.
+const lastPage = time.Second
+
 // Query says which events wait.
 type Query struct {
 	Stream string                // or eventstore.AllStreams
@@ -29,7 +32,7 @@ type Query struct {
 	// Keep selects among the events that Where has selected. nil keeps all.
 	Keep func(*eventstore.Event) bool
 	// Limit is after about how many events of the stream or the log the count ends. A stream without Where and Keep is not
-	// scanned, and has no limit.
+	// scanned, and has no limit. With Where, a server counts only the selected events of $all over gRPC, so set Until too.
 	Limit int
 	// Until is when a scan ends at the latest, after its current page. Zero means that only Limit ends it.
 	Until   time.Time
@@ -96,10 +99,22 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 	if isAll && !q.Where.IsZero() {
 		opts = append(opts, q.Where)
 	}
+	size, reading := firstPage, ctx
+	if isAll && !q.Where.IsZero() && c.Transport().GRPC() && !q.Until.IsZero() {
+		// The server searches until the page is full, however far that is. A page of one event at least finds the oldest.
+		var cancel context.CancelFunc
+		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPage)
+		defer cancel()
+		size = 1
+	}
 	b := Backlog{Next: q.From}
-	for left, size := cmp.Or(q.Limit, DefaultLimit), firstPage; ; {
+	for left := cmp.Or(q.Limit, DefaultLimit); ; {
 		size = min(size, left)
-		page, err := c.ReadPage(ctx, q.Stream, b.Next, size, opts...)
+		page, err := c.ReadPage(reading, q.Stream, b.Next, size, opts...)
+		if err != nil && reading.Err() != nil && ctx.Err() == nil {
+			b.IsLowerBound = true
+			return b, nil
+		}
 		if err != nil {
 			return Backlog{}, err
 		}
@@ -130,7 +145,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 			return b, nil
 		}
 		if page.NextCount > size { // the events are small
-			size = min(8*size, eventstore.MaxPageSize)
+			size = min(max(8*size, firstPage), eventstore.MaxPageSize)
 		} else {
 			size = max(page.NextCount, 1)
 		}

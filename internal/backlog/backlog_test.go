@@ -3,6 +3,7 @@ package backlog_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -20,6 +21,22 @@ func TestCount(t *testing.T) {
 	for name, c := range map[string]*eventstore.Client{"tcp": srv.Client(t), "grpc": overGRPC} {
 		t.Run(name, func(t *testing.T) { testCount(t, c, name) })
 	}
+}
+
+func TestUntilEndsASearchOverGRPC(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.ForceEmbedded())
+		c, err := eventstore.Connect(t.Context(), srv.GRPCURL(), eventstore.WithDialer(srv.Dial))
+		require.NoError(t, err)
+		defer func() { require.NoError(t, c.Close()) }()
+		srv.Pause()
+		defer srv.Resume()
+		began := time.Now()
+		b, err := backlog.Count(t.Context(), c, backlog.Query{Stream: "$all", Where: eventstore.StreamPrefix("a"), Until: began.Add(time.Second)})
+		require.NoError(t, err)
+		require.True(t, b.IsLowerBound)
+		require.Equal(t, 2*time.Second, time.Since(began))
+	})
 }
 
 func testCount(t *testing.T, c *eventstore.Client, stream string) {
