@@ -11,6 +11,9 @@ import (
 // stores that wrap it. It has the name, because a handler or a patch can save other checkpoints with that context.
 type describedKey struct{ name string }
 
+// failedKey is true in the context with which a listener releases its lease, if Run is about to return an error.
+type failedKey struct{}
+
 // describe returns what the listener follows and does.
 func (l *Listener) describe() *checkpoints.Listener {
 	filter, fits := checkpoints.FilterOf(l.filter)
@@ -43,7 +46,9 @@ func withListener(ctx context.Context, name string, last, next record) record {
 	l, isListener := ctx.Value(describedKey{name}).(*Listener)
 	switch was := last.Listener; {
 	case isListener:
-		next.Listener = l.describe()
+		if next.Listener = l.describe(); ctx.Value(failedKey{}) == true {
+			next.Listener.State = checkpoints.Failed
+		}
 	case was != nil:
 		d := *was
 		d.Handled, d.State = nil, ""

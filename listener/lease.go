@@ -162,7 +162,7 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 	}
 	stopRenewing()
 	if !errors.Is(err, errNoLease) {
-		release(ctx, lease)
+		release(context.WithValue(ctx, failedKey{}, err != nil), lease)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ type Listener struct {
 	Filter *Filter               `json:"filter,omitempty"`
 	Picks  bool                  `json:"picks,omitempty"` // it leaves out further events, which Filter does not describe
 
-	State    string                 `json:"state,omitempty"`     // Starting, Paused, CaughtUp, or empty
+	State    string                 `json:"state,omitempty"`     // Starting, Paused, CaughtUp, Failed, or empty
 	Problem  string                 `json:"problem,omitempty"`   // such as "the handler fails"
 	Handled  *eventstore.Checkpoint `json:"handled,omitempty"`   // set if it is ahead of the saved checkpoint
 	Advanced time.Time              `json:"advancedAt,omitzero"` // when Position last grew, by the clock of the listener
@@ -48,6 +48,7 @@ const (
 	Starting = "starting" // its OnInit has not returned. That of a feed never does
 	Paused   = "paused"
 	CaughtUp = "caught up"
+	Failed   = "failed" // Run has returned an error
 )
 
 // Position returns how far the listener has come. r.Listener must not be nil.

@@ -63,14 +63,14 @@ type check struct {
 	began time.Time
 	slots chan struct{} // holds a value for each running request
 
-	mu      sync.Mutex
-	report  Report
-	unknown map[string][]string // the names of the items for which something is not known, by the text of the note
-	failure error               // the first one of a whole part
+	mu       sync.Mutex
+	report   Report
+	unknown  map[string][]string // the names of the items for which something is not known, by the text of the note
+	rejected error               // the server does not accept the login
 }
 
 // Check returns the present state of a server. It takes about 3 s if it has to watch a consumer for progress, and at most 15 s.
-// It returns an error only if it could check nothing.
+// It returns an error only if ctx ends or the login is rejected. Other failures are in the report.
 func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	c.once.Do(func() { c.turn = make(chan struct{}, 1) })
 	select {
@@ -85,8 +85,8 @@ func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	if ctx.Err() != nil {
 		return Report{}, ctx.Err()
 	}
-	if len(k.report.Items) == 0 && errors.Is(k.failure, eventstore.ErrNotAuthenticated) {
-		return Report{}, k.failure
+	if k.rejected != nil {
+		return Report{}, k.rejected
 	}
 	for text, names := range k.unknown {
 		k.note(text, listOf(names))
@@ -155,7 +155,10 @@ func (k *check) fail(parts string, err error) {
 	k.note("%s were not checked: %v.", parts, err)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.report.Incomplete, k.failure = true, cmp.Or(k.failure, err)
+	k.report.Incomplete = true
+	if errors.Is(err, eventstore.ErrNotAuthenticated) {
+		k.rejected = err
+	}
 }
 
 // noteUnknown notes that something, such as "The lag", is not known for an item. Items with the same reason share a note.
@@ -208,7 +211,7 @@ func (k *check) count(ctx context.Context, q backlog.Query) (backlog.Backlog, er
 	if k.Client == nil {
 		return backlog.Backlog{}, errNoClient
 	}
-	q.Until, q.Options = time.Now().Add(min(scanLimit, scansLimit-time.Since(k.began))), eventstore.ReadOptions(k.CallOptions)
+	q.Until, q.Options = time.Now().Add(min(scanLimit, scansLimit-time.Since(k.began))), []eventstore.ReadOption{eventstore.Options(k.CallOptions...)}
 	return backlog.Count(ctx, k.Client, q)
 }
 

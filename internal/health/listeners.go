@@ -160,7 +160,7 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	s.counters = map[string]int64{"position": counterOf(l.Position())}
 	isCaughtUp := d.State == checkpoints.CaughtUp && l.isHeld() && l.feed == ""
 	switch {
-	case d.State == checkpoints.Starting && l.Checkpoint == nil:
+	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
 		return s
 	case d.Picks && isCaughtUp:
 		s.Lag = new(int64)
@@ -212,9 +212,12 @@ func judgeStopped(item *Item, l *stored) {
 	if l.Lease != uuid.Nil {
 		what = fmt.Sprintf("Its instance %.100q was last heard of %s ago", l.Owner, Age(time.Since(l.written)))
 	}
-	if item.mayWait() {
+	switch {
+	case l.Listener != nil && l.Listener.State == checkpoints.Failed: // also with a checkpoint beyond the end, where nothing waits
+		item.set(Stopped, true, "%s with an error; read its log, fix the cause, and start it.", what)
+	case item.mayWait():
 		item.set(Stopped, true, "%s; start it, or delete the stream %q if it is not needed.", what, l.stream)
-	} else {
+	default:
 		item.set(Stopped, false, "%s, but no event waits yet.", what)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -69,6 +70,11 @@ func TestListenersInTrouble(t *testing.T) {
 		s.Listen(listener.Config{Name: "picks", Stream: "order-1", Pick: func(eventstore.ResolvedEvent) bool { return true }}, handling(time.Hour))
 		s.Listen(listener.Config{Name: "fails", Stream: "order-1"}, func(context.Context, eventstore.ResolvedEvent) error { return errors.New("no") })
 
+		require.NoError(t, store.Save(t.Context(), "beyond", eventstore.After(99)))
+		beyond, err := listener.New(s.Client, listener.Config{Name: "beyond", Stream: "order-1", Store: store}, handling(0))
+		require.NoError(t, err)
+		require.ErrorIs(t, beyond.Run(t.Context()), listener.ErrBeyondEnd)
+
 		own := s.Server.Client(t)
 		run := func(name string) *listener.Listener {
 			l, err := listener.New(own, listener.Config{Name: name, Stream: "order-2", Store: listener.StreamStore(own, "x-")}, handling(0))
@@ -81,14 +87,14 @@ func TestListenersInTrouble(t *testing.T) {
 		require.NoError(t, own.Close())
 		own = s.Client
 		paused := run("paused")
-		_, err := paused.Pause(t.Context())
+		_, err = paused.Pause(t.Context())
 		require.NoError(t, err)
 		s.Append("order-2", 3)
 		time.Sleep(70 * time.Second)
 
 		r := check(t, new(health.Checker), s)
 		require.Equal(t, map[string]string{
-			"ended": "stopped!", "done": "stopped", "reset": "stopped!", "crashed": "stopped!",
+			"ended": "stopped!", "done": "stopped", "reset": "stopped!", "crashed": "stopped!", "beyond": "stopped!",
 			"hangs": "stalled!", "picks": "stalled!", "fails": "stalled!", "paused": "stalled!",
 		}, verdicts(r, health.Listener))
 		for name, lag := range map[string]int64{"ended": 3, "done": 0, "reset": 4, "crashed": 3, "hangs": 4, "paused": 3} {
@@ -97,7 +103,7 @@ func TestListenersInTrouble(t *testing.T) {
 		require.Nil(t, itemOf(t, r, "picks").Lag)
 		for name, text := range map[string]string{
 			"ended": `delete the stream "checkpoint-ended"`, "crashed": "was last heard of 7", "hangs": `"host-1"`,
-			"fails": "the handler fails", "paused": "it is paused",
+			"fails": "the handler fails", "paused": "it is paused", "beyond": "with an error",
 		} {
 			require.Contains(t, itemOf(t, r, name).Detail, text)
 		}
@@ -175,5 +181,20 @@ func TestTheNumberOfListenersIsLimited(t *testing.T) {
 		r := check(t, new(health.Checker), s)
 		require.Len(t, verdicts(r, health.Listener), 1000)
 		require.Contains(t, strings.Join(r.Notes, "\n"), "Only the first 1000 listeners")
+	})
+}
+
+func TestTheSamplesOfRecords(t *testing.T) {
+	inBubble(t, incidents.Options{}, func(t *testing.T, s *incidents.Scene) {
+		s.Append("s", 3)
+		for _, commit := range []string{"b3d856a", "ba36b72"} {
+			record, err := os.ReadFile("../../testdata/formats/" + commit + "/ids/record.json")
+			require.NoError(t, err)
+			_, err = s.Client.AppendOne(t.Context(), commit, eventstore.Any, eventstore.EventData{Type: "checkpoint", Data: record})
+			require.NoError(t, err)
+		}
+		r := check(t, new(health.Checker), s)
+		require.Nil(t, itemOf(t, r, "b3d856a").Lag)
+		require.EqualValues(t, 2, *itemOf(t, r, "ids").Lag)
 	})
 }

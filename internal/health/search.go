@@ -85,7 +85,10 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 			s.head, s.spans = end, []span{index}
 		}
 	}
-	log := span{stream: eventstore.AllStreams, filter: eventstore.EventTypePrefix(checkpoints.Type), from: eventstore.End, downTo: s.head}
+	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
+	if !k.Client.Transport().GRPC() { // over gRPC, the server would search until the page is full, however far that is
+		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
+	}
 	s.head, s.spans = last.Position, slices.Insert(s.spans, 0, log)
 	return nil
 }
@@ -138,7 +141,7 @@ func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)
 	}
 	for i := range page.Events {
 		switch e := page.Events[i].Original(); {
-		case e.Type == "$@": // in $category-
+		case strings.HasPrefix(s.stream, "$category-"):
 			found(string(e.Data))
 		case s.stream != eventstore.AllStreams:
 			_, stream, _ := strings.Cut(string(e.Data), "@")
