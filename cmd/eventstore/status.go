@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/health"
+	targets "github.com/goeventstore/eventstore/internal/target"
 )
 
 // errProblems says that status has printed problems. The program then ends without a further message.
@@ -25,6 +26,8 @@ type showStatus struct {
 	Output       string        `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"table, or json for the report as one line of JSON (default: table on a terminal, otherwise json)."`
 	StalledAfter time.Duration `default:"1m" placeholder:"DURATION" help:"A consumer is stalled if an event has waited this long, and it has made no progress in that time (default: 1m)."`
 	Listener     []string      `sep:"none" placeholder:"STREAM" help:"Check the listener whose checkpoint is in this stream, instead of searching the log for listeners. Can be repeated."`
+
+	isHTTPOnly bool // --connect is the URL of the HTTP API
 }
 
 // Help is called by kong.
@@ -40,6 +43,7 @@ func (s *showStatus) Validate() error {
 	case slices.Contains(s.Listener, ""), slices.Contains(s.Listener, eventstore.AllStreams):
 		return errors.New("--listener must be the stream with the checkpoint: the prefix of the store and the name, such as checkpoint-balances")
 	}
+	_, s.isHTTPOnly = targets.FromHTTP(s.Connect)
 	return s.check()
 }
 
@@ -52,11 +56,17 @@ func (s *showStatus) Run(ctx context.Context, std streams) error {
 	var nodeErr error
 	var finding sync.WaitGroup
 	finding.Go(func() { node, nodeErr = s.answeringNode(ctx) })
-	client, connectErr := s.connect(ctx, streams{}, eventstore.WithAuthenticate())
-	finding.Wait()
-	if connectErr == nil {
+	var client *eventstore.Client
+	connectErr := errors.New("--connect is the URL of the HTTP API; give that as --http, and a target for TCP or gRPC as --connect")
+	if !s.isHTTPOnly {
+		client, connectErr = s.connect(ctx, streams{})
+	}
+	switch finding.Wait(); {
+	case connectErr == nil:
 		defer func() { _ = client.Close() }() // it has only read
-	} else if nodeErr != nil || errors.Is(connectErr, eventstore.ErrNotAuthenticated) {
+	case nodeErr != nil && s.isHTTPOnly:
+		return nodeErr
+	case nodeErr != nil, errors.Is(connectErr, eventstore.ErrNotAuthenticated):
 		return connectErr
 	}
 	server := health.Server{Client: client, Admin: func(context.Context) (*admin.Admin, error) { return nil, nodeErr }}
@@ -78,7 +88,7 @@ func (s *showStatus) Run(ctx context.Context, std streams) error {
 	case report.Problems() > 0:
 		return errProblems
 	case report.Incomplete:
-		return fmt.Errorf("the check is incomplete: %s", strings.Join(report.Notes, " "))
+		return errors.New("the check is incomplete: the notes of the report say why")
 	}
 	return nil
 }

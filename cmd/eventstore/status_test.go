@@ -2,15 +2,25 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/health"
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	listeners "github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 )
 
 func runStatus(t *testing.T, args ...string) (code int, stdout, stderr string) {
@@ -99,4 +109,102 @@ Note: A\x1b note.
 		{"kind": "group", "name": "g", "stream": "s", "verdict": "behind", "problem": false, "lag": 5, "lagIsLowerBound": true, "lagAtMost": 9},
 		{"kind": "listener", "name": "l", "verdict": "unknown", "problem": false, "detail": "It runs.", "checkpointStream": "c-l"},
 		{"kind": "node", "name": "h:1", "verdict": "ok", "problem": false}]}`, printed("json"))
+}
+
+func TestStatusOfACluster(t *testing.T) {
+	t.Parallel()
+	for _, protocol := range []string{"tcp", "grpc"} {
+		t.Run(protocol, func(t *testing.T) {
+			t.Parallel()
+			cluster := eventstoretest.Cluster(t, 3)
+			url := map[string]string{"tcp": cluster.URL(), "grpc": cluster.GRPCURL()}[protocol]
+			require.NoError(t, persistent.Create(t.Context(), cluster.Client(t), "s", "g", persistent.DefaultSettings()))
+			await := func(wantCode int, texts ...string) {
+				require.EventuallyWithT(t, func(c *assert.CollectT) {
+					code, stdout, stderr := runStatus(t, "--connect", url, "-o", "table", "--timeout", "1s")
+					require.Equal(c, wantCode, code, stdout+stderr)
+					for _, text := range texts {
+						require.Regexp(c, text, stdout)
+					}
+				}, time.Minute, 50*time.Millisecond)
+			}
+			await(0, "No problems in 3 nodes, 1 group")
+			follower := cluster.Followers()[0]
+			if testenv.ByLane(false, true) {
+				cluster.Pause(follower)
+				await(exitProblems, `\nDOWN +node`, "1 problem in 3 nodes, 1 group")
+				cluster.Resume(follower)
+			}
+			cluster.Kill(follower)
+			await(exitProblems, `\nDOWN +node`, "1 problem in 3 nodes, 1 group")
+			if testenv.ByLane(false, true) {
+				cluster.Kill(cluster.Leader())
+				await(exitProblems, `\nNO LEADER +node +cluster`, "listeners were not checked: the cluster has no leader", "in 3 nodes, 0 groups")
+			}
+		})
+	}
+}
+
+// BenchmarkStatus checks 50 groups and 20 listeners over 200,000 events. In the incident, a fifth of them are at the start.
+func BenchmarkStatus(b *testing.B) {
+	for _, name := range []string{"tcp/healthy", "tcp/incident", "grpc/healthy", "grpc/incident"} {
+		b.Run(name, func(b *testing.B) {
+			scene := stageLargeServer(b, strings.HasPrefix(name, "grpc"), strings.HasSuffix(name, "incident"))
+			for _, latency := range []time.Duration{0, 20 * time.Millisecond} {
+				b.Run(latency.String(), func(b *testing.B) {
+					s := showStatus{StalledAfter: 3 * time.Second, Output: "table"}
+					s.Connect, s.HTTP = scene.URL, scene.Server.HTTPURL()
+					require.NoError(b, s.Validate())
+					if latency > 0 {
+						s.dial = faultnet.Distance{Inner: faultnet.TCP{}, RoundTrip: latency}.Dial
+					}
+					var out bytes.Buffer
+					for b.Loop() {
+						out.Reset()
+						require.Equal(b, strings.HasSuffix(name, "incident"), s.Run(b.Context(), streams{out: &out}) != nil, out.String())
+					}
+					require.Contains(b, out.String(), "50 groups, 0 projections and 20 listeners.")
+				})
+			}
+		})
+	}
+}
+
+func stageLargeServer(b *testing.B, overGRPC, isIncident bool) *incidents.Scene {
+	b.Helper()
+	config := server.Config{}
+	if overGRPC {
+		config.Dialect = server.Dialect261()
+		config.Dialect.TLS = false
+	}
+	scene := incidents.New(b, incidents.Options{GRPC: overGRPC, Server: []eventstoretest.Option{eventstoretest.WithServer(config)}})
+	start := func(i int, from eventstore.Checkpoint, isStuck bool) {
+		name, stream := fmt.Sprint("consumer", i), fmt.Sprintf("order%d-1", i)
+		settings := persistent.DefaultSettings()
+		settings.From, settings.MessageTimeout = from, persistent.Never
+		followed := stream
+		if overGRPC && i%5 == 0 {
+			followed = eventstore.AllStreams
+		}
+		require.NoError(b, persistent.Create(b.Context(), scene.Client, followed, name, settings))
+		scene.Join(followed, name, map[bool]func(context.Context, *persistent.Message) error{true: incidents.Hang}[isStuck])
+		if i%10 < 2 || i%10 > 7 {
+			cfg := listeners.Config{Name: name, Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(stream), From: from}
+			if stop := scene.Listen(cfg, nil); isStuck {
+				stop()
+			}
+		}
+	}
+	stuck := map[bool]int{true: 10}[isIncident]
+	for i := range stuck {
+		start(i, eventstore.Start, true)
+	}
+	for i := range 200 {
+		scene.Append(fmt.Sprintf("order%d-1", i%50), 1000)
+	}
+	for i := stuck; i < 50; i++ {
+		start(i, eventstore.End, false)
+	}
+	time.Sleep(3 * time.Second)
+	return scene
 }

@@ -172,7 +172,7 @@ func (s *Scene) Join(stream, group string, h func(context.Context, *persistent.M
 	sub, err := persistent.Join(s.tb.Context(), s.Client, persistent.Config{Stream: stream, Group: group})
 	require.NoError(s.tb, err)
 	s.Go(func(ctx context.Context) error {
-		defer func() { _ = sub.Close() }()
+		defer func() { _ = sub.Close() }() //nolint:contextcheck // Close has no context
 		return sub.Run(ctx, 1, h)
 	})
 }
