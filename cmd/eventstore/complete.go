@@ -38,7 +38,7 @@ func completions(ctx context.Context, r program.Request) []string {
 		return []string{"any", "none", "exists"}
 	case name == "stream" && group == "groups" && command != "groups create", name == "group" && command != "groups create":
 		return askServer(ctx, r, groupNames)
-	case (name == "stream" || name == "prefix" || name == "exclude") && command != "import":
+	case (name == "stream" || name == "prefix" || name == "exclude" || name == "listener") && command != "import":
 		return askServer(ctx, r, streamNames)
 	case name == "login" && command != "users create":
 		return askServer(ctx, r, userNames)

@@ -7,9 +7,10 @@
 //	$ echo '{"owner": "ada"}' | eventstore append account-1 --type opened --expected none
 //	{"stream":"account-1","number":0}
 //
-// eventstore --help lists the commands, and eventstore COMMAND --help their flags. The manual has the rest:
+// eventstore help lists the commands, and eventstore help COMMAND their flags. The manual has the rest:
 //
 //   - docs/command.md: the client, its variables and its exit codes
+//   - docs/status.md: status
 //   - docs/embedded-server.md: serve
 //   - docs/moving.md: copy, export, import and translate
 //   - docs/backup.md: backup and salvage
