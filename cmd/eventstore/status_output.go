@@ -59,7 +59,7 @@ func printReport(o output, std streams, r *health.Report) error {
 		if err := t.add(statusRowOf(item, r.Time)); err != nil {
 			return err
 		}
-		if item.Problem || item.Filter != "" || item.Verdict == health.Unknown {
+		if item.Problem || item.Filter != "" || item.Verdict == health.Unknown && item.Kind == health.Listener { // groups have a note
 			advice.WriteString(printable(fmt.Sprintf("%s %s: %s", item.Kind, item.Name, item.Detail)) + "\n")
 		}
 	}

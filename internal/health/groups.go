@@ -69,6 +69,8 @@ func judgeGroup(item *Item, g *admin.Group, p pace) {
 		item.set(Parked, true, "Messages were given up on; see why with \"eventstore groups parked\", then replay or discard them.")
 	case !hasConsumers(g):
 		item.set(NoConsumers, false, "No worker is connected, but no event waits yet.")
+	case item.Parked == nil && item.Verdict == OK:
+		item.set(Unknown, false, "It keeps up, but its parked messages could not be counted; check as an administrator.")
 	}
 	if item.Filter != "" {
 		if item.Verdict == OK {

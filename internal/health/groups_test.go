@@ -119,6 +119,7 @@ func TestAUserWithoutPermissionsGetsNotes(t *testing.T) {
 		s.Append("s", 20)
 		s.Work("s", "hangs", incidents.Hang)
 		s.Create("s", "dead")
+		s.Work("s", "parks", func(context.Context, *persistent.Message) error { return &persistent.NackError{Action: persistent.ActionPark} })
 		time.Sleep(2 * time.Minute)
 		as := func(password string) (health.Report, error) {
 			server := serverOf(s.Client, s.Server.Admin(t, eventstore.WithCredentials("ada", password)))
@@ -127,7 +128,7 @@ func TestAUserWithoutPermissionsGetsNotes(t *testing.T) {
 		}
 		r, err := as("secret")
 		require.NoError(t, err)
-		require.Equal(t, map[string]string{"hangs": "stalled!", "dead": "no consumers!"}, verdicts(r, health.Group))
+		require.Equal(t, map[string]string{"hangs": "stalled!", "dead": "no consumers!", "parks": "unknown"}, verdicts(r, health.Group))
 		require.Equal(t, "ok", verdicts(r, health.Projection)["$streams"])
 		require.False(t, r.Incomplete)
 		notes := strings.Join(r.Notes, "\n")
