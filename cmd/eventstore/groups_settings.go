@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -65,14 +66,18 @@ type createGroup struct {
 
 	From string `default:"start" placeholder:"EVENT" help:"First event to deliver: an event number, a position for $$all, a time, an age such as 15m, start or end (default: ${default})."`
 
-	filters    `embed:""`
+	FilterType   []string `placeholder:"PREFIX" help:"Not recommended, because servers can lose events of such a group: deliver only events of '$$all' whose type begins with PREFIX."`
+	FilterStream []string `placeholder:"PREFIX" help:"Not recommended, like --filter-type: deliver only events of '$$all' whose stream begins with PREFIX."`
+
 	groupFlags `embed:""`
 
-	from origin
+	from    origin
+	filters `kong:"-"`
 }
 
 // Validate is called by kong.
 func (g *createGroup) Validate() (err error) {
+	g.filters = filters{FilterType: g.FilterType, FilterStream: g.FilterStream}
 	if g.Stream != eventstore.AllStreams && !g.filter().IsZero() {
 		return fmt.Errorf("only a group on %s can have a filter, got the stream %q", eventstore.AllStreams, g.Stream)
 	}
@@ -95,7 +100,14 @@ func (g *createGroup) Run(ctx context.Context, std streams) error {
 		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 			return err
 		}
-		return withFlagNames(persistent.Create(ctx, c, g.Stream, g.Group, s))
+		if err := persistent.Create(ctx, c, g.Stream, g.Group, s); err != nil {
+			return withFlagNames(err)
+		}
+		std.done("Created %s", &g.oneGroup)
+		if !s.Where.IsZero() {
+			_, _ = fmt.Fprintf(std.err, "Warning: %s.\n", groupconfig.FilterRisk)
+		}
+		return nil
 	})
 }
 
@@ -128,38 +140,11 @@ func (u *updateGroup) Run(ctx context.Context, std streams) error {
 			}
 		}
 		return u.manage(ctx, std, func(c *eventstore.Client) error {
-			return withFlagNames(persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate())))
-		})
-	})
-}
-
-type groupInfo struct {
-	oneGroup `embed:""`
-	output   `embed:""`
-}
-
-// Run prints the settings, with the names and values of their flags.
-func (i *groupInfo) Run(ctx context.Context, std streams) error {
-	return i.withGroup(ctx, std, func(_ *admin.Admin, g *admin.Group) error {
-		s := g.Settings.ForCreate()
-		return printRecord(i.output, std, struct {
-			Stream          string              `json:"stream"`
-			Group           string              `json:"group"`
-			From            string              `json:"from"`
-			Strategy        persistent.Strategy `json:"strategy"`
-			MessageTimeout  string              `json:"messageTimeout"`
-			MaxRetries      int                 `json:"maxRetries"`
-			MaxSubscribers  int                 `json:"maxSubscribers"`
-			RawLinks        bool                `json:"rawLinks"`
-			Buffer          int                 `json:"buffer"`
-			LiveBuffer      int                 `json:"liveBuffer"`
-			ReadBatch       int                 `json:"readBatch"`
-			CheckpointAfter string              `json:"checkpointAfter"`
-			CheckpointMin   int                 `json:"checkpointMin"`
-			CheckpointMax   int                 `json:"checkpointMax"`
-		}{
-			g.Stream, g.Name, strings.TrimPrefix(s.From.String(), "at "), s.Strategy, max(s.MessageTimeout, 0).String(), s.MaxRetries, s.MaxSubscribers, s.RawLinks,
-			s.Buffer, s.LiveBuffer, s.ReadBatch, max(s.CheckpointAfter, 0).String(), s.CheckpointMin, s.CheckpointMax,
+			if err := persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate())); err != nil {
+				return withFlagNames(err)
+			}
+			std.done("Updated %s", &u.oneGroup)
+			return nil
 		})
 	})
 }

@@ -1,0 +1,202 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+)
+
+type listParked struct {
+	oneGroup `embed:""`
+	output   `embed:""`
+
+	Count    int  `default:"1000" placeholder:"N" help:"Print at most N messages or reasons, 1 to 1000 (default: ${default})."`
+	ByReason bool `help:"Count the newest 10,000 messages by their reason, and print the most frequent reason first."`
+}
+
+// Validate is called by kong.
+func (l *listParked) Validate() error {
+	if l.Count < 1 || l.Count > 1000 {
+		return fmt.Errorf("--count must be 1 to 1000, got %d", l.Count)
+	}
+	return l.check()
+}
+
+// Run prints the parked messages or their reasons. It says if there are more.
+func (l *listParked) Run(ctx context.Context, std streams) error {
+	return l.withGroup(ctx, std, func(a *admin.Admin, g *admin.Group) error {
+		show, what := l.printMessages, "are the newest"
+		if l.ByReason {
+			show, what = l.printReasons, "reasons cover"
+		}
+		shown, err := show(ctx, std, a)
+		if all, _ := g.Parked(); err == nil && all > shown {
+			_, _ = fmt.Fprintf(std.err, "These %s %d of %d parked messages.\n", what, shown, all)
+		}
+		return err
+	})
+}
+
+func (l *listParked) printMessages(ctx context.Context, std streams, a *admin.Admin) (int64, error) {
+	type line struct {
+		Stream       string    `json:"stream"`
+		Number       int64     `json:"number"`
+		Type         string    `json:"type"`
+		Parked       time.Time `json:"parked,omitzero"`
+		Reason       string    `json:"reason"`
+		ParkedNumber int64     `json:"parkedNumber"`
+	}
+	type row struct { // the reason can be long, so it is last
+		ParkedNumber int64     `json:"parkedNumber"`
+		Stream       string    `json:"stream"`
+		Number       int64     `json:"number"`
+		Type         string    `json:"type"`
+		Parked       time.Time `json:"parked"`
+		Reason       string    `json:"reason"`
+	}
+	parked, err := a.Parked(ctx, l.Stream, l.Group, l.Count)
+	if err != nil {
+		return 0, err
+	}
+	rows := make([]any, len(parked))
+	for i, m := range parked {
+		if l.isTable(std) {
+			rows[i] = row{m.Number, m.Stream, m.EventNumber, m.EventType, m.Added, m.Reason}
+		} else {
+			rows[i] = line{m.Stream, m.EventNumber, m.EventType, m.Added, m.Reason, m.Number}
+		}
+	}
+	return int64(len(rows)), printRows(l.output, std, rows...)
+}
+
+func (l *listParked) printReasons(ctx context.Context, std streams, a *admin.Admin) (messages int64, err error) {
+	type row struct {
+		Count        int64     `json:"count"`
+		OldestNumber int64     `json:"oldestNumber"`
+		NewestNumber int64     `json:"newestNumber"`
+		FirstParked  time.Time `json:"firstParked,omitzero"`
+		LastParked   time.Time `json:"lastParked,omitzero"`
+		Reason       string    `json:"reason"`
+	}
+	reasons, err := a.ParkedByReason(ctx, l.Stream, l.Group)
+	if err != nil {
+		return 0, err
+	}
+	rows := make([]row, min(len(reasons), l.Count))
+	for i := range rows {
+		r := &reasons[i]
+		rows[i] = row{r.Count, r.Oldest.Number, r.Newest.Number, r.Oldest.Added, r.Newest.Added, r.Reason}
+		messages += r.Count
+	}
+	return messages, printRows(l.output, std, rows...)
+}
+
+// countUpTo returns how many parked messages have a parked number of at most last, which must be that of a message.
+func (g *oneGroup) countUpTo(ctx context.Context, a *admin.Admin, last int64) (int64, error) {
+	// A message that is parked between the two requests makes the result too large, and never too small.
+	newest, err := a.Parked(ctx, g.Stream, g.Group, 1)
+	if err != nil {
+		return 0, err
+	}
+	all, err := a.ParkedCount(ctx, g.Stream, g.Group)
+	if err != nil {
+		return 0, err
+	}
+	if len(newest) == 0 || all == 0 {
+		return 0, fmt.Errorf("%s has no parked messages", g)
+	}
+	oldest := newest[0].Number - all + 1
+	if last < oldest || last > newest[0].Number {
+		return 0, fmt.Errorf("--up-to must be a parked number of eventstore groups parked, now %d to %d, got %d", oldest, newest[0].Number, last)
+	}
+	return last - oldest + 1, nil
+}
+
+type replayParked struct {
+	oneGroup     `embed:""`
+	confirmation `embed:""`
+
+	UpTo *int64 `placeholder:"N" help:"Replay only the message with the parked number N and the older ones. Needs a server from 20.6 on."`
+}
+
+// Run replays the parked messages.
+func (r *replayParked) Run(ctx context.Context, std streams) error {
+	return r.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
+		if r.UpTo == nil {
+			return r.replayAll(ctx, std, a)
+		}
+		n, err := r.countUpTo(ctx, a, *r.UpTo)
+		if err != nil {
+			return err
+		}
+		amount := counted(n, "parked message")
+		if err := r.confirm(ctx, std, "deliver %s, up to the number %d, to %s again", amount, *r.UpTo, &r.oneGroup); err != nil {
+			return err
+		}
+		if err := a.ReplayParkedUpTo(ctx, r.Stream, r.Group, *r.UpTo+1); err != nil {
+			return err
+		}
+		std.done("Replayed %s to %s", amount, &r.oneGroup)
+		return nil
+	})
+}
+
+// replayAll fails if more messages are parked while the user is asked.
+func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admin) error {
+	parked, err := a.ParkedCount(ctx, r.Stream, r.Group)
+	amount, counts := counted(parked, "parked message"), err == nil
+	switch {
+	case errors.Is(err, eventstore.ErrAccessDenied): // operators may replay them
+		amount = "all parked messages (only administrators can count them)"
+	case err != nil:
+		return err
+	case parked == 0:
+		_, _ = fmt.Fprintln(std.err, "The group has no parked messages.")
+		return nil
+	}
+	if err := r.confirm(ctx, std, "deliver %s to %s again", amount, &r.oneGroup); err != nil {
+		return err
+	}
+	if counts && !r.Yes {
+		if now, err := a.ParkedCount(ctx, r.Stream, r.Group); err != nil {
+			return err
+		} else if now > parked {
+			return fmt.Errorf("nothing was replayed, because the group now has %s: repeat the command", counted(now, "parked message"))
+		}
+	}
+	if err := a.ReplayParked(ctx, r.Stream, r.Group); err != nil {
+		return err
+	}
+	std.done("Replayed %s to %s", amount, &r.oneGroup)
+	return nil
+}
+
+type discardParked struct {
+	oneGroup     `embed:""`
+	confirmation `embed:""`
+
+	UpTo int64 `required:"" placeholder:"N" help:"Discard the message with the parked number N and the older ones."`
+}
+
+// Run discards parked messages. Those that are parked while the user is asked have higher numbers, and stay.
+func (d *discardParked) Run(ctx context.Context, std streams) error {
+	return d.withGroup(ctx, std, func(a *admin.Admin, _ *admin.Group) error {
+		n, err := d.countUpTo(ctx, a, d.UpTo)
+		if err != nil {
+			return err
+		}
+		amount := counted(n, "parked message")
+		if err := d.confirm(ctx, std, "discard %s of %s, up to the number %d, without another delivery", amount, &d.oneGroup, d.UpTo); err != nil {
+			return err
+		}
+		if err := a.DiscardParkedUpTo(ctx, d.Stream, d.Group, d.UpTo+1); err != nil {
+			return err
+		}
+		std.done("Discarded %s of %s", amount, &d.oneGroup)
+		return nil
+	})
+}
