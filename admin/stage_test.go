@@ -3,6 +3,7 @@ package admin_test
 import (
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -90,6 +91,52 @@ func (s *stage) group(stream, name string) *admin.Group {
 	g, err := s.admin.Group(s.Context(), stream, name)
 	require.NoError(s, err)
 	return &g
+}
+
+// create creates a group whose messages do not time out.
+func (s *stage) create(stream, name string, change ...func(*persistent.Settings)) {
+	settings := persistent.DefaultSettings()
+	settings.MessageTimeout = persistent.Never
+	for _, f := range change {
+		f(&settings)
+	}
+	require.NoError(s, persistent.Create(s.Context(), s.client, stream, name, settings))
+}
+
+// consume joins a group until the test ends, and calls handle for the next count messages.
+func (s *stage) consume(stream, name string, count int, handle func(i int, m *persistent.Message) error) *persistent.Subscription {
+	sub, err := persistent.Join(s.Context(), s.client, persistent.Config{Stream: stream, Group: name})
+	require.NoError(s, err)
+	s.Cleanup(func() { _ = sub.Close() })
+	for i := range count {
+		m, err := sub.Recv(s.Context())
+		require.NoError(s, err)
+		require.NoError(s, handle(i, m))
+	}
+	time.Sleep(100 * time.Millisecond)
+	return sub
+}
+
+// ack acknowledges the next count messages, and leaves the group.
+func (s *stage) ack(stream, name string, count int) {
+	require.NoError(s, s.consume(stream, name, count, func(_ int, m *persistent.Message) error { return m.Ack(s.Context()) }).Close())
+}
+
+// park parks the next messages, one for each reason, and leaves the group.
+func (s *stage) park(stream, name string, reasons ...string) {
+	require.NoError(s, s.consume(stream, name, len(reasons), func(i int, m *persistent.Message) error {
+		return m.Nack(s.Context(), persistent.ActionPark, reasons[i])
+	}).Close())
+}
+
+// inBubble runs a test with a stage of the oldest dialect over TCP, and with one of the newest over gRPC.
+func inBubble(t *testing.T, test func(*testing.T, *stage)) {
+	t.Helper()
+	for name, dialect := range map[string]server.Dialect{"tcp": server.Dialect393(), "grpc": server.Dialect261()} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, newStage(t, server.Config{Dialect: dialect}, name == "grpc")) })
+		})
+	}
 }
 
 // createAtTheMovingEnd creates a group with the start -1, as other clients do.

@@ -74,6 +74,9 @@ func testCount(t *testing.T, c *eventstore.Client, stream string) {
 		}
 	}
 
+	first := count(backlog.Query{Stream: "$all", Where: own}).First
+	require.EqualValues(t, 1, count(backlog.Query{Stream: "$all", Where: own, To: first}).Events)
+
 	for _, q := range []backlog.Query{{Stream: "$all", Where: own, Limit: 1000}, {Stream: "$all", Where: own, Until: time.Now()}} {
 		part := count(q)
 		require.True(t, part.IsLowerBound)

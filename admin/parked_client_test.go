@@ -1,0 +1,92 @@
+package admin_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/server"
+)
+
+func TestParkedByReason(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *stage) {
+		s.append("jobs", 4)
+		s.create("jobs", "g")
+		reasons, err := s.admin.ParkedByReason(t.Context(), "jobs", "g")
+		require.NoError(t, err)
+		require.Empty(t, reasons)
+
+		s.park("jobs", "g", "größe", "größe", "größe", "stock")
+		require.NoError(t, s.client.TruncateBefore(t.Context(), "jobs", 1))
+		reasons, err = s.admin.ParkedByReason(t.Context(), "jobs", "g")
+		require.NoError(t, err)
+		var got []string
+		for _, r := range reasons {
+			_, reason, _ := strings.Cut(r.Reason, "\n")
+			got = append(got, fmt.Sprintf("%d %s %d@%s %d", r.Count, reason, r.Oldest.Number, r.Oldest.Stream, r.Newest.Number))
+		}
+		require.Equal(t, []string{"3 größe 0@jobs 2", "1 stock 3@jobs 3"}, got)
+
+		overHTTP, err := s.admin.Parked(t.Context(), "jobs", "g", 10)
+		require.NoError(t, err)
+		withClient, err := s.admin.WithClient(s.client).Parked(t.Context(), "jobs", "g", 10)
+		require.NoError(t, err)
+		require.Equal(t, overHTTP[:3], withClient[:3])
+		require.Zero(t, overHTTP[3].Number, "of the message whose event is truncated")
+	})
+}
+
+func TestParkedByReasonReadsALimitedNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t, server.Config{}, false)
+		s.append("jobs", 1)
+		link := eventstore.EventData{Type: "$>", Data: []byte("0@jobs"), Metadata: []byte(`{"reason":"x"}`)}
+		_, err := s.client.Append(t.Context(), admin.ParkedStream("jobs", "g"), eventstore.Any, slices.Repeat([]eventstore.EventData{link}, 10_005))
+		require.NoError(t, err)
+		for want, a := range map[int64]*admin.Admin{10_000: s.admin, 1000: s.likeARealOldServer()} {
+			reasons, err := a.ParkedByReason(t.Context(), "jobs", "g")
+			require.NoError(t, err)
+			require.Equal(t, want, reasons[0].Count)
+			require.EqualValues(t, 10_004, reasons[0].Newest.Number)
+		}
+	})
+}
+
+func TestDiscardParkedUpTo(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *stage) {
+		ctx := t.Context()
+		discard := func(stopAt, left int64) {
+			t.Helper()
+			require.NoError(t, s.admin.DiscardParkedUpTo(ctx, "jobs", "g", stopAt))
+			n, err := s.admin.ParkedCount(ctx, "jobs", "g")
+			require.NoError(t, err)
+			require.Equal(t, left, n)
+		}
+		require.ErrorIs(t, s.admin.DiscardParkedUpTo(ctx, "jobs", "g", 1), admin.ErrNotFound)
+		require.ErrorIs(t, s.admin.DiscardParkedUpTo(ctx, "jobs", "g", 0), eventstore.ErrArgument)
+		s.append("jobs", 5)
+		s.create("jobs", "g")
+		discard(3, 0)
+		s.park("jobs", "g", "a", "b", "c", "d", "e")
+		discard(2, 3)
+		discard(1, 3) // does not bring one back
+
+		require.NoError(t, s.admin.ReplayParked(ctx, "jobs", "g"))
+		time.Sleep(time.Second)
+		require.Equal(t, "3", lagOf(s.group("jobs", "g")))
+		s.park("jobs", "g", "c")
+		discard(math.MaxInt64, 0)
+		s.park("jobs", "g", "d", "e")
+		n, counted := s.group("jobs", "g").Parked()
+		require.True(t, counted)
+		require.EqualValues(t, 2, n, "those that were parked later stay")
+	})
+}
