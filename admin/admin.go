@@ -60,6 +60,8 @@ type Admin struct {
 	side   target.HTTPSide
 	scheme string
 
+	isCluster bool // the target stands for all nodes
+
 	// As functions, these cannot be printed with the password in them.
 	unknownHost func(error) error                                     // target.UnknownHost for the text of New
 	connect     func(ctx context.Context) (*eventstore.Client, error) // to the target of New
@@ -74,12 +76,17 @@ func New(text string, opts ...eventstore.Option) (*Admin, error) {
 		return nil, &eventstore.OpError{Op: "admin", Err: err}
 	}
 	a := &Admin{side: side, scheme: "http://", unknownHost: func(err error) error { return target.UnknownHost(text, err) }}
+	if t, err := eventstore.ParseTarget(text); err == nil { // an HTTP address is that of one node
+		a.isCluster = !isOneNode(t)
+	}
 	a.connect = connector(text, side, opts)
 	if side.TLS != nil {
 		a.scheme = "https://"
 	}
 	return a, nil
 }
+
+func isOneNode(t eventstore.Target) bool { return t.Scheme == "tcp" || t.Scheme == "kurrentdb" }
 
 // client returns a client for one request, because the trusted certificates may change.
 func (a *Admin) client() *http.Client {

@@ -3,8 +3,10 @@ package admin
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,16 +16,16 @@ import (
 )
 
 // Groups returns the groups of all streams, with their lag. It makes a few requests for each group, for 16 groups at a time.
-func (a *Admin) Groups(ctx context.Context) ([]Group, error) {
-	found, err := a.summaries(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	return a.completeList(ctx, found)
-}
+//
+// Only the leader of a cluster has groups. If the target names a single node that is not the leader, the result is empty.
+func (a *Admin) Groups(ctx context.Context) ([]Group, error) { return a.GroupsOf(ctx, "") }
 
 // GroupsOf returns the groups of one stream. The result is empty when the stream has no groups.
 func (a *Admin) GroupsOf(ctx context.Context, stream string) ([]Group, error) {
+	a, err := a.atLeader(ctx)
+	if err != nil {
+		return nil, err
+	}
 	found, err := a.summaries(ctx, stream)
 	if err != nil {
 		return nil, err
@@ -45,6 +47,32 @@ func (a *Admin) Group(ctx context.Context, stream, name string) (Group, error) {
 		return Group{}, a.failed("get group "+name, stream, errNoPath)
 	}
 	return one[0], nil
+}
+
+// atLeader returns an Admin for the leader if the target is a cluster, because other nodes report no groups.
+func (a *Admin) atLeader(ctx context.Context) (*Admin, error) {
+	if !a.isCluster {
+		return a, nil
+	}
+	isLeader := func(state string) bool {
+		return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
+	}
+	leader := *a
+	leader.isCluster = false
+	if info, err := a.Info(ctx); err != nil || info.State == "" || isLeader(info.State) {
+		return &leader, err
+	}
+	gossip, err := a.Gossip(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range gossip.Members {
+		if m.Alive && isLeader(m.State) {
+			leader.side.Addrs = []string{net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))}
+			return &leader, nil
+		}
+	}
+	return nil, a.failed("find the groups", "", errors.New("the cluster has no leader: try again"))
 }
 
 // summaries returns the server's list of the groups of a stream, or of all groups for "".
@@ -152,6 +180,10 @@ func (a *Admin) details(ctx context.Context, stream, name string) (Group, error)
 
 // find returns the details of a group, or its summary if the server has no path for it.
 func (a *Admin) find(ctx context.Context, stream, name string) (Group, error) {
+	a, err := a.atLeader(ctx)
+	if err != nil {
+		return Group{}, err
+	}
 	g, err := a.details(ctx, stream, name)
 	if err == nil || fitsInPath(stream+name) || !isWrongPath(err) {
 		return g, err

@@ -114,7 +114,7 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 		m.Settings = settingsOf(stored)
 	}
 	m.Filter, m.where = stored.Filter.String(), stored.Filter.Where()
-	return stored.From, true
+	return m.Settings.ForCreate().From, true
 }
 
 // checkpointStream returns the name of the stream with the checkpoints of a group.

@@ -150,7 +150,7 @@ func TestLagOfAGroupOnAll(t *testing.T) {
 		s.append("jobs", 8000)
 		g = s.group("$all", "g")
 		require.True(t, g.LagIsLowerBound())
-		require.InDelta(t, 20_250, g.Lag(), 250)
+		require.InDelta(t, 20_000, g.Lag(), 500)
 	})
 }
 

@@ -57,6 +57,7 @@ func TestNamesThatAServerMisreads(t *testing.T) {
 			require.Equal(t, 4, g.Settings.MaxRetries)
 
 			s.park(stream, name, "x", "x", "x")
+			require.Equal(t, "0..7", lagOf(s.group(stream, name)), names)
 			require.NoError(t, s.admin.DiscardParkedUpTo(ctx, stream, name, 1))
 			n, err := s.admin.ParkedCount(ctx, stream, name)
 			require.NoError(t, err)
@@ -64,7 +65,6 @@ func TestNamesThatAServerMisreads(t *testing.T) {
 			parked, err := s.admin.Parked(ctx, stream, name, 10)
 			require.NoError(t, err)
 			require.Len(t, parked, 2)
-			require.Equal(t, "0..7", lagOf(s.group(stream, name)), names)
 			require.ErrorIs(t, s.admin.ReplayParked(ctx, stream, name), admin.ErrUnsupported)
 			_, err = s.admin.Group(ctx, stream, name+"typo")
 			require.ErrorIs(t, err, admin.ErrNotFound)

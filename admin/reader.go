@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -50,7 +49,7 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 		defer cancel()
 		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
 			c, err := side.Dial(ctx, network, addr)
-			if err != nil && (t.Scheme == "tcp" || t.Scheme == "kurrentdb") { // there is no other node to try
+			if err != nil && isOneNode(t) { // there is no other node to try
 				cancel()
 			}
 			return c, err
@@ -78,7 +77,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 	if a.given != nil {
 		given, r.opts = a.given()
 	}
-	r.client = sync.OnceValues(func() (c *eventstore.Client, err error) {
+	r.client = once(func() (c *eventstore.Client, err error) {
 		if given == nil {
 			r.own, err = a.connect(ctx)
 			return r.own, err
@@ -88,7 +87,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 		}
 		return given, nil
 	})
-	r.configs = sync.OnceValues(func() ([]groupconfig.Group, error) {
+	r.configs = once(func() ([]groupconfig.Group, error) {
 		c, err := r.client()
 		if err != nil {
 			return nil, err
@@ -96,6 +95,23 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 		return groupconfig.Read(ctx, c, r.opts...)
 	})
 	return r
+}
+
+// once is like sync.OnceValues. Its callers wait for a channel, because time stands still in a bubble of testing/synctest
+// while a goroutine waits for a mutex.
+func once[T any](f func() (T, error)) func() (T, error) {
+	var value T
+	var err error
+	turn, done := make(chan struct{}, 1), make(chan struct{}) // the first caller fills turn, and closes done
+	return func() (T, error) {
+		select {
+		case turn <- struct{}{}:
+			value, err = f()
+			close(done)
+		case <-done:
+		}
+		return value, err
+	}
 }
 
 func (r *reader) close() {

@@ -104,10 +104,6 @@ func (d *deleteGroup) Run(ctx context.Context, std streams) error {
 		if err := d.confirm(ctx, std, "delete %s with its checkpoint and %s", &d.oneGroup, amount); err != nil {
 			return err
 		}
-		if err := persistent.Delete(ctx, c, d.Stream, d.Group); err != nil {
-			return err
-		}
-		std.done("Deleted %s", &d.oneGroup)
-		return nil
+		return std.doneUnless(persistent.Delete(ctx, c, d.Stream, d.Group), "Deleted %s", &d.oneGroup)
 	})
 }

@@ -137,11 +137,7 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 		if err := r.confirm(ctx, std, "deliver %s, up to the number %d, to %s again", amount, *r.UpTo, &r.oneGroup); err != nil {
 			return err
 		}
-		if err := a.ReplayParkedUpTo(ctx, r.Stream, r.Group, *r.UpTo+1); err != nil {
-			return err
-		}
-		std.done("Replayed %s to %s", amount, &r.oneGroup)
-		return nil
+		return std.doneUnless(a.ReplayParkedUpTo(ctx, r.Stream, r.Group, *r.UpTo+1), "Replayed %s to %s", amount, &r.oneGroup)
 	})
 }
 
@@ -168,11 +164,7 @@ func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admi
 			return fmt.Errorf("nothing was replayed, because the group now has %s: repeat the command", counted(now, "parked message"))
 		}
 	}
-	if err := a.ReplayParked(ctx, r.Stream, r.Group); err != nil {
-		return err
-	}
-	std.done("Replayed %s to %s", amount, &r.oneGroup)
-	return nil
+	return std.doneUnless(a.ReplayParked(ctx, r.Stream, r.Group), "Replayed %s to %s", amount, &r.oneGroup)
 }
 
 type discardParked struct {
@@ -193,10 +185,6 @@ func (d *discardParked) Run(ctx context.Context, std streams) error {
 		if err := d.confirm(ctx, std, "discard %s of %s, up to the number %d, without another delivery", amount, &d.oneGroup, d.UpTo); err != nil {
 			return err
 		}
-		if err := a.DiscardParkedUpTo(ctx, d.Stream, d.Group, d.UpTo+1); err != nil {
-			return err
-		}
-		std.done("Discarded %s of %s", amount, &d.oneGroup)
-		return nil
+		return std.doneUnless(a.DiscardParkedUpTo(ctx, d.Stream, d.Group, d.UpTo+1), "Discarded %s of %s", amount, &d.oneGroup)
 	})
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -100,15 +99,8 @@ func (g *createGroup) Run(ctx context.Context, std streams) error {
 		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
 			return err
 		}
-		if err := persistent.Create(ctx, c, g.Stream, g.Group, s); err != nil {
-			return withFlagNames(err)
-		}
-		std.done("Created %s", &g.oneGroup)
-		if !s.Where.IsZero() {
-			_, _ = fmt.Fprintf(std.err, "Warning: %s.\n", groupconfig.FilterRisk)
-		}
-		return nil
-	})
+		return std.doneUnless(withFlagNames(persistent.Create(ctx, c, g.Stream, g.Group, s)), "Created %s", &g.oneGroup)
+	}, withGroupWarnings(std))
 }
 
 type updateGroup struct {
@@ -140,11 +132,8 @@ func (u *updateGroup) Run(ctx context.Context, std streams) error {
 			}
 		}
 		return u.manage(ctx, std, func(c *eventstore.Client) error {
-			if err := persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate())); err != nil {
-				return withFlagNames(err)
-			}
-			std.done("Updated %s", &u.oneGroup)
-			return nil
-		})
+			err := persistent.Update(ctx, c, u.Stream, u.Group, u.apply(g.Settings.ForCreate()))
+			return std.doneUnless(withFlagNames(err), "Updated %s", &u.oneGroup)
+		}, withGroupWarnings(std))
 	})
 }

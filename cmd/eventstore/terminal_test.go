@@ -4,7 +4,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/alecthomas/kong"
@@ -22,7 +21,7 @@ func TestEachCommandThatChangesSomethingSaysSo(t *testing.T) {
 	script, err := os.ReadFile("testdata/script/done.txt")
 	require.NoError(t, err)
 	for _, command := range kong.Must(new(commandLine)).Model.Leaves(false) {
-		if path := command.Path(); command.Name != "list" && !slices.Contains(changeNothing, path) && !strings.HasPrefix(path, "groups") {
+		if path := command.Path(); command.Name != "list" && !slices.Contains(changeNothing, path) {
 			checked := regexp.MustCompile(`(?m)^terminal .*eventstore ` + path + ` .*\nstderr '(\^|\\A)[A-Z]`)
 			require.True(t, checked.Match(script), "%s must call std.done, and done.txt must check it", path)
 		}

@@ -1,0 +1,47 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// withGroupWarnings returns an option with which the warnings of package persistent go to the standard error.
+func withGroupWarnings(std streams) eventstore.Option {
+	return eventstore.WithLogger(slog.New(groupWarnings{to: std.err}))
+}
+
+// groupWarnings prints the warnings that name a group as sentences, and discards all other records.
+type groupWarnings struct {
+	to      io.Writer
+	ofGroup bool
+}
+
+// Enabled implements slog.Handler.
+func (w groupWarnings) Enabled(_ context.Context, level slog.Level) bool {
+	return w.ofGroup && level >= slog.LevelWarn
+}
+
+// Handle implements slog.Handler.
+func (w groupWarnings) Handle(_ context.Context, r slog.Record) error {
+	text := r.Message
+	r.Attrs(func(a slog.Attr) bool {
+		text += ": " + a.Value.String()
+		return true
+	})
+	_, err := fmt.Fprintf(w.to, "Warning: %s.\n", printable(text))
+	return err
+}
+
+// WithAttrs implements slog.Handler.
+func (w groupWarnings) WithAttrs(attrs []slog.Attr) slog.Handler {
+	w.ofGroup = w.ofGroup || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "group" })
+	return w
+}
+
+// WithGroup implements slog.Handler.
+func (w groupWarnings) WithGroup(string) slog.Handler { return w }
