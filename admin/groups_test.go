@@ -35,9 +35,10 @@ func TestGroupSettingsForCreate(t *testing.T) {
 		CheckpointAfter: 900 * time.Millisecond, CheckpointMin: 2, CheckpointMax: 20, MaxSubscribers: 5,
 		Strategy: persistent.StrategyPinned, ExtraStatistics: true,
 	}
-	end := persistent.DefaultSettings()
-	end.From, end.CheckpointAfter = eventstore.End, persistent.Never
-	for name, want := range map[string]persistent.Settings{"default": persistent.DefaultSettings(), "other": other, "end": end} {
+	never := persistent.DefaultSettings()
+	never.CheckpointAfter = persistent.Never
+	require.Equal(t, eventstore.End, admin.GroupSettings{StartFrom: -1}.ForCreate().From)
+	for name, want := range map[string]persistent.Settings{"default": persistent.DefaultSettings(), "other": other, "never": never} {
 		require.NoError(t, persistent.Create(t.Context(), c, "orders", name, want))
 		g, err := a.Group(t.Context(), "orders", name)
 		require.NoError(t, err)

@@ -228,15 +228,12 @@ func (m *measurement) findOldest(ctx context.Context, end eventstore.Checkpoint)
 	if waiting == 0 || end.IsStart() {
 		return
 	}
-	if m.origin.IsEnd() {
+	if m.origin.IsEnd() || m.Filter != "" { // the checkpoint of a filtered group can be past waiting events
 		m.OldestWaiting = m.span(ctx, m.newest(ctx, end, waiting), end, 1).created(0)
 		return
 	}
 	enough := waiting + min(m.Processed, int64(m.Settings.MaxCheckpoint))
-	limit := int64(backlog.DefaultLimit)
-	if m.Filter == "" {
-		limit = min(limit, 2*enough) // some events of $all are not for groups
-	}
+	limit := min(2*enough, backlog.DefaultLimit) // some events of $all are not for groups
 	if s := m.span(ctx, m.origin, end, limit); s.complete || s.count >= enough {
 		m.OldestWaiting = s.created(max(min(s.count-waiting, m.mostUnstored(s)), 0))
 	}

@@ -154,13 +154,13 @@ func (r *randomRun) consume(count int) {
 		if m == nil {
 			break
 		}
-		switch n := r.rand.IntN(40); {
-		case n == 0:
+		switch r.rand.IntN(40) {
+		case 0:
 			did, r.held = did+"h", append(r.held, m)
-		case n == 1:
+		case 1:
 			did += "r"
 			require.NoError(r, m.Nack(r.Context(), persistent.ActionRetry, ""))
-		case n == 2:
+		case 2:
 			did += "p"
 			require.NoError(r, m.Nack(r.Context(), persistent.ActionPark, "poison"))
 		default:

@@ -99,13 +99,15 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 	if err != nil {
 		return eventstore.End
 	}
-	opts := m.reader.readOptions(eventstore.Backward())
+	opts, count := m.reader.readOptions(eventstore.Backward()), 2*n // some events of $all are not for groups
 	if !m.where.IsZero() {
-		opts = append(opts, m.where)
+		opts, count = append(opts, m.where), n // the search for more could scan the whole log
 	}
+	ctx, cancel := context.WithDeadline(ctx, m.reader.scanUntil)
+	defer cancel()
 	from := eventstore.End
 	last, _ := end.Position()
-	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(2*n, eventstore.MaxPageSize)), opts...)
+	page, _ := c.ReadPage(ctx, m.Stream, eventstore.AtPosition(last), int(min(count, eventstore.MaxPageSize)), opts...)
 	for _, e := range page.Events {
 		if n > 0 && !isOfGroupOnAll(e.Original().Stream) {
 			from, n = eventstore.AtPosition(e.Position), n-1

@@ -146,11 +146,28 @@ func TestLagOfAGroupOnAll(t *testing.T) {
 		require.Equal(t, first.Event.Created, g.OldestWaiting)
 		require.Empty(t, g.Filter)
 		require.Equal(t, `type prefix "odd"`, s.group("$all", "odd").Filter)
+		require.True(t, s.group("$all", "odd").LagIsLowerBound(), "its checkpoint is past waiting events")
 
 		s.append("jobs", 8000)
 		g = s.group("$all", "g")
 		require.True(t, g.LagIsLowerBound())
 		require.InDelta(t, 20_000, g.Lag(), 500)
+	})
+}
+
+// An event that the filter leaves out moves the checkpoint past those that wait.
+func TestOldestWaitingOfAFilteredGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStage(t, server.Config{Dialect: server.Dialect261()}, true)
+		s.create("$all", "g", func(c *persistent.Settings) { c.Where = eventstore.StreamPrefix("jobs") })
+		time.Sleep(time.Second)
+		written := time.Now()
+		s.append("jobs", 5)
+		s.append("other", 50)
+		time.Sleep(time.Minute)
+		g := s.group("$all", "g")
+		require.Equal(t, "5", lagOf(g))
+		require.WithinDuration(t, written, g.OldestWaiting, 0)
 	})
 }
 

@@ -31,7 +31,7 @@ func (s *stage) likeARealOldServer() *admin.Admin {
 			r.Out.URL, r.Out.Host = &url.URL{Scheme: "http", Host: "127.0.0.1:2113", Path: path, RawQuery: r.In.URL.RawQuery}, ""
 		},
 	}
-	front := &http.Server{Handler: proxy} //nolint:gosec // in memory
+	front := &http.Server{Handler: proxy}
 	go func() { _ = front.Serve(l) }()
 	s.Cleanup(func() { require.NoError(s, front.Close()) })
 	return s.adminOf("http://admin:changeit@127.0.0.1:2114")
