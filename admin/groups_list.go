@@ -59,8 +59,11 @@ func (a *Admin) atLeader(ctx context.Context) (*Admin, error) {
 	}
 	leader := *a
 	leader.isCluster = false
-	if info, err := a.Info(ctx); err != nil || info.State == "" || isLeader(info.State) {
-		return &leader, err
+	switch info, err := a.Info(ctx); {
+	case err != nil && !errors.Is(err, ErrNotFound):
+		return nil, err
+	case info.State == "" || isLeader(info.State):
+		return &leader, nil
 	}
 	gossip, err := a.Gossip(ctx)
 	if err != nil {

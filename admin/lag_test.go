@@ -242,6 +242,15 @@ func TestListingManyGroupsOverASlowNetwork(t *testing.T) {
 	})
 }
 
+// This dialect has TLS on each port, and no streams over HTTP.
+func TestLagWithTheAdminOfATestServer(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()}))
+	s := &stage{T: t, client: srv.Client(t), admin: srv.Admin(t)}
+	s.append("jobs", 3000)
+	s.create("jobs", "g")
+	require.Equal(t, "3000", lagOf(s.group("jobs", "g")))
+}
+
 func TestLagInACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
