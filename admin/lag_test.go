@@ -56,7 +56,7 @@ func TestLagAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage(t, server.Config{DB: t.TempDir()}, false)
 		s.append("jobs", 5260)
-		s.create("jobs", "g", func(c *persistent.Settings) { c.CheckpointMax = 20 })
+		s.create("jobs", "g", func(c *persistent.Settings) { c.CheckpointMin = 1 })
 		s.ack("jobs", "g", 5260)
 		time.Sleep(time.Minute)
 		written := time.Now()
@@ -118,11 +118,14 @@ func TestLagBehindAStuckMessage(t *testing.T) {
 // The last three acknowledgements are too few for a checkpoint. Their events must not look like ones that wait.
 func TestLagAfterTheLastConsumerHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *stage) {
-		s.append("jobs", 2003)
 		s.create("jobs", "g")
-		s.ack("jobs", "g", 2003)
+		for _, count := range []int{900, 3} {
+			s.append("jobs", count)
+			s.ack("jobs", "g", count)
+			time.Sleep(5 * time.Second)
+		}
 		require.Zero(t, s.group("jobs", "g").OldestWaiting)
-		time.Sleep(time.Hour)
+		time.Sleep(time.Minute)
 		written := time.Now()
 		s.append("jobs", 5000)
 		g := s.group("jobs", "g")
