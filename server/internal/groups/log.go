@@ -74,6 +74,7 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 		return
 	}
 	g.log.lastKnown = at
+	g.aside.add(Event{}) // only counted: by the size of the live buffer, clients tell what lastKnown means
 	switch {
 	case !g.live: // a page will have it
 	case g.buffer.len() < g.settings.buffer():
@@ -103,8 +104,13 @@ func (g *Group) PageOfLog(p *LogPage) {
 	for i, e := range p.Picked {
 		if i > 0 || !g.log.dropFirst {
 			g.buffer.add(item{Event: e})
-			g.log.lastKnown = e.Record.Position()
+			if g.aside.n == 0 { // otherwise it is the newest event already
+				g.log.lastKnown = e.Record.Position()
+			}
 		}
+	}
+	for p.End && g.aside.n > 0 {
+		g.aside.drop()
 	}
 	g.log.next, g.log.dropFirst, g.reading, g.live = p.Next, false, false, p.End
 	g.read()
