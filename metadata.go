@@ -348,7 +348,7 @@ func (c *Client) changeMetadata(ctx context.Context, op, stream string, opts []C
 }
 
 // TruncateBefore hides the events of a stream before the given event number. It keeps the other metadata. If the stream
-// is already truncated at a higher number, TruncateBefore changes nothing. A scavenge removes the hidden events
+// is already truncated at a higher number, TruncateBefore changes nothing. A scavenge can remove the hidden events
 // permanently. For a soft-deleted stream the error is ErrStreamNotFound.
 func (c *Client) TruncateBefore(ctx context.Context, stream string, number int64, opts ...CallOption) error {
 	if number < 0 || number == softDeleted || number == softDeleted32 {

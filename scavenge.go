@@ -22,7 +22,8 @@ type ScavengeResult struct {
 	Saved int64         // how many bytes it has removed
 }
 
-// Scavenge makes the server remove the events permanently that deletes, truncation and age have hidden. The user must
+// Scavenge makes one node permanently remove events that deletes, truncation and age have hidden. It keeps the last event
+// of each stream that is not hard-deleted, and before 22.10 everything in the last 256 MiB of the log. The user must
 // be an administrator or an operator. Otherwise the error is ErrAccessDenied. Over TCP it is ErrTimeout with servers
 // from 22.6 on, because they do not reply.
 //

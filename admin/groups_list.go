@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/gossipdoc"
 )
 
 // Groups returns the groups of all streams, with their lag. It makes a few requests for each group, for 16 groups at a time.
@@ -54,15 +55,12 @@ func (a *Admin) atLeader(ctx context.Context) (*Admin, error) {
 	if !a.isCluster {
 		return a, nil
 	}
-	isLeader := func(state string) bool {
-		return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
-	}
 	leader := *a
 	leader.isCluster = false
 	switch info, err := a.Info(ctx); {
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return nil, err
-	case info.State == "" || isLeader(info.State):
+	case info.State == "" || gossipdoc.IsLeader(info.State):
 		return &leader, nil
 	}
 	gossip, err := a.Gossip(ctx)
@@ -70,7 +68,7 @@ func (a *Admin) atLeader(ctx context.Context) (*Admin, error) {
 		return nil, err
 	}
 	for _, m := range gossip.Members {
-		if m.Alive && isLeader(m.State) {
+		if m.Alive && gossipdoc.IsLeader(m.State) {
 			leader.side.Addrs = []string{net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))}
 			return &leader, nil
 		}

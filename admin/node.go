@@ -109,7 +109,7 @@ func (a *Admin) Stats(ctx context.Context) (Stats, error) {
 	return reply, err
 }
 
-// Scavenge starts a scavenge, which removes deleted and expired events from the disk of the node. It does not wait for
+// Scavenge starts a scavenge, which can remove deleted and expired events from the disk of the node. It does not wait for
 // the end. The server writes the result to the stream $scavenges. The user must be in $admins or $ops.
 func (a *Admin) Scavenge(ctx context.Context) error {
 	return a.do(ctx, request{op: "scavenge", method: http.MethodPost, path: "/admin/scavenge"})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/gossipdoc"
 	"github.com/goeventstore/eventstore/internal/pause"
 	targets "github.com/goeventstore/eventstore/internal/target"
 )
@@ -115,7 +116,7 @@ func (r *remote) leader(ctx context.Context, std streams, more ...eventstore.Opt
 	}
 	if r.httpURL != "" || r.target.Scheme == "tcp" || r.target.Scheme == "kurrentdb" {
 		info, err := a.Info(ctx)
-		if err == nil && info.State != "" && !isLeader(info.State) {
+		if err == nil && info.State != "" && !gossipdoc.IsLeader(info.State) {
 			_, addr, _ := strings.Cut(a.URL(), "://")
 			err = fmt.Errorf("the node at %s has the state %s, and only the leader has groups and projections: "+
 				"connect to the cluster without --http, with gossip://USER@%[1]s or kurrentdb+discover://USER@%[1]s", addr, info.State)
@@ -124,17 +125,13 @@ func (r *remote) leader(ctx context.Context, std streams, more ...eventstore.Opt
 	}
 	gossip, err := a.Gossip(ctx)
 	for _, m := range gossip.Members {
-		if m.Alive && isLeader(m.State) {
+		if m.Alive && gossipdoc.IsLeader(m.State) {
 			node := *r
 			node.target.Addr = hostPort(m.ExternalHTTPIP, m.ExternalHTTPPort)
 			return node.admin(ctx, std, more...)
 		}
 	}
 	return nil, cmp.Or(err, errors.New("the cluster has no leader: try again"))
-}
-
-func isLeader(state string) bool {
-	return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
 }
 
 // await waits until one of the addresses accepts connections, at most as long as --timeout says. If none does, the

@@ -2,6 +2,14 @@
 // GET /gossip?format=json.
 package gossipdoc
 
+import "strings"
+
+// IsLeader reports whether a node with this state leads its cluster. The document has it in title case, and GET /info in
+// lower case.
+func IsLeader(state string) bool {
+	return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
+}
+
 // HTTP has the keys for the HTTP address of a node. Servers before 20.6 send externalHttpIp and externalHttpPort, and
 // later ones httpEndPointIp and httpEndPointPort.
 type HTTP struct {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/gossipdoc"
 )
 
 // gossipLimit is how long a leader before version 21.2 gets to send gossip. It never does if it is a single node.
@@ -36,7 +37,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	}
 	hasLeader := false
 	for i := range members {
-		hasLeader = hasLeader || members[i].Alive && isLeader(members[i].State)
+		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
 		k.add(nodeItem(&members[i]))
 	}
 	if !hasLeader {
@@ -52,7 +53,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 func (k *check) members(ctx context.Context, a *admin.Admin, info admin.Info) ([]admin.Member, error) {
 	var major, minor int
 	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // an unknown version counts as old
-	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !isLeader(info.State) {
+	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !gossipdoc.IsLeader(info.State) {
 		gossip, err := a.Gossip(ctx)
 		return gossip.Members, err
 	}
@@ -69,10 +70,6 @@ func (k *check) members(ctx context.Context, a *admin.Admin, info admin.Info) ([
 		return nil, nil
 	}
 	return gossip.Members, err
-}
-
-func isLeader(state string) bool {
-	return strings.EqualFold(state, "leader") || strings.EqualFold(state, "master")
 }
 
 func nodeItem(m *admin.Member) Item {

@@ -74,14 +74,22 @@ var table = []row{
 	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig", "internal/bookkeeping"},
-		tests: []string{"listener"}, // an example uses one handler for both
+		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
 	{pkg: "internal/groupconfig", imports: []string{".", "internal/bridge", "internal/rpc/rpcpb"}},
-	{pkg: "internal/health", imports: []string{".", "admin"}},
-	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig"}},
+	{pkg: "internal/checkpoints", imports: []string{".", "messages/pb", "internal/consumer", "internal/groupconfig"}},
+	{pkg: "internal/backlog", imports: []string{"."}},
+	{pkg: "internal/seek", imports: []string{"."}},
+	{
+		pkg: "internal/health", imports: []string{
+			".", "admin", "internal/backlog", "internal/checkpoints", "internal/gossipdoc", "internal/groupconfig", "internal/index", "internal/pause",
+		},
+		tests: []string{"feed", "listener", "persistent"},
+	},
+	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health", "internal/groupconfig", "internal/seek"}, tests: []string{"persistent"}},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/checkpoints", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
 	// events as Go values
@@ -116,6 +124,7 @@ var table = []row{
 	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/pause", "internal/sqltx"}},
 	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/sqltx"}},
 	{pkg: "internal/testkit/storetest", imports: []string{".", "listener", "eventstoretest"}},
+	{pkg: "internal/testkit/incidents", imports: []string{".", "admin", "eventstoretest", "listener", "persistent", "server"}},
 	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
 	{
