@@ -161,7 +161,7 @@ func (e *OpError) hint() string {
 	case !errors.Is(e.Err, ErrStreamNotFound):
 		return ""
 	}
-	if projection := projectionOf(e.Stream); projection != "" {
+	if projection := index.ProjectionOf(e.Stream); projection != "" {
 		hint += fmt.Sprintf(projectionHint, projection)
 	}
 	return hint
@@ -173,18 +173,6 @@ const projectionHint = " (the projection %s writes this stream; if it stays empt
 
 // indexHint is for users who take an index for a stream.
 const indexHint = " (an index is not a stream: read or follow $all with the filter StreamPrefix(%q))"
-
-// projectionOf returns the system projection that writes a stream, or "".
-func projectionOf(stream string) string {
-	for prefix, projection := range map[string]string{
-		"$ce-": "$by_category", "$category-": "$stream_by_category", "$et-": "$by_event_type", "$bc-": "$by_correlation_id", "$streams": "$streams",
-	} {
-		if strings.HasPrefix(stream, prefix) {
-			return projection
-		}
-	}
-	return ""
-}
 
 // allStreamsHint is for users who read $all without being administrators.
 const allStreamsHint = " ($all is for administrators, unless its metadata or the system settings say otherwise)"

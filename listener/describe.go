@@ -51,7 +51,7 @@ func withListener(ctx context.Context, name string, last, next record) record {
 		}
 	case was != nil:
 		d := *was
-		d.Handled, d.State = nil, ""
+		d.Handled, d.Furthest, d.State = nil, nil, ""
 		next.Listener = &d
 	default:
 		return next
@@ -60,10 +60,17 @@ func withListener(ctx context.Context, name string, last, next record) record {
 	if d.Handled != nil && next.Checkpoint != nil && !isAfter(*d.Handled, *next.Checkpoint) {
 		d.Handled = nil
 	}
-	if last.Listener != nil && !isAfter(next.Position(), last.Position()) {
-		d.Advanced = last.Listener.Advanced
-	} else {
+	if last.Listener == nil {
 		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
+		return next
+	}
+	d.Advanced = last.Listener.Advanced
+	switch reached := last.Reached(); {
+	case isAfter(next.Position(), reached):
+		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
+	case last.Checkpoint != nil && (next.Checkpoint == nil || isAfter(*last.Checkpoint, *next.Checkpoint)): // it was set back on purpose
+	case isAfter(reached, next.Position()):
+		d.Furthest = &reached
 	}
 	return next
 }

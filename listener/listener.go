@@ -58,7 +58,7 @@ type Config struct {
 	// leaves a second between two saves, unless SaveAfter is shorter or the listener is one of NewTx.
 	SaveEvery int
 	// SaveAfter is the longest time between handling an event and saving the checkpoint. With NewTx and NewBatch it
-	// is how long they wait for more events. Default: 1 s.
+	// is how long they wait for more events. A handler that has not returned can delay the save. Default: 1 s.
 	SaveAfter time.Duration
 	// Owner is the name of this instance that a store with leases shows to people. Default: host, process and a
 	// random part.

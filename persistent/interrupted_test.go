@@ -109,7 +109,7 @@ func TestAFullWindowIsLogged(t *testing.T) {
 			return ctx.Err()
 		}))
 		require.NoError(t, g.Close())
-		require.Equal(t, 1, strings.Count(log.String(), "notice=WindowFull"))
+		require.Equal(t, 4, strings.Count(log.String(), "notice=WindowFull"), "at once, and after pauses of 1, 2 and 4 minutes")
 	})
 }
 

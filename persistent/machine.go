@@ -351,7 +351,7 @@ func (s *Subscription) beforeWaiting() time.Duration {
 		return 0
 	}
 	if s.checkProgress(); s.reportedFull {
-		return 0
+		return stillFullEvery
 	}
 	return max(s.cfg.StallAfter-time.Since(s.progress), 1)
 }
@@ -364,15 +364,27 @@ func (s *Subscription) windowFull() bool {
 	return s.exchange != nil && s.window.n+len(s.acks)+s.buffered() >= s.cfg.Window
 }
 
-// reportFullWindow calls OnNotice when the window has been full for long enough.
+// stillFullEvery is how often a full window is checked again, so that the log repeats its warning.
+const stillFullEvery = 30 * time.Second
+
+// reportFullWindow calls OnNotice once when the window has been full for long enough, and logs while that lasts.
 func (s *Subscription) reportFullWindow() {
 	s.mu.Lock()
 	s.checkProgress()
-	due := !s.reportedFull && s.windowFull() && time.Since(s.progress) >= s.cfg.StallAfter
-	s.reportedFull = s.reportedFull || due
-	n := s.window.n
+	hasLeft := s.exchange != nil && errors.Is(s.exchange.Err(), eventstore.ErrOverflow)
+	idle, n := time.Since(s.progress), s.window.n
+	stalled := (hasLeft || s.windowFull()) && idle >= s.cfg.StallAfter
+	isNew := stalled && !s.reportedFull
+	s.reportedFull = s.reportedFull || stalled
 	s.mu.Unlock()
-	if due {
+	if !stalled {
+		return
+	}
+	err := fmt.Errorf("no message was finished for %v, because handlers hang or messages are not acknowledged", idle.Round(time.Second))
+	if hasLeft {
+		err = fmt.Errorf("%w; this worker has left the group until one of its handlers returns", err)
+	}
+	if s.logProblem(Notice{Kind: NoticeWindowFull, Err: err}); isNew {
 		s.notify(Notice{Kind: NoticeWindowFull, InFlight: n})
 	}
 }

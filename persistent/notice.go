@@ -115,7 +115,7 @@ func (n Notice) event() string {
 // its work.
 func (s *Subscription) notify(n Notice) {
 	n.Stream, n.Group = s.cfg.Stream, s.cfg.Group
-	if n.Kind == NoticeLost || n.Kind == NoticeNotJoined || n.Kind == NoticeWindowFull || n.Kind == NoticeNoStream && n.Err != nil {
+	if n.Kind == NoticeLost || n.Kind == NoticeNotJoined || n.Kind == NoticeNoStream && n.Err != nil {
 		s.logProblem(n)
 	}
 	if s.cfg.OnNotice != nil {

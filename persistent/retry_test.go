@@ -3,6 +3,7 @@ package persistent_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -114,5 +115,28 @@ func TestAWorkerFollowsAnUpdateOfTheRetries(t *testing.T) {
 		})
 		require.Len(t, pauses, 1+6, "the updated group counts from 0 again")
 		require.Equal(t, []string{parkedByWorker + "broken"}, w.parkedReasons(stream))
+	})
+}
+
+// The server sends the messages again after each timeout, until the worker has no room for them and leaves the group.
+func TestAWorkerThatHangsLogsThatItHasLeft(t *testing.T) {
+	inWorlds(t, []setup{tcp41, grpc261}, func(t *testing.T, w *world) {
+		w.add(slices.Repeat([]string{stream}, 20)...)
+		notices := 0
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, persistent.Config{Stream: stream, Group: group, OnNotice: func(n persistent.Notice) {
+			if n.Kind == persistent.NoticeWindowFull {
+				notices++
+			}
+		}}, persistent.DefaultSettings())
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 1, func(ctx context.Context, _ *persistent.Message) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}))
+		_ = sub.Close()
+		require.Equal(t, 1, notices)
+		require.Contains(t, w.log.String(), "this worker has left the group")
 	})
 }

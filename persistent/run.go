@@ -92,7 +92,7 @@ func (s *Subscription) RunEvents(ctx context.Context, workers int, h func(ctx co
 
 // watch reports a full window while all workers are busy, and none of them calls Recv.
 func (s *Subscription) watch(ctx context.Context) {
-	ticker := time.NewTicker(max(s.cfg.StallAfter/4, time.Millisecond))
+	ticker := time.NewTicker(min(max(s.cfg.StallAfter/4, time.Millisecond), stillFullEvery))
 	defer ticker.Stop()
 	for {
 		select {

@@ -129,6 +129,9 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 		if r.UpTo == nil {
 			return r.replayAll(ctx, std, a)
 		}
+		if err := checkReplaysPart(ctx, a); err != nil {
+			return err
+		}
 		n, err := r.countUpTo(ctx, a, *r.UpTo)
 		if err != nil {
 			return err
@@ -139,6 +142,16 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 		}
 		return std.doneUnless(a.ReplayParkedUpTo(ctx, r.Stream, r.Group, *r.UpTo+1), "Replayed %s to %s", amount, &r.oneGroup)
 	})
+}
+
+// checkReplaysPart refuses --up-to for an old server before the user is asked.
+func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
+	info, err := a.Info(ctx)
+	var major int
+	if _, unknown := fmt.Sscanf(info.Version, "%d.", &major); unknown == nil && major < 20 {
+		return fmt.Errorf("version %s of the server can replay only all parked messages: leave out --up-to", info.Version)
+	}
+	return err
 }
 
 // replayAll fails if more messages are parked while the user is asked.

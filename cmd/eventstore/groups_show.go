@@ -42,15 +42,17 @@ func stateOfGroup(g *admin.Group) groupState {
 	return s
 }
 
-// lagText returns the lag for a table, such as "7", "510+" or "510+ (at most 9000)".
-func (s *groupState) lagText() string {
+func (s *groupState) lagText() string { return lagText(s.Lag, s.LagIsLowerBound, s.LagAtMost) }
+
+// lagText returns a lag for a table, such as "7", "510+" or "510 to 9000". atMost is nil if it is not known.
+func lagText(lag int64, isLowerBound bool, atMost *int64) string {
 	switch {
-	case !s.LagIsLowerBound:
-		return strconv.FormatInt(s.Lag, 10)
-	case s.LagAtMost == nil:
-		return fmt.Sprintf("%d+", s.Lag)
+	case !isLowerBound:
+		return strconv.FormatInt(lag, 10)
+	case atMost == nil:
+		return fmt.Sprintf("%d+", lag)
 	}
-	return fmt.Sprintf("%d+ (at most %d)", s.Lag, *s.LagAtMost)
+	return fmt.Sprintf("%d to %d", lag, *atMost)
 }
 
 type listGroups struct {

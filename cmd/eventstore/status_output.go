@@ -59,7 +59,8 @@ func printReport(o output, std streams, r *health.Report) error {
 		if err := t.add(statusRowOf(item, r.Time)); err != nil {
 			return err
 		}
-		if item.Problem || item.Filter != "" || item.Verdict == health.Unknown && item.Kind == health.Listener { // groups have a note
+		if item.Problem || item.Filter != "" || item.Verdict == health.Behind && item.Detail != "" ||
+			item.Verdict == health.Unknown && item.Kind == health.Listener { // groups have a note
 			advice.WriteString(printable(fmt.Sprintf("%s %s: %s", item.Kind, item.Name, item.Detail)) + "\n")
 		}
 	}
@@ -86,12 +87,8 @@ func statusRowOf(item *health.Item, now time.Time) statusRow {
 		row.Verdict = strings.ToUpper(row.Verdict)
 	}
 	switch {
-	case item.LagAtMost != nil:
-		row.Lag = fmt.Sprintf("%d to %d", *item.Lag, *item.LagAtMost)
-	case item.Lag != nil && item.LagIsLowerBound:
-		row.Lag = fmt.Sprintf("%d+", *item.Lag)
 	case item.Lag != nil:
-		row.Lag = strconv.FormatInt(*item.Lag, 10)
+		row.Lag = lagText(*item.Lag, item.LagIsLowerBound, item.LagAtMost)
 	case item.Kind != health.Node && item.Verdict != health.Disabled:
 		row.Lag = "?"
 	}

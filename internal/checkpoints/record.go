@@ -40,7 +40,8 @@ type Listener struct {
 	State    string                 `json:"state,omitempty"`     // Starting, Paused, CaughtUp, Failed, or empty
 	Problem  string                 `json:"problem,omitempty"`   // such as "the handler fails"
 	Handled  *eventstore.Checkpoint `json:"handled,omitempty"`   // set if it is ahead of the saved checkpoint
-	Advanced time.Time              `json:"advancedAt,omitzero"` // when Position last grew, by the clock of the listener
+	Furthest *eventstore.Checkpoint `json:"furthest,omitempty"`  // set while it repeats events that it had handled before a crash
+	Advanced time.Time              `json:"advancedAt,omitzero"` // when Reached last grew, by the clock of the listener
 }
 
 // The values of Listener.State.
@@ -60,6 +61,14 @@ func (r *Record) Position() eventstore.Checkpoint {
 		return *r.Checkpoint
 	}
 	return r.Listener.From
+}
+
+// Reached is Position, except that it does not go back at a restart. So repeating events does not count as progress.
+func (r *Record) Reached() eventstore.Checkpoint {
+	if r.Listener.Furthest != nil {
+		return *r.Listener.Furthest
+	}
+	return r.Position()
 }
 
 // Filter is an eventstore.Filter in a record.

@@ -100,17 +100,21 @@ func (k *check) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, checkLimit)
 	defer cancel()
 	var parts sync.WaitGroup
+	var projections []admin.Projection
+	var isListed bool
 	defer func() {
-		if parts.Wait(); ctx.Err() != nil {
+		if parts.Wait(); isListed {
+			k.checkSources()
+		}
+		if ctx.Err() != nil {
 			k.note("The check has reached its limit of %v.", checkLimit)
 			k.report.Incomplete = true
 		}
 	}()
-	var projections []admin.Projection
 	if leader, err := k.Admin(ctx); err == nil {
 		parts.Go(func() { k.checkNodes(ctx, leader) })
 		parts.Go(func() { k.checkGroups(ctx, leader) })
-		projections = k.listProjections(ctx, leader)
+		projections, isListed = k.listProjections(ctx, leader)
 		parts.Go(func() { k.checkProjections(ctx, leader, projections) })
 	} else if !k.checkWithoutLeader(ctx, err) {
 		return

@@ -119,7 +119,9 @@ func TestAUserWithoutPermissionsGetsNotes(t *testing.T) {
 		s.Append("s", 20)
 		s.Work("s", "hangs", incidents.Hang)
 		s.Create("s", "dead")
-		s.Work("s", "parks", func(context.Context, *persistent.Message) error { return &persistent.NackError{Action: persistent.ActionPark} })
+		s.Work("s", "parks", func(context.Context, *persistent.Message) error {
+			return &persistent.NackError{Action: persistent.ActionPark}
+		})
 		time.Sleep(2 * time.Minute)
 		as := func(password string) (health.Report, error) {
 			server := serverOf(s.Client, s.Server.Admin(t, eventstore.WithCredentials("ada", password)))

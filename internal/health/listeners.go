@@ -157,7 +157,7 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 		return s
 	}
 	s.Name, s.Stream, s.progressed = d.Name, d.Stream, d.Advanced
-	s.counters = map[string]int64{"position": counterOf(l.Position())}
+	s.counters = map[string]int64{"position": counterOf(l.Reached())}
 	isCaughtUp := d.State == checkpoints.CaughtUp && l.isHeld() && l.feed == ""
 	switch {
 	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints

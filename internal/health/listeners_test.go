@@ -12,11 +12,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/feed"
 	"github.com/goeventstore/eventstore/internal/health"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/server"
 )
 
 func handling(d time.Duration) listener.Handler {
@@ -107,6 +109,43 @@ func TestListenersInTrouble(t *testing.T) {
 		} {
 			require.Contains(t, itemOf(t, r, name).Detail, text)
 		}
+	})
+}
+
+// A liveness probe kills a listener whose handler hangs. Each new instance handles the first events again.
+func TestAListenerThatHangsAfterEachRestartIsStalled(t *testing.T) {
+	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+		s.Append("order-1", 30)
+		for round := range 4 {
+			own := s.Server.Client(t)
+			cfg := listener.Config{Name: "hangs", Stream: "order-1", Store: listener.StreamStore(own, "checkpoint-"), SaveAfter: time.Hour}
+			l, err := listener.New(own, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+				if e.Event.Number == 3 {
+					return pause.For(ctx, time.Hour)
+				}
+				return nil
+			})
+			require.NoError(t, err)
+			s.Go(func(ctx context.Context) error { _ = l.Run(ctx); return nil })
+			if time.Sleep(33 * time.Second); round == 3 {
+				require.Equal(t, map[string]string{"hangs": "stalled!"}, verdicts(check(t, new(health.Checker), s), health.Listener))
+			}
+			require.NoError(t, own.Close())
+		}
+	})
+}
+
+func TestConsumersOfAProjectionThatHasNeverRun(t *testing.T) {
+	off := eventstoretest.WithServer(server.Config{})
+	inBubble(t, incidents.Options{Server: []eventstoretest.Option{off}}, func(t *testing.T, s *incidents.Scene) {
+		s.Append("order-1", 3)
+		s.Work("$ce-order", "billing", nil)
+		s.Work("order-1", "stock", nil)
+		s.Listen(listener.Config{Name: "totals", Stream: "$et-placed"}, nil)
+		r := check(t, new(health.Checker), s)
+		require.Equal(t, map[string]string{"billing": "no projection!", "stock": "ok"}, verdicts(r, health.Group))
+		require.Equal(t, map[string]string{"totals": "no projection!"}, verdicts(r, health.Listener))
+		require.Contains(t, itemOf(t, r, "totals").Detail, "$by_event_type")
 	})
 }
 

@@ -131,7 +131,10 @@ func (i *Item) setPace(p pace, advice string) {
 	case keepsUp:
 		i.Verdict = OK
 	case catchesUp:
-		i.set(Behind, false, "It is working through older events; check that the lag shrinks.")
+		i.set(Behind, false, "It is working through older events; check that the oldest waiting event gets younger.")
+		if i.LagIsLowerBound && i.LagAtMost == nil {
+			i.Detail += " Many more events can wait than the lag says."
+		}
 	case stalls:
 		i.set(Stalled, true, "%s", advice)
 	case isUnclear:

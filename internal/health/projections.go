@@ -20,12 +20,30 @@ import (
 const beforeTheLog = "C:0/P:-1"
 
 // listProjections leaves out queries, which belong to one user and end by themselves.
-func (k *check) listProjections(ctx context.Context, a *admin.Admin) []admin.Projection {
+func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.Projection, ok bool) {
 	list, err := a.Projections(ctx)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) { // the server runs without projections
 		k.fail("Projections", err)
+		return nil, false
 	}
-	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" })
+	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
+}
+
+// checkSources finds the consumers of a stream such as $ce-order whose projection has never run. They have no lag, because they
+// get no events. It is called when the report has all items.
+func (k *check) checkSources() {
+	inUse := map[string]bool{}
+	for i := range k.report.Items {
+		if item := &k.report.Items[i]; item.Kind == Projection && item.Verdict != Disabled {
+			inUse[item.Name] = true
+		}
+	}
+	for i := range k.report.Items {
+		item := &k.report.Items[i]
+		if p := index.ProjectionOf(item.Stream); p != "" && !inUse[p] && !item.Problem {
+			item.set(NoProjection, true, "Its stream gets no events, because the projection %s does not run; start the server with its system projections, and enable it.", p)
+		}
+	}
 }
 
 func (k *check) checkProjections(ctx context.Context, a *admin.Admin, list []admin.Projection) {

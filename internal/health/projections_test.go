@@ -81,7 +81,7 @@ func TestProjectionsOfRealServers(t *testing.T) {
 		}{
 			{"$never", "Stopped", "C:0/P:-1", 0, "disabled"},
 			{"$not loaded", "Stopped", "", 0, "disabled"},
-			{"$idle", "Running", last, 100, "ok 0"},
+			{"$by_category", "Running", last, 100, "ok 0"},
 			{"$stuck", "Running", first, 100, "stalled! 11"},
 			{"$stopped", "Stopped", first, 100, "stopped! 11"},
 			{"never", "Stopped", "C:0/P:-1", 0, "stopped! 12"},

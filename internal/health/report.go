@@ -62,20 +62,21 @@ const (
 
 // The verdicts. docs/status.md explains them.
 const (
-	OK          = "ok"
-	Behind      = "behind"
-	Stalled     = "stalled"
-	NoConsumers = "no consumers"
-	Parked      = "parked"
-	Filtered    = "filtered"
-	Stopped     = "stopped"
-	Faulted     = "faulted"
-	Disabled    = "disabled"
-	Missing     = "missing"
-	Down        = "down"
-	NotReady    = "not ready"
-	NoLeader    = "no leader"
-	Unknown     = "unknown"
+	OK           = "ok"
+	Behind       = "behind"
+	Stalled      = "stalled"
+	NoConsumers  = "no consumers"
+	Parked       = "parked"
+	Filtered     = "filtered"
+	Stopped      = "stopped"
+	NoProjection = "no projection"
+	Faulted      = "faulted"
+	Disabled     = "disabled"
+	Missing      = "missing"
+	Down         = "down"
+	NotReady     = "not ready"
+	NoLeader     = "no leader"
+	Unknown      = "unknown"
 )
 
 // Item is a node, a group, a projection or a listener.

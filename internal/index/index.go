@@ -77,3 +77,15 @@ func MayHave(name, stream, eventType string) bool {
 func IsLeftOut(stream, eventType string) bool {
 	return strings.HasPrefix(stream, "$") || strings.HasPrefix(eventType, "$")
 }
+
+// ProjectionOf returns the system projection that writes a stream, or "".
+func ProjectionOf(stream string) string {
+	for prefix, projection := range map[string]string{
+		"$ce-": "$by_category", "$category-": "$stream_by_category", "$et-": "$by_event_type", "$bc-": "$by_correlation_id", "$streams": "$streams",
+	} {
+		if strings.HasPrefix(stream, prefix) {
+			return projection
+		}
+	}
+	return ""
+}
