@@ -29,7 +29,7 @@ type Config struct {
 	MessageTimeout time.Duration
 	// RetryDelay is how long Run waits before it gives a message back whose handler has failed with an error that is
 	// not a NackError. The message stays in the window during that time. With Never it is given back at once. Default:
-	// 100 ms, doubling with each retry up to the MessageTimeout, so that 10 retries last for more than a minute.
+	// 100 ms, doubling with each retry up to about 30 s or the MessageTimeout, so that 10 retries last about 75 s.
 	RetryDelay time.Duration
 	// MaxRetries is the setting of the same name of the group. When a handler of Run fails for the last time, Run parks
 	// the message with the error, which the server would not store. With a smaller number than that of the group, messages

@@ -48,6 +48,9 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 	if denied && errors.Is(joinErr, ErrGroupNotFound) {
 		return nil, managed("create group", t.stream, t.group, fmt.Errorf("%w, and the user may not create it: %w", ErrGroupNotFound, err))
 	}
+	if sub != nil { // links are taken as resolved, with which a filter leaves out the fewest replayed messages
+		sub.settings.given = &groupconfig.Group{Settings: groupconfig.Settings{MaxRetries: s.MaxRetries, ResolveLinks: true}}
+	}
 	return sub, joinErr
 }
 

@@ -42,10 +42,10 @@ func Example() {
 	client, end := connect(ctx)
 	defer end()
 
-	sub, err := persistent.Join(ctx, client, persistent.Config{
+	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{
 		Stream: "orders", Group: "billing", Window: 64,
 		OnNotice: func(n persistent.Notice) { log.Print(n) },
-	})
+	}, persistent.DefaultSettings())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -57,7 +57,8 @@ func (s *Subscription) isLastRetry(m *Message, g *groupconfig.Group) bool {
 
 // settingsCache has the settings of the group, as they were last read.
 type settingsCache struct {
-	last atomic.Pointer[groupconfig.Group] // nil if they are not known
+	last  atomic.Pointer[groupconfig.Group] // nil if they are not known
+	given *groupconfig.Group                // by CreateAndJoin, for a user who may not read them; otherwise nil
 
 	lock    chan struct{} // holds a value while they are read, and guards what follows
 	expires time.Time
@@ -78,10 +79,10 @@ func (s *Subscription) groupSettings(ctx context.Context) *groupconfig.Group {
 	}
 	if rejoins := s.Stats().Rejoins; rejoins != c.rejoins || !time.Now().Before(c.expires) {
 		g, err := groupconfig.Current(ctx, s.client, s.stream, s.group, s.opts...)
-		c.last.Store(g)
 		if c.rejoins, c.expires = rejoins, time.Now().Add(settingsMaxAge); errors.Is(err, eventstore.ErrAccessDenied) {
-			c.expires = time.Now().Add(deniedMaxAge)
+			g, c.expires = c.given, time.Now().Add(deniedMaxAge)
 		}
+		c.last.Store(g)
 	}
 	return c.last.Load()
 }

@@ -69,6 +69,21 @@ func TestAWorkerWithoutPermissionsLearnsTheRetriesOnlyOverGRPC(t *testing.T) {
 	})
 }
 
+func TestCreateAndJoinKnowsTheRetriesWithoutAPermission(t *testing.T) {
+	inWorlds(t, []setup{tcp41}, func(t *testing.T, w *world) {
+		once := func(s *persistent.Settings) { s.MaxRetries = 1 }
+		w.createWithOneEvent(once)
+		cfg := persistent.Config{Stream: stream, Group: group, CallOptions: []eventstore.CallOption{w.as("worker")}}
+		sub, err := persistent.CreateAndJoin(t.Context(), w.client, cfg, settingsWith(once))
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, sub.Run(ctx, 1, func(context.Context, *persistent.Message) error { return errors.New("broken") }))
+		require.NoError(t, sub.Close())
+		require.Equal(t, []string{parkedByWorker + "broken"}, w.parkedReasons(stream))
+	})
+}
+
 func TestExplicitRetrySettingsKeepTheirMeaning(t *testing.T) {
 	const s = time.Second
 	broken := errors.New("broken")
