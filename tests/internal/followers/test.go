@@ -37,7 +37,7 @@ func Test(t *testing.T, kinds []*Kind, each int) {
 // the mistake must match want.
 func RequireCaught(t *testing.T, k *Kind, want string) {
 	t.Helper()
-	const plans = 30
+	const plans = 300 // most mistakes show in the first plan, but some need a rare order of goroutines
 	for seed := range uint64(plans) {
 		wrong := play(t, k, seed).check()
 		if wrong == "" {
