@@ -2,6 +2,7 @@ package page
 
 import (
 	"encoding/json"
+	"errors"
 	"math"
 	"slices"
 	"strconv"
@@ -108,7 +109,10 @@ func TestPreviews(t *testing.T) {
 func TestALargeEventIsWholeOnlyAsADownload(t *testing.T) {
 	overBoth(t, func(t *testing.T, v *visitor) {
 		data := "<html>" + strings.Repeat("x", testenv.ByLane(100_000, 10_000_000))
-		v.write("large", eventstore.EventData{Type: "t", Data: []byte(data), Metadata: []byte("m")})
+		writer, err := eventstore.Connect(t.Context(), v.server.AdminURL()) // over gRPC, this dialect accepts only 1 MiB
+		require.NoError(t, err)
+		_, err = writer.AppendOne(t.Context(), "large", eventstore.NoStream, eventstore.EventData{Type: "t", Data: []byte(data), Metadata: []byte("m")})
+		require.NoError(t, errors.Join(err, writer.Close()))
 		begin := time.Now()
 		require.Less(t, v.send("GET events", "stream", "large").Body.Len(), 2*maxPreview)
 		t.Logf("a page with an event of %d bytes took %v", len(data), time.Since(begin))
