@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/backlog"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // A server reports the messages that a group has in memory, but not how far the group has read. There are three cases:
@@ -117,11 +118,6 @@ func (m *measurement) readSettings() (start eventstore.Checkpoint, countable boo
 	return m.Settings.ForCreate().From, true
 }
 
-// checkpointStream returns the name of the stream with the checkpoints of a group.
-func checkpointStream(stream, name string) string {
-	return groupStreams + stream + "::" + name + "-checkpoint"
-}
-
 // readCheckpoint sets the checkpoint and the origin. After it has loaded a group, 4.1 reports no checkpoint until it
 // writes the next one.
 func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Checkpoint) {
@@ -130,7 +126,7 @@ func (m *measurement) readCheckpoint(ctx context.Context, start eventstore.Check
 	if reported && m.isLive() && !m.summary && m.inMemory() == 0 {
 		return
 	}
-	e, err := m.reader.event(ctx, checkpointStream(m.Stream, m.Name), lastEvent)
+	e, err := m.reader.event(ctx, groupconfig.CheckpointStream(m.Stream, m.Name), lastEvent)
 	if m.dated = err == nil || errors.Is(err, ErrNotFound); e != nil {
 		m.writtenAt = e.Created
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/backlog"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // scanTime is how long one call scans $all, for all groups together.
@@ -119,6 +120,6 @@ func (m *measurement) newest(ctx context.Context, end eventstore.Checkpoint, n i
 // isOfGroupOnAll reports whether a stream has the checkpoints or the parked messages of a group on $all. No such group
 // gets its events.
 func isOfGroupOnAll(stream string) bool {
-	return strings.HasPrefix(stream, groupStreams+eventstore.AllStreams+"::") &&
-		(strings.HasSuffix(stream, "-checkpoint") || strings.HasSuffix(stream, "-parked"))
+	return strings.HasPrefix(stream, groupconfig.Prefix+eventstore.AllStreams+"::") &&
+		(strings.HasSuffix(stream, groupconfig.CheckpointSuffix) || strings.HasSuffix(stream, groupconfig.ParkedSuffix))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // ReplayParked makes the server deliver all parked messages of a group again.
@@ -68,12 +69,9 @@ func (a *Admin) replay(ctx context.Context, stream, name, query string) error {
 	return a.do(ctx, request{op: op, stream: stream, method: http.MethodPost, path: segments("subscriptions", stream, name, "replayParked") + query})
 }
 
-// groupStreams is how the names of the streams with checkpoints and parked messages begin.
-const groupStreams = "$persistentsubscription-"
-
 // ParkedStream returns the name of the stream where the server keeps the parked messages of a group, as links.
 func ParkedStream(stream, name string) string {
-	return groupStreams + stream + "::" + name + "-parked"
+	return groupconfig.Prefix + stream + "::" + name + groupconfig.ParkedSuffix
 }
 
 // ParkedMessage is a parked message of a group.

@@ -33,7 +33,7 @@ func (s *Subscription) picks(ctx context.Context, e *eventstore.ResolvedEvent) b
 	switch {
 	case s.cfg.Where.IsZero():
 		return true
-	case !e.All || e.Link == nil || e.Event == nil || e.Link.Stream != "$persistentsubscription-"+s.id+"-parked":
+	case !e.All || e.Link == nil || e.Event == nil || e.Link.Stream != groupconfig.Prefix+s.id+groupconfig.ParkedSuffix:
 		return consumer.Matches(&s.cfg.Where, e)
 	case s.cfg.Where.Match(e.Event): // a replayed message is a link to the parked event
 		return true

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/seek"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -92,7 +93,7 @@ func (g *createGroup) Run(ctx context.Context, std streams) error {
 		s.From, _, err = g.from.find(ctx, c, g.Stream, false)
 		if g.Stream == eventstore.AllStreams && s.From.Exclusive() { // a group cannot begin after a position
 			var next *eventstore.ResolvedEvent
-			if next, err = firstFrom(ctx, c, g.Stream, s.From); next != nil {
+			if next, err = (seek.Finder{Client: c}).First(ctx, g.Stream, s.From); next != nil {
 				s.From = eventstore.AtPosition(next.Position)
 			}
 		}

@@ -53,11 +53,6 @@ func (o origin) find(ctx context.Context, c *eventstore.Client, stream string, b
 	return from, true, err
 }
 
-// firstFrom returns the first event that can be read from a checkpoint on, or nil.
-func firstFrom(ctx context.Context, c *eventstore.Client, stream string, from eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
-	return seek.Finder{Client: c}.First(ctx, stream, from)
-}
-
 // extentOf returns the part of a stream that can be read. After an error it has no events.
 func extentOf(ctx context.Context, c *eventstore.Client, stream string) (seek.Extent, error) {
 	return seek.Finder{Client: c}.Extent(ctx, stream)

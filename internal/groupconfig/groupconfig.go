@@ -20,6 +20,18 @@ const (
 	StreamOfAll = Stream + "OfAll" // only the embedded server stores groups on $all separately
 )
 
+// A server keeps two streams for each group. Their names are Prefix, "stream::group" and a suffix.
+const (
+	Prefix           = "$persistentsubscription-"
+	CheckpointSuffix = "-checkpoint"
+	ParkedSuffix     = "-parked"
+)
+
+// CheckpointStream returns the name of the stream with the checkpoints of a group.
+func CheckpointStream(stream, name string) string {
+	return Prefix + stream + "::" + name + CheckpointSuffix
+}
+
 // Group is a stored group.
 type Group struct {
 	Settings

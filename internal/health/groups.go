@@ -115,8 +115,7 @@ func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
 	if k.Client == nil || g.Filter != "" {
 		return time.Time{}
 	}
-	stream := strings.TrimSuffix(admin.ParkedStream(g.Stream, g.Name), "parked") + "checkpoint"
-	e, err := k.Client.ReadEvent(ctx, stream, eventstore.End, k.readOptions()...)
+	e, err := k.Client.ReadEvent(ctx, groupconfig.CheckpointStream(g.Stream, g.Name), eventstore.End, k.readOptions()...)
 	if err != nil {
 		return time.Time{} // the group is watched instead
 	}

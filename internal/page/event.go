@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 )
 
 // How many bytes the browser gets. It can download the whole data and metadata.
@@ -82,7 +83,7 @@ func show(r eventstore.ResolvedEvent) shownEvent {
 			shown.Target = &place{cut(stream, maxName), n}
 		}
 	}
-	if strings.HasPrefix(original.Stream, "$persistentsubscription-") {
+	if strings.HasPrefix(original.Stream, groupconfig.Prefix) {
 		shown.Reason = showReason(textIn(original.Metadata, "reason"))
 	}
 	return shown

@@ -15,8 +15,6 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-const checkpointSuffix = "-checkpoint"
-
 // Group is a group and the place where it continues. Export files have it in this form.
 type Group struct {
 	groupconfig.Settings
@@ -90,7 +88,7 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 
 // checkpoints returns the name of the stream with the checkpoints of the group.
 func (g *Group) checkpoints() string {
-	return groupPrefix + g.Stream + "::" + g.Name + checkpointSuffix
+	return groupconfig.CheckpointStream(g.Stream, g.Name)
 }
 
 // noteCheckpoint records an event of a stream with the checkpoints of a group. The source takes them from the same part

@@ -17,7 +17,7 @@ type Selection struct {
 
 const (
 	metadataPrefix = "$$"
-	groupPrefix    = "$persistentsubscription-"
+	groupPrefix    = groupconfig.Prefix
 	parkedSuffix   = "-parked"
 	categoryPrefix = "$ce-"
 	typePrefix     = "$et-"

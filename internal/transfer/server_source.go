@@ -64,7 +64,7 @@ func (f *serverSource) leaveOut(p *plan, r *eventstore.ResolvedEvent) error {
 		if p.Groups {
 			return f.listGroups(p, r)
 		}
-	case strings.HasPrefix(strings.TrimPrefix(name, metadataPrefix), groupPrefix) && strings.HasSuffix(name, checkpointSuffix):
+	case strings.HasPrefix(strings.TrimPrefix(name, metadataPrefix), groupPrefix) && strings.HasSuffix(name, groupconfig.CheckpointSuffix):
 		f.noteCheckpoint(r.Event)
 	case name == settingsStream, name == metadataPrefix+eventstore.AllStreams:
 		p.note(noteSettings, name)
