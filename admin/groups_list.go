@@ -137,18 +137,28 @@ func (a *Admin) measureAll(ctx context.Context, groups []Group) error {
 // groupsAtOnce is for how many groups requests are in flight.
 const groupsAtOnce = 16
 
-// forEach calls f for each group, concurrently, and waits for the calls.
+// forEach calls f for each group, concurrently, and waits for the calls. A read calls the hooks of the program, so
+// forEach passes a panic on to its caller, who can recover from it.
 func forEach(groups []Group, f func(*Group)) {
 	var wg sync.WaitGroup
 	var taken atomic.Int64
+	var panicked atomic.Pointer[any]
 	for range min(len(groups), groupsAtOnce) {
 		wg.Go(func() {
+			defer func() {
+				if v := recover(); v != nil {
+					panicked.CompareAndSwap(nil, &v)
+				}
+			}()
 			for n := taken.Add(1); n <= int64(len(groups)); n = taken.Add(1) {
 				f(&groups[n-1])
 			}
 		})
 	}
 	wg.Wait()
+	if v := panicked.Load(); v != nil {
+		panic(*v)
+	}
 }
 
 // fitsInPath reports whether all servers understand a name in a path. No real server takes a slash. 4.1 also gives 404

@@ -97,6 +97,9 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 	return r
 }
 
+// errInterrupted is what the other callers of once get if its function panics.
+var errInterrupted = errors.New("an earlier read has panicked")
+
 // once is like sync.OnceValues. Its callers wait for a channel, because time stands still in a bubble of testing/synctest
 // while a goroutine waits for a mutex.
 func once[T any](f func() (T, error)) func() (T, error) {
@@ -106,8 +109,9 @@ func once[T any](f func() (T, error)) func() (T, error) {
 	return func() (T, error) {
 		select {
 		case turn <- struct{}{}:
+			defer close(done) // also after a panic, so that the other callers end
+			err = errInterrupted
 			value, err = f()
-			close(done)
 		case <-done:
 		}
 		return value, err
