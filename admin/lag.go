@@ -77,7 +77,7 @@ type measurement struct {
 	dated     bool                  // writtenAt is known. It is zero if there is no checkpoint
 }
 
-// measure sets the lag, the checkpoint, the oldest waiting event and the filter of a group. What it cannot read stays unknown.
+// measure sets the lag, the checkpoint, the oldest waiting event and the filter of a group. A failed read leaves its value unknown.
 func (r *reader) measure(ctx context.Context, g *Group) {
 	m := measurement{Group: g, reader: r}
 	start, countable := m.readSettings()

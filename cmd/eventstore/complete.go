@@ -21,7 +21,7 @@ const (
 	completionStreams = 1000 // how many streams it offers
 )
 
-// completions returns the values for a flag or an argument. After a failure there are none.
+// completions returns the values for a flag or an argument. It returns nil after a failure.
 func completions(ctx context.Context, r program.Request) []string {
 	command, flag := r.Command.Path(), r.Value.Flag
 	group, _, _ := strings.Cut(command, " ")

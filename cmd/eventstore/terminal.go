@@ -19,7 +19,7 @@ func standardStreams() streams {
 	return streams{os.Stdin, os.Stdout, os.Stderr, is(os.Stdin), is(os.Stdout), is(os.Stderr)}
 }
 
-// width returns the number of columns of the standard output, or 0 if it is no terminal.
+// width returns the number of columns of the standard output, or 0 if it is not a terminal.
 func (std streams) width() (columns int) {
 	w, _ := std.out.(pipeWriter)
 	if f, isFile := w.to.(*os.File); isFile && std.outTerminal {

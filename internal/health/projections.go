@@ -29,8 +29,8 @@ func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.
 	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
 }
 
-// checkSources finds the consumers of a stream such as $ce-order whose projection has never run. They have no lag, because they
-// get no events. It is called when the report has all items.
+// checkSources finds the consumers of a stream such as $ce-order whose projection has never run. Their lag is 0, because their
+// stream stays empty. It is called when the report has all items.
 func (k *check) checkSources() {
 	inUse := map[string]bool{}
 	for i := range k.report.Items {

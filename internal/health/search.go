@@ -22,8 +22,8 @@ const (
 )
 
 // search finds the streams that have checkpoints. No request lists them, so it reads events of their type backward from the end
-// of the log. Where the server has an index of that type, it reads the log only as far as the index is behind. What a check has no
-// time for is left to the next one, which also reads the new part of the log.
+// of the log. Where the server has an index of that type, it reads the log only as far as the index is behind. If a check runs out of
+// time, the next one continues the search, and also reads the new part of the log.
 type search struct {
 	streams map[string]bool
 	head    eventstore.Position // the end of the log at the last check; zero before the first

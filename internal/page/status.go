@@ -24,7 +24,7 @@ type shownReport struct {
 	Incomplete bool        `json:"incomplete"`
 }
 
-// shownItem is a health.Item for the browser. What is not known is left out.
+// shownItem is a health.Item for the browser. Unknown values are omitted.
 type shownItem struct {
 	Kind             health.Kind `json:"kind"`
 	Name             string      `json:"name"`

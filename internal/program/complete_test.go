@@ -1,6 +1,7 @@
 package program_test
 
 import (
+	"fmt"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // complete returns the answer to a shell, for a program whose streams are names.
@@ -50,8 +52,11 @@ func TestCompletionLeavesOutControlCharacters(t *testing.T) {
 }
 
 func TestBashReadsACompletedNameAsText(t *testing.T) {
-	if _, err := exec.LookPath("bash"); err != nil || runtime.GOOS == "windows" {
-		t.Skip("it needs bash")
+	if runtime.GOOS == "windows" {
+		t.Skip("NOT TESTED: the quoting for bash, because Windows passes arguments differently")
+	}
+	if _, err := exec.LookPath("bash"); err != nil {
+		testenv.Missing(t, fmt.Errorf("install bash to test its quoting: %w", err))
 	}
 	const name = "a:b $HOME $(echo x) `echo y` *?[a] {1,2} 'q' \"d\" \\ ! ~ ; & | < # ü."
 	for _, c := range []struct{ kept, replaced, closing string }{
