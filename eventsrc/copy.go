@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
@@ -67,7 +68,7 @@ func CopyStreams(ctx context.Context, to Storage, from Lister, category string) 
 func copyBetweenServers(ctx context.Context, to, from clientStorage, category string, yield func(string, error) bool) {
 	report, err := transfer.Run(ctx, transfer.Job{
 		From: transfer.FromServer(transfer.Server(from.Server)), To: transfer.ToServer(transfer.Server(to.Server)),
-		Select: transfer.Selection{Category: category}, Unordered: true, InUse: true,
+		Select: scope.Selection{Category: category}, Unordered: true, InUse: true, AcceptAccess: true,
 	})
 	switch {
 	case err == nil, errors.Is(err, transfer.ErrIncomplete):

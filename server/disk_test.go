@@ -13,10 +13,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/store"

@@ -49,11 +49,11 @@ func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, fr
 type copyStreams struct {
 	twoServers `embed:""`
 	moveFlags  `embed:""`
+	writeFlags `embed:""`
 
-	Category  string `arg:"" optional:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
-	All       bool   `help:"Copy all streams, except those that the server writes by itself."`
-	Unordered bool   `help:"Copy streams side by side. That is much faster, but $$all gets another order."`
-	Follow    bool   `short:"f" help:"Also copy new events. An interrupt copies the rest and the groups, and ends the command."`
+	Category string `arg:"" optional:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
+	All      bool   `help:"Copy all streams, except those that the server writes by itself."`
+	Follow   bool   `short:"f" help:"Also copy new events. An interrupt copies the rest and the groups, and ends the command."`
 }
 
 // Help is called by kong.
@@ -80,7 +80,8 @@ func (c *copyStreams) Validate() error {
 func (c *copyStreams) Run(ctx context.Context, std streams) error {
 	return c.withServers(ctx, std, func(to, from transfer.Server) error {
 		job := c.job(c.Category)
-		job.From, job.To, job.Unordered = transfer.FromServer(from), transfer.ToServer(to), c.Unordered
+		job.From, job.To = transfer.FromServer(from), transfer.ToServer(to)
+		c.apply(&job)
 		job.InUse = c.Category != "" && len(c.Stream) == 0 && !c.Follow
 		m := &mover{std: std}
 		ctx := ctx

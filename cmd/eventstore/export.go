@@ -60,10 +60,10 @@ func (e *exportFile) Run(ctx context.Context, std streams) error {
 type importFile struct {
 	connection `embed:""`
 	moveFlags  `embed:""`
+	writeFlags `embed:""`
 
-	File      string `arg:"" help:"File that export has written, or - for the standard input."`
-	Category  string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
-	Unordered bool   `help:"Write streams side by side. That is much faster, but $$all gets another order."`
+	File     string `arg:"" help:"File that export has written, or - for the standard input."`
+	Category string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
 }
 
 // Help is called by kong.
@@ -111,7 +111,7 @@ func (i *importFile) from(ctx context.Context, std streams, f *os.File, name str
 	return i.withClient(ctx, std, func(to *eventstore.Client) error {
 		job := i.job(i.Category)
 		job.From, job.To = transfer.FromFile(recordsOf(f, name)), transfer.ToServer(transfer.Server{Client: to})
-		job.Unordered = i.Unordered
+		i.apply(&job)
 		report, err := (&mover{std: std}).run(ctx, job)
 		i.done(std, &report, err, "Imported", to.State().Addr)
 		return i.print(std, &report, err)

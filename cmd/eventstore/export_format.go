@@ -179,7 +179,7 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 		return nil, errors.New("the line goes on after its JSON: each record needs a line of its own")
 	case line.Version != 0:
 		return nil, errors.New("another export begins here: import each file on its own")
-	case line.State != nil || line.Group != nil || line.End != nil:
+	case line.Record != (transfer.Record{}):
 		if line.CRC != nil && *line.CRC != recordChecksum(&line.Record) {
 			return nil, errors.New("the line " + changedAfterExport)
 		}

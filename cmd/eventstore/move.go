@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
@@ -17,19 +19,19 @@ type selection struct {
 }
 
 func (s *selection) checkNames(category string) error {
-	if transfer.OfServer(category + "-") {
+	if scope.OfServer(category + "-") {
 		return fmt.Errorf("the server writes the streams of %q by itself, so they are not copied", category)
 	}
 	for _, name := range s.Stream {
-		if name == "" || transfer.OfServer(name) {
+		if name == "" || scope.OfServer(name) {
 			return fmt.Errorf("--stream must be a stream that programs write, got %q", name)
 		}
 	}
 	return nil
 }
 
-func (s *selection) selected(category string) transfer.Selection {
-	return transfer.Selection{Category: category, Streams: s.Stream, Exclude: s.Exclude}
+func (s *selection) selected(category string) scope.Selection {
+	return scope.Selection{Category: category, Streams: s.Stream, Exclude: s.Exclude}
 }
 
 // moveFlags has the flags that export, import and copy share.
@@ -43,6 +45,16 @@ type moveFlags struct {
 
 func (f *moveFlags) job(category string) transfer.Job {
 	return transfer.Job{Select: f.selected(category), Groups: !f.NoGroups, DryRun: f.DryRun}
+}
+
+// writeFlags has the flags of the commands that write to a server.
+type writeFlags struct {
+	Unordered bool     `help:"Write streams side by side. $$all gets another order."`
+	Accept    []string `enum:"access,order" placeholder:"WHAT" help:"Go on although users can read more on the target (access), or although it has some events in another order (order)."`
+}
+
+func (f *writeFlags) apply(job *transfer.Job) {
+	job.Unordered, job.AcceptAccess, job.AcceptOrder = f.Unordered, slices.Contains(f.Accept, "access"), slices.Contains(f.Accept, "order")
 }
 
 // done confirms a run that has written without an error, such as "Copied 3 events of 1 stream to host:2113".
@@ -121,7 +133,7 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 	for _, failed := range r.Errors {
 		printError(m.std.err, failed)
 	}
-	switch groups := len(r.Errors) - r.Failed; {
+	switch groups := len(r.Errors) - r.Failed - r.Refused; {
 	case err == nil:
 	case errors.Is(err, transfer.ErrNothing) && job.Select.Category != "":
 		err = fmt.Errorf("%w: the source has no stream that begins with %q; for a single stream, use --stream NAME", err, job.Select.Category+"-")
@@ -129,6 +141,9 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 		err = fmt.Errorf("%w: the source has no streams, or all of them are excluded", err)
 	case errors.Is(err, transfer.ErrNothing):
 		err = fmt.Errorf("%w: the source has no such stream; see eventstore streams list", err)
+	case errors.Is(errors.Join(r.Errors...), transfer.ErrMoreReadable):
+		err = fmt.Errorf("%w: correct the target, or pass --accept access", err)
+	case r.Refused > 0:
 	case errors.Is(err, transfer.ErrRefused), job.DryRun && len(r.Errors) > 0:
 		err = fmt.Errorf("%w: %s and %s cannot be copied; correct that, or leave them out with --exclude NAME",
 			transfer.ErrRefused, counted(int64(r.Failed), "stream"), counted(int64(groups), "group"))

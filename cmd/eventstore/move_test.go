@@ -20,8 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
-	"github.com/goeventstore/eventstore/internal/transfer"
 )
 
 func TestCopyFollowsUntilAnInterrupt(t *testing.T) {
@@ -101,7 +101,7 @@ func requireMoved(t *testing.T, c *eventstore.Client, streams int) {
 	for r, err := range c.ReadAll(t.Context(), eventstore.Start, eventstore.RawLinks(), eventstore.Borrowed(), eventstore.PageSize(4096)) {
 		require.NoError(t, err)
 		e := r.Event
-		if !strings.HasPrefix(e.Stream, "account-") || e.Type == transfer.FillerType || e.Type == "$streamDeleted" {
+		if !strings.HasPrefix(e.Stream, "account-") || e.Type == scope.FillerType || e.Type == "$streamDeleted" {
 			continue
 		}
 		s := int(binary.BigEndian.Uint64(e.ID[8:]))

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/scope"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // Handled says which events a reader of $all or of a projection has handled, in a form that is the same on each server.
@@ -49,16 +52,16 @@ func (h *Handled) has(m mark) bool {
 }
 
 // markOfEvent returns the mark of an event in $all.
-func markOfEvent(e *eventstore.Event, selection *Selection) mark {
+func markOfEvent(e *eventstore.Event, selection *scope.Selection) mark {
 	name, isMetadata := streamOf(e)
-	if !selection.has(name) || e.Type == FillerType {
+	if !selection.Has(name) || e.Type == scope.FillerType {
 		return mark{}
 	}
 	if !isMetadata && !isTombstone(e) {
 		return mark{stream: name, number: e.Number}
 	}
-	if m, _ := rulesOf(e.Data); m.SoftDeleted() || !isMetadata {
-		return mark{stream: metadataPrefix + name}
+	if m := rulesOf(e.Data); m.SoftDeleted() || !isMetadata {
+		return mark{stream: streammeta.Prefix + name}
 	}
 	return mark{}
 }
@@ -75,11 +78,11 @@ func markOfLink(e *eventstore.Event, before *Handled) mark {
 		CausedBy string `json:"$causedBy"`
 		Deleted  *int64 `json:"$deleted"`
 	}
-	_ = decodeMetadata(e.Metadata, &about)
+	_ = json.Unmarshal(e.Metadata, &about)
 	m := mark{stream: name, number: number}
 	switch {
-	case about.Deleted != nil || number == math.MaxInt64 || strings.HasPrefix(name, metadataPrefix):
-		return mark{stream: metadataPrefix + strings.TrimPrefix(name, metadataPrefix)}
+	case about.Deleted != nil || number == math.MaxInt64 || strings.HasPrefix(name, streammeta.Prefix):
+		return mark{stream: streammeta.Prefix + strings.TrimPrefix(name, streammeta.Prefix)}
 	case about.Origin != "" && about.Origin != name, before.has(m):
 		m.link = about.CausedBy
 	}
@@ -93,7 +96,7 @@ func passed(e *eventstore.ResolvedEvent, at eventstore.Checkpoint) bool {
 }
 
 // handled returns which events are before a checkpoint of $all or of the stream of a projection.
-func (s Server) handled(ctx context.Context, stream string, at eventstore.Checkpoint, selection *Selection) (*Handled, error) {
+func (s Server) handled(ctx context.Context, stream string, at eventstore.Checkpoint, selection *scope.Selection) (*Handled, error) {
 	if _, isPosition := at.Position(); isPosition != (stream == eventstore.AllStreams) {
 		return nil, fmt.Errorf("%q is no checkpoint of %s: $all has positions, and other streams have event numbers", at, stream)
 	}
@@ -118,10 +121,10 @@ func (s Server) handled(ctx context.Context, stream string, at eventstore.Checkp
 }
 
 // handledInLog returns which events of $all or of the stream of a projection are before a position.
-func (s Server) handledInLog(ctx context.Context, stream string, at eventstore.Checkpoint, selection *Selection) (*Handled, error) {
+func (s Server) handledInLog(ctx context.Context, stream string, at eventstore.Checkpoint, selection *scope.Selection) (*Handled, error) {
 	h := newHandled()
-	category, ofCategory := strings.CutPrefix(stream, categoryPrefix)
-	eventType, ofType := strings.CutPrefix(stream, typePrefix)
+	category, ofCategory := strings.CutPrefix(stream, scope.CategoryPrefix)
+	eventType, ofType := strings.CutPrefix(stream, scope.TypePrefix)
 	return h, s.read(ctx, eventstore.AllStreams, eventstore.Start, func(r *eventstore.ResolvedEvent) error {
 		e := r.Event
 		switch name, _ := streamOf(e); {
@@ -134,7 +137,7 @@ func (s Server) handledInLog(ctx context.Context, stream string, at eventstore.C
 			h.add(markOfEvent(e, selection))
 		}
 		return nil
-	}, selection.filter())
+	}, selection.Filter())
 }
 
 // Place is where a reader continues in a copy.
@@ -153,7 +156,7 @@ var errBehind = errors.New("the target lacks a handled event")
 type shown func(stream string, number int64) (bool, error)
 
 // place finds the first event of a stream that is not handled. It also returns how many events it has read.
-func (s Server) place(ctx context.Context, stream string, h *Handled, selection *Selection, copied shown) (p Place, read int, err error) {
+func (s Server) place(ctx context.Context, stream string, h *Handled, selection *scope.Selection, copied shown) (p Place, read int, err error) {
 	seen, found := newHandled(), false
 	err = s.read(ctx, stream, eventstore.Start, func(e *eventstore.ResolvedEvent) error {
 		var m mark
@@ -163,7 +166,7 @@ func (s Server) place(ctx context.Context, stream string, h *Handled, selection 
 			m = markOfLink(e.Event, seen)
 		}
 		switch seen.add(m); {
-		case found && h.has(m) && !strings.HasPrefix(m.stream, metadataPrefix):
+		case found && h.has(m) && !strings.HasPrefix(m.stream, streammeta.Prefix):
 			p.Repeated++
 		case found:
 		case m.stream == "" || h.has(m):
@@ -176,7 +179,7 @@ func (s Server) place(ctx context.Context, stream string, h *Handled, selection 
 		return nil
 	})
 	for name, number := range h.Streams {
-		if err != nil || strings.HasPrefix(name, metadataPrefix) || seen.has(mark{stream: name, number: number}) {
+		if err != nil || strings.HasPrefix(name, streammeta.Prefix) || seen.has(mark{stream: name, number: number}) {
 			continue
 		}
 		var lacks bool
@@ -192,7 +195,7 @@ func (s Server) place(ctx context.Context, stream string, h *Handled, selection 
 const projectionPatience = 10 * time.Second
 
 // await is place, but it waits for a projection that is behind.
-func (s Server) await(ctx context.Context, stream string, h *Handled, selection *Selection, copied shown) (Place, error) {
+func (s Server) await(ctx context.Context, stream string, h *Handled, selection *scope.Selection, copied shown) (Place, error) {
 	for before, grown := 0, time.Now(); ; {
 		p, read, err := s.place(ctx, stream, h, selection, copied)
 		if read > before {
@@ -209,9 +212,9 @@ func (s Server) await(ctx context.Context, stream string, h *Handled, selection 
 
 // Translate returns where a reader continues in a copy. stream is $all, or the stream of a category or of an event type,
 // such as $ce-account. at is the checkpoint of the reader in the source, and selection says which streams were copied.
-func Translate(ctx context.Context, to, from Server, selection Selection, stream string, at eventstore.Checkpoint) (Place, error) {
+func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Place, error) {
 	switch {
-	case !renumbered(stream):
+	case !scope.Renumbered(stream):
 		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
 			"a copied stream keeps its event numbers", stream)
 	case at.IsStart(), at.IsEnd():
@@ -226,6 +229,6 @@ func Translate(ctx context.Context, to, from Server, selection Selection, stream
 		if errors.Is(err, eventstore.ErrStreamDeleted) {
 			return false, nil
 		}
-		return selection.has(name) && len(page.Events) > 0 && page.Events[0].Event.Number == number, err
+		return selection.Has(name) && len(page.Events) > 0 && page.Events[0].Event.Number == number, err
 	})
 }

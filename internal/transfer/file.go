@@ -10,15 +10,18 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // Record is one line of an export file. One of its fields is set. A file has the states of all streams, then the
-// events, then the groups, and then the end.
+// events and deletes, then the groups and the other streams of the server, and then the end.
 type Record struct {
-	State *State            `json:"state,omitempty"`
-	Event *eventstore.Event `json:"-"`
-	Group *Group            `json:"group,omitempty"`
-	End   *End              `json:"end,omitempty"`
+	State  *State            `json:"state,omitempty"`
+	Event  *eventstore.Event `json:"-"`
+	Delete string            `json:"delete,omitempty"` // a stream, at the place of its delete among the events
+	Other  *Other            `json:"other,omitempty"`
+	Group  *Group            `json:"group,omitempty"`
+	End    *End              `json:"end,omitempty"`
 }
 
 // State describes a stream in a file. The file has its events from First to Last.
@@ -37,6 +40,7 @@ type End struct {
 	Streams int   `json:"streams"`
 	Events  int64 `json:"events"`
 	Groups  int   `json:"groups"`
+	Others  int   `json:"others,omitempty"`
 }
 
 // Records calls f for each record of a file, from its beginning. It adds the place in the file to an error of f, and
@@ -48,15 +52,16 @@ const maxLast = 1 << 32
 
 func (r *State) state() (state, error) {
 	s := noStream
-	s.last, s.lastID, s.metadata = r.Last, r.LastID, append([]byte(r.Metadata), r.MetadataBase64...)
+	s.last, s.lastID = r.Last, r.LastID
+	s.metadata, s.ignored = harmless(append([]byte(r.Metadata), r.MetadataBase64...), true)
 	s.soft, s.hard = r.Deleted == "soft", r.Deleted == "hard"
-	m, _ := rulesOf(s.metadata)
+	m := rulesOf(s.metadata)
 	switch {
 	case r.Stream == "":
 		return s, errors.New("the state has no stream")
 	case r.Last > maxLast || r.First < 0 || r.First > r.Last+1:
 		return s, fmt.Errorf("the numbers of %q must be 0 <= first <= last+1 <= %d, got %d and %d", r.Stream, int64(maxLast+1), r.First, r.Last)
-	case r.Deleted != "" && (r.First <= r.Last || !s.soft && !s.hard), m.SoftDeleted() != s.soft && !s.hard:
+	case r.Deleted != "" && (r.First <= r.Last || !s.soft && !s.hard), s.soft && !m.SoftDeleted(), r.Deleted == "" && m.TruncateBefore == streammeta.Deleted:
 		return s, fmt.Errorf("the state of %q contradicts itself about whether the stream is deleted", r.Stream)
 	}
 	return s, nil
@@ -64,7 +69,10 @@ func (r *State) state() (state, error) {
 
 // checked returns records that fail if the file is not complete, or if its records do not belong together.
 func (records Records) checked(ctx context.Context, step *Step, f func(*Record) error) error {
-	type progress struct{ next, last int64 }
+	type progress struct {
+		next, last int64
+		deleted    bool // its delete may follow
+	}
 	streams := make(map[string]*progress)
 	var counted End
 	ended := false
@@ -79,7 +87,7 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 			if streams[r.State.Stream] != nil {
 				return fmt.Errorf("the stream %q has a second state", r.State.Stream)
 			}
-			streams[r.State.Stream] = &progress{r.State.First, r.State.Last}
+			streams[r.State.Stream] = &progress{r.State.First, r.State.Last, r.State.Deleted != ""}
 			counted.Streams++
 		case r.Event != nil:
 			switch s := streams[r.Event.Stream]; {
@@ -93,8 +101,18 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 			}
 			counted.Events++
 			step.Events.Add(1)
+		case r.Delete != "":
+			s := streams[r.Delete]
+			if s == nil || !s.deleted {
+				return fmt.Errorf("no earlier line says that the stream %q is deleted, or its delete is repeated", r.Delete)
+			}
+			s.deleted = false
+		case r.Other != nil:
+			counted.Others++
 		case r.Group != nil:
 			counted.Groups++
+		case r.End.Others != counted.Others:
+			return fmt.Errorf("the export has %d other streams of the server, but the file has %d: lines are missing or added", r.End.Others, counted.Others)
 		case *r.End != counted:
 			return fmt.Errorf("the export has %d streams, %d events and %d groups, but the file has %d, %d and %d: lines are missing or added",
 				r.End.Streams, r.End.Events, r.End.Groups, counted.Streams, counted.Events, counted.Groups)
@@ -124,27 +142,39 @@ func (f fileSource) survey(ctx context.Context, p *plan) error {
 			s := p.changed(r.State.Stream)
 			s.from, _ = r.State.state()
 			s.first = r.State.First
-			if m, _ := rulesOf(s.from.metadata); m.MaxAge > 0 {
-				expiry[s] = now.Add(-m.MaxAge)
+			if m := rulesOf(s.from.metadata); m.MaxAge > 0 {
+				expiry[s] = time.Unix(now.Unix()-m.MaxAge, int64(now.Nanosecond()))
 			}
+		case r.State != nil:
+			p.sawName(r.State.Stream)
+		case r.Other != nil:
+			p.sawName(r.Other.Stream)
+			p.others[r.Other.Stream], p.othersKnown = *r.Other, true
+		case r.End != nil && !p.othersKnown:
+			p.noteWith("the file has neither users nor default access lists: if the old server had any, create them on the target")
 		case r.Event != nil && p.selects(r.Event.Stream):
 			s := p.byName[r.Event.Stream]
+			s.from.isKey = s.from.isKey || r.Event.Type == erasedKeyType
 			if p.saw(s, r.Event); r.Event.Number == s.first && r.Event.Created.Before(expiry[s]) {
 				s.first++
 				p.note(noteExpired, s.name)
 			}
-		case r.Group != nil && p.Groups && p.Select.hasGroupsOf(r.Group.Stream):
+		case r.Group != nil && p.Groups && p.Select.HasGroupsOf(r.Group.Stream):
 			p.groups = append(p.groups, &group{Group: *r.Group})
 		}
 		return nil
 	})
 }
 
-func (f fileSource) events(ctx context.Context, _ *plan, yield func(*eventstore.Event) error) error {
+func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *eventstore.Event) error) error {
 	var failed error
 	err := f.records(ctx, nil, func(r *Record) error {
+		name := r.Delete
 		if r.Event != nil {
-			failed = yield(r.Event)
+			name = r.Event.Stream
+		}
+		if s := p.byName[name]; s != nil && s.inRound {
+			failed = yield(s, r.Event)
 		}
 		return failed
 	})
@@ -168,12 +198,14 @@ type fileSink struct {
 	counted End
 }
 
-func (*fileSink) inspect(context.Context, *plan) error { return nil }
+func (*fileSink) inspect(context.Context, *plan) error      { return nil }
+func (*fileSink) check(context.Context, *plan) error        { return nil }
+func (*fileSink) followGroups(context.Context, *plan) error { return nil }
+func (*fileSink) finish(context.Context, *plan) error       { return nil } // store has written everything
 
-// addStates writes the states of the streams that do not have one yet.
 func (t *fileSink) addStates(p *plan) error {
-	for ; t.counted.Streams < len(p.round); t.counted.Streams++ {
-		s := p.round[t.counted.Streams]
+	for _, s := range p.round {
+		t.counted.Streams++
 		r := &State{Stream: s.name, First: s.first, Last: s.from.last, LastID: s.from.lastID}
 		metadata := p.metadataFor(s, &s.to)
 		switch {
@@ -193,17 +225,24 @@ func (t *fileSink) addStates(p *plan) error {
 }
 
 func (t *fileSink) write(_ context.Context, p *plan, _ *stream, e *eventstore.Event) error {
-	if err := t.addStates(p); err != nil {
-		return err
-	}
 	t.counted.Events++
 	p.Progress.Step().Events.Add(1)
 	p.Progress.Step().Done.Add(1)
 	return t.add(&Record{Event: e})
 }
 
-func (t *fileSink) flush(ctx context.Context, p *plan) error {
-	if err := errors.Join(t.addStates(p), p.From.locate(ctx, p)); err != nil {
+func (t *fileSink) remove(_ context.Context, _ *plan, s *stream) error {
+	return t.add(&Record{Delete: s.name})
+}
+
+func (t *fileSink) store(ctx context.Context, p *plan, events func() error) error {
+	if err := t.addStates(p); err != nil {
+		return err
+	}
+	if err := events(); err != nil {
+		return err
+	}
+	if err := p.From.locate(ctx, p); err != nil {
 		return err
 	}
 	for _, s := range p.round {
@@ -221,6 +260,12 @@ func (t *fileSink) flush(ctx context.Context, p *plan) error {
 			return err
 		}
 	}
+	for _, o := range p.others.sorted() {
+		t.counted.Others++
+		if err := t.add(&Record{Other: &o}); err != nil {
+			return err
+		}
+	}
 	return t.add(&Record{End: &t.counted})
 }
 
@@ -234,5 +279,3 @@ func (t *fileSink) verify(ctx context.Context, p *plan) error {
 		return nil
 	})
 }
-
-func (*fileSink) addGroups(context.Context, *plan) error { return nil } // flush has written them

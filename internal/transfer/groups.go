@@ -12,6 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -24,6 +25,69 @@ type Group struct {
 	Where   *groupconfig.Filter `json:"where,omitempty"`   // for $all
 }
 
+// groupPlan is what a run knows about the groups.
+type groupPlan struct {
+	groups []*group
+}
+
+// groupSource is what a server that is the source has of its groups.
+type groupSource struct {
+	lists       map[string][]*group // the groups in each stream that stores groups
+	checkpoints map[string]string   // the last one in each stream with checkpoints of a group
+}
+
+// groupSink is what a server that is the sink has of its groups.
+type groupSink struct{}
+
+const (
+	noteGroupRuns   = "a group exists on the target already, and stays as it is"
+	noteGroupRepeat = "a group gets some events again, because their order differs on the target"
+	noteGroupLeft   = "a group is not copied"
+)
+
+// hasParked reports whether a stream has the parked messages of a selected group.
+func (p *plan) hasParked(name string) bool {
+	key, ok := strings.CutPrefix(name, groupconfig.Prefix)
+	of, _, _ := strings.Cut(key, "::")
+	return ok && p.Groups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && p.Select.HasGroupsOf(of) && !scope.Matches(p.Select.Exclude, name)
+}
+
+// sawOfGroups records an event of a stream of the groups in $all.
+func (f *serverSource) sawOfGroups(p *plan, r *eventstore.ResolvedEvent) error {
+	if f.lists == nil {
+		f.lists, f.checkpoints = make(map[string][]*group), make(map[string]string)
+	}
+	switch name := r.Event.Stream; {
+	case !p.Groups:
+	case name == groupconfig.Stream, name == groupconfig.StreamOfAll:
+		return f.listGroups(p, r)
+	case strings.HasSuffix(name, groupconfig.CheckpointSuffix):
+		f.noteCheckpoint(r.Event)
+	}
+	return nil
+}
+
+// surveyGroups sets the groups of the plan at the end of a survey.
+func (f *serverSource) surveyGroups(_ context.Context, p *plan) error {
+	p.groups = append(append([]*group{}, f.lists[groupconfig.Stream]...), f.lists[groupconfig.StreamOfAll]...)
+	return nil
+}
+
+func (*serverSink) followGroups(context.Context, *plan) error { return nil }
+
+func (p *plan) summarizeGroups(r *Report) {
+	for _, g := range p.groups {
+		if g.err != nil {
+			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
+			continue
+		}
+		if r.Groups++; g.Where != nil {
+			r.Notes = append(r.Notes, fmt.Sprintf("the group %q of %s has a server-side filter (%s), and may have lost events: %s",
+				g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
+		}
+	}
+}
+
 // group is what a run knows about a group.
 type group struct {
 	Group
@@ -32,11 +96,6 @@ type group struct {
 	created eventstore.Position   // of the oldest event in groupconfig.Stream that has it
 	last    int64                 // the last event of its stream at that time
 	err     error                 // why it is not copied
-}
-
-// renumbered reports whether the events of a stream have other numbers or positions in a copy.
-func renumbered(stream string) bool {
-	return stream == eventstore.AllStreams || strings.HasPrefix(stream, categoryPrefix) || strings.HasPrefix(stream, typePrefix)
 }
 
 // ParseCheckpoint parses the text of a checkpoint. A number or a position alone is that of the last handled event.
@@ -53,7 +112,7 @@ func newGroup(stored *groupconfig.Group) *group {
 	if stored.Err != nil {
 		g.err = fmt.Errorf("%w: exclude %s, and create the group yourself", stored.Err, g.Stream)
 	}
-	if OfServer(g.Stream) && !renumbered(g.Stream) {
+	if scope.OfServer(g.Stream) && !scope.Renumbered(g.Stream) {
 		g.err = errors.New("its stream belongs to the server and is not copied: exclude the stream, and create the group yourself")
 	}
 	return g
@@ -71,7 +130,7 @@ func (f *serverSource) listGroups(p *plan, r *eventstore.ResolvedEvent) error {
 	}
 	var list []*group
 	for i := range stored {
-		if !p.Select.hasGroupsOf(stored[i].Stream) {
+		if !p.Select.HasGroupsOf(stored[i].Stream) {
 			continue
 		}
 		g := newGroup(&stored[i])
@@ -96,7 +155,7 @@ func (g *Group) checkpoints() string {
 func (f *serverSource) noteCheckpoint(e *eventstore.Event) {
 	if name, isMetadata := streamOf(e); !isMetadata {
 		f.checkpoints[strings.Clone(name)] = string(e.Data)
-	} else if m, _ := rulesOf(e.Data); m.SoftDeleted() {
+	} else if m := rulesOf(e.Data); m.SoftDeleted() {
 		delete(f.checkpoints, name)
 	}
 }
@@ -110,9 +169,9 @@ func (f *serverSource) locate(ctx context.Context, p *plan) error {
 		number, _ := at.Number()
 		switch {
 		case g.err != nil, at.IsStart():
-		case renumbered(g.Stream) && at.IsEnd(): // it has begun at the end, and nothing since is known to be handled
+		case scope.Renumbered(g.Stream) && at.IsEnd(): // it has begun at the end, and nothing since is known to be handled
 			g.Handled, g.err = f.handledInLog(ctx, g.Stream, eventstore.AfterPosition(g.created), &p.Select)
-		case renumbered(g.Stream):
+		case scope.Renumbered(g.Stream):
 			g.Handled, g.err = f.handled(ctx, g.Stream, at, &p.Select)
 		case at.IsEnd():
 			g.Next = g.last + 1
@@ -140,12 +199,13 @@ func (g *Group) settings() persistent.Settings {
 }
 
 // checkGroups finds the groups that the sink cannot take.
-func (t *serverSink) checkGroups(p *plan) {
+func (t *serverSink) checkGroups(_ context.Context, p *plan) error {
 	for _, g := range p.groups {
 		if g.Stream == eventstore.AllStreams && !t.Client.Transport().GRPC() {
 			g.err = errors.New("only gRPC can create a group on $all: connect to the target with kurrentdb://, or exclude $all")
 		}
 	}
+	return nil
 }
 
 func (t *serverSink) addGroups(ctx context.Context, p *plan) error {

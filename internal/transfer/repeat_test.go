@@ -16,18 +16,19 @@ import (
 
 func TestARepeatedCopyOfACategoryHidesAnErasedKey(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
-		move := func() {
+		move := func() []string {
 			j := job(to, from)
 			j.Select.Category, j.InUse = "person", true
-			require.Empty(t, run(t, j).Notes)
+			r := run(t, j)
 			require.Equal(t, from.shown("person-7"), to.shown("person-7"))
+			return r.Notes
 		}
 		keys := typed.StreamKeys(from.Client, "person")
 		_, err := keys.Key(t.Context(), "7")
 		require.NoError(t, err)
-		move()
+		require.Empty(t, move())
 		require.NoError(t, keys.Erase(t.Context(), "7"))
-		move()
+		require.Contains(t, move()[0], "scavenge the target too")
 	})
 }
 

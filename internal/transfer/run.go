@@ -12,43 +12,54 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/scope"
 )
 
 // Source is where streams come from. FromServer and FromFile return one. It serves one run.
 type Source interface {
 	// survey adds the streams to the round that have changed since its last call, and sets the groups of the plan.
 	survey(ctx context.Context, p *plan) error
-	// events calls f for the events that the last survey has seen, in their order. An event is valid during the call.
-	events(ctx context.Context, p *plan, f func(*eventstore.Event) error) error
+	// events calls f for the events of the streams of the round, in their order. An event is valid during the call. For a
+	// stream that is deleted, it calls f with nil at the place of the delete, if it knows that place.
+	events(ctx context.Context, p *plan, f func(*stream, *eventstore.Event) error) error
 	// locate finds out where each group of the plan continues. The sink calls it, because it can take long.
 	locate(ctx context.Context, p *plan) error
 }
 
 // Sink is where streams go to. ToServer and ToFile return one. It serves one run.
 type Sink interface {
-	// inspect finds out what the sink has of the streams of the round, and which of them it cannot take.
+	// inspect finds out what the sink has of the streams of the round.
 	inspect(ctx context.Context, p *plan) error
+	// check finds out what the sink would refuse of the round. It stores nothing.
+	check(ctx context.Context, p *plan) error
+	// store stores the round. It calls events once, which calls write and remove.
+	store(ctx context.Context, p *plan, events func() error) error
 	// write takes the next event that the sink lacks.
 	write(ctx context.Context, p *plan, s *stream, e *eventstore.Event) error
-	// flush stores the rest of the round.
-	flush(ctx context.Context, p *plan) error
+	// remove takes the delete of a stream.
+	remove(ctx context.Context, p *plan, s *stream) error
 	// verify reads what the round has stored. Afterwards, the fields to and got of its streams are up to date.
 	verify(ctx context.Context, p *plan) error
-	// addGroups stores the groups of the plan, after the last round.
-	addGroups(ctx context.Context, p *plan) error
+	// followGroups does the work for the groups that need not wait for the last round. It is called after each other one.
+	followGroups(ctx context.Context, p *plan) error
+	// finish stores the groups and the rest of the plan, after the last round.
+	finish(ctx context.Context, p *plan) error
 }
 
 // Job says what Run copies.
 type Job struct {
 	From   Source
 	To     Sink
-	Select Selection
+	Select scope.Selection
 	Groups bool // copy the groups on the selected streams too, with their parked messages
 
 	// Unordered writes streams side by side. Otherwise the events have the same order in $all as in the source.
 	Unordered bool
+	// AcceptOrder continues an ordered copy although the sink has some events in another order.
+	AcceptOrder bool
+	// AcceptAccess copies although users could read more in the sink than in the source.
+	AcceptAccess bool
 	// DryRun ends the run before the first write.
 	DryRun bool
 	// InUse says that programs may write to the sink already, as they do with eventsrc.Join. Its streams may then have
@@ -58,12 +69,22 @@ type Job struct {
 	// Stop makes Run follow a server. When the channel is closed, Run copies what is new once more, and returns.
 	Stop <-chan struct{}
 
+	// Verify is called after each round that is stored, and for the last one after the groups. Its error ends the run. It may
+	// be nil.
+	Verify func(context.Context, Round) error
 	// OnPlan is called before the first write. It may be nil.
 	OnPlan func(Report)
 	// OnRound is called while following, after each round. A round copies what was written during the one before. So the
 	// copy has caught up when a round takes less than a second, or when rounds get no shorter. It may be nil.
 	OnRound  func(caughtUp bool)
 	Progress *Progress // may be nil
+}
+
+// Round describes a round that is stored.
+type Round struct {
+	UpTo eventstore.Position // the sink has what the log of the source has up to here
+	Last bool                // the sink has the groups too
+	Step *Step               // for the progress of the verification
 }
 
 // Report says what a run will copy, or has copied.
@@ -75,7 +96,8 @@ type Report struct {
 	Fillers int64 // that are written
 	Groups  int
 	Failed  int     // streams that cannot be copied
-	Errors  []error // one for each stream and group that cannot be copied
+	Refused int     // reasons against the whole run
+	Errors  []error // one for each stream and group that cannot be copied, and for each reason against the whole run
 	Notes   []string
 
 	streams []*stream
@@ -130,7 +152,9 @@ func Run(ctx context.Context, job Job) (Report, error) {
 	if job.Progress == nil {
 		job.Progress = new(Progress)
 	}
-	p := &plan{Job: &job, byName: make(map[string]*stream), seed: maphash.MakeSeed()}
+	p := &plan{Job: &job, byName: make(map[string]*stream), others: make(others), seed: maphash.MakeSeed()}
+	p.unmatched = slices.Clone(job.Select.Exclude)
+	p.sawName(eventstore.AllStreams)
 	var r Report
 	err := p.run(ctx, &r)
 	p.summarize(&r)
@@ -159,11 +183,17 @@ func (p *plan) run(ctx context.Context, r *Report) error {
 		if last {
 			break
 		}
+		if err := p.To.followGroups(ctx, p); err != nil {
+			return err
+		}
+		if err := p.verifyRound(ctx, false); err != nil {
+			return err
+		}
 		if took = time.Since(began); p.OnRound != nil {
 			p.OnRound(took < time.Second || !first && took >= before)
 		}
 		for _, s := range p.round {
-			s.inRound, s.prepared, s.agreed = false, true, s.from.last
+			s.inRound, s.agreed = false, s.from.last
 		}
 		p.round = nil
 		p.begin("")
@@ -175,7 +205,20 @@ func (p *plan) run(ctx context.Context, r *Report) error {
 		case <-time.After(followEvery):
 		}
 	}
-	return p.To.addGroups(ctx, p)
+	if err := p.To.finish(ctx, p); err != nil {
+		return err
+	}
+	if p.summarize(r); len(r.Errors) > 0 {
+		return nil
+	}
+	return p.verifyRound(ctx, true)
+}
+
+func (p *plan) verifyRound(ctx context.Context, last bool) error {
+	if p.Verify == nil {
+		return nil
+	}
+	return p.Verify(ctx, Round{UpTo: p.upTo, Last: last, Step: p.begin("comparing both servers")})
 }
 
 // announce reports the plan of the first round, and returns an error if the run must not begin.
@@ -189,10 +232,13 @@ func (p *plan) announce(r *Report) error {
 	if len(p.streams) == 0 && len(p.groups) == 0 || p.Select.Category != "" && !slices.ContainsFunc(p.streams, inCategory) {
 		return ErrNothing
 	}
+	for _, pattern := range p.unmatched {
+		p.noteEach(noteUnmatched, pattern)
+	}
 	if p.summarize(r); p.OnPlan != nil {
 		p.OnPlan(*r)
 	}
-	if len(r.Errors) > 0 && !p.InUse {
+	if len(r.Errors) > 0 && !p.InUse || r.Refused > 0 {
 		return ErrRefused
 	}
 	return nil
@@ -212,68 +258,21 @@ func (p *plan) prepare(ctx context.Context) error {
 	if err := p.compare(ctx); err != nil {
 		return fmt.Errorf("read the source: %w", err)
 	}
+	if err := p.To.check(ctx, p); err != nil {
+		return fmt.Errorf("check the target: %w", err)
+	}
+	p.account()
 	return nil
 }
 
-// copy writes what the sink lacks of the round, and verifies it.
-func (p *plan) copy(ctx context.Context) error {
-	if p.stopped() {
-		return ErrIncomplete
-	}
-	step := p.begin("copying")
-	var total int64
-	for _, s := range p.round {
-		if s.stored = max(s.to.last, s.first-1); s.err == nil {
-			fillers, events := s.missing()
-			total += events
-			step.Total.Add(p.written(fillers) + events)
-		}
-	}
-	var err error
-	if total > 0 {
-		err = p.From.events(ctx, p, func(e *eventstore.Event) error {
-			s := p.byName[e.Stream]
-			if s == nil || s.err != nil || !s.compares(e.Number) || e.Number != s.stored+1 {
-				return nil //nolint:nilerr // the report has s.err. After a gap, no event of the stream is written
-			}
-			s.stored, s.want = e.Number, s.want+p.hash(e)
-			return p.To.write(ctx, p, s, e)
-		})
-	}
-	if err == nil {
-		err = p.To.flush(ctx, p)
-	}
-	if err != nil {
-		return err
-	}
-	if err := p.To.verify(ctx, p); err != nil {
-		return fmt.Errorf("verify the copy: %w", err)
-	}
-	for _, s := range p.round {
-		p.verify(s)
-	}
-	if p.stopped() {
-		return ErrIncomplete
-	}
-	return nil
-}
-
-// written returns how many of some fillers the sink writes. A file needs none.
-func (p *plan) written(fillers int64) int64 {
-	if _, isFile := p.To.(*fileSink); isFile {
-		return 0
-	}
-	return fillers
-}
-
-// stopped reports whether a stream of the round has failed, and the others must not go on.
+// stopped reports whether the run must not write any further.
 func (p *plan) stopped() bool {
 	for _, s := range p.round {
 		if s.err != nil {
-			return !p.InUse
+			return !p.InUse || len(p.refusals) > 0
 		}
 	}
-	return false
+	return len(p.refusals) > 0
 }
 
 // count adds the events of the round to the report.
@@ -289,6 +288,7 @@ func (p *plan) count(r *Report) {
 
 func (p *plan) summarize(r *Report) {
 	*r = Report{Events: r.Events, Present: r.Present, Fillers: r.Fillers, streams: p.streams}
+	r.Refused, r.Errors = len(p.refusals), slices.Clone(p.refusals)
 	for _, s := range p.streams {
 		if s.err != nil {
 			r.Failed, r.Errors = r.Failed+1, append(r.Errors, s.err)
@@ -298,16 +298,7 @@ func (p *plan) summarize(r *Report) {
 			r.Deleted++
 		}
 	}
-	for _, g := range p.groups {
-		if g.err != nil {
-			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
-			continue
-		}
-		if r.Groups++; g.Where != nil {
-			r.Notes = append(r.Notes, fmt.Sprintf("the group %q of %s has a server-side filter (%s), and may have lost events: %s",
-				g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
-		}
-	}
+	p.summarizeGroups(r)
 	for _, n := range p.notes {
 		r.Notes = append(r.Notes, n.String())
 	}

@@ -265,10 +265,12 @@ func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
 		require.NoError(t, from.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{Read: []string{"app"}}}))
 		from.add("a-1")
 		synctest.Wait()
-		r := run(t, job(to, from))
+		j := job(to, from)
+		j.AcceptAccess = true
+		r := run(t, j)
 		require.Equal(t, 1, r.Streams)
-		require.Len(t, r.Notes, 2)
-		require.Regexp(t, `^users are not copied.*"app"`, r.Notes[0])
-		require.Contains(t, r.Notes[1], "default access lists")
+		require.Len(t, r.Notes, 3)
+		require.Contains(t, r.Notes[1], "default access lists of the server are not copied")
+		require.Regexp(t, `^users are not copied.*"app"`, r.Notes[2])
 	})
 }

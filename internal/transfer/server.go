@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/scope"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // patience is how long one call may take. The client repeats it during this time, so a server can be started again.
@@ -131,7 +133,7 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 }
 
 // scan calls f for the events in a part of the log. It may leave out those that are not selected. step may be nil.
-func (s Server) scan(ctx context.Context, part span, selection *Selection, step *Step, f func(*eventstore.ResolvedEvent) error) error {
+func (s Server) scan(ctx context.Context, part span, selection *scope.Selection, step *Step, f func(*eventstore.ResolvedEvent) error) error {
 	if !part.any {
 		return nil
 	}
@@ -148,12 +150,12 @@ func (s Server) scan(ctx context.Context, part span, selection *Selection, step 
 			step.Done.Store(e.Position.Commit - begin.Commit)
 		}
 		return f(e)
-	}, selection.filter())
+	}, selection.Filter())
 }
 
 // streamOf returns the stream that an event belongs to, and whether the event is its metadata.
 func streamOf(e *eventstore.Event) (name string, isMetadata bool) {
-	return strings.CutPrefix(e.Stream, metadataPrefix)
+	return strings.CutPrefix(e.Stream, streammeta.Prefix)
 }
 
 // workers is how many streams are read or written at the same time.
@@ -161,17 +163,22 @@ const workers = 256
 
 // each calls f for the streams side by side, until a call fails.
 func each(ctx context.Context, streams []*stream, f func(context.Context, *stream) error) error {
-	if len(streams) == 1 {
-		return f(ctx, streams[0])
+	return eachIndex(ctx, len(streams), func(ctx context.Context, i int) error { return f(ctx, streams[i]) })
+}
+
+// eachIndex is each for the numbers from 0 to n-1.
+func eachIndex(ctx context.Context, n int, f func(context.Context, int) error) error {
+	if n == 1 {
+		return f(ctx, 0)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next atomic.Int64
 	var running sync.WaitGroup
-	for range min(workers, len(streams)) {
+	for range min(workers, n) {
 		running.Go(func() {
-			for i := next.Add(1); i <= int64(len(streams)) && ctx.Err() == nil; i = next.Add(1) {
-				if err := f(ctx, streams[i-1]); err != nil {
+			for i := int(next.Add(1)); i <= n && ctx.Err() == nil; i = int(next.Add(1)) {
+				if err := f(ctx, i-1); err != nil {
 					cancel(err)
 				}
 			}

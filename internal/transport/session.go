@@ -46,5 +46,8 @@ func (s Session) Batches() bool { return s.t.batches.Load() }
 // GRPC reports whether the nodes speak gRPC.
 func (s Session) GRPC() bool { return s.t.GRPC }
 
+// ReadOnly reports whether the client refuses to write.
+func (s Session) ReadOnly() bool { return s.t.ReadOnly }
+
 // Logger returns the logger of the client.
 func (s Session) Logger() *slog.Logger { return s.t.Logger }

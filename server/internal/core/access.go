@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 )
 
 // accessList returns the committed access list of a stream.
@@ -20,7 +20,7 @@ func (n *Node) accessList(stream string) (*access.List, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &m.acl, nil
+	return &m.ACL, nil
 }
 
 // accessChanged makes committed changes of $settings and of access lists take effect. The writer calls it after each

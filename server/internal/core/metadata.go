@@ -7,30 +7,25 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
 // The types of events and the metadata key that the server itself uses.
 const (
 	metaPrefix        = store.MetastreamPrefix
-	TypeMetadata      = "$metadata"
+	TypeMetadata      = streammeta.EventType
 	TypeStreamDeleted = "$streamDeleted"
-	keyTruncateBefore = "$tb"
+	keyTruncateBefore = streammeta.KeyTruncateBefore
 )
 
 // softDeleteMetadata is the metadata of a soft-deleted stream. The number depends on the dialect.
 const softDeleteMetadata = `{"$tb":%d}`
 
 // Metadata has the keys of a stream's metadata that the server uses. It never changes.
-type Metadata struct {
-	maxCount       int64 // only so many events at the end are readable, 0 means all
-	maxAge         int64 // events are readable for so many seconds, 0 means for ever
-	TruncateBefore int64 // events with lower numbers are hidden
-	acl            access.List
-}
+type Metadata = streammeta.Rules
 
 // NoMetadata is the metadata of a stream without any.
 var NoMetadata = new(Metadata)
@@ -38,41 +33,10 @@ var NoMetadata = new(Metadata)
 // ParseMetadata reads a metadata event. It returns NoMetadata if the data is not a JSON object, or if one of the known
 // keys has a value of the wrong type. Text after the object is ignored.
 func (d *Rules) ParseMetadata(e *messages.EventRecord) *Metadata {
-	var m Metadata
-	if e.ContentType != 1 || !m.parse(d.JSON(dotnet.NewJSONReader(e.Data))) {
-		return NoMetadata
+	if m, obeyed := streammeta.Read(d.JSON(dotnet.NewJSONReader(e.Data))); obeyed && e.ContentType == 1 {
+		return &m
 	}
-	m.maxCount, m.maxAge, m.TruncateBefore = max(m.maxCount, 0), max(m.maxAge, 0), max(m.TruncateBefore, 0)
-	return &m
-}
-
-func (m *Metadata) parse(r *dotnet.JSONReader) bool {
-	if !r.Is(dotnet.Object) {
-		return false
-	}
-	for r.Is(dotnet.Member) {
-		var ok bool
-		switch r.Text {
-		case "$maxCount":
-			ok = r.WholeNumber(&m.maxCount)
-		case keyTruncateBefore:
-			ok = r.WholeNumber(&m.TruncateBefore)
-		case "$maxAge":
-			ok = r.Seconds(&m.maxAge)
-		case "$cacheControl":
-			ok = r.Seconds(new(int64))
-		case "$tmp":
-			ok = r.Is(dotnet.Boolean)
-		case "$acl":
-			ok = m.acl.Parse(r)
-		default:
-			ok = r.SkipValue()
-		}
-		if !ok {
-			return false
-		}
-	}
-	return r.Kind == dotnet.ObjectEnd
+	return NoMetadata
 }
 
 // metadataCache keeps parsed metadata, so that reads do not parse JSON. An event never changes, so an entry stays
@@ -193,10 +157,10 @@ func (v View) Info(stream string) (StreamInfo, error) {
 	if err != nil {
 		return StreamInfo{}, err
 	}
-	i.Min, i.maxAge = m.TruncateBefore, m.maxAge
+	i.Min, i.maxAge = m.TruncateBefore, m.MaxAge
 	i.softDeleted = m.TruncateBefore == v.dialect.SoftDeleteNumber()
-	if m.maxCount > 0 {
-		i.Min = max(i.Min, i.Last-m.maxCount+1)
+	if m.MaxCount > 0 {
+		i.Min = max(i.Min, i.Last-m.MaxCount+1)
 	}
 	return i, nil
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 )
 
 func parsed(json string) Metadata {
@@ -20,14 +20,14 @@ func TestParseMetadata(t *testing.T) {
 	tb2 := Metadata{TruncateBefore: 2}
 	for json, want := range map[string]Metadata{
 		`{}`: {},
-		`{"$maxCount":3,"$maxAge":60,"$tb":2,"$tmp":false,"$cacheControl":5,"x":[1,{"$tb":9}]}`: {maxCount: 3, maxAge: 60, TruncateBefore: 2},
-		`{"$maxCount":9223372036854775807}`:                                                     {maxCount: math.MaxInt64},
+		`{"$maxCount":3,"$maxAge":60,"$tb":2,"$tmp":false,"$cacheControl":5,"x":[1,{"$tb":9}]}`: {MaxCount: 3, MaxAge: 60, TruncateBefore: 2},
+		`{"$maxCount":9223372036854775807}`:                                                     {MaxCount: math.MaxInt64},
 		`{"$tb":9223372036854775807}`:                                                           {TruncateBefore: math.MaxInt64},
-		`{"$maxAge":922337203685}`:                                                              {maxAge: 922337203685},
+		`{"$maxAge":922337203685}`:                                                              {MaxAge: 922337203685},
 		`{"$maxCount":0,"$maxAge":0,"$tb":2}`:                                                   tb2,
 		`{"$maxCount":-9223372036854775808,"$maxAge":-1,"$tb":2}`:                               tb2,
-		`{"$tb":-1,"$maxCount":1}`:                                                              {maxCount: 1},
-		`{"$tb":-0,"$maxCount":1}`:                                                              {maxCount: 1},
+		`{"$tb":-1,"$maxCount":1}`:                                                              {MaxCount: 1},
+		`{"$tb":-0,"$maxCount":1}`:                                                              {MaxCount: 1},
 		`{"$tb":1,"$tb":2}`:                                                                     tb2,
 		`{"$tb":1,"\u0024tb":2}`:                                                                tb2,
 		`{"$TB":5,"$tb":2}`:                                                                     tb2,
@@ -44,7 +44,7 @@ func TestParseMetadata(t *testing.T) {
 		`{"$tb":0x2}`:         tb2,
 		`{"$tb":0002}`:        tb2,
 		`{"$tb":010}`:         {TruncateBefore: 8},
-		`{"$tb":0xFFFFFFFFFFFFFFFF,"$maxCount":1}`:                  {maxCount: 1},
+		`{"$tb":0xFFFFFFFFFFFFFFFF,"$maxCount":1}`:                  {MaxCount: 1},
 		`{"$tb":2,"a":[1,,2,],"b":,"c":[,NaN,-Infinity,undefined]}`: tb2,
 		`{"$tb":2,"a":[/* c */1,// c` + "\n" + `2/**/]}// end`:      tb2,
 		`{"$tb":2,"a":[-.5,2.,1e5,1E-400,99999999999999999999]}`:    tb2,
@@ -69,10 +69,10 @@ func TestParseMetadata(t *testing.T) {
 		// Access lists.
 		`{"$tb":2,"$acl":{}}`: tb2,
 		`{"$acl":{"$r":"a","$w":["b","c"],"$d":[],"$mr":"","$mw":['d',],}}`: {
-			acl: access.List{{"a"}, {"b", "c"}, {}, {""}, {"d"}},
+			ACL: access.List{{"a"}, {"b", "c"}, {}, {""}, {"d"}},
 		},
-		`{"$acl":{"$r":"x","$r":"a"}}`:          {acl: access.List{access.Read: {"a"}}},
-		`{"$acl":{"$r":"x"},"$acl":{"$w":"b"}}`: {acl: access.List{access.Write: {"b"}}},
+		`{"$acl":{"$r":"x","$r":"a"}}`:          {ACL: access.List{access.Read: {"a"}}},
+		`{"$acl":{"$r":"x"},"$acl":{"$w":"b"}}`: {ACL: access.List{access.Write: {"b"}}},
 		`{"$tb":2,"$acl":null}`:                 {},
 		`{"$tb":2,"$acl":"a"}`:                  {},
 		`{"$tb":2,"$acl":[]}`:                   {},

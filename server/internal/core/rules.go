@@ -1,8 +1,8 @@
 package core
 
 import (
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 )

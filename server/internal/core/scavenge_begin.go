@@ -3,9 +3,9 @@ package core
 import (
 	"errors"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server/internal/access"
 )
 
 // errNoScavenge is returned when this node does not scavenge, because it is not the leader.

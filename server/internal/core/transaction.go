@@ -1,8 +1,8 @@
 package core
 
 import (
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"

@@ -3,8 +3,8 @@ package groupservice
 import (
 	"cmp"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"

@@ -7,10 +7,10 @@ import (
 	"io"
 	"strconv"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
-	"github.com/goeventstore/eventstore/server/internal/access"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/store"

@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 

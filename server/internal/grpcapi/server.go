@@ -21,10 +21,10 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/indexes"

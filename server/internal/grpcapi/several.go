@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/wire"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/quorum"

@@ -3,7 +3,7 @@ package httpapi
 import (
 	"net/http"
 
-	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )

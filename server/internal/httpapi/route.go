@@ -17,9 +17,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/groupservice"
 	"github.com/goeventstore/eventstore/server/internal/held"
 	"github.com/goeventstore/eventstore/server/internal/projections"

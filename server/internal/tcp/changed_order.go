@@ -4,8 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 

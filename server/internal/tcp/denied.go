@@ -3,10 +3,10 @@ package tcp
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 )
 
 // denied reports whether a request is refused because the user lacks a right. From 20.6 on, rights are checked before

@@ -6,11 +6,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 

@@ -1,11 +1,11 @@
 package tcp
 
 import (
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-	"github.com/goeventstore/eventstore/server/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 )
 
 // writeEvents serves WriteEvents. The writer decides the request and replies.

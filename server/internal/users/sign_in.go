@@ -14,9 +14,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/goeventstore/eventstore/server/internal/access"
+	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/core"
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 

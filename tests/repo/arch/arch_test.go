@@ -42,6 +42,9 @@ var table = []row{
 	{pkg: "internal/newfile"},
 	{pkg: "internal/gossipdoc"},
 	{pkg: "internal/wire"},
+	{pkg: "internal/dotnet"},
+	{pkg: "internal/access", imports: []string{"internal/dotnet"}},
+	{pkg: "internal/streammeta", imports: []string{"internal/access", "internal/dotnet"}},
 	// protocol
 	{pkg: "messages/pb"},
 	{pkg: "messages", imports: []string{"messages/pb", "internal/wire"}},
@@ -99,14 +102,20 @@ var table = []row{
 	},
 	{pkg: "internal/erasure"},
 	{pkg: "internal/engine", imports: []string{".", "typed", "internal/paging", "internal/history", "internal/pause", "internal/erasure"}},
-	{pkg: "internal/transfer", imports: []string{".", "admin", "persistent", "internal/engine", "internal/pause", "internal/groupconfig"}, tests: []string{"typed"}},
+	{pkg: "internal/scope", imports: []string{".", "internal/access", "internal/groupconfig", "internal/streammeta"}},
+	{
+		pkg: "internal/transfer", tests: []string{"typed"},
+		imports: []string{
+			".", "admin", "persistent", "internal/access", "internal/engine", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta",
+		},
+	},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
-			"internal/transport", "internal/engine", "internal/erasure", "internal/transfer",
+			"internal/transport", "internal/engine", "internal/erasure", "internal/scope", "internal/transfer",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
@@ -133,19 +142,19 @@ var table = []row{
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
 		},
-		tests: []string{".", "server/internal/access", "server/internal/groups", "internal/rpc", "internal/rpc/rpcpb"}, // the client connects to Server.AdminURL
+		tests: []string{".", "internal/access", "server/internal/groups", "internal/rpc", "internal/rpc/rpcpb"}, // the client connects to Server.AdminURL
 	},
 	{
 		pkg: "server/internal/tcp", imports: []string{
-			"messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/groups", "server/internal/store", "server/internal/dotnet",
+			"messages", "server/internal/core", "internal/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/groups", "server/internal/store", "internal/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/grpcapi", imports: []string{
-			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "server/internal/access", "server/internal/users",
+			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "internal/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
-			"server/internal/store", "server/internal/dotnet", "server/internal/held", "server/internal/indexes", "internal/wire",
+			"server/internal/store", "internal/dotnet", "server/internal/held", "server/internal/indexes", "internal/wire",
 		},
 		tests: []string{".", "persistent", "admin"}, // they see the same as a gRPC client
 	},
@@ -153,32 +162,31 @@ var table = []row{
 	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
 	{
 		pkg: "server/internal/httpapi", imports: []string{
-			"server/internal/held", "messages", "server/internal/core", "server/internal/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "server/internal/dotnet",
+			"server/internal/held", "messages", "server/internal/core", "internal/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/users", imports: []string{
-			"messages", "server/internal/core", "server/internal/access", "server/internal/store", "server/internal/dotnet",
+			"messages", "server/internal/core", "internal/access", "server/internal/store", "internal/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/groupservice", imports: []string{
-			"messages", "server/internal/core", "server/internal/access", "server/internal/groups", "server/internal/store", "server/internal/dotnet",
+			"messages", "server/internal/core", "internal/access", "server/internal/groups", "server/internal/store", "internal/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/projections", imports: []string{
-			"messages", "server/internal/core", "server/internal/store", "server/internal/dotnet",
+			"messages", "server/internal/core", "server/internal/store", "internal/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/core", imports: []string{
-			"messages", "server/internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "server/internal/dotnet",
+			"messages", "internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
+			"internal/streammeta",
 		},
 	},
-	{pkg: "server/internal/access", imports: []string{"server/internal/store", "server/internal/dotnet"}},
-	{pkg: "server/internal/dotnet"},
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},

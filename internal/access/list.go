@@ -3,7 +3,7 @@ package access
 import (
 	"slices"
 
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 )
 
 // Right is a right on a stream.

@@ -3,7 +3,7 @@ package access
 import (
 	"strings"
 
-	"github.com/goeventstore/eventstore/server/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 )
 
 // SettingsStream has the default access lists in its last event.
@@ -25,8 +25,8 @@ func forAll(role string) (a List) {
 	return a
 }
 
-// of returns the list for a stream.
-func (d *Settings) of(stream string) *List {
+// Of returns the list for a stream.
+func (d *Settings) Of(stream string) *List {
 	if strings.HasPrefix(stream, "$") {
 		return &d.system
 	}

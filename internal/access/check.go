@@ -5,9 +5,10 @@ import (
 	"log/slog"
 	"strings"
 	"sync/atomic"
-
-	"github.com/goeventstore/eventstore/server/internal/store"
 )
+
+// metadataPrefix and the name of a stream are the name of its metastream.
+const metadataPrefix = "$$"
 
 // Control checks rights.
 type Control struct {
@@ -48,9 +49,9 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	if u == nil && a.settings.NoAnonymous {
 		return false
 	}
-	if of, ok := strings.CutPrefix(stream, store.MetastreamPrefix); ok {
+	if of, ok := strings.CutPrefix(stream, metadataPrefix); ok {
 		// The rights $mr and $mw of a stream apply to its metastream. Nobody can delete a metastream.
-		if r == Delete || strings.HasPrefix(of, store.MetastreamPrefix) && !a.settings.MetaOfMeta {
+		if r == Delete || strings.HasPrefix(of, metadataPrefix) && !a.settings.MetaOfMeta {
 			return false
 		}
 		stream, r = of, metaRight(r)
@@ -65,7 +66,7 @@ func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	}
 	list := own[r]
 	if list == nil {
-		list = a.defaults.Load().of(stream)[r]
+		list = a.defaults.Load().Of(stream)[r]
 	}
 	return u.hasOneOf(list)
 }

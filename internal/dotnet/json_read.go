@@ -112,6 +112,9 @@ func (r *JSONReader) Ends() bool {
 	return r.rest == "" || r.Is(Comment)
 }
 
+// Rest returns the text after the current token.
+func (r *JSONReader) Rest() string { return r.rest }
+
 // Is reads a token and reports whether it is of this kind.
 func (r *JSONReader) Is(kind Kind) bool { return r.Next() && r.Kind == kind }
 

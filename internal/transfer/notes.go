@@ -1,0 +1,75 @@
+package transfer
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// What a user should know about a copy that succeeds. Package scope has the notes about the streams of the server.
+const (
+	noteEmitted = "a projection has written these streams, and they are copied: exclude them if it will run on the target"
+	noteLinks   = "links point into streams of projections, whose event numbers can differ on the target"
+	noteMaxAge  = "$maxAge counts from the time of the copy, because an event gets the time at which it is stored"
+	noteKept    = "the target keeps events that the source has deleted, or its own metadata, because programs may use it already"
+	noteRemoved = "the source still shows events that the target has deleted: if they must be gone, delete them in the source too"
+	noteOthers  = "the target has streams that the source does not have, which stay"
+	noteExpired = "events have expired since the export, and are left out"
+	noteIgnored = "the source ignores the metadata of these streams, and they would harm the target: " +
+		`the copy has their text under the key "ignoredMetadata"`
+	noteErased    = "a key was erased after it was copied: scavenge the target too, or the key stays in its $all"
+	noteUnmatched = "nothing in the source matches these excluded names"
+)
+
+// note is a text with the names of the streams or groups that it is about.
+type note struct {
+	text  string
+	names []string
+	named map[string]bool
+	more  bool
+}
+
+// examples is how many names a note has, unless the user has to act on each.
+const examples = 3
+
+// note adds a name to a note that gives examples.
+func (p *plan) note(text, name string) {
+	if n := p.noteWith(text); len(n.names) < examples {
+		n.add(name)
+	} else if !n.named[name] {
+		n.more = true
+	}
+}
+
+// noteEach adds a name to a note that lists all of them.
+func (p *plan) noteEach(text, name string) { p.noteWith(text).add(name) }
+
+func (p *plan) noteWith(text string) *note {
+	i := slices.IndexFunc(p.notes, func(n *note) bool { return n.text == text })
+	if i < 0 {
+		i, p.notes = len(p.notes), append(p.notes, &note{text: text, named: make(map[string]bool)})
+	}
+	return p.notes[i]
+}
+
+func (n *note) add(name string) {
+	if !n.named[name] {
+		name = strings.Clone(name)
+		n.names, n.named[name] = append(n.names, name), true
+	}
+}
+
+func (n *note) String() string {
+	if len(n.names) == 0 {
+		return n.text
+	}
+	quoted := make([]string, len(n.names))
+	for i, name := range n.names {
+		quoted[i] = fmt.Sprintf("%q", name)
+	}
+	names := strings.Join(quoted, ", ")
+	if n.more {
+		names += " and more"
+	}
+	return n.text + " (" + names + ")"
+}

@@ -1,0 +1,140 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore"
+)
+
+const (
+	// windowSize is how many bytes of events wait to be written. The more there are, the more events share an append.
+	windowSize = 32 << 20
+	// maxAppendSize is how many bytes one append has, if it has more than one event. Some storages limit an append.
+	maxAppendSize = 200_000
+	// overhead is what an event takes in addition to its type, data and metadata.
+	overhead = 128
+)
+
+// Batch returns as many of the first events as fit into one append, and at least one.
+func Batch(events []eventstore.EventData) []eventstore.EventData { return batch(events, maxAppendSize) }
+
+func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData {
+	size := 0
+	for i := range events {
+		e := &events[i]
+		if size += len(e.Data) + len(e.Metadata) + 2*len(e.Type) + overhead; size > appendSize && i > 0 {
+			return events[:i]
+		}
+	}
+	return events
+}
+
+// writer has the events that wait to be written.
+type writer struct {
+	waiting []*stream // those with events to write
+	size    int       // of these events
+}
+
+// writeAll stores what events passes to write and remove, and then the deletes that the source has no place for.
+func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error) error {
+	if err := events(); err != nil {
+		return err
+	}
+	if err := t.writeWaiting(ctx, p); err != nil {
+		return err
+	}
+	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
+		if s.err != nil || !s.deletes {
+			return nil //nolint:nilerr // the report has s.err
+		}
+		return p.tolerate(s, t.delete(ctx, s))
+	})
+}
+
+func (t *serverSink) write(ctx context.Context, p *plan, s *stream, e *eventstore.Event) error {
+	if len(s.waiting) == 0 && !p.Unordered {
+		if err := t.writeWaiting(ctx, p); err != nil {
+			return err
+		}
+	}
+	if len(s.waiting) == 0 {
+		t.waiting = append(t.waiting, s)
+	}
+	s.waiting = append(s.waiting, eventstore.EventData{
+		ID: e.ID, Type: e.Type, JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
+	})
+	if t.size += sizeOf(e).total() + overhead; t.size < windowSize {
+		return nil
+	}
+	return t.writeWaiting(ctx, p)
+}
+
+func (t *serverSink) writeWaiting(ctx context.Context, p *plan) error {
+	streams := t.waiting
+	t.waiting, t.size = t.waiting[:0], 0
+	return each(ctx, streams, func(ctx context.Context, s *stream) error {
+		events := s.waiting
+		s.waiting = nil
+		return p.tolerate(s, t.appendAll(ctx, p, s.name, s.stored+1-int64(len(events)), events))
+	})
+}
+
+func (t *serverSink) remove(ctx context.Context, p *plan, s *stream) error {
+	if s.deletes = p.Unordered; s.deletes { // writeAll does it
+		return nil
+	}
+	if err := t.writeWaiting(ctx, p); err != nil {
+		return err
+	}
+	return p.tolerate(s, t.delete(ctx, s))
+}
+
+// delete deletes a stream that is prepared.
+func (t *serverSink) delete(ctx context.Context, s *stream) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	switch metadata := deletedMetadata(s.from.metadata); {
+	case s.from.hard:
+		_, err = t.Client.HardDelete(ctx, s.name, eventstore.ExpectedVersion(s.to.last), t.calls())
+		if errors.Is(err, eventstore.ErrStreamDeleted) { // by a run that was killed
+			return nil
+		}
+	case metadata != nil: // a delete would remove the other keys
+		_, err = t.setMetadata(ctx, s.name, eventstore.Any, metadata)
+	default:
+		_, err = t.Client.Delete(ctx, s.name, eventstore.ExpectedVersion(s.from.last), t.calls())
+	}
+	return err
+}
+
+// appendAll stores events with the numbers from first on.
+func (t *serverSink) appendAll(ctx context.Context, p *plan, name string, first int64, events []eventstore.EventData) error {
+	for step := p.Progress.Step(); len(events) > 0; {
+		batch := batch(events, t.appendSize)
+		if err := t.append(ctx, name, first, batch); err != nil {
+			return err
+		}
+		step.Events.Add(int64(len(batch)))
+		step.Done.Add(int64(len(batch)))
+		first, events = first+int64(len(batch)), events[len(batch):]
+	}
+	return nil
+}
+
+// append stores a batch. Another run or a program may have stored its first events since the sink was read. A server
+// accepts a repeated append only if it has all of its events, so after a conflict append sends each half on its own.
+func (t *serverSink) append(ctx context.Context, name string, first int64, events []eventstore.EventData) error {
+	limited, cancel := context.WithTimeout(ctx, patience)
+	_, err := t.Client.Append(limited, name, eventstore.ExpectedVersion(first-1), events, t.calls())
+	cancel()
+	if !errors.Is(err, eventstore.ErrWrongExpectedVersion) || len(events) == 1 {
+		return err
+	}
+	half := len(events) / 2
+	if err := t.append(ctx, name, first, events[:half]); err != nil {
+		return err
+	}
+	return t.append(ctx, name, first+int64(half), events[half:])
+}
