@@ -224,11 +224,14 @@ func (r *allReader) add(e *store.Record) bool {
 	}
 	if w := r.window; w != nil {
 		w.Left--
-		if !w.Picks(e) {
+		if r.dialect.HiddenFromAll(e.Stream) || !w.Picks(e) {
 			r.last, r.any = e.Position(), true
 			r.full = w.Left <= 0
 			return !r.full
 		}
+	} else if r.dialect.hiddenFromPlainRead(e.Stream) { // it does not count, so only the last page can be empty
+		r.last, r.any = e.Position(), true
+		return true
 	}
 	out, err := r.EventFor(e, r.resolve, r.Numbers32)
 	if err == nil && !r.mayFollow(&out) {

@@ -28,7 +28,7 @@ func (r *Reader) FirstOfAll(from store.Position, backward bool) (at store.Positi
 	a := allReader{Reader: *r, take: func(*store.Record, []byte, []byte) bool { return false }}
 	a.start(&m)
 	a.run(&m)
-	return a.last, a.any && a.page.Result == messages.ReadAllSuccess, a.page
+	return a.last, a.left == 0 && a.page.Result == messages.ReadAllSuccess, a.page
 }
 
 // FirstReadable returns the number of the first event of a stream that its metadata do not hide, or the number after the

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -28,16 +27,13 @@ func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	return core.CompileFilter(f)
 }
 
-// writtenByLogGroup reports whether a stream has the checkpoints or the parked messages of a group on $all. These groups
-// neither deliver nor count its events. Otherwise each checkpoint could cause the next one.
-func writtenByLogGroup(stream string) bool {
-	return strings.HasPrefix(stream, streamPrefix+access.AllStreams+"::") &&
-		(strings.HasSuffix(stream, checkpointSuffix) || strings.HasSuffix(stream, parkedSuffix))
-}
+// logGroupRules are the rules for groups on $all in each dialect, because no older version has such groups.
+var logGroupRules = core.Rules{Generation: core.Generation2110}
 
-// isForLogGroups reports whether groups on $all see a record.
+// isForLogGroups reports whether groups on $all see a record. They neither deliver nor count their own checkpoints and
+// parked messages. Otherwise each checkpoint could cause the next one.
 func isForLogGroups(r *store.Record) bool {
-	return r.Kind == store.Event && !writtenByLogGroup(r.Stream)
+	return r.Kind == store.Event && !logGroupRules.HiddenFromAll(r.Stream)
 }
 
 // deliverLog passes the new events of the log to the groups on $all. As on a real server, the filter sees the target of a

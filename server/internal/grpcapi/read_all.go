@@ -32,7 +32,7 @@ func (r *reading) readAll() error {
 		cursor = cursor.Next()
 	}
 	visit := func(e *store.Record) bool {
-		if filter.Picks(e) {
+		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && filter.Picks(e) {
 			if !r.take(e) {
 				return false
 			}

@@ -181,8 +181,9 @@ func (s *logCursor) visit(e *store.Record) bool {
 		s.stopped = true
 		return false
 	}
-	switch {
-	case s.filter.Picks(e):
+	switch hidden := s.Node.GRPCRules.HiddenFromAll(e.Stream); {
+	case hidden && s.filter == nil:
+	case !hidden && s.filter.Picks(e):
 		if !s.take(e) {
 			return false
 		}

@@ -103,7 +103,7 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 		if r.Kind != store.Event {
 			return true
 		}
-		if sub.filter.Picks(r) {
+		if hidden := sub.stream == "" && c.server.dialect.HiddenFromAll(r.Stream); !hidden && sub.filter.Picks(r) {
 			var out core.Resolved
 			if out, failed = v.EventForSubscription(r, sub.resolve, narrow); failed != nil {
 				return false

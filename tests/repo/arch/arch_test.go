@@ -156,7 +156,7 @@ var table = []row{
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
 			"server/internal/store", "internal/dotnet", "server/internal/held", "server/internal/indexes", "internal/wire",
 		},
-		tests: []string{".", "persistent", "admin"}, // they see the same as a gRPC client
+		tests: []string{".", "persistent", "admin", "subscription"}, // they see the same as a gRPC client
 	},
 	{pkg: "server/internal/held"},
 	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
