@@ -10,7 +10,7 @@ import (
 // Transport is for packages subscription and persistent of this module. Programs use those packages, or Call.
 func (c *Client) Transport(opts ...CallOption) transport.Session {
 	o, err := c.callOptions(opts)
-	return transport.NewSession(c.transport, o.credentials, err)
+	return transport.NewSession(c.transport, o.credentials, !o.anyNode, err)
 }
 
 // Exchange is a request with many replies.

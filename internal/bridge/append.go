@@ -46,7 +46,7 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 	if err != nil {
 		return err
 	}
-	s := sender{authorization: authorization, needsLeader: m.RequireLeader}
+	s := sender{authorization: authorization, needsLeader: m.RequireLeader, chain: b.chainOf(f.Body)}
 	c, number, err := b.enterBatch(s, pendingAppend{f.ID, int64(len(m.Events))}, size+len(m.Stream)+partOverhead)
 	if err != nil {
 		return err

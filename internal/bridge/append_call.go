@@ -52,6 +52,7 @@ type batchCall struct {
 type handover struct {
 	refusal error     // why the node takes no appends, if the client has not been told yet
 	ledAt   time.Time // when the node was last seen to take appends; zero after a failure
+	failed  bool      // an append of the call has not succeeded
 }
 
 type pendingAppend struct {
@@ -141,6 +142,10 @@ func (c *batchCall) run(previous *batchCall) {
 		<-previous.settled // the end of the bridge ends that call too
 		before = previous.handover
 	}
+	if before.failed && c.sender.chain != 0 {
+		c.end(errChainBroken, false)
+		return
+	}
 	ctx, cancel := context.WithCancelCause(c.b.ctx)
 	defer cancel(nil)
 	if err := c.b.checkNode(ctx, c.sender, before); err != nil {
@@ -187,6 +192,7 @@ func (c *batchCall) end(err error, refused bool) {
 	}
 	isRefusalOfNode := asHTTPError(err) == nil && (kind == notLeader || kind == notReady || kind == busy)
 	if !c.isSettled() {
+		c.failed = c.failed || len(pending) > 0
 		if c.ledAt = (time.Time{}); refused {
 			c.refusal = nil
 		} else if isRefusalOfNode {
@@ -274,19 +280,20 @@ func (c *batchCall) receive(replies *call) error {
 		if !m.HasWritten {
 			failure, unavailable = failureOf(m.Error)
 		}
-		if a, ok := c.take(binary.BigEndian.Uint64(m.ID[8:]), unavailable); ok { // a server may reply to each part of an append that it refuses
+		if a, ok := c.take(binary.BigEndian.Uint64(m.ID[8:]), failure != nil, unavailable); ok { // a server may reply to each part of an append that it refuses
 			out = a.appendReply(out, &m, failure)
 		}
 	}
 }
 
 // take ends a pending append. unavailable is not nil if its reply says that the node takes no appends now.
-func (c *batchCall) take(number uint64, unavailable error) (a pendingAppend, ok bool) {
+func (c *batchCall) take(number uint64, failed bool, unavailable error) (a pendingAppend, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if a, ok = c.pending[number]; !ok {
 		return a, false
 	}
+	c.failed = c.failed || failed
 	if delete(c.pending, number); len(c.pending) == 0 {
 		c.ledAt = time.Now()
 	}

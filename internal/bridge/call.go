@@ -34,7 +34,8 @@ const (
 type sender struct {
 	authorization string // "" for the token, if the bridge has one
 	needsLeader   bool
-	anonymous     bool // the call has no token
+	anonymous     bool   // the call has no token
+	chain         uint64 // see Chained
 }
 
 // call is a gRPC call whose replies are being read. Its functions return one of these errors:

@@ -19,6 +19,8 @@
 //	streams.go       the queues of the streams, their lock and their timer
 //	batch.go         a request for several appends, and the result for each
 //	server.go        whether the server gets batches, and whether it keeps the order
+//	chain.go         Chain: appends that must be stored in their order
+//	chain_order.go   whether the server keeps that order
 //	barrier.go       calls that stay behind earlier appends
 //	retry.go         when a call is sent again, and after which pause
 //	repeated.go      comparing appends with the stored events before they are sent again

@@ -11,7 +11,8 @@ import (
 type Session struct {
 	t           *Transport
 	credentials []byte // nil for those of the client
-	err         error  // the credentials or options are invalid
+	needsLeader bool
+	err         error // the credentials or options are invalid
 
 	// AfterTimeout is called when an attempt of Open has timed out. If it returns an error, Open returns that instead
 	// of trying again. It is optional.
@@ -19,8 +20,8 @@ type Session struct {
 }
 
 // NewSession returns a Session. If err is not nil, Open returns it.
-func NewSession(t *Transport, credentials []byte, err error) Session {
-	return Session{t: t, credentials: credentials, err: err}
+func NewSession(t *Transport, credentials []byte, needsLeader bool, err error) Session {
+	return Session{t: t, credentials: credentials, needsLeader: needsLeader, err: err}
 }
 
 // Open sends a request and waits for the first reply, which the first Recv returns. After NotHandled it pauses and
@@ -42,6 +43,9 @@ func (s Session) Connection() int64 { return s.t.Connection() }
 
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }
+
+// KnowsFilters is Transport.KnowsFilters.
+func (s Session) KnowsFilters(ctx context.Context) (bool, error) { return s.t.KnowsFilters(ctx) }
 
 // GRPC reports whether the nodes speak gRPC.
 func (s Session) GRPC() bool { return s.t.GRPC }

@@ -1,0 +1,53 @@
+package transport
+
+import (
+	"context"
+	"math"
+	"strconv"
+
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
+// that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
+func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
+	if !s.needsLeader || s.t.GRPC { // a chain goes only to the leader
+		return s.needsLeader, nil
+	}
+	for attempt := 1; ; attempt++ {
+		if since20, err := s.KnowsFilters(ctx); since20 || err != nil {
+			return since20 && admin, err
+		}
+		if keeps, known, err := s.probeOrder(ctx); known || err != nil || attempt == orderAttempts {
+			return keeps, err
+		}
+	}
+}
+
+const (
+	// orderProbes is so large that four threads do not finish so many requests in their order by chance.
+	orderProbes = 256
+	// orderAttempts is how often the probes are sent if some get no usable reply.
+	orderAttempts = 3
+)
+
+// probeOrder asks a server before 20.6, which keeps the order only with the option BetterOrdering. It sends appends without
+// events to different streams, with a version that no stream has. The writer refuses them in the order in which it gets them.
+func (s Session) probeOrder(ctx context.Context) (keeps, known bool, err error) {
+	c := s.Chain()
+	if c.Broken() {
+		return false, false, nil
+	}
+	links := make([]*Link, orderProbes)
+	for i := range links {
+		links[i] = c.send(&messages.Append{Stream: "order-question-" + strconv.Itoa(i), Expected: math.MaxInt32 - 1})
+	}
+	keeps, known = true, true
+	for i, l := range links {
+		if err := l.Wait(ctx); err != nil {
+			return false, false, err
+		}
+		keeps, known = keeps && l.reply == int64(i+1), known && l.conflict
+	}
+	return keeps && known, known, nil
+}
