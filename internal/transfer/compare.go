@@ -13,6 +13,7 @@ import (
 
 // compare finds the streams of the round whose events in the sink are not the first events of the source.
 func (p *plan) compare(ctx context.Context) error {
+	var lacks, skips bool // the sink lacks an event, and has a later one
 	if slices.ContainsFunc(p.round, func(s *stream) bool { return s.to.last > s.agreed }) {
 		step := p.begin("comparing")
 		for _, s := range p.round {
@@ -25,7 +26,10 @@ func (p *plan) compare(ctx context.Context) error {
 			step.Events.Add(1)
 			if s.compares(e.Number) {
 				if step.Done.Add(1); e.Number <= s.to.last {
-					s.want += p.hash(e)
+					s.want, skips = s.want+p.hash(e), skips || lacks
+					p.follow(&p.inSource, s, e.Number)
+				} else if hasOrder(s) {
+					lacks = true
 				}
 			}
 			s.compareLast(e.Number, e.ID)
@@ -42,7 +46,7 @@ func (p *plan) compare(ctx context.Context) error {
 		p.check(s)
 		s.deletes = p.deletes(s)
 	}
-	return nil
+	return p.checkOrder(ctx, skips, nil)
 }
 
 // compareLast compares an event of the source with the last one of the sink, if they have the same number. So a stream
@@ -58,11 +62,15 @@ func (s *stream) compareLast(number int64, id uuid.UUID) {
 
 // found records an event of the sink.
 func (p *plan) found(s *stream, e *eventstore.Event, isMetadata bool) {
+	if !isMetadata && e.Number <= s.to.last && !isTombstone(e) { // a cluster has cut the append, and has got it again
+		return
+	}
 	if !isMetadata && s.compares(e.Number) {
 		if p.InUse && s.to.last < 0 { // programs may have removed the events before it
 			s.start = e.Number
 		}
 		s.got += p.hash(e)
+		p.follow(&p.inSink, s, e.Number)
 	} else if !isMetadata && p.InUse && s.to.last < 0 && e.Number > s.from.last {
 		s.start = s.from.last + 1
 	}

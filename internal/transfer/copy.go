@@ -14,7 +14,9 @@ func (p *plan) copy(ctx context.Context) error {
 	}
 	step := p.begin("copying")
 	var lacks bool
-	for _, s := range p.round {
+	had := make([]int64, len(p.round))
+	for i, s := range p.round {
+		had[i] = s.to.last
 		if s.stored = max(s.to.last, s.first-1); s.err == nil {
 			fillers, events := s.missing()
 			lacks = lacks || events > 0 || s.deletes
@@ -36,6 +38,9 @@ func (p *plan) copy(ctx context.Context) error {
 	for _, s := range p.round {
 		p.verify(s)
 	}
+	if err := p.checkOrder(ctx, false, had); err != nil {
+		return err
+	}
 	if p.stopped() {
 		return ErrIncomplete
 	}
@@ -51,6 +56,7 @@ func (p *plan) pass(ctx context.Context, s *stream, e *eventstore.Event) error {
 		return p.To.remove(ctx, p, s)
 	case e != nil && s.compares(e.Number) && e.Number == s.stored+1: // after a gap, no event of the stream is written
 		s.stored, s.want = e.Number, s.want+p.hash(e)
+		p.follow(&p.inSource, s, e.Number)
 		return p.To.write(ctx, p, s, e)
 	}
 	return nil

@@ -47,17 +47,6 @@ func sameRules(a, b []byte) bool {
 	return bytes.Equal(a, b) || streammeta.Same(streammeta.WithTruncateBefore(a, 0), streammeta.WithTruncateBefore(b, 0))
 }
 
-// deletedMetadata returns the metadata of a soft-deleted stream, or nil if they say nothing else.
-func deletedMetadata(metadata []byte) []byte {
-	switch {
-	case sameRules(metadata, nil):
-		return nil
-	case rulesOf(metadata).TruncateBefore == streammeta.Deleted:
-		return metadata
-	}
-	return streammeta.WithTruncateBefore(metadata, streammeta.Deleted)
-}
-
 // truncation returns the least $tb that the copy of a stream needs. It hides the fillers, also after a program has raised
 // $maxCount. It also hides events that the source hides for a reason that the sink does not have, such as their age.
 func (p *plan) truncation(s *stream) int64 {

@@ -33,6 +33,8 @@ type stream struct {
 	got     uint64 // the same in the sink
 	same    bool   // the source has the last event of the sink
 	waiting []eventstore.EventData
+
+	prepared eventstore.ExpectedVersion // the version of the metadata in the sink, after prepare
 }
 
 // size is the size of an event.
@@ -80,6 +82,7 @@ func (s *stream) fail(format string, args ...any) {
 type plan struct {
 	*Job
 	groupPlan
+	sequences
 
 	byName  map[string]*stream
 	streams []*stream // in the order in which the source has them

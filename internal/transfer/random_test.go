@@ -98,7 +98,9 @@ func TestARunContinuesAfterAKillAtAnyWrite(t *testing.T) {
 					}
 				}
 				before := to.position()
-				require.Zero(t, run(t, job(to, from)).Events)
+				again := job(to, from)
+				again.Unordered = seed%2 == 1
+				require.Zero(t, run(t, again).Events)
 				require.Equal(t, before, to.position(), "a repeated run stores nothing")
 			})
 		})

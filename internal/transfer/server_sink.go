@@ -98,14 +98,14 @@ func (t *serverSink) prepare(ctx context.Context, p *plan, s *stream) error {
 func (t *serverSink) writeMetadata(ctx context.Context, p *plan, s *stream) error {
 	for to, attempts := s.to, 1; ; attempts++ {
 		metadata := p.metadataFor(s, &to)
-		if hasMetadata(&to, metadata, p.InUse || s.from.soft) {
+		if s.prepared = to.version; hasMetadata(&to, metadata, p.InUse || s.from.soft) {
 			return nil
 		}
 		if len(metadata) == 0 {
 			metadata = []byte("{}")
 		}
 		written, err := t.setMetadata(ctx, s.name, to.version, metadata)
-		switch {
+		switch s.prepared = written.Last; {
 		case err == nil && to.soft: // the server restores the stream, and writes the metadata again with its own $tb
 			to.soft, to.copied, to.version, to.metadata = false, true, written.Last+1, streammeta.WithTruncateBefore(metadata, to.last+1)
 			continue

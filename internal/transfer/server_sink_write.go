@@ -23,26 +23,40 @@ func Batch(events []eventstore.EventData) []eventstore.EventData { return batch(
 func batch(events []eventstore.EventData, appendSize int) []eventstore.EventData {
 	size := 0
 	for i := range events {
-		e := &events[i]
-		if size += len(e.Data) + len(e.Metadata) + 2*len(e.Type) + overhead; size > appendSize && i > 0 {
+		if size += weight(&events[i]); size > appendSize && i > 0 {
 			return events[:i]
 		}
 	}
 	return events
 }
 
+// weight returns at least what an event takes in an append.
+func weight(e *eventstore.EventData) int {
+	return len(e.Data) + len(e.Metadata) + 2*len(e.Type) + overhead
+}
+
 // writer has the events that wait to be written.
 type writer struct {
+	pipeline
+	deletion
+
 	waiting []*stream // those with events to write
 	size    int       // of these events
 }
 
 // writeAll stores what events passes to write and remove, and then the deletes that the source has no place for.
 func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error) error {
+	t.chain, t.latest = nil, nil
+	if err := t.findDeletedTB(ctx, p); err != nil {
+		return err
+	}
 	if err := events(); err != nil {
 		return err
 	}
 	if err := t.writeWaiting(ctx, p); err != nil {
+		return err
+	}
+	if err := t.drain(ctx, p); err != nil {
 		return err
 	}
 	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
@@ -75,9 +89,11 @@ func (t *serverSink) writeWaiting(ctx context.Context, p *plan) error {
 	streams := t.waiting
 	t.waiting, t.size = t.waiting[:0], 0
 	return each(ctx, streams, func(ctx context.Context, s *stream) error {
-		events := s.waiting
-		s.waiting = nil
-		return p.tolerate(s, t.appendAll(ctx, p, s.name, s.stored+1-int64(len(events)), events))
+		events, first := s.waiting, s.stored+1-int64(len(s.waiting))
+		if s.waiting = nil; t.keepsOrder { // then only one stream waits
+			return t.pipeAll(ctx, p, s, first, events)
+		}
+		return p.tolerate(s, t.appendAll(ctx, p, s.name, first, events))
 	})
 }
 
@@ -88,25 +104,7 @@ func (t *serverSink) remove(ctx context.Context, p *plan, s *stream) error {
 	if err := t.writeWaiting(ctx, p); err != nil {
 		return err
 	}
-	return p.tolerate(s, t.delete(ctx, s))
-}
-
-// delete deletes a stream that is prepared.
-func (t *serverSink) delete(ctx context.Context, s *stream) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	switch metadata := deletedMetadata(s.from.metadata); {
-	case s.from.hard:
-		_, err = t.Client.HardDelete(ctx, s.name, eventstore.ExpectedVersion(s.to.last), t.calls())
-		if errors.Is(err, eventstore.ErrStreamDeleted) { // by a run that was killed
-			return nil
-		}
-	case metadata != nil: // a delete would remove the other keys
-		_, err = t.setMetadata(ctx, s.name, eventstore.Any, metadata)
-	default:
-		_, err = t.Client.Delete(ctx, s.name, eventstore.ExpectedVersion(s.from.last), t.calls())
-	}
-	return err
+	return t.deleteInOrder(ctx, p, s)
 }
 
 // appendAll stores events with the numbers from first on.

@@ -1,0 +1,109 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/scope"
+)
+
+// The events that the sink has of a round must be the first ones of the source, in the same order. A round checks that
+// before and after it writes. Each side has a hash of its sequence, and only if they differ are both read again.
+//
+// Only events that the source shows count. Metadata, fillers and deletes do not: a stream can have many, and the copy has
+// only the last.
+
+// ErrOrder says that the sink has events in another order than the source.
+var ErrOrder = errors.New("the order of $all differs")
+
+const noteOrder = "the target has some events in another order than the source"
+
+// sequences has the hashes of the events of both sides since the last check.
+type sequences struct{ inSource, inSink uint64 }
+
+// follow adds an event of a stream to the hash of a sequence.
+func (p *plan) follow(hash *uint64, s *stream, number int64) {
+	if p.checksOrder() && hasOrder(s) {
+		const odd = 0x9e3779b97f4a7c15
+		for _, n := range [...]int64{int64(s.index), number} {
+			*hash = (*hash + uint64(n) + 1) * odd // #nosec G115 -- it is only hashed
+			*hash ^= *hash >> 32
+		}
+	}
+}
+
+func (p *plan) checksOrder() bool {
+	_, isServer := p.To.(*serverSink)
+	return isServer && !p.Unordered && !p.blind
+}
+
+// hasOrder reports whether the place of the events of a stream matters. That of parked messages does not.
+func hasOrder(s *stream) bool { return scope.KindOf(s.name).Fate != scope.OfGroups }
+
+func eventName(s *stream, number int64) string {
+	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.name))
+}
+
+// outOfOrder records that the sink has an event of a stream in the wrong place. It returns an error if the run must stop.
+func (p *plan) outOfOrder(s *stream, what string) error {
+	switch {
+	case !hasOrder(s):
+	case p.AcceptOrder || p.InUse:
+		p.note(noteOrder, s.name)
+	default:
+		p.refuse(fmt.Errorf("%w: %s: copy to an empty target, or continue with --accept order", ErrOrder, what))
+		return ErrIncomplete
+	}
+	return nil
+}
+
+// checkOrder compares the events that the sink was last seen to get with those of the source. suspect says that they may
+// differ although the hashes do not. had has the last event of each stream of the round before them, or is nil.
+func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error {
+	suspect = suspect || p.inSource != p.inSink
+	if p.sequences = (sequences{}); !suspect || !p.checksOrder() {
+		return nil
+	}
+	counts := func(s *stream, number int64) bool {
+		return s != nil && s.err == nil && s.compares(number) && hasOrder(s) && (had == nil || number > had[s.index])
+	}
+	t := p.To.(*serverSink)
+	var failed error
+	next, stop := iter.Pull2(func(yield func(*stream, int64) bool) {
+		seen := make([]int64, len(p.round)) // the number after the last event
+		failed = t.scan(ctx, t.part, &p.Select, p.begin("comparing the order"), func(r *eventstore.ResolvedEvent) error {
+			if s, number := p.byName[r.Event.Stream], r.Event.Number; counts(s, number) && number >= seen[s.index] {
+				if seen[s.index] = number + 1; !yield(s, number) {
+					return errEnough
+				}
+			}
+			return nil
+		})
+	})
+	defer stop()
+	err := p.From.events(ctx, p, func(s *stream, e *eventstore.Event) error {
+		if e == nil || !counts(s, e.Number) {
+			return nil
+		}
+		switch other, number, ok := next(); {
+		case !ok:
+		case other == s && number == e.Number:
+			return nil
+		case e.Number > s.to.last:
+			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s, but lacks %s, which comes before it", eventName(other, number), eventName(s, e.Number)))
+		default:
+			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s before %s", eventName(other, number), eventName(s, e.Number)))
+		}
+		return errEnough
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	if err = errors.Join(err, failed); err != nil {
+		return fmt.Errorf("compare the order: %w", err)
+	}
+	return nil
+}
