@@ -1,11 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strconv"
 
 	"github.com/google/uuid"
@@ -58,24 +58,25 @@ func (a *appendEvents) Validate() error {
 func (a *appendEvents) Run(ctx context.Context, std streams) error {
 	return a.withClient(ctx, std, func(c *eventstore.Client) error {
 		out := newEncoder(std.out)
-		lines, failed := readLines(ctx, std.in)
+		lines := readLines(ctx, std.in, a.Events)
 		last, events := eventstore.NoStream, int64(0)
-		for n := 1; ; n++ {
-			var line []byte
+		for {
+			var in inputLine
 			select {
 			case <-ctx.Done():
+			case in = <-lines:
+			}
+			n, line := in.number, in.text
+			switch {
+			case ctx.Err() != nil:
 				return errInterrupted
-			case line = <-lines:
-			}
-			if line == nil {
-				return std.doneUnless(<-failed, "Appended %s to %q", counted(events, "event"), a.Stream)
-			}
-			if n == 1 {
-				line = bytes.TrimPrefix(line, []byte("\uFEFF")) // the byte-order mark of some editors
-			}
-			line = bytes.TrimSpace(line)
-			if len(line) == 0 || string(line) == "\x1a" { // some programs of Windows end a file with Ctrl-Z
-				continue
+			case errors.Is(in.err, io.EOF):
+				std.done("Appended %s to %q", counted(events, "event"), a.Stream)
+				return nil
+			case errors.Is(in.err, errLongLine):
+				return fmt.Errorf("line %d is longer than %d MiB: write each event on one line; earlier lines are stored", n, maxLine>>20)
+			case in.err != nil:
+				return fmt.Errorf("standard input: line %d: %w; earlier lines are stored", n, in.err)
 			}
 			if err := checkEncoding(line); err != nil {
 				return fmt.Errorf("line %d %w; earlier lines are stored", n, err)
@@ -113,9 +114,13 @@ func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
 	if !a.Events {
 		return eventstore.EventData{ID: uuid.New(), Type: a.Type, JSON: true, Data: line}, nil
 	}
-	var e eventLine
-	if err := decodeStrictly(line, &e); err != nil {
+	var l exportLine
+	if err := decodeStrictly(line, &l); err != nil {
 		return eventstore.EventData{}, fmt.Errorf("not an event as read prints it: %w", err)
 	}
-	return e.eventData()
+	if l.Version != 0 || l.hasRecord() {
+		return eventstore.EventData{}, errors.New(`this line of an export is not an event: use eventstore import for the whole file, ` +
+			`or select the events of one stream with grep '^{"stream":"NAME"'`)
+	}
+	return l.checkedData()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -15,7 +16,7 @@ import (
 )
 
 // eventLine is the JSON of an event. It keeps every byte: what is not JSON is in the fields for base64, and JSON that
-// looks different on one line is also in the fields for text.
+// looks different on one line is also in the fields for text. So is the JSON null, because a field with null alone is absent.
 type eventLine struct {
 	Stream         string          `json:"stream"`
 	Number         int64           `json:"number"`
@@ -53,8 +54,8 @@ func newEventLine(e *eventstore.Event) eventLine {
 
 // eventData returns the event of a line. A line without an id gets a new one.
 func (l *eventLine) eventData() (e eventstore.EventData, err error) {
-	e = eventstore.EventData{ID: uuid.New(), Type: l.Type, JSON: l.JSON || l.Data != nil}
-	if l.TypeBase64 != nil {
+	e = eventstore.EventData{ID: uuid.New(), Type: l.Type, JSON: l.JSON || isGiven(l.Data) || l.DataText != ""}
+	if len(l.TypeBase64) > 0 {
 		e.Type = string(l.TypeBase64)
 	}
 	if e.Type == "" {
@@ -82,22 +83,31 @@ func splitBytes(b []byte, mayBeJSON bool) (value json.RawMessage, text string, b
 	switch {
 	case value == nil, len(b) >= 2*maxDepth && !json.Valid(slices.Concat([]byte("["), b, []byte("]"))):
 		return nil, "", b
-	case !bytes.Equal(value, b):
+	case !bytes.Equal(value, b), !isGiven(value):
 		text = string(b)
 	}
 	return value, text, nil
 }
 
+// isGiven reports whether a field has a value. Tools such as jq write null for a missing field.
+func isGiven(value json.RawMessage) bool { return value != nil && string(value) != "null" }
+
 // joinBytes is the reverse of splitBytes. If somebody has edited the value, the text is out of date and is ignored.
 func joinBytes(name string, value json.RawMessage, text string, binary []byte) ([]byte, error) {
+	if !isGiven(value) {
+		value = nil
+		if strings.Trim(text, " \t\r\n") == "null" {
+			value = json.RawMessage("null")
+		}
+	}
 	switch {
-	case value != nil && binary != nil:
+	case value != nil && len(binary) > 0:
 		return nil, fmt.Errorf(`the event has both "%[1]s" and "%[1]sBase64"`, name)
 	case value == nil && text != "":
 		return nil, fmt.Errorf(`the event has "%[1]sText" without "%[1]s"`, name)
 	case value == nil:
 		return binary, nil
-	case text != "" && bytes.Equal(onOneLine([]byte(text)), onOneLine(value)):
+	case text != "" && (bytes.Equal(onOneLine([]byte(text)), onOneLine(value)) || isReformatted([]byte(text), value)):
 		return []byte(text), nil
 	}
 	return value, nil

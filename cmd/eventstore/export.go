@@ -109,10 +109,14 @@ func (i *importFile) Run(ctx context.Context, std streams) error {
 
 func (i *importFile) from(ctx context.Context, std streams, f *os.File, name string) error {
 	return i.withClient(ctx, std, func(to *eventstore.Client) error {
-		job := i.job(i.Category)
-		job.From, job.To = transfer.FromFile(recordsOf(f, name)), transfer.ToServer(transfer.Server{Client: to})
+		job, reader := i.job(i.Category), &exportReader{file: f, name: name}
+		job.From, job.To = transfer.FromFile(reader.records), transfer.ToServer(transfer.Server{Client: to})
 		i.apply(&job)
-		report, err := (&mover{std: std}).run(ctx, job)
+		m := &mover{std: std}
+		report, err := m.run(ctx, job)
+		if n := reader.ignored.Load(); n > 0 {
+			m.say("Note: ignored %s after the end of the gzip or tar data. The export itself is complete.", counted(n, "byte"))
+		}
 		i.done(std, &report, err, "Imported", to.State().Addr)
 		return i.print(std, &report, err)
 	})

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -12,6 +13,8 @@ import (
 	"io"
 	"os"
 	"strconv"
+	"strings"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -34,7 +37,19 @@ type exportedEvent struct {
 	CRC *uint32 `json:"crc,omitempty"` // who changes an event on purpose removes it
 }
 
-const changedAfterExport = `was changed after the export: use the original file, or remove "crc" if you have changed it on purpose`
+// exportLine has the fields of all kinds of lines.
+type exportLine struct {
+	exportedEvent
+	exportHeader
+	transfer.Record
+}
+
+func (l *exportLine) hasRecord() bool { return l.Record != (transfer.Record{}) }
+
+const (
+	changedAfterExport = `was changed after the export: use the original file, or remove "crc" if you have changed it on purpose`
+	changedByTools     = "tools such as jq sort keys, round large numbers, and spell numbers and strings in another way"
+)
 
 // checksum finds events that an editor or a converter has changed.
 func checksum(e *eventstore.Event) uint32 {
@@ -86,73 +101,59 @@ func recordWriter(f io.Writer, compress bool) func(*transfer.Record) error {
 
 // recordsOf returns the records of an export file, which may be compressed. name is for errors.
 func recordsOf(f *os.File, name string) transfer.Records {
-	return func(ctx context.Context, step *transfer.Step, yield func(*transfer.Record) error) error {
-		info, err := f.Stat()
-		if err != nil {
-			return err
-		}
-		file := io.NewSectionReader(f, 0, info.Size())
-		text, err := uncompressed(file)
-		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
-		}
-		scanner, n, begun, ended := newScanner(text), 1, false, false
-		for ; scanner.Scan(); n++ {
-			if step != nil && n%256 == 0 {
-				done, _ := file.Seek(0, io.SeekCurrent)
-				step.Done.Store(done)
-				step.Total.Store(info.Size())
-			}
-			line := bytes.TrimSpace(bytes.TrimPrefix(scanner.Bytes(), []byte("\uFEFF")))
-			if len(line) == 0 || string(line) == "\x1a" { // some programs of Windows end a file with Ctrl-Z
-				continue
-			}
-			var r *transfer.Record
-			if r, err = parseRecord(line, begun); r != nil {
-				ended, err = r.End != nil, yield(r)
-			}
-			if begun = true; err == nil {
-				err = ctx.Err()
-			}
-			if err != nil {
-				break
-			}
-		}
-		switch failed := scanner.Err(); {
-		case errors.Is(failed, io.ErrUnexpectedEOF):
-			err = errors.New("the compressed file was cut off: copy or export it again")
-		case errors.Is(failed, bufio.ErrTooLong):
-			err = fmt.Errorf("the line is longer than %d MiB", maxLine>>20)
-		case failed != nil:
-			err = fmt.Errorf("the file is damaged: %w", failed)
-		case err == nil && !begun:
-			return fmt.Errorf("%s is empty", name)
-		case err == nil && !ended:
-			err = errors.New("the file ends here, without the last line of an export: it was cut off, so copy or export it again")
-		case err == nil:
-			return nil
-		}
-		return fmt.Errorf("%s: line %d: %w", name, n, err)
-	}
+	return (&exportReader{file: f, name: name}).records
 }
 
-// uncompressed returns the text of a file. It looks at the content, because browsers unpack a file and keep its name.
-func uncompressed(file io.Reader) (io.Reader, error) {
-	in := bufio.NewReaderSize(file, 64<<10)
-	begin, _ := in.Peek(4)
-	for magic, kind := range map[string]string{"PK\x03\x04": "zip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zX": "xz", "BZh": "bzip2"} {
-		if bytes.HasPrefix(begin, []byte(magic)) {
-			return nil, fmt.Errorf("the file is compressed with %s, and import reads only gzip: unpack it first", kind)
+// exportReader reads an export file.
+type exportReader struct {
+	file *os.File
+	name string
+
+	ignored atomic.Int64 // see unpacker
+}
+
+func (x *exportReader) records(ctx context.Context, step *transfer.Step, yield func(*transfer.Record) error) error {
+	info, err := x.file.Stat()
+	if err != nil {
+		return err
+	}
+	file, u, name := io.NewSectionReader(x.file, 0, info.Size()), newUnpacker(ctx), x.name
+	text, err := u.text(file)
+	if u.member != "" {
+		name = fmt.Sprintf("%s: file %q in the tar archive", name, u.member)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	lines, count, ended := lineReader{in: text, arrays: true}, 0, false
+	for ; err == nil; count++ {
+		if step != nil && count%256 == 255 {
+			done, _ := file.Seek(0, io.SeekCurrent)
+			step.Done.Store(done)
+			step.Total.Store(info.Size())
+		}
+		var line []byte
+		if line, err = lines.next(); err != nil {
+			break
+		}
+		var r *transfer.Record
+		if r, err = parseRecord(line, count > 0); r != nil {
+			ended, err = r.End != nil, cmp.Or(yield(r), ctx.Err())
 		}
 	}
-	if !bytes.HasPrefix(begin, []byte("\x1f\x8b")) {
-		return in, nil
+	switch {
+	case err != io.EOF: //nolint:errorlint // an error of yield may wrap the end of a connection
+	case count == 0:
+		return fmt.Errorf("%s is empty", name)
+	case ended:
+		x.ignored.Store(u.ignored)
+		return nil
+	case u.ignored > 0:
+		err = fmt.Errorf("the export is not complete, and %s after the end of the gzip or tar data cannot be read: the file is damaged", counted(u.ignored, "byte"))
+	default:
+		err = errors.New("the file ends here, without the last line of an export: it was cut off, so copy or export it again")
 	}
-	z, err := gzip.NewReader(in)
-	if err != nil {
-		return nil, fmt.Errorf("the compressed file is damaged or was cut off: %w", err)
-	}
-	return z, nil
+	return fmt.Errorf("%s: line %d: %w", name, lines.number, err)
 }
 
 // parseRecord parses a line that is not empty. The first one is the header, which has no record.
@@ -163,23 +164,21 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 	if !begun {
 		return nil, checkHeader(text)
 	}
-	var line struct {
-		exportedEvent
-		exportHeader
-		transfer.Record
-	}
+	var line exportLine
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // their values would be lost
 	switch err := decoder.Decode(&line); {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, errors.New("the line ends in the middle of its JSON: the file was cut off, or the line was wrapped")
+		return nil, errors.New("the JSON that begins here is not complete: the file was cut off, or a line was wrapped or edited")
+	case isRounded(err):
+		return nil, fmt.Errorf("a number was changed after the export: use the original file; %s: %w", changedByTools, err)
 	case err != nil:
 		return nil, fmt.Errorf("not a line of an export: %w", err)
 	case decoder.InputOffset() != int64(len(text)):
 		return nil, errors.New("the line goes on after its JSON: each record needs a line of its own")
 	case line.Version != 0:
 		return nil, errors.New("another export begins here: import each file on its own")
-	case line.Record != (transfer.Record{}):
+	case line.hasRecord():
 		if line.CRC != nil && *line.CRC != recordChecksum(&line.Record) {
 			return nil, errors.New("the line " + changedAfterExport)
 		}
@@ -190,6 +189,12 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 		return nil, err
 	}
 	return &transfer.Record{Event: event}, nil
+}
+
+// isRounded reports whether a decoder has failed at a number that is no longer an integer of 64 bits.
+func isRounded(err error) bool {
+	var wrong *json.UnmarshalTypeError
+	return errors.As(err, &wrong) && strings.HasPrefix(wrong.Value, "number ")
 }
 
 func checkHeader(text []byte) error {
@@ -208,29 +213,65 @@ func checkHeader(text []byte) error {
 	case bytes.Contains(text, []byte("}\r{")):
 		return errors.New("the lines end with CR alone: save the file with LF or CRLF")
 	}
-	return fmt.Errorf(`an export begins with the line {"eventstoreExport":%d}, got %.40q: it must have one JSON object on each line`, exportVersion, text)
+	return fmt.Errorf(`an export begins with the line {"eventstoreExport":%d}, got %.40q`, exportVersion, text)
 }
 
-// event returns the event of a line.
+// event returns the event of a line of an export.
 func (l *exportedEvent) event() (*eventstore.Event, error) {
-	for _, value := range []*json.RawMessage{&l.Data, &l.Metadata} {
-		if bytes.ContainsAny(*value, " \t") { // export writes no blanks between tokens, but other programs add them
-			*value = onOneLine(*value)
-		}
-	}
-	data, err := l.eventData()
-	if err != nil {
+	l.removeBlanks()
+	data, err := l.checkedData()
+	switch {
+	case err != nil:
 		return nil, err
+	case l.ID == "" || data.ID == uuid.Nil || l.Created.IsZero():
+		return nil, errors.New(`the event needs an "id" and "created"`)
 	}
-	e := &eventstore.Event{
+	return l.eventWith(&data), nil
+}
+
+func (l *exportedEvent) eventWith(data *eventstore.EventData) *eventstore.Event {
+	return &eventstore.Event{
 		Stream: l.Stream, Number: l.Number, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata,
 		Created: l.Created,
 	}
-	switch {
-	case l.ID == "" || e.ID == uuid.Nil || l.Created.IsZero():
-		return nil, errors.New(`the event needs an "id" and "created"`)
-	case l.CRC != nil && *l.CRC != checksum(e):
-		return nil, fmt.Errorf("the event %d of %q %s", e.Number, e.Stream, changedAfterExport)
+}
+
+// removeBlanks removes blanks between tokens. Export writes none, but other programs add them.
+func (l *exportedEvent) removeBlanks() {
+	for _, value := range []*json.RawMessage{&l.Data, &l.Metadata} {
+		if bytes.ContainsAny(*value, " \t") {
+			*value = onOneLine(*value)
+		}
 	}
-	return e, nil
+}
+
+// checkedData is eventData for a line that may have a checksum. If that does not match, it tries the other spellings.
+func (l *exportedEvent) checkedData() (eventstore.EventData, error) {
+	e, err := l.eventData()
+	if err != nil || l.CRC == nil || *l.CRC == checksum(l.eventWith(&e)) {
+		return e, err
+	}
+	isJSON, metadata := e.JSON, spellings(e.Metadata, l.Metadata)
+	for i, data := range spellings(e.Data, l.Data) {
+		e.Data, e.JSON = data, isJSON || i > 0
+		for _, e.Metadata = range metadata {
+			if *l.CRC == checksum(l.eventWith(&e)) {
+				return e, nil
+			}
+		}
+	}
+	return e, fmt.Errorf("the event %d of %q %s; %s", l.Number, l.Stream, changedAfterExport, changedByTools)
+}
+
+// spellings returns what the data or metadata may have been before the export: first the bytes that were read from the line,
+// then its value without blanks, and then that value with the escapes of package json, which jq removes. The second is also
+// the JSON null in an export of an earlier release, which has no text for it.
+func spellings(read []byte, value json.RawMessage) [][]byte {
+	if value == nil {
+		return [][]byte{read}
+	}
+	var escaped bytes.Buffer
+	compact := onOneLine(value)
+	json.HTMLEscape(&escaped, compact)
+	return [][]byte{read, compact, escaped.Bytes()}
 }

@@ -1,0 +1,53 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// isReformatted reports whether a formatter such as jq can have made value from original. It may sort keys, spell strings
+// and numbers in another way, and round numbers to 64 bits.
+func isReformatted(original, value []byte) bool {
+	var trees [2]any
+	for i, text := range [][]byte{original, value} {
+		d := json.NewDecoder(bytes.NewReader(text))
+		if d.UseNumber(); !json.Valid(text) || d.Decode(&trees[i]) != nil {
+			return false
+		}
+	}
+	return sameTree(trees[0], trees[1])
+}
+
+func sameTree(original, value any) bool {
+	switch a := original.(type) {
+	case map[string]any:
+		b, ok := value.(map[string]any)
+		return ok && maps.EqualFunc(a, b, sameTree)
+	case []any:
+		b, ok := value.([]any)
+		return ok && slices.EqualFunc(a, b, sameTree)
+	case json.Number:
+		b, ok := value.(json.Number)
+		return ok && (a == b || sameNumber(a, b))
+	}
+	return original == value
+}
+
+// sameNumber reports whether value is original, or exactly what rounding makes of it. Any other large number is an edit,
+// even if it is the same float64.
+func sameNumber(original, value json.Number) bool {
+	a, errA := original.Float64()
+	b, errB := value.Float64()
+	digits := significantDigits(string(value))
+	return errA == nil && errB == nil && a == b &&
+		(digits == significantDigits(string(original)) || digits == significantDigits(strconv.FormatFloat(a, 'e', -1, 64)))
+}
+
+func significantDigits(number string) string {
+	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
+	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "-0")
+}
