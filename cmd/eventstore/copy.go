@@ -59,8 +59,9 @@ type copyStreams struct {
 // Help is called by kong.
 func (*copyStreams) Help() string {
 	return "The copy has the same ids, event numbers, metadata, deletes and groups. After an interruption, repeat the " +
-		"command: it copies only what is missing.\n\nWith a category and without --follow, programs may write to the new " +
-		"server already. The command then does not delete or change a stream that has moved."
+		"command: it copies only what is missing. At its end, it compares both servers as eventstore verify does.\n\nWith a category and without --follow, programs may write to the new " +
+		"server already. The command then does not delete or change a stream that has moved, and compares only " +
+		"the events."
 }
 
 // Validate is called by kong.
@@ -89,6 +90,9 @@ func (c *copyStreams) Run(ctx context.Context, std streams) error {
 			var stop func()
 			ctx, stop = m.follow(ctx, &job)
 			defer stop()
+		}
+		if !job.InUse && !job.DryRun {
+			defer m.verifyRounds(ctx, &job, to, from)()
 		}
 		report, err := m.run(ctx, job)
 		c.done(std, &report, err, "Copied", to.Client.State().Addr)

@@ -35,6 +35,7 @@ type commandLine struct {
 	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
 	Page        showPage           `cmd:"" help:"Serve a web page that shows the streams, events and groups of a server."`
 	Copy        copyStreams        `cmd:"" help:"Copy streams, a category or everything to another server."`
+	Verify      verifyCopy         `cmd:"" help:"Check that another server has a complete copy."`
 	Export      exportFile         `cmd:"" help:"Store streams, a category or everything in a file."`
 	Import      importFile         `cmd:"" help:"Write the streams of an export file to a server."`
 	Translate   translate          `cmd:"" help:"Convert a checkpoint of $$all or of a category for the server that has the copy."`

@@ -137,11 +137,14 @@ type Step struct {
 // Step returns the present step, or nil before the first one.
 func (p *Progress) Step() *Step { return p.step.Load() }
 
-func (p *plan) begin(name string) *Step {
+// Begin starts the next step.
+func (p *Progress) Begin(name string) *Step {
 	s := &Step{Name: name, Began: time.Now()}
-	p.Progress.step.Store(s)
+	p.step.Store(s)
 	return s
 }
+
+func (p *plan) begin(name string) *Step { return p.Progress.Begin(name) }
 
 // followEvery is the pause between two rounds.
 const followEvery = 200 * time.Millisecond

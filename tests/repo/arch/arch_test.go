@@ -109,6 +109,10 @@ var table = []row{
 			".", "admin", "persistent", "internal/access", "internal/engine", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta",
 		},
 	},
+	{
+		pkg: "internal/verify", imports: []string{".", "internal/access", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta"},
+		tests: []string{"admin", "persistent", "internal/transfer"},
+	},
 	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},

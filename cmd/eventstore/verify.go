@@ -1,0 +1,155 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/verify"
+)
+
+// verifyCopy is the command verify.
+type verifyCopy struct {
+	twoServers `embed:""`
+	selection  `embed:""`
+	output     `embed:""`
+
+	Category  string   `arg:"" optional:"" help:"Verify the streams whose names begin with CATEGORY and a hyphen."`
+	All       bool     `help:"Verify all streams, except those that the server writes by itself. This is the default."`
+	NoGroups  bool     `help:"Leave out groups and their parked messages."`
+	Unordered bool     `help:"The copy was made with --unordered: $$all may have another order."`
+	Accept    []string `enum:"access,order" placeholder:"WHAT" help:"Succeed although users can read more on the target (access), or although it has some events in another order (order)."`
+}
+
+// Help is called by kong.
+func (*verifyCopy) Help() string {
+	return "It compares what both servers show: events, metadata, deletes, the order of $all, default access lists, and groups " +
+		"with their positions and parked messages. It writes nothing. The exit code is 0 only if the target has everything." +
+		"\n\nGive it the selection and the flags of the copy. While writers and a copy run, it tells a target that is only " +
+		"behind from one that differs."
+}
+
+// Validate is called by kong.
+func (c *verifyCopy) Validate() error {
+	switch {
+	case c.Category == eventstore.AllStreams:
+		return errors.New("$all is no category: to verify everything, use --all")
+	case c.All && (c.Category != "" || len(c.Stream) > 0):
+		return errors.New("say what to verify: either --all, or a category or --stream NAME")
+	}
+	return cmp.Or(c.checkNames(c.Category), c.check())
+}
+
+// Run compares the servers, and prints what it has counted. It names the first problems on the standard error.
+func (c *verifyCopy) Run(ctx context.Context, std streams) error {
+	return c.withServers(ctx, std, func(to, from transfer.Server) error {
+		job := transfer.Job{Select: c.selected(c.Category), Groups: !c.NoGroups}
+		(&writeFlags{Unordered: c.Unordered, Accept: c.Accept}).apply(&job)
+		m := &mover{std: std, said: make(map[string]bool)}
+		r, err := m.verify(ctx, verify.New(to.Client, from.Client, verifyOptions(&job)))
+		if len(r.Problems) == 0 && err != nil {
+			if ctx.Err() != nil {
+				return fmt.Errorf("%w before the verification was complete", errInterrupted)
+			}
+			return err
+		}
+		if err = m.sayProblems(&r, err); err == nil {
+			std.done("Verified %s of %s on %s", counted(r.Events, "event"), counted(int64(r.Streams), "stream"), to.Client.State().Addr)
+		}
+		return errors.Join(err, printRows(c.output, std, struct {
+			Streams    int   `json:"streams"`
+			Events     int64 `json:"events"`
+			Groups     int   `json:"groups"`
+			Different  int   `json:"different"`
+			Behind     int   `json:"behind"`
+			Unreadable int   `json:"unreadable"`
+		}{r.Streams, r.Events, r.Groups, r.Different, r.Behind, r.Unreadable}))
+	})
+}
+
+func verifyOptions(job *transfer.Job) verify.Options {
+	return verify.Options{
+		Select: job.Select, Groups: job.Groups, Unordered: job.Unordered || job.AcceptOrder, AcceptAccess: job.AcceptAccess, Stopped: job.Stop != nil,
+	}
+}
+
+func progressOf(step *transfer.Step) verify.Progress {
+	return verify.Progress{Events: &step.Events, Done: &step.Done, Total: &step.Total}
+}
+
+// verify runs a verification on its own, and shows its progress.
+func (m *mover) verify(ctx context.Context, v *verify.Verifier) (verify.Report, error) {
+	var progress transfer.Progress
+	showing, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { m.show(showing, &progress) })
+	r, err := v.Run(ctx, progressOf(progress.Begin("comparing both servers")))
+	stop()
+	running.Wait()
+	m.clear()
+	return r, err
+}
+
+// verifyRounds makes a job verify each of its rounds. The caller must call stop after the job.
+func (m *mover) verifyRounds(ctx context.Context, job *transfer.Job, to, from transfer.Server) (stop func()) {
+	v := verify.New(to.Client, from.Client, verifyOptions(job))
+	job.Verify = func(ctx context.Context, round transfer.Round) error {
+		r, err := v.After(ctx, verify.Round{UpTo: round.UpTo, Last: round.Last, Progress: progressOf(round.Step)})
+		if err != nil && len(r.Problems) == 0 {
+			return fmt.Errorf("verify the copy: %w", err)
+		}
+		if err != nil || round.Last {
+			return m.sayProblems(&r, err)
+		}
+		return nil
+	}
+	interrupt := job.Stop
+	if interrupt == nil {
+		v.RememberGroups(ctx)
+		return func() {}
+	}
+	last := make(chan struct{}) // closed when the last round may begin
+	job.Stop = last
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		select {
+		case <-ctx.Done():
+		case <-interrupt:
+			v.RememberGroups(ctx)
+			close(last)
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// sayProblems prints the notes and the problems of a verification that has ended with err. It returns err with advice.
+func (m *mover) sayProblems(r *verify.Report, err error) error {
+	for _, note := range r.Notes {
+		m.say("Note: %s.", note)
+	}
+	for _, problem := range r.Problems {
+		m.say("eventstore: %s", problem)
+	}
+	if more := r.Different + r.Behind + r.Unreadable - len(r.Problems); more > 0 {
+		m.say("eventstore: and %d more", more)
+	}
+	switch {
+	case errors.Is(err, verify.ErrDiffers):
+		return fmt.Errorf("%w in %s, so do not use it yet: repeat the copy; if that does not help, correct the target, or copy to an empty server",
+			err, counted(int64(r.Different), "place"))
+	case errors.Is(err, verify.ErrBehind):
+		return fmt.Errorf("%w in %s, but does not differ: stop the writers and consumers of the source, and finish or repeat the copy",
+			err, counted(int64(r.Behind), "place"))
+	case errors.Is(err, verify.ErrUnreadable):
+		return fmt.Errorf("%w: use administrators of both servers, or leave these out with --exclude NAME or --no-groups", err)
+	}
+	return err
+}
