@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -82,6 +83,9 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				return fmt.Errorf("line %d %w; earlier lines are stored", n, err)
 			}
 			if !json.Valid(line) {
+				if bytes.Contains(line, []byte("\r")) && !bytes.Contains(line, []byte("\n")) {
+					return fmt.Errorf("line %d has CR alone as a line break: save the file with LF or CRLF; earlier lines are stored", n)
+				}
 				return fmt.Errorf("line %d is not valid JSON: write each event on one line; earlier lines are stored", n)
 			}
 			event, err := a.event(line)

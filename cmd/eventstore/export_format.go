@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -42,6 +43,21 @@ type exportLine struct {
 	exportedEvent
 	exportHeader
 	transfer.Record
+
+	Time lenientTime `json:"created"` // instead of Created
+}
+
+// lenientTime also accepts the forms in which databases and strftime write a time.
+type lenientTime time.Time
+
+func (t *lenientTime) UnmarshalText(text []byte) error {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07"} {
+		if parsed, err := time.Parse(layout, strings.Replace(string(text), " ", "T", 1)); err == nil {
+			*t = lenientTime(parsed)
+			return nil
+		}
+	}
+	return fmt.Errorf(`"created" must be a time with a zone, such as 2026-01-31T12:00:00Z, got %.50q`, text)
 }
 
 func (l *exportLine) hasRecord() bool { return l.Record != (transfer.Record{}) }
@@ -184,6 +200,7 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 		}
 		return &line.Record, nil
 	}
+	line.Created = time.Time(line.Time)
 	event, err := line.event()
 	if err != nil {
 		return nil, err

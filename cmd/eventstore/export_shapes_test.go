@@ -125,6 +125,7 @@ func shapesOf(t *testing.T, lines string) map[string]string {
 		"jq -s":              indented(t, slurped(lines)),
 		"jq -cs":             slurped(lines),
 		"jq -S":              indented(t, sorted(t, lines)),
+		"time of a database": strings.ReplaceAll(lines, "T01:46:40Z", " 01:46:40Z"),
 		"nulls":              withNulls(t, lines),
 		"PowerShell":         inUTF16(t, binary.LittleEndian, strings.ReplaceAll(indented(t, slurped(lines)), "\n", "\r\n")) + "\x1a\x00",
 		"big-endian in gzip": gzipped(t, inUTF16(t, binary.BigEndian, lines)),
@@ -234,6 +235,12 @@ func TestBytesAfterCompressedDataAreReported(t *testing.T) {
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stdout, `"number":0`)
 	require.Contains(t, stderr, "line 2: 2 bytes after the end")
+}
+
+func TestAppendNamesLineBreaksOfCRAlone(t *testing.T) {
+	code, _, stderr := runWith(t, "{}\r{}\r", "append", "s", "--connect="+target(t))
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "line 1 has CR alone")
 }
 
 func TestSkippingEndsWithTheContext(t *testing.T) {
