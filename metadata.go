@@ -124,7 +124,7 @@ func seconds(field string, d time.Duration) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// UnmarshalJSON parses metadata. If one value has the wrong type, the whole metadata is an error, because servers then
+// UnmarshalJSON parses metadata in strict JSON. If one value has the wrong type, the whole metadata is an error, because servers then
 // ignore all of it.
 func (m *StreamMetadata) UnmarshalJSON(b []byte) error {
 	var object map[string]json.RawMessage
@@ -245,8 +245,11 @@ type SystemSettings struct {
 }
 
 // Metadata returns the metadata of a stream. If the stream has no metadata or does not exist, the result is empty and
-// its Version is NoStream. For a hard-deleted stream the error is ErrStreamDeleted. If the stored metadata is
-// malformed, the error is ErrMetadata, and the result has only Version and Raw.
+// its Version is NoStream. For a hard-deleted stream the error is ErrStreamDeleted.
+//
+// Metadata reads what servers obey, which includes text that is not strict JSON, such as a trailing comma. If servers
+// ignore the stored metadata, the error is ErrMetadata, and the result has only Version and Raw. SetMetadata with this
+// Version replaces it.
 func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption) (StreamMetadata, error) {
 	m := StreamMetadata{Version: NoStream}
 	if err := checkMetadataOf(stream); err != nil {
@@ -261,8 +264,7 @@ func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption
 	}
 	record := e.Original()
 	m.Version, m.Raw = ExpectedVersion(record.Number), record.Data
-	err = json.Unmarshal(bytes.TrimPrefix(record.Data, []byte("\xef\xbb\xbf")), &m)
-	if err != nil {
+	if err := m.readEvent(record); err != nil {
 		err = fmt.Errorf("%w: servers ignore the metadata event %d: %w", ErrMetadata, m.Version, err)
 		return StreamMetadata{Version: m.Version, Raw: m.Raw}, &OpError{Op: "read metadata", Stream: stream, Err: err}
 	}
@@ -387,6 +389,7 @@ func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption
 }
 
 // SystemSettings returns the default rights on streams without an ACL. The fields are nil if there are no settings.
+// Like Metadata, it reads what servers obey, and returns ErrMetadata for settings that they ignore.
 func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (SystemSettings, error) {
 	var s SystemSettings
 	e, err := c.ReadEvent(ctx, typeSettings, End, Options(opts...), RawLinks())
@@ -396,7 +399,7 @@ func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (System
 	case err != nil:
 		return s, renameOp(err, "read settings", typeSettings)
 	}
-	if err := json.Unmarshal(e.Original().Data, &s); err != nil {
+	if err := s.readEvent(e.Original()); err != nil {
 		err = fmt.Errorf("%w: servers ignore the stored settings: %w", ErrMetadata, err)
 		return SystemSettings{}, &OpError{Op: "read settings", Stream: typeSettings, Err: err}
 	}

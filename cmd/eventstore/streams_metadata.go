@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/seek"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 type streamMetadata struct {
@@ -60,19 +61,19 @@ func (s *streamMetadata) apply(m *eventstore.StreamMetadata) {
 func (s *streamMetadata) Run(ctx context.Context, std streams) error {
 	return s.manage(ctx, std, func(c *eventstore.Client) error {
 		m, err := c.Metadata(ctx, s.Stream)
+		changes := s.MaxCount != nil || s.MaxAge != nil || s.CacheControl != nil || len(s.Set)+len(s.Unset) > 0
+		switch {
+		case changes && errors.Is(err, eventstore.ErrMetadata):
+			err = s.repair(ctx, std, c, &m)
+		case changes && err == nil:
+			err = s.change(ctx, std, c, &m)
+		default:
+			err = withRepairHint(err)
+		}
 		if err != nil {
 			return err
 		}
-		if s.MaxCount != nil || s.MaxAge != nil || s.CacheControl != nil || len(s.Set)+len(s.Unset) > 0 {
-			for _, key := range s.Unset {
-				if m.Custom[key] == nil {
-					return fmt.Errorf("--unset: the metadata of %q has no key %q of the application", s.Stream, key)
-				}
-			}
-			s.apply(&m)
-			if err := s.confirmLimits(ctx, std, c, &m); err != nil {
-				return err
-			}
+		if changes {
 			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
 				return err
 			}
@@ -89,11 +90,69 @@ func (s *streamMetadata) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// confirmLimits asks if the new limits hide events.
-func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
-	if s.MaxCount == nil && s.MaxAge == nil {
+// change makes the changes of the flags in valid metadata.
+func (s *streamMetadata) change(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
+	for _, key := range s.Unset {
+		if m.Custom[key] == nil {
+			return fmt.Errorf("--unset: the metadata of %q has no key %q of the application", s.Stream, key)
+		}
+	}
+	if s.apply(m); s.MaxCount == nil && s.MaxAge == nil {
 		return nil
 	}
+	return s.confirmLimits(ctx, std, c, m)
+}
+
+// repair sets m to the valid keys of metadata that servers ignore, with the changes of the flags. It asks first if that drops a
+// key that no flag names, or makes servers obey one.
+func (s *streamMetadata) repair(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
+	named := map[string]bool{"$maxCount": s.MaxCount != nil, "$maxAge": s.MaxAge != nil, "$cacheControl": s.CacheControl != nil}
+	members := streammeta.Members(m.Raw)
+	for _, key := range s.Unset {
+		if named[key] = true; !slices.ContainsFunc(members, func(m streammeta.Member) bool { return m.Name == key }) {
+			return fmt.Errorf("--unset: the metadata of %q has no key %q", s.Stream, key)
+		}
+	}
+	var kept []streammeta.Member
+	asks := members == nil
+	for _, member := range members {
+		if named[member.Name] {
+			continue
+		}
+		if !json.Valid([]byte(member.Text)) {
+			member.Text = member.Value
+		}
+		var one eventstore.StreamMetadata
+		alone := streammeta.Join([]streammeta.Member{member})
+		if _, obeyed := streammeta.Parse(alone); obeyed && one.UnmarshalJSON(alone) == nil && !one.SoftDeleted() {
+			kept = append(kept, member)
+		}
+		asks = asks || one.Custom == nil
+	}
+	if err := m.UnmarshalJSON(streammeta.Join(kept)); err != nil {
+		return err
+	}
+	s.apply(m)
+	repaired, err := m.MarshalJSON()
+	if err == nil && asks {
+		err = s.confirm(ctx, std, "replace the malformed metadata %.1000s of %q with %.1000s", m.Raw, s.Stream, repaired)
+	}
+	if err != nil || s.Stream == eventstore.AllStreams && s.MaxCount == nil && s.MaxAge == nil {
+		return err
+	}
+	return s.confirmLimits(ctx, std, c, m)
+}
+
+// withRepairHint adds what to do to an error about malformed metadata.
+func withRepairHint(err error) error {
+	if errors.Is(err, eventstore.ErrMetadata) {
+		return fmt.Errorf("%w; to repair it, run eventstore streams metadata with a change, such as --max-count 0 or --unset KEY", err)
+	}
+	return err
+}
+
+// confirmLimits asks if the new limits hide events.
+func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
 	if s.Stream == eventstore.AllStreams {
 		return fmt.Errorf("--max-count and --max-age need a single stream, got %s", s.Stream)
 	}
@@ -101,9 +160,9 @@ func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *even
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
 		return nil
 	}
-	var first int64
+	first := min(m.TruncateBefore, x.Last+1)
 	if m.MaxCount > 0 {
-		first = x.Last + 1 - m.MaxCount
+		first = max(first, x.Last+1-m.MaxCount)
 	}
 	if err == nil && m.MaxAge > 0 {
 		var expired *eventstore.ResolvedEvent
@@ -158,7 +217,7 @@ func (s *streamACL) Run(ctx context.Context, std streams) error {
 	return s.manage(ctx, std, func(c *eventstore.Client) error {
 		m, err := c.Metadata(ctx, s.Stream)
 		if err != nil {
-			return err
+			return withRepairHint(err)
 		}
 		if s.Reset {
 			m.ACL = nil

@@ -68,7 +68,10 @@ var table = []row{
 	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
 	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
 	{
-		pkg: ".", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index", "internal/paging"},
+		pkg: ".", imports: []string{
+			"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index",
+			"internal/paging", "internal/access", "internal/streammeta",
+		},
 	},
 	// subscriptions and administration
 	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging", "internal/index"}},
