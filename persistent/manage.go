@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // Create creates a group on a stream, which need not exist yet. It returns ErrGroupExists when the stream has a group
@@ -87,27 +85,11 @@ func (t target) update(ctx context.Context, s Settings) (err error) {
 }
 
 func (t target) sendCreate(ctx context.Context, s Settings) error {
-	var m pb.CreatePersistentSubscriptionCompleted
-	if err := call(ctx, t.client, s.request(messages.CreatePersistentSubscription, t.stream, s.message(t.stream, t.group)), &m, t.opts); err != nil {
-		return err
-	}
-	return resultError(messages.CreatePersistentSubscription, int32(m.GetResult()), m.GetReason(), ErrGroupExists)
+	return groupconfig.Send(ctx, t.client, s.request(messages.CreatePersistentSubscription, t.stream, t.group), ErrGroupExists, t.opts...)
 }
 
 func (t target) sendUpdate(ctx context.Context, s Settings) error {
-	m := s.message(t.stream, t.group)
-	request := &pb.UpdatePersistentSubscription{
-		SubscriptionGroupName: m.SubscriptionGroupName, EventStreamId: m.EventStreamId, ResolveLinkTos: m.ResolveLinkTos,
-		StartFrom: m.StartFrom, MessageTimeoutMilliseconds: m.MessageTimeoutMilliseconds, RecordStatistics: m.RecordStatistics,
-		LiveBufferSize: m.LiveBufferSize, ReadBatchSize: m.ReadBatchSize, BufferSize: m.BufferSize, MaxRetryCount: m.MaxRetryCount,
-		PreferRoundRobin: m.PreferRoundRobin, CheckpointAfterTime: m.CheckpointAfterTime, CheckpointMaxCount: m.CheckpointMaxCount,
-		CheckpointMinCount: m.CheckpointMinCount, SubscriberMaxCount: m.SubscriberMaxCount, NamedConsumerStrategy: m.NamedConsumerStrategy,
-	}
-	var reply pb.UpdatePersistentSubscriptionCompleted
-	if err := call(ctx, t.client, s.request(messages.UpdatePersistentSubscription, t.stream, request), &reply, t.opts); err != nil {
-		return err
-	}
-	return resultError(messages.UpdatePersistentSubscription, int32(reply.GetResult()), reply.GetReason(), ErrGroupNotFound)
+	return groupconfig.Send(ctx, t.client, s.request(messages.UpdatePersistentSubscription, t.stream, t.group), ErrGroupNotFound, t.opts...)
 }
 
 // Delete deletes a group with its checkpoint and its parked messages. The subscriptions of its clients end with
@@ -115,12 +97,7 @@ func (t target) sendUpdate(ctx context.Context, s Settings) error {
 func Delete(ctx context.Context, c *eventstore.Client, stream, group string, opts ...eventstore.CallOption) error {
 	err := checkNames(c, stream, group)
 	if err == nil {
-		request := &pb.DeletePersistentSubscription{SubscriptionGroupName: &group, EventStreamId: &stream}
-		var m pb.DeletePersistentSubscriptionCompleted
-		err = call(ctx, c, messages.Of(messages.DeletePersistentSubscription, request), &m, opts)
-		if err == nil {
-			err = resultError(messages.DeletePersistentSubscription, int32(m.GetResult()), m.GetReason(), ErrGroupNotFound)
-		}
+		err = groupconfig.Send(ctx, c, groupconfig.Removal(stream, group), ErrGroupNotFound, opts...)
 	}
 	return managed("delete group", stream, group, err)
 }
@@ -143,31 +120,4 @@ func checkNames(c *eventstore.Client, stream, group string) error {
 		return argument("the name of the group is empty: a server creates such a group, but no client can join it")
 	}
 	return nil
-}
-
-func call(ctx context.Context, c *eventstore.Client, r messages.Request, reply proto.Message, opts []eventstore.CallOption) error {
-	received, err := c.Call(ctx, r, opts...)
-	if err != nil {
-		return err
-	}
-	if err := received.Unmarshal(reply); err != nil {
-		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
-	}
-	return nil
-}
-
-// resultError returns the error of a result. The numbers mean the same in all three replies, except for 1, whose error
-// is one.
-func resultError(c messages.Command, result int32, reason string, one error) error {
-	switch result {
-	case 0:
-		return nil
-	case 1:
-		return one
-	case 2:
-		return &eventstore.ServerError{Command: c, Message: reason}
-	case 3:
-		return fmt.Errorf("%w: the server says %q", eventstore.ErrAccessDenied, reason)
-	}
-	return fmt.Errorf("%w: result %d %s", eventstore.ErrProtocol, result, reason)
 }

@@ -6,14 +6,11 @@ import (
 	"math"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bridge"
 	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // Strategy decides which client of a group receives an event.
@@ -198,25 +195,8 @@ func (s *Settings) check(stream string) error {
 	return errors.Join(all...)
 }
 
-// request returns the request of Create or Update with the message m.
-func (s *Settings) request(c messages.Command, stream string, m proto.Message) messages.Request {
-	if stream == eventstore.AllStreams {
-		from, _ := s.From.Position()
-		if s.From.IsEnd() {
-			from = eventstore.Position{Commit: -1, Prepare: -1}
-		}
-		filter, _ := s.Where.Message() // nil without a filter; check has refused other errors
-		bridge.AddStartAndFilter(m, bridge.Position(from), filter)
-	}
-	return messages.Of(c, m)
-}
-
-// message returns the message of Create. That of Update has the same fields.
-func (s *Settings) message(stream, group string) *pb.CreatePersistentSubscription {
-	from := consumer.NextNumber(s.From)
-	if s.From.IsEnd() {
-		from = -1
-	}
+// request returns the request of Create or Update.
+func (s *Settings) request(c messages.Command, stream, group string) messages.Request {
 	timeout, checkpointAfter := s.MessageTimeout, s.CheckpointAfter
 	if timeout == Never {
 		timeout = longestTimeout // for many servers, a timeout of 0 has passed at once
@@ -224,15 +204,10 @@ func (s *Settings) message(stream, group string) *pb.CreatePersistentSubscriptio
 	if checkpointAfter == Never {
 		checkpointAfter = 0
 	}
-	ms := func(d time.Duration) *int32 { return proto.Int32(int32(d / time.Millisecond)) }
-	n := func(n int) *int32 { return proto.Int32(int32(n)) }
-	return &pb.CreatePersistentSubscription{
-		SubscriptionGroupName: &group, EventStreamId: &stream,
-		ResolveLinkTos: proto.Bool(!s.RawLinks), StartFrom: &from,
-		MessageTimeoutMilliseconds: ms(timeout), RecordStatistics: &s.ExtraStatistics,
-		LiveBufferSize: n(s.LiveBuffer), ReadBatchSize: n(s.ReadBatch), BufferSize: n(s.Buffer), MaxRetryCount: n(s.MaxRetries),
-		PreferRoundRobin:    proto.Bool(s.Strategy == StrategyRoundRobin), // for servers without named strategies
-		CheckpointAfterTime: ms(checkpointAfter), CheckpointMaxCount: n(s.CheckpointMax), CheckpointMinCount: n(s.CheckpointMin),
-		SubscriberMaxCount: n(s.MaxSubscribers), NamedConsumerStrategy: proto.String(string(s.Strategy)),
-	}
+	return groupconfig.Change(c, &groupconfig.Settings{
+		Stream: stream, Name: group, ResolveLinks: !s.RawLinks, Statistics: s.ExtraStatistics, MessageTimeout: timeout.Milliseconds(),
+		LiveBuffer: s.LiveBuffer, Buffer: s.Buffer, MaxRetries: s.MaxRetries, ReadBatch: s.ReadBatch,
+		CheckpointAfter: checkpointAfter.Milliseconds(), CheckpointMin: s.CheckpointMin, CheckpointMax: s.CheckpointMax,
+		MaxSubscribers: s.MaxSubscribers, Strategy: string(s.Strategy),
+	}, s.From, s.Where)
 }

@@ -33,6 +33,7 @@ func Current(ctx context.Context, c *eventstore.Client, stream, name string, opt
 		CheckpointAfter: int64(info.GetCheckpointAfterMs()), CheckpointMin: int(info.GetCheckpointMin()), CheckpointMax: int(info.GetCheckpointMax()),
 		MaxSubscribers: int(info.GetMaxConsumers()), Strategy: info.GetStrategy(),
 	}}
+	g.Busy = len(info.GetConsumers()) > 0 || info.GetTotal() > 0
 	g.From, g.Err = ParseStart(info.GetStartFrom())
 	return g, nil
 }

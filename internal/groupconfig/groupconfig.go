@@ -1,5 +1,5 @@
-// Package groupconfig reads the settings of groups. A server stores them in a stream that only administrators may read by
-// default. That stream is the only place that has the filter of a group on $all, and over TCP the only source of any setting.
+// Package groupconfig reads and sends the settings of groups. A server stores them in a stream that only administrators may
+// read by default. That stream is the only place that has the filter of a group on $all, and over TCP the only source of any setting.
 package groupconfig
 
 import (
@@ -25,12 +25,16 @@ const (
 	Prefix           = "$persistentsubscription-"
 	CheckpointSuffix = "-checkpoint"
 	ParkedSuffix     = "-parked"
+	CopiedSuffix     = "-copied" // of a third stream, in which a copy or an import records that it has created the group
 )
 
 // CheckpointStream returns the name of the stream with the checkpoints of a group.
 func CheckpointStream(stream, name string) string {
 	return Prefix + stream + "::" + name + CheckpointSuffix
 }
+
+// The types of the events with checkpoints. Servers from 24.6 on write the second one, and read both.
+const CheckpointType, SystemCheckpointType = "SubscriptionCheckpoint", "$SubscriptionCheckpoint"
 
 // Group is a stored group.
 type Group struct {
@@ -39,6 +43,7 @@ type Group struct {
 	From   eventstore.Checkpoint // Start, End, or at an event number or a position
 	Filter *Filter               // of a group on $all, or nil
 	Err    error                 // why From or Filter is not understood
+	Busy   bool                  // it has consumers, or has had some since the server loaded it. Only Current over gRPC sets this
 }
 
 // Settings has the names that servers use.
