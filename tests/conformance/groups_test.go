@@ -523,7 +523,11 @@ func TestGroupIsChangedWhileConnected(t *testing.T) {
 		done, next = "2", 3
 	}
 	require.Eventually(t, func() bool { return string(read().GetData()) == done }, testTimeout, 10*time.Millisecond)
-	require.Equal(t, "SubscriptionCheckpoint", read().GetEventType())
+	eventType := "SubscriptionCheckpoint"
+	if since(t, "26.1") {
+		eventType = "$SubscriptionCheckpoint"
+	}
+	require.Equal(t, eventType, read().GetEventType())
 	require.EqualValues(t, 1, read().GetDataContentType())
 
 	require.Equal(t, managed{}, w.updateGroup(groupOf(stream, quick), w.admin()...))

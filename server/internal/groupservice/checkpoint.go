@@ -9,8 +9,11 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// typeGroupCheckpoint is the type of the events with checkpoints.
-const typeGroupCheckpoint = "SubscriptionCheckpoint"
+// The types of the events with checkpoints. Each dialect reads both, because another one may have written the log.
+const (
+	typeGroupCheckpoint    = "SubscriptionCheckpoint"
+	typeGroupCheckpoint246 = "$SubscriptionCheckpoint" // from 24.6 on
+)
 
 // lastCheckpoint returns the data of the checkpoint of a group, nil if it has none.
 func (s *Service) lastCheckpoint(g *group) ([]byte, error) {
@@ -18,7 +21,7 @@ func (s *Service) lastCheckpoint(g *group) ([]byte, error) {
 		return nil, nil
 	}
 	_, event, err := s.node.View().Event(g.checkpoint, -1)
-	if err != nil || event == nil || event.Type != typeGroupCheckpoint {
+	if err != nil || event == nil || event.Type != typeGroupCheckpoint && event.Type != typeGroupCheckpoint246 {
 		return nil, err
 	}
 	return core.EventData(event.Encoded), nil
@@ -43,6 +46,9 @@ func (g *group) Checkpoint(number int64, at store.Position) {
 		data = strconv.AppendQuote(nil, string(data))
 	}
 	e := core.JSONEvent(typeGroupCheckpoint, data)
+	if g.service.node.Dialect.Generation >= core.Generation261 {
+		e.Type = typeGroupCheckpoint246
+	}
 	g.service.node.WriteAsync(g.checkpoint, core.ExpectAny, e, func(*messages.AppendCompleted) {
 		g.service.runLater(g.CheckpointWritten)
 	})
