@@ -14,13 +14,15 @@ import (
 )
 
 // Record is one line of an export file. One of its fields is set. A file has the states of all streams, then the
-// events and deletes, then the groups and the other streams of the server, and then the end.
+// events and deletes, then the groups and the other streams of the server, and then the end. The parked messages of a group
+// are a state and events too, somewhere before the group.
 type Record struct {
 	State  *State            `json:"state,omitempty"`
 	Event  *eventstore.Event `json:"-"`
 	Delete string            `json:"delete,omitempty"` // a stream, at the place of its delete among the events
 	Other  *Other            `json:"other,omitempty"`
 	Group  *Group            `json:"group,omitempty"`
+	More   *GroupPart        `json:"more,omitempty"`
 	End    *End              `json:"end,omitempty"`
 }
 
@@ -41,6 +43,7 @@ type End struct {
 	Events  int64 `json:"events"`
 	Groups  int   `json:"groups"`
 	Others  int   `json:"others,omitempty"`
+	More    int   `json:"more,omitempty"`
 }
 
 // Records calls f for each record of a file, from its beginning. It adds the place in the file to an error of f, and
@@ -75,9 +78,10 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 	}
 	streams := make(map[string]*progress)
 	var counted End
-	ended := false
+	ended, inGroup := false, false
 	return records(ctx, step, func(r *Record) error {
-		switch {
+		continues := inGroup
+		switch inGroup = r.Group != nil || r.More != nil; {
 		case ended:
 			return errors.New("the export has ended before this line: import each file on its own")
 		case r.State != nil:
@@ -111,6 +115,12 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 			counted.Others++
 		case r.Group != nil:
 			counted.Groups++
+		case r.More != nil && !continues:
+			return errors.New("the line continues a group, but the line before it has none")
+		case r.More != nil:
+			counted.More++
+		case r.End.More != counted.More:
+			return fmt.Errorf("the export has %d lines that continue groups, but the file has %d: lines are missing or added", r.End.More, counted.More)
 		case r.End.Others != counted.Others:
 			return fmt.Errorf("the export has %d other streams of the server, but the file has %d: lines are missing or added", r.End.Others, counted.Others)
 		case *r.End != counted:
@@ -136,8 +146,10 @@ type fileSource struct{ records Records }
 func (f fileSource) survey(ctx context.Context, p *plan) error {
 	now := time.Now()
 	expiry := make(map[*stream]time.Time) // events before it have expired since the export
-	return f.records.checked(ctx, p.begin("checking the file"), func(r *Record) error {
+	var groups fileGroups
+	err := f.records.checked(ctx, p.begin("checking the file"), func(r *Record) error {
 		switch {
+		case groups.add(p, r):
 		case r.State != nil && p.selects(r.State.Stream):
 			s := p.changed(r.State.Stream)
 			s.from, _ = r.State.state()
@@ -159,11 +171,11 @@ func (f fileSource) survey(ctx context.Context, p *plan) error {
 				s.first++
 				p.note(noteExpired, s.name)
 			}
-		case r.Group != nil && p.Groups && p.Select.HasGroupsOf(r.Group.Stream):
-			p.groups = append(p.groups, &group{Group: *r.Group})
 		}
 		return nil
 	})
+	groups.finish(p)
+	return err
 }
 
 func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *eventstore.Event) error) error {
@@ -183,8 +195,6 @@ func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *ev
 	}
 	return err
 }
-
-func (fileSource) locate(context.Context, *plan) error { return nil }
 
 // ToFile returns a sink that writes a new export file. write must complete the file after the record End. Then written
 // reads it again.
@@ -242,23 +252,14 @@ func (t *fileSink) store(ctx context.Context, p *plan, events func() error) erro
 	if err := events(); err != nil {
 		return err
 	}
-	if err := p.From.locate(ctx, p); err != nil {
-		return err
-	}
 	for _, s := range p.round {
 		if s.stored < s.from.last {
 			p.verify(s)
 			return ErrIncomplete
 		}
 	}
-	for _, g := range p.groups {
-		if g.err != nil {
-			return ErrIncomplete
-		}
-		t.counted.Groups++
-		if err := t.add(&Record{Group: &g.Group}); err != nil {
-			return err
-		}
+	if err := t.addGroups(ctx, p); err != nil {
+		return err
 	}
 	for _, o := range p.others.sorted() {
 		t.counted.Others++

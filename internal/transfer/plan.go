@@ -101,7 +101,7 @@ type plan struct {
 
 // selects reports whether the job copies a stream.
 func (p *plan) selects(name string) bool {
-	return p.byName[name] != nil || p.Select.Has(name) || p.hasParked(name)
+	return p.byName[name] != nil || p.Select.Has(name)
 }
 
 // refuse records a reason why the run must not write any further.

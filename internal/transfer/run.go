@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/scope"
 )
@@ -23,8 +24,6 @@ type Source interface {
 	// events calls f for the events of the streams of the round, in their order. An event is valid during the call. For a
 	// stream that is deleted, it calls f with nil at the place of the delete, if it knows that place.
 	events(ctx context.Context, p *plan, f func(*stream, *eventstore.Event) error) error
-	// locate finds out where each group of the plan continues. The sink calls it, because it can take long.
-	locate(ctx context.Context, p *plan) error
 }
 
 // Sink is where streams go to. ToServer and ToFile return one. It serves one run.
@@ -51,6 +50,7 @@ type Sink interface {
 type Job struct {
 	From   Source
 	To     Sink
+	ToHTTP *admin.Admin // the HTTP API of the sink, which tells whether its projections run. It may be nil
 	Select scope.Selection
 	Groups bool // copy the groups on the selected streams too, with their parked messages
 

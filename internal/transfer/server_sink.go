@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"strconv"
 	"time"
 
 	"github.com/google/uuid"
@@ -85,7 +84,7 @@ func (t *serverSink) prepare(ctx context.Context, p *plan, s *stream) error {
 	for next := s.to.last + 1; next < s.first; next += fillersAtOnce {
 		fillers := make([]eventstore.EventData, min(s.first-next, fillersAtOnce))
 		for i := range fillers { // each run makes the same ids
-			id := uuid.NewSHA1(uuid.NameSpaceURL, []byte(scope.FillerType+"/"+strconv.FormatInt(next+int64(i), 10)+"@"+s.name))
+			id := fillerID(s.name, next+int64(i))
 			fillers[i] = eventstore.EventData{ID: id, Type: scope.FillerType}
 		}
 		if err := t.appendAll(ctx, p, s.name, next, fillers); err != nil {

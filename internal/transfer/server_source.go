@@ -18,6 +18,9 @@ type serverSource struct {
 }
 
 func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
+	if err = f.readHidden(ctx, p); err != nil {
+		return err
+	}
 	if f.part, err = f.next(ctx, f.part); err != nil {
 		return err
 	}

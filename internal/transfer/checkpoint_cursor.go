@@ -1,0 +1,124 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/scope"
+)
+
+// cursor reads a stream event by event. It can stop before any of them, and continue when the stream has grown.
+type cursor struct {
+	server Server
+	stream string
+	at     eventstore.Checkpoint // after the last event that was taken
+	count  int                   // of the next page
+
+	page []eventstore.ResolvedEvent // the events that follow
+	from eventstore.Checkpoint      // where the next page begins
+	end  bool                       // there was none at the last read
+}
+
+// The pages of a cursor grow from the least to the largest size, because most cursors read only a few events.
+const leastPage, largestPage = 128, 4096
+
+func (s Server) cursor(stream string, at eventstore.Checkpoint) *cursor {
+	return &cursor{server: s, stream: stream, at: at, from: at, count: leastPage}
+}
+
+// peek returns the next event. At the end of the stream it returns nil once, and the next call reads again.
+func (c *cursor) peek(ctx context.Context) (*eventstore.ResolvedEvent, error) {
+	for len(c.page) == 0 {
+		if c.end {
+			c.end = false
+			return nil, nil
+		}
+		page, err := c.server.page(ctx, c.stream, c.from, c.count)
+		if err != nil {
+			return nil, err
+		}
+		if c.page, c.end = page.Events, page.End; !page.End {
+			c.from, c.count = page.Next, max(min(4*c.count, largestPage, page.NextCount), 1)
+		} else if len(c.page) > 0 {
+			c.from = c.page[len(c.page)-1].Checkpoint()
+		}
+	}
+	return &c.page[0], nil
+}
+
+// take passes the event that peek has returned.
+func (c *cursor) take() { c.at, c.page = c.page[0].Checkpoint(), c.page[1:] }
+
+// resume forgets that the cursor has seen the end of the stream.
+func (c *cursor) resume() { c.end = false }
+
+// skipTo passes all events before a checkpoint.
+func (c *cursor) skipTo(at eventstore.Checkpoint) {
+	for len(c.page) > 0 && !passed(&c.page[0], at) {
+		c.take()
+	}
+	if len(c.page) == 0 && before(c.from, at) {
+		c.at, c.from = at, at
+	}
+}
+
+// each takes events until f returns false for one, which it leaves. It reports whether it has reached the end instead.
+func (c *cursor) each(ctx context.Context, f func(*eventstore.ResolvedEvent) bool) (ended bool, err error) {
+	for {
+		e, err := c.peek(ctx)
+		if e == nil || !f(e) {
+			return e == nil && err == nil, err
+		}
+		c.take()
+	}
+}
+
+// before reports whether a checkpoint is before another one of the same kind.
+func before(a, b eventstore.Checkpoint) bool {
+	order, _ := a.Compare(b)
+	return order < 0
+}
+
+// passed reports whether an event is after a checkpoint of the same kind.
+func passed(e *eventstore.ResolvedEvent, at eventstore.Checkpoint) bool {
+	return before(at, e.Checkpoint())
+}
+
+var errBehind = errors.New("the target lacks a handled event")
+
+func behind(stream string, m mark) error {
+	return fmt.Errorf("%w: %s has no event %d@%s: complete the copy, let the projections of the target run, and repeat the command",
+		errBehind, stream, m.number, m.stream)
+}
+
+// projectionPatience is how long the projections of a server may write nothing while a stream lacks an event.
+const projectionPatience = 10 * time.Second
+
+// await repeats f while it returns errBehind for the stream of a projection, and the projections make progress. A server that
+// programs use always makes some, so with inUse only the growth of the stream counts.
+func (s Server) await(ctx context.Context, stream string, inUse bool, limit time.Duration, f func() error) error {
+	var seen eventstore.Checkpoint
+	for progress, wait := time.Now(), followEvery/16; ; wait = min(2*wait, followEvery) {
+		err := f()
+		if !errors.Is(err, errBehind) || stream == eventstore.AllStreams || time.Since(progress) > limit {
+			return err
+		}
+		watched := eventstore.AllStreams
+		if inUse {
+			watched = stream
+		}
+		last, _ := s.last(ctx, watched) // without permission, the limit applies to the whole wait
+		if e := last.Event; e != nil && last.Checkpoint() != seen &&
+			(scope.KindOf(e.Stream).Fate == scope.Projected || strings.HasPrefix(e.Stream, scope.ProjectionPrefix)) {
+			seen, progress = last.Checkpoint(), time.Now()
+		}
+		if err := pause.For(ctx, wait); err != nil {
+			return err
+		}
+	}
+}
