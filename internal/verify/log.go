@@ -203,4 +203,3 @@ func (v *Verifier) findLater(ctx context.Context, d *side) error {
 		return nil
 	})
 }
-
