@@ -16,14 +16,15 @@ func itoa(n int64) string      { return strconv.FormatInt(n, 10) }
 
 // metadata is a metadata event. nil stands for a stream without one.
 type metadata struct {
-	data    []byte
-	obeyed  bool  // servers do not ignore the data
-	created int64 // in nanoseconds since 1970
+	data     []byte
+	obeyed   bool  // servers do not ignore the data
+	replaces bool  // the stream has had other metadata before
+	created  int64 // in nanoseconds since 1970
 }
 
 func metadataOf(e *eventstore.Event) *metadata {
 	_, obeyed := streammeta.Parse(e.Data)
-	return &metadata{data: bytes.Clone(e.Data), obeyed: obeyed && e.JSON, created: e.Created.UnixNano()}
+	return &metadata{data: bytes.Clone(e.Data), obeyed: obeyed && e.JSON, replaces: e.Number > 0, created: e.Created.UnixNano()}
 }
 
 func (d *side) readMetadata(ctx context.Context, stream string) (*metadata, error) {

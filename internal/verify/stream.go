@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/scope"
@@ -289,9 +290,15 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	return nil
 }
 
-// kindOfChange tells by the times of the metadata whether the source has changed them after they were copied.
+// copyLag is how long after the source has replaced metadata a running copy may still write the old ones.
+const copyLag = 10 * time.Second
+
+// kindOfChange guesses from the times of the metadata whether the source has changed them after they were copied. Either
+// kind fails the verification.
 func kindOfChange(from, to *view) kind {
-	if from.metadata != nil && (to.metadata == nil || from.metadata.created > to.metadata.created) {
+	switch want, got := from.metadata, to.metadata; {
+	case want == nil:
+	case got == nil, want.created > got.created, want.replaces && want.created > got.created-int64(copyLag):
 		return isBehind
 	}
 	return isDifferent
