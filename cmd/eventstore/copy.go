@@ -82,6 +82,7 @@ func (c *copyStreams) Run(ctx context.Context, std streams) error {
 	return c.withServers(ctx, std, func(to, from transfer.Server) error {
 		job := c.job(c.Category)
 		job.From, job.To = transfer.FromServer(from), transfer.ToServer(to)
+		job.ToHTTP = c.to.knownAdmin(ctx, std, to.Client)
 		c.apply(&job)
 		job.InUse = c.Category != "" && len(c.Stream) == 0 && !c.Follow
 		m := &mover{std: std}
