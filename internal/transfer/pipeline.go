@@ -18,6 +18,8 @@ import (
 //   - Each of them has one event. So a server can neither cut it, nor refuse it because it has a part of it from a killed run.
 //   - The first one goes alone, as an ordinary call, and so does the first one that has failed. That call finds the leader,
 //     waits until it is ready, makes it cache the credentials, and gets the error. Then the others are sent again.
+//   - Over TCP, an old leader that steps down can confirm appends that are then lost. So after a failure, the last confirmed
+//     ones are sent again too. A server that has them stores nothing.
 //   - The positions in the replies show at once if an append has overtaken another one.
 
 const (
@@ -36,11 +38,31 @@ const noteNoPipeline = "the target does not keep the order of appends in flight,
 type pipeline struct {
 	probed, keepsOrder bool // the server keeps the order of a chain
 
-	chain    *transport.Chain // nil before the first append of a round
-	inFlight []*piped
-	bytes    int    // of inFlight
-	latest   *piped // the confirmed append with the highest position
+	chain     *transport.Chain // nil before the first append of a round
+	inFlight  queue
+	confirmed queue  // the last ones, as many as can be in flight
+	latest    *piped // the confirmed append with the highest position
 }
+
+// queue has appends in their order.
+type queue struct {
+	appends []*piped
+	bytes   int
+}
+
+func (q *queue) push(appends ...*piped) {
+	for _, a := range appends {
+		q.appends, q.bytes = append(q.appends, a), q.bytes+weight(&a.event)
+	}
+}
+
+func (q *queue) pop() *piped {
+	a := q.appends[0]
+	q.appends[0], q.appends, q.bytes = nil, q.appends[1:], q.bytes-weight(&a.event)
+	return a
+}
+
+func (q *queue) isFull() bool { return len(q.appends) >= pipelineAppends || q.bytes >= pipelineBytes }
 
 // piped is an append of the pipeline.
 type piped struct {
@@ -50,10 +72,12 @@ type piped struct {
 	event    eventstore.EventData
 	link     *transport.Link // nil if it is not sent
 	position int64           // not positive if it is not known
+	repeated bool            // it has been confirmed before
 }
 
 func (a *piped) isDelete() bool { return a.stream != a.s.name }
 func (a *piped) isStored() bool { return a.link != nil && a.link.Stored }
+func (a *piped) waits() bool    { return a.link != nil && !a.link.Done() }
 
 func (a *piped) String() string {
 	if a.isDelete() {
@@ -106,12 +130,9 @@ func (t *serverSink) pipeAll(ctx context.Context, p *plan, s *stream, first int6
 
 // pipe sends an append, and waits while too many are in flight.
 func (t *serverSink) pipe(ctx context.Context, p *plan, a *piped) error {
-	t.inFlight, t.bytes = append(t.inFlight, a), t.bytes+weight(&a.event)
+	t.inFlight.push(a)
 	t.send(a)
-	for len(t.inFlight) > 0 {
-		if full := len(t.inFlight) >= pipelineAppends || t.bytes >= pipelineBytes; !full && a.link != nil && !t.inFlight[0].link.Done() {
-			break
-		}
+	for q := &t.inFlight; len(q.appends) > 0 && (q.isFull() || a.link == nil || !q.appends[0].waits()); {
 		if err := t.confirm(ctx, p); err != nil {
 			return err
 		}
@@ -134,7 +155,7 @@ func (t *serverSink) send(a *piped) {
 
 // drain waits until no append is in flight.
 func (t *serverSink) drain(ctx context.Context, p *plan) error {
-	for len(t.inFlight) > 0 {
+	for len(t.inFlight.appends) > 0 {
 		if err := t.confirm(ctx, p); err != nil {
 			return err
 		}
@@ -144,11 +165,13 @@ func (t *serverSink) drain(ctx context.Context, p *plan) error {
 
 // confirm waits until the first append in flight is stored, or until its stream has failed.
 func (t *serverSink) confirm(ctx context.Context, p *plan) error {
-	a := t.inFlight[0]
-	t.inFlight[0], t.inFlight, t.bytes = nil, t.inFlight[1:], t.bytes-weight(&a.event)
-	if err := wait(ctx, a); err != nil {
+	if err := wait(ctx, t.inFlight.appends[0]); err != nil {
 		return err
 	}
+	if first := t.inFlight.appends[0]; first.link != nil && !first.isStored() && first.s.err == nil {
+		t.rewind()
+	}
+	a := t.inFlight.pop()
 	if a.isStored() {
 		a.position = a.link.Position
 	} else if a.s.err == nil {
@@ -156,9 +179,15 @@ func (t *serverSink) confirm(ctx context.Context, p *plan) error {
 			return err
 		}
 	}
-	if step := p.Progress.Step(); !a.isDelete() {
+	if step := p.Progress.Step(); !a.isDelete() && !a.repeated {
 		step.Events.Add(1)
 		step.Done.Add(1)
+	}
+	if a.isStored() && !a.repeated && !t.Client.Transport().GRPC() { // each goes back only once, so the run gets further
+		for t.confirmed.isFull() {
+			t.confirmed.pop()
+		}
+		t.confirmed.push(a)
 	}
 	switch {
 	case a.position <= 0:
@@ -168,6 +197,19 @@ func (t *serverSink) confirm(ctx context.Context, p *plan) error {
 		return p.outOfOrder(a.s, fmt.Sprintf("the target has stored %v before %v", a, t.latest))
 	}
 	return nil
+}
+
+// rewind puts the last confirmed appends before those in flight.
+func (t *serverSink) rewind() {
+	again := t.confirmed
+	if len(again.appends) == 0 {
+		return
+	}
+	for _, a := range again.appends {
+		a.link, a.repeated = nil, true
+	}
+	again.push(t.inFlight.appends...)
+	t.inFlight, t.confirmed, t.latest = again, queue{}, nil
 }
 
 func wait(ctx context.Context, appends ...*piped) error {
@@ -183,19 +225,19 @@ func wait(ctx context.Context, appends ...*piped) error {
 
 // restart stores an append alone, and then sends those behind it on a new chain.
 func (t *serverSink) restart(ctx context.Context, p *plan, a *piped) error {
-	if err := wait(ctx, t.inFlight...); err != nil {
+	if err := wait(ctx, t.inFlight.appends...); err != nil {
 		return err
 	}
 	t.chain = t.Client.Transport(t.calls()).Chain() // first, so that it breaks if the call needs another connection
 	if err := t.storeAlone(ctx, a); err != nil {
-		if i := slices.IndexFunc(t.inFlight, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
-			_ = p.outOfOrder(a.s, fmt.Sprintf("the target has refused %v, but has stored %s", a, storedOf(t.inFlight[i:])))
+		if i := slices.IndexFunc(t.inFlight.appends, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
+			_ = p.outOfOrder(a.s, fmt.Sprintf("the target has refused %v, but has stored %s", a, storedOf(t.inFlight.appends[i:])))
 		}
 		if err := p.tolerate(a.s, err); err != nil {
 			return err
 		}
 	}
-	for _, later := range t.inFlight {
+	for _, later := range t.inFlight.appends {
 		if !later.isStored() && later.s.err == nil {
 			t.send(later)
 		}

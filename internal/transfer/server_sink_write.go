@@ -46,7 +46,7 @@ type writer struct {
 
 // writeAll stores what events passes to write and remove, and then the deletes that the source has no place for.
 func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error) error {
-	t.chain, t.latest = nil, nil
+	t.chain, t.confirmed, t.latest = nil, queue{}, nil
 	if err := t.findDeletedTB(ctx, p); err != nil {
 		return err
 	}
