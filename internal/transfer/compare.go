@@ -28,7 +28,7 @@ func (p *plan) compare(ctx context.Context) error {
 				if step.Done.Add(1); e.Number <= s.to.last {
 					s.want, skips = s.want+p.hash(e), skips || lacks
 					p.follow(&p.inSource, s, e.Number)
-				} else if hasOrder(s) {
+				} else {
 					lacks = true
 				}
 			}

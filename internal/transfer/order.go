@@ -7,7 +7,6 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/scope"
 )
 
 // The events that the sink has of a round must be the first ones of the source, in the same order. A round checks that
@@ -26,7 +25,7 @@ type sequences struct{ inSource, inSink uint64 }
 
 // follow adds an event of a stream to the hash of a sequence.
 func (p *plan) follow(hash *uint64, s *stream, number int64) {
-	if p.checksOrder() && hasOrder(s) {
+	if p.checksOrder() {
 		const odd = 0x9e3779b97f4a7c15
 		for _, n := range [...]int64{int64(s.index), number} {
 			*hash = (*hash + uint64(n) + 1) * odd // #nosec G115 -- it is only hashed
@@ -40,24 +39,18 @@ func (p *plan) checksOrder() bool {
 	return isServer && !p.Unordered && !p.blind
 }
 
-// hasOrder reports whether the place of the events of a stream matters. That of parked messages does not.
-func hasOrder(s *stream) bool { return scope.KindOf(s.name).Fate != scope.OfGroups }
-
 func eventName(s *stream, number int64) string {
 	return fmt.Sprintf("%q", fmt.Sprint(number, "@", s.name))
 }
 
 // outOfOrder records that the sink has an event of a stream in the wrong place. It returns an error if the run must stop.
 func (p *plan) outOfOrder(s *stream, what string) error {
-	switch {
-	case !hasOrder(s):
-	case p.AcceptOrder || p.InUse:
+	if p.AcceptOrder || p.InUse {
 		p.note(noteOrder, s.name)
-	default:
-		p.refuse(fmt.Errorf("%w: %s: copy to an empty target, or continue with --accept order", ErrOrder, what))
-		return ErrIncomplete
+		return nil
 	}
-	return nil
+	p.refuse(fmt.Errorf("%w: %s: copy to an empty target, or continue with --accept order", ErrOrder, what))
+	return ErrIncomplete
 }
 
 // checkOrder compares the events that the sink was last seen to get with those of the source. suspect says that they may
@@ -68,7 +61,7 @@ func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		return nil
 	}
 	counts := func(s *stream, number int64) bool {
-		return s != nil && s.err == nil && s.compares(number) && hasOrder(s) && (had == nil || number > had[s.index])
+		return s != nil && s.err == nil && s.compares(number) && (had == nil || number > had[s.index])
 	}
 	t := p.To.(*serverSink)
 	var failed error
