@@ -128,6 +128,9 @@ func translate(ctx context.Context, to, from Server, selection *scope.Selection,
 			return err
 		})
 	})
+	if err == nil {
+		err = x.settle(ctx, false)
+	}
 	return x.readers[0].place, err
 }
 

@@ -122,3 +122,19 @@ func (s Server) await(ctx context.Context, stream string, inUse bool, limit time
 		}
 	}
 }
+
+// linger repeats f until it is done, or until the projections have been idle for a moment. It is for handled deletes and links
+// of applications, which a projection of the target may write later, or never. Without them, a reader would get them again.
+func (s Server) linger(ctx context.Context, stream string, inUse bool, f func() (done bool, err error)) error {
+	err := s.await(ctx, stream, inUse, followEvery, func() error {
+		done, err := f()
+		if !done && err == nil {
+			return errBehind
+		}
+		return err
+	})
+	if errors.Is(err, errBehind) {
+		return nil
+	}
+	return err
+}

@@ -19,6 +19,7 @@ type index struct {
 	source, target *cursor
 	handled, seen  *marker          // the events that the two cursors have passed
 	awaited        map[string]int64 // handled events that the target must show before the last anchor is final
+	hoped          []mark           // handled deletes and links since the anchor before it: see linger
 	anchors        []anchor
 
 	places map[eventstore.Checkpoint]Place // of the last call of translate
@@ -50,6 +51,9 @@ func (x *index) sweep(ctx context.Context, stops []eventstore.Checkpoint, whole 
 	x.source.resume()
 	for x.target.resume(); ; {
 		if err := x.settle(ctx); err != nil {
+			return err
+		}
+		if err := x.settleHoped(ctx); err != nil {
 			return err
 		}
 		for len(stops) > 0 && !before(x.source.at, stops[0]) {
@@ -85,6 +89,8 @@ func (x *index) extend(ctx context.Context, stops []eventstore.Checkpoint) (grow
 				clear(x.awaited)
 			}
 			x.awaited[m.stream] = m.number
+		} else if m.matters() && !m.isEvent() && !e.All {
+			x.hoped = append(x.hoped, m)
 		}
 		return true
 	})
@@ -113,45 +119,65 @@ func (x *index) settle(ctx context.Context) error {
 		if last.target, last.repeats = x.target.at, len(x.awaited) > 0; err != nil || !last.repeats {
 			return err
 		}
-		if ended {
-			for name, number := range x.awaited {
-				if m := (mark{stream: name, number: number}); x.p.copies(m) {
-					return behind(x.target.stream, m)
-				}
+		if !ended {
+			if skip, ended, err = x.lookAhead(ctx); !skip.IsStart() {
+				continue
 			}
-			clear(x.awaited)
-			last.repeats = false
-			return nil
 		}
-		if skip, err = x.skipped(ctx); err != nil || skip.IsStart() {
-			return err
+		for name, number := range x.awaited {
+			if m := (mark{stream: name, number: number}); ended && x.p.copies(m) {
+				return behind(x.target.stream, m)
+			}
 		}
+		return err
 	}
 }
 
-// skipped returns the checkpoint after the links at the cursor that the projection of the source lacks, or Start if the next
-// link is not known to be one.
-func (x *index) skipped(ctx context.Context) (end eventstore.Checkpoint, err error) {
+// settleHoped settles again while the target ends at the last anchor and lacks a delete or a link.
+func (x *index) settleHoped(ctx context.Context) error {
+	defer func() { x.hoped = nil }()
+	done := func() bool {
+		x.hoped = slices.DeleteFunc(x.hoped, x.seen.has)
+		return len(x.hoped) == 0 || len(x.target.page) > 0
+	}
+	if done() {
+		return nil
+	}
+	return x.target.server.linger(ctx, x.target.stream, x.p.InUse, func() (bool, error) {
+		err := x.settle(ctx)
+		return done(), err
+	})
+}
+
+// lookAhead is for an ordered copy whose next link is not handled, although a handled one has not come yet. So one of the two
+// projections has skipped a link. If it was that of the source, lookAhead returns the checkpoint after the next handled link.
+// It reports whether it has reached the end of the target without an answer.
+func (x *index) lookAhead(ctx context.Context) (skip eventstore.Checkpoint, ended bool, err error) {
 	order := x.p.orderIn(x.target.stream)
 	if order == nil {
-		return end, nil
+		return skip, false, nil
 	}
-	ahead := *x.target
-	ended, err := ahead.each(ctx, func(e *eventstore.ResolvedEvent) bool {
+	source, target, later := *x.source, *x.target, make(map[mark]bool)
+	if _, err := source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
+		later[x.handled.peek(e)] = true
+		return len(later) < anchorEvery
+	}); err != nil {
+		return skip, false, err
+	}
+	ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 		m := x.seen.peek(e)
-		if x.handled.has(m) && order.proves(m) {
-			end = e.Checkpoint()
+		switch proves := order.proves(m); {
+		case proves && x.handled.has(m):
+			skip = e.Checkpoint()
+		case proves && later[m]:
+			clear(x.awaited)
+			x.anchors[len(x.anchors)-1].repeats = false
+		default:
+			return !m.matters() || order.has(m)
 		}
-		return end.IsStart() && (!m.matters() || order.has(m))
+		return false
 	})
-	if ended { // the projection of the target is behind, or has skipped the awaited link itself
-		for name, number := range x.awaited {
-			if m := (mark{stream: name, number: number}); x.p.copies(m) {
-				return end, behind(x.target.stream, m)
-			}
-		}
-	}
-	return end, err
+	return skip, ended, err
 }
 
 // anchorBefore returns the number of the last anchor that is not after a checkpoint of the source.

@@ -51,7 +51,7 @@ func (h *Handled) add(m mark) {
 	case m.link != "":
 		h.Links[m.link] = true
 	case isDelete && m.number == hardDelete: // a scavenge may have removed its events, which an earlier copy has
-		h.Streams[strings.Clone(m.stream)], h.Streams[strings.Clone(name)] = hardDelete, hardDelete
+		h.Streams[m.stream], h.Streams[name] = hardDelete, hardDelete
 	case m.stream != "":
 		h.Streams[m.stream] = m.number
 	}
@@ -117,7 +117,7 @@ func (k *marker) ofEvent(e *eventstore.Event) mark {
 	case isTombstone(e):
 		return k.deleteOf(name, true)
 	case !isMetadata:
-		return mark{stream: name, number: e.Number, filler: e.Type == scope.FillerType}
+		return mark{stream: strings.Clone(name), number: e.Number, filler: e.Type == scope.FillerType}
 	default:
 		if m := rulesOf(e.Data); m.SoftDeleted() {
 			return k.deleteOf(name, false)

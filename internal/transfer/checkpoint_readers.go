@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/scope"
@@ -57,6 +58,23 @@ func (r *reader) lacking(names columns, seen *Handled) (marks []mark) {
 	return marks
 }
 
+// hopes reports whether a handled delete or link of an application is not among those that were seen.
+func (r *reader) hopes(names columns, seen *Handled) bool {
+	for name, i := range names {
+		if m := (mark{stream: name}); m.isDelete() && i < len(r.next) && r.next[i] > 0 {
+			if m.number = r.next[i] - 1; !seen.has(m) {
+				return true
+			}
+		}
+	}
+	for id := range r.links {
+		if !seen.Links[id] {
+			return true
+		}
+	}
+	return false
+}
+
 // placing is the search for the place of a reader.
 type placing struct {
 	*reader
@@ -106,6 +124,18 @@ func (x *search) readOn(ctx context.Context) error {
 		return true
 	})
 	return err
+}
+
+// settle reads on while the stream ends at the place of a reader and lacks one of its deletes or links: see linger.
+func (x *search) settle(ctx context.Context, inUse bool) error {
+	hopes := func(r placing) bool { return !r.found && r.hopes(x.names, &x.seen.Handled) }
+	if x.target.stream == eventstore.AllStreams || !slices.ContainsFunc(x.readers, hopes) {
+		return nil
+	}
+	return x.target.server.linger(ctx, x.target.stream, inUse, func() (bool, error) {
+		err := x.readOn(ctx)
+		return !slices.ContainsFunc(x.readers, hopes), err
+	})
 }
 
 // sourceOrder is a run that has written events in the order of the source. A projection of the source can have skipped links,

@@ -78,6 +78,8 @@ const (
 
 // addGroup adds a group of the source to the plan, if it is selected.
 func (p *plan) addGroup(g *group) {
+	p.sawName(g.Stream)
+	p.sawName(groupStream(g.key(), groupconfig.ParkedSuffix))
 	switch {
 	case !p.Select.HasGroupsOf(g.Stream):
 	case !p.Groups:

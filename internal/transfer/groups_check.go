@@ -261,6 +261,9 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 	if scope.KindOf(g.Stream).Fate != scope.Projected {
 		return nil
 	}
+	if g.Stream == metadataLinks && (!g.at.IsStart() || g.reader != nil) {
+		return fmt.Errorf("a copy has other metadata events, so its position cannot be translated: exclude %s", g.Stream)
+	}
 	definition := projectionOf(g.Stream)
 	name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
 	if definition == byCategory && p.categoriesDiffer() {

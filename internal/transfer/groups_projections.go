@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/scope"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // projecting says whether a server runs a system projection.
@@ -18,6 +19,9 @@ const (
 	runs
 	stopped
 )
+
+// metadataLinks is the stream of a projection whose links name the streams that metadata belong to, not the events themselves.
+const metadataLinks = scope.TypePrefix + streammeta.EventType
 
 // projectionOf returns the stream with the definition of the projection that writes $ce-CATEGORY or $et-TYPE.
 func projectionOf(stream string) string {

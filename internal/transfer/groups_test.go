@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,23 +49,68 @@ func (s side) consume(stream, name string) (got []string) {
 	}
 }
 
-// throughFile copies with an export and an import, whose file is a slice.
+// records is an export file.
+type records []transfer.Record
+
+func (file *records) read(_ context.Context, _ *transfer.Step, f func(*transfer.Record) error) error {
+	for _, r := range *file {
+		if err := f(&r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func exported(t *testing.T, from side) (file records) {
+	t.Helper()
+	j := job(from, from)
+	j.To = transfer.ToFile(func(r *transfer.Record) error { file = append(file, *r); return nil }, file.read)
+	run(t, j)
+	return file
+}
+
+func (file records) source() transfer.Source { return transfer.FromFile(file.read) }
+
+// throughFile copies with an export and an import.
 func throughFile(t *testing.T, to, from side) transfer.Report {
 	t.Helper()
-	var file []transfer.Record
-	records := func(_ context.Context, _ *transfer.Step, f func(*transfer.Record) error) error {
-		for _, r := range file {
-			if err := f(&r); err != nil {
-				return err
-			}
-		}
-		return nil
+	j := job(to, from)
+	j.From = exported(t, from).source()
+	return run(t, j)
+}
+
+type mover func(t *testing.T, to, from side) transfer.Report
+
+// eachWay runs a test in virtual time, with a copy and with a file.
+func eachWay(t *testing.T, test func(t *testing.T, move mover)) {
+	t.Helper()
+	for name, move := range map[string]mover{
+		"file": throughFile, "copy": func(t *testing.T, to, from side) transfer.Report { return run(t, job(to, from)) },
+	} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, move) }) })
 	}
-	export, load := job(to, from), job(to, from)
-	export.To = transfer.ToFile(func(r *transfer.Record) error { file = append(file, *r); return nil }, records)
-	load.From = transfer.FromFile(records)
-	run(t, export)
-	return run(t, load)
+}
+
+func TestALargeGroupContinuesOnFurtherLines(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from = from.overGRPC()
+		for i := range 190 {
+			from.add(fmt.Sprint("$", strings.Repeat("n", 30_000), i)) // projections leave these out
+		}
+		from.createGroup(eventstore.AllStreams, "g", eventstore.End)
+		from.add("a-1")
+		file := exported(t, from)
+		more := slices.IndexFunc(file, func(r transfer.Record) bool { return r.More != nil })
+		require.Positive(t, more)
+		j := job(to, from)
+		j.From = slices.Delete(slices.Clone(file), more, more+1).source()
+		_, err := transfer.Run(t.Context(), j)
+		require.ErrorContains(t, err, "lines are missing")
+		j = job(to, from)
+		j.From = file.source()
+		run(t, j)
+		require.Equal(t, []string{"0@a-1"}, to.consume(eventstore.AllStreams, "g"))
+	})
 }
 
 func TestGroupsContinueWhereTheyWere(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -60,7 +61,9 @@ func (k *parked) add(e *eventstore.Event, isMetadata bool) {
 
 func newMessage(e *eventstore.Event) *message {
 	m := &message{number: e.Number, created: e.Created}
-	m.EventData = eventstore.EventData{ID: e.ID, Type: e.Type, JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata)}
+	m.EventData = eventstore.EventData{
+		ID: e.ID, Type: strings.Clone(e.Type), JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
+	}
 	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Fate == scope.Projected && number != nowhere {
 		m.raw = &rawLink{stream: stream, number: number}
 	}

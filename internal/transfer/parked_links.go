@@ -53,36 +53,33 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 	k, wanted := newMarker(&p.Select), make(map[mark][]*rawLink)
 	markOf := func(l *rawLink) mark { return k.ofLink(linkType, []byte(l.to.Data), []byte(l.to.Metadata)) }
 	for _, l := range links {
-		if l.copied == nil {
-			m := markOf(l)
-			m.filler, wanted[m] = false, append(wanted[m], l)
+		if m := markOf(l); l.copied == nil && (p.copies(m) || m.matters() && !m.isEvent()) { // a hidden event cannot be replayed
+			wanted[m] = append(wanted[m], l)
 		}
 	}
 	slices.SortFunc(links, func(a, b *rawLink) int { return cmp.Compare(a.number, b.number) })
 	target, x, ended := t.cursor(stream, eventstore.Start), t.indexes[stream], false
 	for _, l := range links {
 		m := markOf(l)
-		s := p.byName[m.stream]
-		if l.copied == nil && !ended && m.matters() && (m.isDelete() || s != nil && !s.from.hard) {
-			if x != nil && p.orderIn(stream) != nil && p.copies(m) {
+		if wanted[m] != nil && !ended {
+			if x != nil {
 				target.skipTo(x.anchors[x.anchorBefore(eventstore.At(l.number))].target)
 			}
 			var err error
 			if ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 				found := k.peek(e)
-				found.filler = false
 				for _, same := range wanted[found] {
 					same.copied = fmt.Appendf(nil, "%d@%s", e.Event.Number, stream)
 				}
 				delete(wanted, found)
-				return l.copied == nil
+				return wanted[m] != nil
 			}); err != nil {
 				return err
 			}
 		}
 		switch {
 		case l.copied != nil:
-		case p.copies(m) && scope.Renumbered(stream) && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
+		case p.copies(m) && scope.Renumbered(stream) && stream != metadataLinks && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
 			return behind(stream, m)
 		case l.to.Data == "":
 			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)
