@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -99,23 +98,29 @@ func behind(stream string, m mark) error {
 // projectionPatience is how long the projections of a server may write nothing while a stream lacks an event.
 const projectionPatience = 10 * time.Second
 
-// await repeats f while it returns errBehind for the stream of a projection, and the projections make progress. A server that
-// programs use always makes some, so with inUse only the growth of the stream counts.
+// await repeats f while it returns errBehind for the stream of a projection, until the projections have written no link for
+// some time. Only links for events from before the wait count. With inUse, the last event of $all is seldom a link, so only
+// the stream counts.
 func (s Server) await(ctx context.Context, stream string, inUse bool, limit time.Duration, f func() error) error {
-	var seen eventstore.Checkpoint
+	watched := eventstore.AllStreams
+	if inUse {
+		watched = stream
+	}
+	var first, seen eventstore.Checkpoint
 	for progress, wait := time.Now(), followEvery/16; ; wait = min(2*wait, followEvery) {
 		err := f()
 		if !errors.Is(err, errBehind) || stream == eventstore.AllStreams || time.Since(progress) > limit {
 			return err
 		}
-		watched := eventstore.AllStreams
-		if inUse {
-			watched = stream
-		}
 		last, _ := s.last(ctx, watched) // without permission, the limit applies to the whole wait
-		if e := last.Event; e != nil && last.Checkpoint() != seen &&
-			(scope.KindOf(e.Stream).Fate == scope.Projected || strings.HasPrefix(e.Stream, scope.ProjectionPrefix)) {
-			seen, progress = last.Checkpoint(), time.Now()
+		if e := last.Event; e != nil && last.Checkpoint() != seen {
+			if seen = last.Checkpoint(); first.IsStart() {
+				first = seen
+			}
+			at, _, _ := origin(&eventstore.ResolvedEvent{Event: e})
+			if inUse || scope.KindOf(e.Stream).Fate == scope.Projected && before(eventstore.AtPosition(at), first) {
+				progress = time.Now()
+			}
 		}
 		if err := pause.For(ctx, wait); err != nil {
 			return err
