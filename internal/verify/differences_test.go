@@ -235,7 +235,7 @@ func TestEachLegitimateDifferencePasses(t *testing.T) {
 		}},
 		"accepted defaults": {func(p pair) { p.from.write("$settings", "settings", private) }, verify.Options{AcceptAccess: true}, ""},
 		"accepted order":    {func(p pair) { p.from.add("a-1/3", "b-1/1"); p.to.add("b-1/1", "a-1/3") }, verify.Options{Unordered: true}, ""},
-		"own stream":        {change: func(p pair) { p.to.add("c-1/0"); p.to.group("c-1", "g", start) }, note: `source does not have ("c-1")`},
+		"own stream":        {change: func(p pair) { p.to.add("c-1/0"); p.to.group("c-1", "g", start) }, note: `source does not have, which stay ("c-1")`},
 		"own metadata":      {change: withMetadata("$ce-a", "", `{"$acl":{"$r":"x"}}`), note: `only the target has its own metadata`},
 		"late delete": {change: func(p pair) {
 			p.from.hardDelete("a-2")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -88,17 +89,19 @@ func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group
 
 // stamp changes whenever a group changes.
 type stamp struct {
-	settings string
-	last     [3]int64 // the numbers of its last checkpoint, its last parked message and its last replay
+	settings                   string
+	checkpoint, parked, replay int64 // the numbers of the last ones
 }
 
 func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, err error) {
 	s.settings = fmt.Sprint(g.Settings, g.From, g.Filter)
-	streams := []string{groupconfig.CheckpointStream(g.Stream, g.Name), keyOf(g).parked(), streammeta.Prefix + keyOf(g).parked()}
-	return s, parallel(ctx, len(streams), []int{0, 1, 2}, func(ctx context.Context, i int) (err error) {
-		_, s.last[i], err = d.final(ctx, streams[i])
+	parked := keyOf(g).parked()
+	last := map[string]*int64{groupconfig.CheckpointStream(g.Stream, g.Name): &s.checkpoint, parked: &s.parked, streammeta.Prefix + parked: &s.replay}
+	err = parallel(ctx, len(last), slices.Collect(maps.Keys(last)), func(ctx context.Context, stream string) (err error) {
+		_, *last[stream], err = d.final(ctx, stream)
 		return err
 	})
+	return s, err
 }
 
 // RememberGroups records the state of the groups of the source. Call it before the last round of a copy. After then can tell
@@ -260,10 +263,14 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 		if err != nil {
 			return err
 		}
-		if before := (*remembered)[g.groupKey]; before != now && (harmless || !v.Stopped) {
+		before := (*remembered)[g.groupKey]
+		explained := before.settings != now.settings || harmless && before.checkpoint != now.checkpoint ||
+			g.problem != nil && (before.parked != now.parked || before.replay != now.replay)
+		if explained && (harmless || !v.Stopped) {
 			v.notes.add(noteGroupLater, g.String())
 			return nil
-		} else if before != now {
+		}
+		if explained {
 			p = behind("%s; it has changed in the source during the last round", p.text)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"hash/maphash"
 	"math"
 	"strings"
 
@@ -48,6 +49,8 @@ type trace struct {
 	last     int64     // the highest event number, or -1
 	metadata *metadata // the latest, or nil
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
+	count    int64     // of its events
+	sum      uint64    // of their hashes
 }
 
 // findEnd finds the end of the log. It reports whether the server has lost the event at which the log ended before. Either
@@ -88,6 +91,7 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
 		} else if lost {
+			v.notes.add(d.String()+" has lost the last event of its log, by a restart with other data or by a scavenge, so everything is compared again", "")
 			v.startOver()
 		}
 	}
@@ -182,9 +186,36 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 		}
 		s.twice[e.Number] = true
 	default:
-		t.last, t.deleted = e.Number, 0
+		t.last, t.deleted, t.count, t.sum = e.Number, 0, t.count+1, t.sum+hash(e)
 		s.unread += int64(len(e.Data) + len(e.Metadata) + eventOverhead)
 	}
+}
+
+var seed = maphash.MakeSeed()
+
+// hash returns a hash of everything that a copy keeps of an event.
+func hash(e *eventstore.Event) uint64 {
+	return maphash.Comparable(seed, struct {
+		number                    int64
+		id                        [16]byte
+		eventType, data, metadata uint64
+		isJSON                    bool
+	}{e.Number, e.ID, maphash.String(seed, e.Type), maphash.Bytes(seed, e.Data), maphash.Bytes(seed, e.Metadata), e.JSON})
+}
+
+// equalInLogs reports whether both logs have the same events of a stream, each once and from the first one on, and nothing
+// that can hide one.
+func (s *stream) equalInLogs() bool {
+	from, to := &s.in[source], &s.in[target]
+	if s.twice != nil || from.count == 0 || from.count != from.last+1 || from.last != to.last || from.sum != to.sum || from.deleted+to.deleted != 0 {
+		return false
+	}
+	if from.metadata == nil || to.metadata == nil {
+		return from.metadata == to.metadata
+	}
+	rules := from.metadata.rules()
+	return from.metadata.obeyed && to.metadata.obeyed && bytes.Equal(from.metadata.data, to.metadata.data) &&
+		rules.MaxAge == 0 && rules.MaxCount == 0 && rules.TruncateBefore == 0
 }
 
 // findLater finds the streams that a server has changed after the part of its log that is read.

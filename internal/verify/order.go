@@ -36,7 +36,7 @@ type cut struct {
 }
 
 // cutEvery is how many bytes of a log are between two cuts that are kept, at least.
-const cutEvery = 256 << 10
+const cutEvery = 64 << 10
 
 // order is the state of the comparison of the logs.
 type order struct {
@@ -106,7 +106,6 @@ func (v *Verifier) compareOrder(ctx context.Context) error {
 		return err
 	}
 	from, to := walks[source], walks[target]
-	seed := maphash.MakeSeed()
 	var imbalance uint64 // the sum of the hashes of the events of the source so far, less that of the target
 	for from.event.stream != nil || to.event.stream != nil {
 		if from.event != to.event && !v.Unordered && o.problem == nil {

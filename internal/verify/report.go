@@ -95,7 +95,7 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 }
 
 const (
-	noteOnlyTarget = "the target has streams that the source does not have"
+	noteOnlyTarget = "the target has streams that the source does not have, which stay"
 	noteLater      = "the source has changed streams since they were copied: stop the writers, and repeat the command"
 	noteBlind      = "the user may not read $all of the target, so these are not verified: the order of $all, the positions of groups " +
 		"on $all and on projections, streams that only the target has, and what others write there during the verification"

@@ -45,6 +45,7 @@ func TestAServerThatHasLostEventsIsNoticed(t *testing.T) {
 					r.Restore()
 					report, err := v.After(t.Context(), verify.Round{UpTo: upTo})
 					require.Error(t, err)
+					require.Contains(t, notes(report), "the "+restored+" has lost the last event")
 					require.Contains(t, fmt.Sprint(report.Problems), tt.problem[i])
 				})
 			})
@@ -141,6 +142,51 @@ func TestAGroupThatChangesAfterItWasCopied(t *testing.T) {
 			fails(t, behind, `group "g"`)(p.after(v, true))
 		})
 	}
+}
+
+func TestANewCheckpointDoesNotExplainALostParkedMessage(t *testing.T) {
+	withVerified(t, "copy", verify.Options{}, func(t *testing.T, p pair, v *verify.Verifier) {
+		withGroups("a-1", start, start)(p)
+		p.from.park("a-1", "g", "0@a-1")
+		v.RememberGroups(t.Context())
+		p.from.checkpoint("a-1", "g", "1")
+		fails(t, behind, "lacks the parked message")(p.after(v, true))
+	})
+}
+
+func TestACopyReadsOnlySomeStreamsThatAreEqualInTheLogs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := pair{newSide(t, "4.1", false), newSide(t, "4.1", false)}
+		const streams = verify.MaxPlainReads + 100
+		p.both(func(s side) {
+			for i := range streams {
+				name, e := event(fmt.Sprint("$plain", i, "/0"))
+				s.must(s.AppendOne(t.Context(), name, eventstore.Any, e))
+			}
+		})
+		var c traffic
+		v := pair{p.from, p.to.counted(&c)}.verifier(verify.Options{})
+		changes := []func(*eventstore.EventData){
+			func(e *eventstore.EventData) { e.ID[0]++ },
+			func(e *eventstore.EventData) { e.Type = "other" },
+			func(e *eventstore.EventData) { e.JSON = false },
+			func(e *eventstore.EventData) { e.Data = nil },
+			func(e *eventstore.EventData) { e.Metadata = nil },
+		}
+		for i, change := range changes {
+			p.from.add(fmt.Sprint("a-", i, "/0"))
+			p.to.addChanged(fmt.Sprint("a-", i, "/0"), change)
+		}
+		p.add("b-1/0", "b-2/0", "b-3/0", "b-4/0")
+		p.to.hardDelete("b-1")
+		p.to.softDelete("b-2")
+		withMetadata("b-3", `{"owner":1}`, `{"owner":2}`)(p)
+		p.from.setMetadata("b-4", `{"$maxCount":"1"}`)
+		r, _ := p.after(v, true)
+		require.Equal(t, len(changes)+3, r.Different, "%q", r.Problems)
+		require.EqualValues(t, streams+2, r.Events)
+		require.Less(t, c.calls.Load(), int64(streams))
+	})
 }
 
 func TestEventsThatGoBetweenTwoReads(t *testing.T) {

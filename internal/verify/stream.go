@@ -46,17 +46,31 @@ const (
 	fewReads      = 8
 )
 
+// MaxPlainReads is how many short streams a round of a copy reads although they are equal in the logs. A read of such a
+// stream costs more than copying it, and can only find that $all of the source is wrong about its end. The copy asks the
+// source about that too. Run reads each stream.
+const MaxPlainReads = 500
+
 // compareChanged compares the streams that have changed, and then finds those that have changed again meanwhile.
 func (v *Verifier) compareChanged(ctx context.Context) error {
 	var short, long []*stream
+	var done atomic.Int64
+	plain := 0
 	for _, s := range v.changed {
+		if !v.alone && s.equalInLogs() {
+			if plain++; plain > MaxPlainReads || s.unread > longStream {
+				v.countEqual(s.in[source].last - s.last)
+				s.first, s.last, s.problem = 0, s.in[source].last, nil
+				done.Add(1)
+				continue
+			}
+		}
 		if s.unread > longStream {
 			long = append(long, s)
 		} else {
 			short = append(short, s)
 		}
 	}
-	var done atomic.Int64
 	compare := func(ctx context.Context, s *stream) (err error) {
 		if s.problem, err = v.compareStream(ctx, s); err != nil {
 			s.problem, err = refused(err)
@@ -82,6 +96,11 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		}
 	}
 	return v.findLater(ctx, v.from)
+}
+
+func (v *Verifier) countEqual(events int64) {
+	v.events.Add(events)
+	v.progress.Events.Add(events)
 }
 
 // view is what one server shows of a stream.
@@ -134,13 +153,17 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 // a stream that changes all the time is not left to the last round.
 func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view) (p *problem, err error) {
 	known := *s
-	equal := int64(0)
-	defer func() { v.events.Add(equal); v.progress.Events.Add(equal) }()
+	previous := int64(-2) // the last equal event
+	defer func() {
+		if previous < 0 {
+			s.first = math.MaxInt64
+		}
+	}()
 	if from.from.IsStart() {
 		s.first = math.MaxInt64
 	}
 	hidden := int64(-1) // the last event that only the source has shown
-	for previous := int64(-2); ; {
+	for {
 		// The target is first, because its events are younger. So what has expired there has expired in the source too.
 		got, err := to.next(ctx)
 		if err != nil {
@@ -166,7 +189,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			from.take()
 		default:
 			if field := differentField(want, got); field != "" {
-				s.first = math.MaxInt64
+				previous = -2
 				p = differs("the event %d has %s on the target", got.Number, field)
 				p.firm = true
 				return p, nil
@@ -177,7 +200,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			if previous = got.Number; known.has(previous) {
 				previous = known.last
 			} else {
-				equal++
+				v.countEqual(1)
 			}
 			s.last = max(s.last, previous)
 			from.skipTo(previous + 1)

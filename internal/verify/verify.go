@@ -3,13 +3,13 @@
 // A round has four steps:
 //
 //  1. It reads what is new in $all of both servers. That tells which streams have changed, and their metadata (log.go).
-//  2. It reads each of these streams on both servers, and compares what they show (stream.go, metadata.go).
+//  2. It reads these streams on both servers, and compares what they show (stream.go, metadata.go). See MaxPlainReads.
 //  3. It reads the rest of $all of the source. A stream that has changed there is left to the next round.
 //  4. It reads the new parts of both logs side by side, to compare their order (order.go).
 //
 // The last round also compares the groups, and who may read the copy. The first round reads everything, and each later one
 // only what was written since. If a server no longer has the event at which its log ended, the next round is a first one.
-// Memory grows with the number of streams, and by 64 bytes for each 256 KiB of the log.
+// Memory grows with the number of streams, and by 64 bytes for each 64 KiB of the log.
 package verify
 
 import (
