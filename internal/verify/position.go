@@ -43,25 +43,28 @@ func nextNumber(at eventstore.Checkpoint) int64 {
 func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoint bool) (p place, unknown string, err error) {
 	p = place{at: g.From, exact: true}
 	e, _, err := d.final(ctx, groupconfig.CheckpointStream(g.Stream, g.Name))
+	if err != nil {
+		return p, "", err
+	}
 	if p.stored = e != nil && !strings.Contains(string(e.Event.Data), "-"); p.stored && useCheckpoint {
 		if p.at.UnmarshalText([]byte("after "+strings.Trim(strings.TrimSpace(string(e.Event.Data)), `"`))) != nil {
-			return p, "their checkpoints have an unknown form", nil
+			return p, "their checkpoints have an unknown form", nil //nolint:nilerr // the caller adds a note
 		}
 		return p, "", nil
 	}
 	if g.Err != nil {
-		return p, "their settings have an unknown form", err
+		return p, "their settings have an unknown form", nil //nolint:nilerr // the caller adds a note
 	}
 	if p.at.IsEnd() {
 		created, known := d.creationOf(keyOf(g))
 		if !known {
-			return p, "they begin at the end, and the time of their creation is not known", err
+			return p, "they begin at the end, and the time of their creation is not known", nil
 		}
 		if p.at, p.exact = eventstore.At(created.last+1), created.exact; scope.Renumbered(g.Stream) {
 			p.at = eventstore.AfterPosition(created.position)
 		}
 	}
-	return p, "", err
+	return p, "", nil
 }
 
 // findPlaces finds the places of a group on both servers. For a stream that keeps its numbers, it compares them too.

@@ -1,0 +1,92 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// followUntil runs copy --follow, calls f when it has caught up, and then interrupts it. It returns the exit code, and the
+// standard error from then on.
+func followUntil(t *testing.T, from, to string, f func()) (code int, stderr string) {
+	t.Helper()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r, w := io.Pipe()
+	ended := make(chan int, 1)
+	go func() {
+		ended <- run(ctx, []string{"copy", "--all", "--follow", "--connect", from, "--to", to}, streams{out: io.Discard, err: w})
+		_ = w.Close()
+	}()
+	lines := bufio.NewReader(r)
+	for line := ""; !strings.Contains(line, "has caught up"); {
+		before := line
+		var err error
+		line, err = lines.ReadString('\n')
+		require.NoError(t, err, before)
+	}
+	f()
+	interrupt()
+	rest, err := io.ReadAll(lines)
+	require.NoError(t, err)
+	return <-ended, string(rest)
+}
+
+func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
+	from := target(t)
+	succeed(t, "1\n", "append", "account-1", "--connect="+from)
+	to, err := server.Start(server.Config{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, to.Close()) }()
+	code, stderr := followUntil(t, from, to.AdminURL(), func() {
+		require.NoError(t, to.Close())
+		to, err = server.Start(server.Config{TCP: strings.TrimPrefix(to.URL(), "tcp://")})
+		require.NoError(t, err)
+	})
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, `stream "account-1": the target does not have it`)
+}
+
+func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
+	from, to := target(t), target(t)
+	succeed(t, "1\n", "append", "account-1", "--connect="+from)
+	code, stderr := followUntil(t, from, to, func() {
+		succeed(t, "2\n", "append", "account-1", "--connect="+to)
+	})
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, `stream "account-1": the target has further events`)
+	require.Contains(t, stderr, "repeat the copy")
+}
+
+func TestACopyTellsAboutWritersThatAreRunning(t *testing.T) {
+	from, to := target(t), eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	succeed(t, "1\n", "append", "account-1", "--connect="+from)
+	writer, err := eventstore.Connect(t.Context(), from)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, writer.Close()) }()
+	defer to.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if f.Command == messages.WriteEvents { // so each round leaves an event behind
+			_, err := writer.AppendOne(t.Context(), "account-1", eventstore.Any, eventstore.JSONEvent("late", 1))
+			assert.NoError(t, err)
+		}
+		return eventstoretest.Pass
+	})()
+
+	code, _, stderr := runWith(t, "", "copy", "--all", "--connect", from, "--to", to.URL())
+	require.Zero(t, code, stderr)
+	require.Contains(t, stderr, `Note: the source has changed streams since they were copied`)
+
+	code, stderr = followUntil(t, from, to.URL(), func() {})
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "the writers were not stopped")
+}
