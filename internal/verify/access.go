@@ -78,7 +78,7 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 	for _, s := range v.streams {
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
 			role := newReader(from.defaults.Of(s.name)[right], to.defaults.Of(s.name)[right])
-			if t := &s.in[source]; role != "" && s.inSource && t.metadata.rules().ACL[right] == nil && (t.deleted == 0 || t.metadata.softDeleted()) {
+			if t := &s.in[source]; role != "" && s.inSource && t.metadata.rules().ACL[right] == nil && !t.hard {
 				v.add(r, access.SettingsStream, differs("the role %q may read %q or its metadata only on the target"+advice, role, s.name))
 				return nil
 			}

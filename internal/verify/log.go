@@ -49,6 +49,8 @@ type trace struct {
 	last     int64     // the highest event number, or -1
 	metadata *metadata // the latest, or nil
 	deleted  int64     // the commit position of the delete, or 0 if the stream is not deleted
+	hard     bool      // the delete is a hard one
+	written  int64     // the commit position of its last event
 	count    int64     // of its events
 	sum      uint64    // of their hashes
 }
@@ -179,14 +181,15 @@ func (s *stream) record(index int, r *eventstore.ResolvedEvent, isMetadata bool)
 			t.metadata.data = other.data
 		}
 	case e.Type == "$streamDeleted" && e.Number >= math.MaxInt32:
-		t.deleted = r.Position.Commit
+		t.deleted, t.hard = r.Position.Commit, true
 	case e.Number <= t.last:
 		if s.twice == nil {
 			s.twice = make(map[int64]bool)
 		}
 		s.twice[e.Number] = true
 	default:
-		t.last, t.deleted, t.count, t.sum = e.Number, 0, t.count+1, t.sum+hash(e)
+		t.last, t.deleted, t.written = e.Number, 0, r.Position.Commit
+		t.count, t.sum = t.count+1, t.sum+hash(e)
 		s.unread += int64(len(e.Data) + len(e.Metadata) + eventOverhead)
 	}
 }
@@ -201,6 +204,16 @@ func hash(e *eventstore.Event) uint64 {
 		eventType, data, metadata uint64
 		isJSON                    bool
 	}{e.Number, e.ID, maphash.String(seed, e.Type), maphash.Bytes(seed, e.Data), maphash.Bytes(seed, e.Metadata), e.JSON})
+}
+
+// deletedInLogs reports whether both logs end a stream with the same delete.
+func (s *stream) deletedInLogs() bool {
+	from, to := &s.in[source], &s.in[target]
+	if from.deleted == 0 || to.deleted == 0 || from.hard || to.hard {
+		return from.hard && to.hard
+	}
+	return s.twice == nil && from.last == to.last && bytes.Equal(from.metadata.data, to.metadata.data) &&
+		from.metadata.rules().TruncateBefore == streammeta.Deleted
 }
 
 // equalInLogs reports whether both logs have the same events of a stream, each once and from the first one on, and nothing

@@ -86,7 +86,7 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 	want, got := nextNumber(g.places[source].at), nextNumber(g.places[target].at)
 	if s := v.byName[g.stream]; s != nil { // hidden events are not delivered
 		first := min(s.first, max(s.in[source].last, s.in[target].last)+1)
-		if s.in[source].deleted != 0 && !s.in[source].metadata.softDeleted() {
+		if s.in[source].hard {
 			return nil, nil
 		}
 		want, got = max(want, first), max(got, first)
@@ -210,8 +210,21 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 	if err != nil {
 		return err
 	}
+	own := int64(-1) // the commit position of the last event in a stream that only the target has
+	for _, s := range v.streams {
+		if !s.inSource {
+			own = max(own, s.in[target].written)
+		}
+	}
 	return parallel(ctx, manyGroups, joined, func(ctx context.Context, s *stretch) error {
-		return v.compareStretch(ctx, s.groups, cuts[s.start].after, cuts[s.end].before, categoryOf)
+		err := v.compareStretch(ctx, s.groups, cuts[s.start].after, cuts[s.end].before, categoryOf)
+		for _, g := range s.groups {
+			if g.repeated != "" && g.places[target].position.Commit <= own {
+				g.repeated = ""
+				v.notes.add("groups get some events again, because they begin before events that only the target has", g.String())
+			}
+		}
+		return err
 	})
 }
 

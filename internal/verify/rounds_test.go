@@ -157,11 +157,12 @@ func TestANewCheckpointDoesNotExplainALostParkedMessage(t *testing.T) {
 func TestACopyReadsOnlySomeStreamsThatAreEqualInTheLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pair{newSide(t, "4.1", false), newSide(t, "4.1", false)}
-		const streams = verify.MaxPlainReads + 100
+		const streams = verify.SampleSize + 100
 		p.both(func(s side) {
 			for i := range streams {
 				name, e := event(fmt.Sprint("$plain", i, "/0"))
 				s.must(s.AppendOne(t.Context(), name, eventstore.Any, e))
+				s.hardDelete("$gone" + name)
 			}
 		})
 		var c traffic
@@ -177,15 +178,19 @@ func TestACopyReadsOnlySomeStreamsThatAreEqualInTheLogs(t *testing.T) {
 			p.from.add(fmt.Sprint("a-", i, "/0"))
 			p.to.addChanged(fmt.Sprint("a-", i, "/0"), change)
 		}
-		p.add("b-1/0", "b-2/0", "b-3/0", "b-4/0")
+		p.add("b-1/0", "b-2/0", "b-3/0", "b-4/0", "c-1/0", "c-2/0", "c-3/0", "c-4/0")
+		p.from.add("c-1/1")
+		p.both(func(s side) { s.softDelete("c-1"); s.softDelete("c-2"); s.softDelete("c-3") })
+		p.to.hardDelete("c-2")
+		withMetadata("c-4", `{"$tb":9223372036854775807,"owner":1}`, `{"$tb":9223372036854775807}`)(p)
 		p.to.hardDelete("b-1")
 		p.to.softDelete("b-2")
 		withMetadata("b-3", `{"owner":1}`, `{"owner":2}`)(p)
 		p.from.setMetadata("b-4", `{"$maxCount":"1"}`)
 		r, _ := p.after(v, true)
-		require.Equal(t, len(changes)+3, r.Different, "%q", r.Problems)
+		require.Equal(t, len(changes)+6, r.Different+r.Behind, "%q", r.Problems)
 		require.EqualValues(t, streams+2, r.Events)
-		require.Less(t, c.calls.Load(), int64(streams))
+		require.Less(t, c.calls.Load(), int64(streams+verify.SampleSize))
 	})
 }
 

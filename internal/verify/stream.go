@@ -46,28 +46,31 @@ const (
 	fewReads      = 8
 )
 
-// MaxPlainReads is how many short streams a round of a copy reads although they are equal in the logs. A read of such a
-// stream costs more than copying it, and can only find that $all of the source is wrong about its end. The copy asks the
-// source about that too. Run reads each stream.
-const MaxPlainReads = 500
+// SampleSize is how many short streams a round of a copy reads although they are equal in the logs, and how many although
+// they are deleted in both. A read of such a stream costs more than copying it, and can only find that $all of the source is
+// wrong about its end. The copy asks the source about that too. Run reads each stream.
+const SampleSize = 250
+
+func beyondSample(count *int) bool {
+	*count++
+	return *count > SampleSize
+}
 
 // compareChanged compares the streams that have changed, and then finds those that have changed again meanwhile.
 func (v *Verifier) compareChanged(ctx context.Context) error {
 	var short, long []*stream
 	var done atomic.Int64
-	plain := 0
+	var equal, deleted int
 	for _, s := range v.changed {
-		if !v.alone && s.equalInLogs() {
-			if plain++; plain > MaxPlainReads || s.unread > longStream {
-				v.countEqual(s.in[source].last - s.last)
-				s.first, s.last, s.problem = 0, s.in[source].last, nil
-				done.Add(1)
-				continue
-			}
-		}
-		if s.unread > longStream {
+		switch {
+		case !v.alone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
+			v.countEqual(s.in[source].last - s.last)
+			s.first, s.last, s.problem = 0, s.in[source].last, nil
+		case !v.alone && s.deletedInLogs() && beyondSample(&deleted):
+			s.first, s.problem = math.MaxInt64, nil
+		case s.unread > longStream:
 			long = append(long, s)
-		} else {
+		default:
 			short = append(short, s)
 		}
 	}
@@ -75,7 +78,7 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		if s.problem, err = v.compareStream(ctx, s); err != nil {
 			s.problem, err = refused(err)
 		}
-		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(v.changed)))
+		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
 		return err
 	}
 	if err := parallel(ctx, manyReads, short, compare); err != nil {
@@ -266,15 +269,14 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 
 // findLast finds the last number of a stream that was not read to its end, or that shows no event.
 func (w *view) findLast(ctx context.Context, s *stream) error {
-	inLog := s.in[w.side.index].last
-	if w.presence == hardDeleted || w.first >= 0 && w.ended && len(w.events) == 0 || w.presence == notFound && !w.metadata.softDeleted() {
+	if w.presence == hardDeleted || w.last >= 0 && w.ended && len(w.events) == 0 || w.presence == notFound && !w.metadata.softDeleted() {
 		return nil
 	}
 	e, last, err := w.side.final(ctx, s.name)
 	if w.last = max(w.last, last); e != nil {
 		w.last = max(w.last, e.Event.Number)
 	} else if w.last < 0 {
-		w.last = inLog
+		w.last = s.in[w.side.index].last
 	}
 	return err
 }

@@ -3,7 +3,7 @@
 // A round has four steps:
 //
 //  1. It reads what is new in $all of both servers. That tells which streams have changed, and their metadata (log.go).
-//  2. It reads these streams on both servers, and compares what they show (stream.go, metadata.go). See MaxPlainReads.
+//  2. It reads these streams on both servers, and compares what they show (stream.go, metadata.go). See SampleSize.
 //  3. It reads the rest of $all of the source. A stream that has changed there is left to the next round.
 //  4. It reads the new parts of both logs side by side, to compare their order (order.go).
 //
