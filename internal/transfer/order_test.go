@@ -1,13 +1,17 @@
 package transfer_test
 
 import (
+	"bytes"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 func requireOutOfOrder(t *testing.T, j transfer.Job, want error, says string) {
@@ -93,4 +97,27 @@ func (s side) scavengeNow() {
 	s.t.Helper()
 	_, err := s.server.Client(s.t).Scavenge(s.t.Context())
 	require.NoError(s.t, err)
+}
+
+// $all shows the event of a-X as the rest of an append to a-1, which a cluster has cut and the client has sent again.
+func TestAnEventThatTheTargetHasTwiceInAllCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := plainSide(t, "4.1"), plainSide(t, "4.1")
+		from.add("a-1", "a-1", "b-1")
+		first, err := from.ReadEvent(t.Context(), "a-1", eventstore.Start)
+		require.NoError(t, err)
+		to.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command != messages.ReadAllEventsForwardCompleted {
+				return eventstoretest.Pass
+			}
+			return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, []byte("a-X"), []byte("a-1")))
+		})
+		j, e := job(to, from), first.Event
+		j.OnPlan = func(transfer.Report) {
+			to.must(to.AppendOne(t.Context(), "a-X", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
+		}
+		run(t, j)
+		require.Equal(t, []string{"0@a-1", "0@a-1", "1@a-1", "0@b-1"}, to.sequence())
+		require.Zero(t, run(t, job(to, from)).Events)
+	})
 }

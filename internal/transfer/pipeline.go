@@ -18,8 +18,8 @@ import (
 //   - Each of them has one event. So a server can neither cut it, nor refuse it because it has a part of it from a killed run.
 //   - The first one goes alone, as an ordinary call, and so does the first one that has failed. That call finds the leader,
 //     waits until it is ready, makes it cache the credentials, and gets the error. Then the others are sent again.
-//   - Over TCP, an old leader that steps down can confirm appends that are then lost. So after a failure, the last confirmed
-//     ones are sent again too. A server that has them stores nothing.
+//   - A leader of an old version that steps down can confirm appends that are then lost. So after a failure, the last
+//     confirmed ones are sent again too. A server that has them stores nothing.
 //   - The positions in the replies show at once if an append has overtaken another one.
 
 const (
@@ -111,7 +111,7 @@ func (t *serverSink) checkPipeline(ctx context.Context, p *plan) (err error) {
 
 // pipeAll stores events with the numbers from first on, after all appends in flight.
 func (t *serverSink) pipeAll(ctx context.Context, p *plan, s *stream, first int64, events []eventstore.EventData) (err error) {
-	whole := len(events) >= longRun && t.Client.Transport().Batches()
+	whole := len(events) >= longRun && t.Client.Transport().Batches() // otherwise a cluster could cut the append
 	for len(events) > 0 && err == nil && s.err == nil {
 		part := batch(events, t.appendSize)
 		if whole && len(part) >= longRun {
@@ -183,7 +183,7 @@ func (t *serverSink) confirm(ctx context.Context, p *plan) error {
 		step.Events.Add(1)
 		step.Done.Add(1)
 	}
-	if a.isStored() && !a.repeated && !t.Client.Transport().GRPC() { // each goes back only once, so the run gets further
+	if a.isStored() && !a.repeated { // each goes back only once, so the run gets further
 		for t.confirmed.isFull() {
 			t.confirmed.pop()
 		}

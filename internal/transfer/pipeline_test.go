@@ -416,3 +416,19 @@ func TestLongRunsAndLargeEventsGoAlone(t *testing.T) {
 		}
 	})
 }
+
+func TestAClusterThatCanCutAppendsGetsSingleEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := plainSide(t, "21.10"), plainSide(t, "4.1")
+		to.Client = to.server.Client(t, eventstore.WithBatches(false))
+		from.must(from.Append(t.Context(), "a-1", eventstore.Any, slices.Repeat([]eventstore.EventData{{Type: "added"}}, 300)))
+		from.add("a-2")
+		var appends atomic.Int64
+		to.atAppend(func(n int64, _ *messages.Append) eventstoretest.Fault {
+			appends.Store(n)
+			return eventstoretest.Pass
+		})
+		run(t, job(to, from))
+		require.EqualValues(t, 301, appends.Load())
+	})
+}
