@@ -26,7 +26,7 @@ func loadCertificate(cert, key string, log *slog.Logger) (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--tls-key: %w", err)
 		}
-		pair, err := tls.X509KeyPair(certText, keyText)
+		pair, err := tls.X509KeyPair(bytes.TrimPrefix(certText, []byte("\uFEFF")), bytes.TrimPrefix(keyText, []byte("\uFEFF")))
 		if err != nil {
 			return nil, fmt.Errorf("--tls-cert %s, --tls-key %s: %w", cert, key, err)
 		}

@@ -64,6 +64,9 @@ func (s *streamInfo) Run(ctx context.Context, std streams) error {
 			printError(std.err, err)
 		}
 		metadata, _, _ := splitBytes(m.Raw, true)
+		if metadata == nil && err == nil && m.Raw != nil { // servers accept more than JSON
+			metadata, _ = m.MarshalJSON()
+		}
 		return printRecord(s.output, std, struct {
 			Stream   string          `json:"stream"`
 			Events   int64           `json:"events"`

@@ -41,7 +41,8 @@ func (o others) defaults() *access.Settings {
 
 // readTarget reads the streams of the server that decide who may read the copy.
 func (t *serverSink) readTarget(ctx context.Context, p *plan) error {
-	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies", byCategory, byEventType}
+	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies"}
+	names = append(names, systemProjections...)
 	last := make([]eventstore.ResolvedEvent, len(names))
 	err := eachIndex(ctx, len(names), func(ctx context.Context, i int) (err error) {
 		last[i], err = t.last(ctx, names[i])
@@ -130,7 +131,7 @@ func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected 
 // openedByServer finds the features of the target that bypass the access list of a stream.
 func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
 	for _, name := range []string{byCategory, byEventType} {
-		if p.othersKnown && p.target.projection(name).Enabled && !p.others.projection(name).Enabled {
+		if p.othersKnown && !p.others.projection(name).Enabled && t.runsProjection(ctx, p, name) == runs {
 			reasons = append(reasons, fmt.Sprintf("%s runs only on the target, and everybody may read the events of %q through its links: disable it",
 				strings.TrimPrefix(name, scope.ProjectionPrefix), protected))
 		}

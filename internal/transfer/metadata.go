@@ -18,7 +18,7 @@ func harmless(data []byte, isJSON bool) (metadata []byte, ignored bool) {
 	if _, obeyed := streammeta.Parse(data); !obeyed || !isJSON {
 		return streammeta.Quote(data), true
 	}
-	return bytes.Clone(bytes.TrimPrefix(data, []byte("\uFEFF"))), false
+	return bytes.Clone(bytes.TrimPrefix(data, []byte("\uFEFF"))), bytes.Contains(data, []byte(`"`+streammeta.KeyIgnored+`":`)) // by an export
 }
 
 // withoutRetention returns metadata that hide no event. They keep their access list, and quote the original.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	indexes "github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/streammeta"
 )
@@ -35,11 +36,29 @@ const (
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
+// systemProjections are the streams with the definitions of the system projections.
+var systemProjections = []string{
+	byCategory, byEventType, scope.ProjectionPrefix + "$streams", scope.ProjectionPrefix + "$stream_by_category", scope.ProjectionPrefix + "$by_correlation_id",
+}
+
+// assumeEnabled records that system projections run, unless their definitions are known. The embedded server stores none,
+// and starts all of them together.
+func (o others) assumeEnabled(definitions ...string) {
+	for _, name := range definitions {
+		if name != scope.ProjectionPrefix && o[name].Data == "" {
+			o[name] = Other{Stream: name, Data: `{"enabled":true}`}
+		}
+	}
+}
+
 // add records an event of a stream whose events are not copied.
 func (o others) add(e *eventstore.Event) {
 	name, isMetadata := streamOf(e)
-	other := Other{Stream: name}
-	switch kind := scope.KindOf(name); {
+	other, kind := Other{Stream: name}, scope.KindOf(name)
+	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
+		o.assumeEnabled(scope.ProjectionPrefix+indexes.ProjectionOf(name), byCategory, byEventType)
+	}
+	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
 		metadata, _ := harmless(e.Data, e.JSON)
 		if other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0)); kind.Fate == scope.Projected && sameRules(metadata, []byte(projectedMetadata)) {
@@ -48,7 +67,7 @@ func (o others) add(e *eventstore.Event) {
 		}
 	case isMetadata:
 		return
-	case kind == scope.Settings, kind == scope.Policies, name == byCategory, name == byEventType:
+	case kind == scope.Settings, kind == scope.Policies, slices.Contains(systemProjections, name):
 		other.Data = string(e.Data)
 	case kind.Fate != scope.LeftBehind,
 		kind == scope.Definitions && e.Type != "$ProjectionUpdated",                           // the note names the projection, not each of its streams

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	indexes "github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/streammeta"
@@ -62,6 +65,28 @@ func (t *serverSink) checkProtections(ctx context.Context, p *plan) error {
 	return err
 }
 
+// checkProjections names the system projections of the source whose streams the sink will not rebuild.
+// An empty server may not show which ones it runs, so a run that writes asks again at its end.
+func (t *serverSink) checkProjections(ctx context.Context, p *plan, final bool) {
+	if final {
+		maps.DeleteFunc(t.projections, func(_ string, state projecting) bool { return state == perhaps })
+	}
+	for _, definition := range systemProjections {
+		if p.InUse || !p.others.projection(definition).Enabled {
+			continue
+		}
+		switch name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) {
+		case stopped:
+			p.noteEach("these system projections run only in the source: enable them on the target if programs read streams such as $ce-", name)
+		case perhaps:
+			if final {
+				p.noteEach("the target does not show whether these system projections run: check that if programs read streams such as $ce-", name)
+			}
+		case runs:
+		}
+	}
+}
+
 // protectEvery is how often the sink restores such metadata while it writes.
 const protectEvery = 250 * time.Millisecond
 
@@ -86,13 +111,15 @@ func (t *serverSink) protecting(ctx context.Context, f func() error) error {
 }
 
 // settleProtections waits for the projections of the sink to create the protected streams, and names those that they have not.
-func (t *serverSink) settleProtections(ctx context.Context, p *plan) error {
-	runs := p.target.projection(byCategory).Enabled || p.target.projection(byEventType).Enabled
-	for deadline := time.Now().Add(settlePatience); ; {
+func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.Time) error {
+	waits := func(o *protection) bool {
+		return t.runsProjection(ctx, p, scope.ProjectionPrefix+indexes.ProjectionOf(o.Stream)) != stopped
+	}
+	for {
 		if err := t.protect(ctx); err != nil {
 			return err
 		}
-		if len(t.unsettled()) == 0 || !runs || time.Now().After(deadline) {
+		if !slices.ContainsFunc(t.unsettled(), waits) || time.Since(since) > settlePatience {
 			break
 		}
 		if err := pause.For(ctx, protectEvery); err != nil {

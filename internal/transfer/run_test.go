@@ -269,8 +269,7 @@ func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
 		j.AcceptAccess = true
 		r := run(t, j)
 		require.Equal(t, 1, r.Streams)
-		require.Len(t, r.Notes, 3)
-		require.Contains(t, r.Notes[1], "default access lists of the server are not copied")
-		require.Regexp(t, `^users are not copied.*"app"`, r.Notes[2])
+		require.Contains(t, notes(r), "default access lists of the server are not copied")
+		require.Contains(t, notes(r), `users are not copied: create them on the target ("app")`)
 	})
 }

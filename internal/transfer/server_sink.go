@@ -63,10 +63,12 @@ func (t *serverSink) store(ctx context.Context, p *plan, events func() error) er
 }
 
 func (t *serverSink) finish(ctx context.Context, p *plan) error {
+	written := time.Now()
 	if err := t.addGroups(ctx, p); err != nil {
 		return err
 	}
-	return t.settleProtections(ctx, p)
+	t.checkProjections(ctx, p, true)
+	return t.settleProtections(ctx, p, written)
 }
 
 // fillersAtOnce is how many fillers are made at a time.

@@ -26,6 +26,7 @@ func (t *serverSink) check(ctx context.Context, p *plan) error {
 		p.refuse(fmt.Errorf("%w: remove readOnly from the connection string of the target", eventstore.ErrReadOnly))
 		return nil
 	}
+	t.checkProjections(ctx, p, p.DryRun)
 	for _, check := range []func(context.Context, *plan) error{t.checkPermissions, t.checkSizes, t.checkProtections, t.checkAccess, t.checkGroups, t.checkPipeline} {
 		if err := check(ctx, p); err != nil {
 			return err

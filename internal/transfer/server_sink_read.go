@@ -46,7 +46,12 @@ func (t *serverSink) readOn(ctx context.Context, p *plan, name string) error {
 	step.Total.Store(int64(len(p.round)))
 	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
 		defer step.Done.Add(1)
-		return p.tolerate(s, t.readStream(ctx, p, s))
+		err := t.readStream(ctx, p, s)
+		if errors.Is(err, eventstore.ErrAccessDenied) {
+			s.fail("%w: use an administrator of the target", err)
+			return nil
+		}
+		return err
 	})
 }
 

@@ -178,7 +178,8 @@ func (s *stream) settleFirst(a *answer) {
 	case s.first < from.firstByRules(): // for example, a server before 4.0 ignores numbers of more than 32 bits
 		from.soft, from.ignored, from.metadata = false, true, withoutRetention(from.metadata)
 	case from.soft && a.found && rulesOf(from.metadata).TruncateBefore == streammeta.Deleted32:
-		from.soft = false // on a later server, this number is only a large $tb
+		// From 4.0 on, this number is only a large $tb. The next one cannot be taken for a delete.
+		from.soft, from.metadata = false, streammeta.WithTruncateBefore(from.metadata, streammeta.Deleted32+1)
 	}
 	if s.first < from.run {
 		s.fail("$all of the source lacks the event %d, but has events before it: if a scavenge has removed it, truncate the stream before %d",

@@ -109,7 +109,7 @@ var table = []row{
 	{
 		pkg: "internal/transfer", tests: []string{"typed"},
 		imports: []string{
-			".", "admin", "messages", "persistent", "internal/access", "internal/engine", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta",
+			".", "admin", "messages", "persistent", "internal/access", "internal/engine", "internal/groupconfig", "internal/index", "internal/pause", "internal/scope", "internal/streammeta",
 			"internal/transport",
 		},
 	},
