@@ -126,5 +126,9 @@ func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
 		return eventstore.EventData{}, errors.New(`this line of an export is not an event: use eventstore import for the whole file, ` +
 			`or select the events of one stream with grep '^{"stream":"NAME"'`)
 	}
-	return l.checkedData()
+	e, err := l.checkedEvent()
+	if err != nil {
+		return eventstore.EventData{}, err
+	}
+	return eventstore.EventData{ID: e.ID, Type: e.Type, JSON: e.JSON, Data: e.Data, Metadata: e.Metadata}, nil
 }

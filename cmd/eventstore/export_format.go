@@ -50,9 +50,13 @@ type exportLine struct {
 // lenientTime also accepts the forms in which databases and strftime write a time.
 type lenientTime time.Time
 
-func (t *lenientTime) UnmarshalText(text []byte) error {
+func (t *lenientTime) UnmarshalJSON(b []byte) error {
+	if (*time.Time)(t).UnmarshalJSON(b) == nil {
+		return nil
+	}
+	text := strings.Trim(string(b), `"`)
 	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05Z0700", "2006-01-02T15:04:05Z07"} {
-		if parsed, err := time.Parse(layout, strings.Replace(string(text), " ", "T", 1)); err == nil {
+		if parsed, err := time.Parse(layout, strings.Replace(text, " ", "T", 1)); err == nil {
 			*t = lenientTime(parsed)
 			return nil
 		}
@@ -186,7 +190,7 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 	switch err := decoder.Decode(&line); {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return nil, errors.New("the JSON that begins here is not complete: the file was cut off, or a line was wrapped or edited")
-	case isRounded(err):
+	case err != nil && isRounded(err):
 		return nil, fmt.Errorf("a number was changed after the export: use the original file; %s: %w", changedByTools, err)
 	case err != nil:
 		return nil, fmt.Errorf("not a line of an export: %w", err)
@@ -236,21 +240,11 @@ func checkHeader(text []byte) error {
 // event returns the event of a line of an export.
 func (l *exportedEvent) event() (*eventstore.Event, error) {
 	l.removeBlanks()
-	data, err := l.checkedData()
-	switch {
-	case err != nil:
-		return nil, err
-	case l.ID == "" || data.ID == uuid.Nil || l.Created.IsZero():
+	e, err := l.checkedEvent()
+	if err == nil && (l.ID == "" || e.ID == uuid.Nil || l.Created.IsZero()) {
 		return nil, errors.New(`the event needs an "id" and "created"`)
 	}
-	return l.eventWith(&data), nil
-}
-
-func (l *exportedEvent) eventWith(data *eventstore.EventData) *eventstore.Event {
-	return &eventstore.Event{
-		Stream: l.Stream, Number: l.Number, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata,
-		Created: l.Created,
-	}
+	return e, err
 }
 
 // removeBlanks removes blanks between tokens. Export writes none, but other programs add them.
@@ -262,22 +256,28 @@ func (l *exportedEvent) removeBlanks() {
 	}
 }
 
-// checkedData is eventData for a line that may have a checksum. If that does not match, it tries the other spellings.
-func (l *exportedEvent) checkedData() (eventstore.EventData, error) {
-	e, err := l.eventData()
-	if err != nil || l.CRC == nil || *l.CRC == checksum(l.eventWith(&e)) {
-		return e, err
+// checkedEvent returns the event of a line that may have a checksum. If that does not match, it tries the other spellings.
+func (l *exportedEvent) checkedEvent() (*eventstore.Event, error) {
+	read, err := l.eventData()
+	if err != nil {
+		return nil, err
 	}
-	isJSON, metadata := e.JSON, spellings(e.Metadata, l.Metadata)
-	for i, data := range spellings(e.Data, l.Data) {
-		e.Data, e.JSON = data, isJSON || i > 0
-		for _, e.Metadata = range metadata {
-			if *l.CRC == checksum(l.eventWith(&e)) {
+	e := &eventstore.Event{
+		Stream: l.Stream, Number: l.Number, ID: read.ID, Type: read.Type, JSON: read.JSON, Data: read.Data, Metadata: read.Metadata,
+		Created: l.Created,
+	}
+	if l.CRC == nil || *l.CRC == checksum(e) {
+		return e, nil
+	}
+	for i, data := range spellings(read.Data, l.Data) {
+		e.Data, e.JSON = data, read.JSON || i > 0
+		for _, e.Metadata = range spellings(read.Metadata, l.Metadata) {
+			if *l.CRC == checksum(e) {
 				return e, nil
 			}
 		}
 	}
-	return e, fmt.Errorf("the event %d of %q %s; %s", l.Number, l.Stream, changedAfterExport, changedByTools)
+	return nil, fmt.Errorf("the event %d of %q %s; %s", l.Number, l.Stream, changedAfterExport, changedByTools)
 }
 
 // spellings returns what the data or metadata may have been before the export: first the bytes that were read from the line,

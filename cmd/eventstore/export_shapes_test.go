@@ -106,7 +106,7 @@ func withNulls(t *testing.T, lines string) string {
 	t.Helper()
 	var b strings.Builder
 	for line := range strings.Lines(lines) {
-		for _, field := range strings.Fields("position link data dataBase64 dataText metadata metadataBase64 metadataText typeBase64 json state group") {
+		for field := range strings.FieldsSeq("position link data dataBase64 dataText metadata metadataBase64 metadataText typeBase64 json state group") {
 			if strings.HasPrefix(line, `{"stream"`) && !strings.Contains(line, `"`+field+`":`) {
 				line = strings.TrimSuffix(line, "}\n") + `,"` + field + "\":null}\n"
 			}
@@ -274,4 +274,34 @@ func TestALineIsPassedOnBeforeTheNextOneArrives(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, string(got))
 	}
+}
+
+// The reader must find the same values as package json, whatever the white space between their tokens is.
+func FuzzFormattedValuesAreFound(f *testing.F) {
+	for _, seed := range []string{`{"a":[1,{"b":"]},\\"}],"c":{}}`, `{}`, `{"\"":[[],null]}`, "{\n\"a\"\n:\n1\n,\n\"b\":\"\"\n}", "{", "\x1f\x8b"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, value string) {
+		var compact bytes.Buffer
+		isObject := json.Compact(&compact, []byte(value)) == nil && compact.Bytes()[0] == '{'
+		line := compact.String() + "\n"
+		inputs := []string{value}
+		if isObject {
+			inputs = []string{indented(t, line+line), "[" + value + "," + value + "]"}
+		}
+		for _, input := range inputs {
+			var got bytes.Buffer
+			text, err := newUnpacker(t.Context()).text(strings.NewReader(input))
+			for reader := (lineReader{in: text, arrays: true}); err == nil; {
+				var found []byte
+				if found, err = reader.next(); json.Compact(&got, found) == nil {
+					got.WriteByte('\n')
+				}
+			}
+			if isObject {
+				require.ErrorIs(t, err, io.EOF)
+				require.Equal(t, line+line, got.String())
+			}
+		}
+	})
 }

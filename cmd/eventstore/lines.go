@@ -54,7 +54,7 @@ func (r *lineReader) next() ([]byte, error) {
 	var line bytes.Buffer
 	switch {
 	case !bytes.Contains(value, []byte("\n")), json.Compact(&line, value) != nil:
-		return value, nil
+		return value, nil //nolint:nilerr // the caller reports what is wrong with the value
 	case value[0] == '[' && !r.arrays:
 		return nil, errors.New("an array on several lines may be one event or many: convert it with jq -c . for one, or jq -c '.[]' for many")
 	}
