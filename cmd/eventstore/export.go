@@ -111,6 +111,7 @@ func (i *importFile) from(ctx context.Context, std streams, f *os.File, name str
 	return i.withClient(ctx, std, func(to *eventstore.Client) error {
 		job, reader := i.job(i.Category), &exportReader{file: f, name: name}
 		job.From, job.To = transfer.FromFile(reader.records), transfer.ToServer(transfer.Server{Client: to})
+		job.ToHTTP = i.knownAdmin(ctx, std, to)
 		i.apply(&job)
 		m := &mover{std: std}
 		report, err := m.run(ctx, job)
