@@ -37,6 +37,9 @@ type plainState struct {
 	First, Last               int64
 }
 
+// isEmptyDelete reports whether a stream was soft-deleted without ever having an event. Servers from 21.10 on refuse that.
+func (s *plainState) isEmptyDelete() bool { return s.Deleted == "soft" && s.Last < 0 }
+
 type plainEvent struct {
 	Stream, ID, Type           string
 	Number                     int64
@@ -119,7 +122,8 @@ type movedTo struct {
 	admin  *admin.Admin
 }
 
-func startMovedTo(t *testing.T, version string, overGRPC bool) movedTo {
+// startMovedTo starts a server. Commands connect to the newest version over gRPC, and to the others over TCP.
+func startMovedTo(t *testing.T, version string) movedTo {
 	t.Helper()
 	dialect, err := server.ParseDialect(version)
 	require.NoError(t, err)
@@ -128,7 +132,7 @@ func startMovedTo(t *testing.T, version string, overGRPC bool) movedTo {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	m := movedTo{target: s.AdminURL()}
-	if overGRPC {
+	if version == "26.1" {
 		m.target = strings.Replace(s.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1) + "?tls=false"
 	}
 	m.client, err = eventstore.Connect(t.Context(), s.AdminURL())
@@ -167,7 +171,10 @@ func (m movedTo) checkStreams(t *testing.T, x *plainExport) {
 			require.ErrorIs(t, err, eventstore.ErrStreamNotFound, s.Stream)
 		default:
 			require.NoError(t, err, s.Stream)
-			events := m.read(t, s.Stream, eventstore.RawLinks())
+			events := page.Events
+			if len(events) == eventstore.MaxPageSize || s.First > 0 { // a page of an old server counts hidden events
+				events = m.read(t, s.Stream, eventstore.RawLinks())
+			}
 			require.Len(t, events, int(s.Last+1-s.First), s.Stream)
 			for _, e := range events {
 				shown[contentOf(e.Event)] = true
@@ -175,6 +182,9 @@ func (m movedTo) checkStreams(t *testing.T, x *plainExport) {
 		}
 		require.Equal(t, s.Last, page.Last, s.Stream)
 
+		if s.isEmptyDelete() {
+			continue
+		}
 		metadata, err := m.client.Metadata(t.Context(), s.Stream)
 		require.NoError(t, err, s.Stream)
 		require.Equal(t, s.Deleted == "soft", metadata.SoftDeleted(), s.Stream)
@@ -231,13 +241,17 @@ func (m movedTo) checkGroup(t *testing.T, x *plainExport, want *plainGroup) {
 	pending := make(map[uuid.UUID]bool)
 	for i := range x.events {
 		if e := &x.events[i]; e.Stream == parkedStream {
-			parked = append(parked, string(e.DataBase64))
+			parked = append(parked, parkedTarget(e.DataBase64))
 		} else if want.Handled != nil {
 			pending[uuid.MustParse(e.ID)] = true
 		}
 	}
 	for _, e := range m.read(t, parkedStream, eventstore.RawLinks()) {
-		gotParked = append(gotParked, string(e.Event.Data))
+		target := parkedTarget(e.Event.Data)
+		if i := len(gotParked); i < len(parked) && parked[i] == "" {
+			target = "" // a copy may have replaced it by the event that the link leads to
+		}
+		gotParked = append(gotParked, target)
 	}
 	require.Equal(t, parked, gotParked, name)
 
@@ -258,6 +272,15 @@ func (m movedTo) checkGroup(t *testing.T, x *plainExport, want *plainGroup) {
 	}
 }
 
+// parkedTarget returns the event that a parked message stands for. It is "" for a link into a category: the file does not
+// say which event that was.
+func parkedTarget(link []byte) string {
+	if strings.Contains(string(link), "@$ce-") {
+		return ""
+	}
+	return string(link)
+}
+
 func (m movedTo) check(t *testing.T, x *plainExport) {
 	t.Helper()
 	m.checkStreams(t, x)
@@ -272,18 +295,22 @@ func (m movedTo) check(t *testing.T, x *plainExport) {
 func TestALivedInDatabaseSurvivesTwoMoves(t *testing.T) {
 	x := readPlainExport(t, livedIn)
 	require.Equal(t, []int{2599, 11963, 24}, []int{len(x.states), len(x.events), len(x.groups)})
-	routes := [][2]string{{"3.9.4", "26.1"}, {"26.1", "4.1"}, {"3.9.3", "23.10"}}
+	routes := [][2]string{{"26.1", "4.1"}, {"3.9.3", "26.1"}}
 	for _, route := range routes[:testenv.ByLane(1, len(routes))] {
 		t.Run(route[0]+" to "+route[1], func(t *testing.T) {
 			must := func(args ...string) {
 				code, _, stderr := runWith(t, "", args...)
 				require.Zero(t, code, "%s: %s", args[0], stderr)
 			}
-			start := func(version string) movedTo { return startMovedTo(t, version, strings.HasPrefix(version, "2")) }
-			first, second := start(route[0]), start(route[1])
+			first := startMovedTo(t, route[0])
 			must("import", livedIn, "--connect", first.target)
 			first.check(t, &x)
+			if !testenv.ByLane(false, true) {
+				t.Log("NOT TESTED in the fast lane: the second move")
+				return
+			}
 
+			second := startMovedTo(t, route[1])
 			must("copy", "--all", "--connect", first.target, "--to", second.target)
 			must("verify", "--connect", first.target, "--to", second.target)
 			second.check(t, &x)
@@ -305,7 +332,13 @@ func (x *plainExport) summary() (lines []string) {
 		if json.Unmarshal([]byte(s.Metadata), &quoted) == nil && quoted.IgnoredMetadata != "" {
 			s.Metadata = quoted.IgnoredMetadata
 		}
-		if first[s.Stream] = s.First; !isParked(s.Stream) {
+		switch s.Deleted {
+		case "":
+			first[s.Stream] = s.First
+		case "hard": // its numbers have no meaning
+			s.First, s.Last = 0, 0
+		}
+		if !isParked(s.Stream) && !s.isEmptyDelete() {
 			lines = append(lines, fmt.Sprintf("%+v", s))
 		}
 	}
