@@ -1,10 +1,12 @@
 package grpcapi_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,6 +35,14 @@ func (c streamsClient) writeHidden() (written []string) {
 	return written
 }
 
+// connectOver connects the client of this project, over gRPC or TCP.
+func (c streamsClient) connectOver(grpc bool) *groupTest {
+	if grpc {
+		return newGroupTest(c.client, strings.Replace(c.url, "http://", "kurrentdb://", 1)+"?tls=false")
+	}
+	return newGroupTest(c.client, c.server.AdminURL())
+}
+
 func without(streams, hidden []string) []string {
 	return slices.DeleteFunc(slices.Clone(streams), func(s string) bool { return slices.Contains(hidden, s) })
 }
@@ -52,11 +62,7 @@ func TestAllHidesTheStreamsThatRealServersHide(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStreams(t, server.Config{Dialect: test.dialect, EnableAtomPubOverHTTP: true}, func(t *testing.T, c streamsClient) {
-				ctx, target := t.Context(), c.server.AdminURL()
-				if test.grpc {
-					target = strings.Replace(c.url, "http://", "kurrentdb://", 1) + "?tls=false"
-				}
-				g := newGroupTest(c.client, target)
+				ctx, g := t.Context(), c.connectOver(test.grpc)
 				marked := eventstore.EventTypePrefix("marked")
 				var live [2][]string
 				for i, where := range []eventstore.Filter{{}, marked} {
@@ -129,4 +135,30 @@ func TestHiddenEventsCountOnlyForCheckpoints(t *testing.T) {
 		c.fill("a", 1)
 		s.expect("1@a")
 	})
+}
+
+func TestASubscriptionContinuesAfterAHiddenEvent(t *testing.T) {
+	for _, overGRPC := range []bool{false, true} {
+		withStreams(t, server.Config{Dialect: server.Dialect2310()}, func(t *testing.T, c streamsClient) {
+			g := c.connectOver(overGRPC)
+			c.fill("a", 1)
+			hidden := int64(c.fill(hiddenStreams[1], 1))
+			var notices []subscription.Kind
+			s, err := subscription.Open(t.Context(), g.tcp, subscription.Config{
+				Stream: eventstore.AllStreams, From: eventstore.AfterPosition(eventstore.Position{Commit: hidden, Prepare: hidden}),
+				OnNotice: func(n subscription.Notice) { notices = append(notices, n.Kind) },
+			})
+			require.NoError(t, err)
+			defer func() { require.NoError(t, s.Close()) }()
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+			defer cancel()
+			_, err = s.Recv(ctx)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.Equal(t, []subscription.Kind{subscription.NoticeCaughtUp}, notices)
+			c.fill("a", 1)
+			e, err := s.Recv(t.Context())
+			require.NoError(t, err)
+			require.EqualValues(t, 1, e.Event.Number)
+		})
+	}
 }
