@@ -23,11 +23,18 @@ type cursor struct {
 	end  bool                       // there was none at the last read
 }
 
-// The pages of a cursor grow from the least to the largest size, because most cursors read only a few events.
-const leastPage, largestPage = 128, 4096
+// The pages of a cursor grow from the least to the largest size, because most cursors read only from one anchor to the next.
+const leastPage, largestPage = anchorEvery + 1, 4096
 
 func (s Server) cursor(stream string, at eventstore.Checkpoint) *cursor {
 	return &cursor{server: s, stream: stream, at: at, from: at, count: leastPage}
+}
+
+// first returns the first event after a checkpoint, or nil.
+func (s Server) first(ctx context.Context, stream string, at eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
+	c := s.cursor(stream, at)
+	c.count = 1
+	return c.peek(ctx)
 }
 
 // peek returns the next event. At the end of the stream it returns nil once, and the next call reads again.
@@ -42,7 +49,7 @@ func (c *cursor) peek(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 			return nil, err
 		}
 		if c.page, c.end = page.Events, page.End; !page.End {
-			c.from, c.count = page.Next, max(min(4*c.count, largestPage, page.NextCount), 1)
+			c.from, c.count = page.Next, max(min(2*c.count, largestPage, page.NextCount), 1)
 		} else if len(c.page) > 0 {
 			c.from = c.page[len(c.page)-1].Checkpoint()
 		}
@@ -62,7 +69,7 @@ func (c *cursor) skipTo(at eventstore.Checkpoint) {
 		c.take()
 	}
 	if len(c.page) == 0 && before(c.from, at) {
-		c.at, c.from = at, at
+		c.at, c.from, c.count = at, at, leastPage
 	}
 }
 

@@ -63,11 +63,12 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	if t.copies == nil {
 		t.copies = make(map[string]*groupCopy)
 		if from, isServer := p.From.(*serverSource); isServer {
-			if _, err := from.cursor(eventstore.AllStreams, eventstore.Start).each(ctx, func(e *eventstore.ResolvedEvent) bool {
-				t.source = e.Event.ID
-				return false
-			}); err != nil {
+			e, err := from.first(ctx, eventstore.AllStreams, eventstore.Start)
+			if err != nil {
 				return err
+			}
+			if e != nil {
+				t.source = e.Event.ID
 			}
 		}
 	}

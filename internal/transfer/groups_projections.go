@@ -43,16 +43,20 @@ func (t *serverSink) runsProjection(ctx context.Context, p *plan, definition str
 		state = runs
 	case p.target[definition].Data != "":
 		state = stopped
-	default: // the embedded server stores no definitions
-		if link, _ := t.last(ctx, "$streams"); link.Event != nil {
-			state = runs
-		}
+	case t.hasLinks(ctx): // the embedded server stores no definitions
+		state = runs
 	}
 	if t.projections == nil {
 		t.projections = make(map[string]projecting)
 	}
 	t.projections[definition] = state
 	return state
+}
+
+// hasLinks reports whether the system projections of the server have written anything.
+func (s Server) hasLinks(ctx context.Context) bool {
+	link, _ := s.last(ctx, "$streams") // an error leaves the question open
+	return link.Event != nil
 }
 
 // askProjection asks the HTTP API of a server. a may be nil.

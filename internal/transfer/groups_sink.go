@@ -33,6 +33,11 @@ func (t *serverSink) followGroups(ctx context.Context, p *plan) error {
 		return nil
 	}
 	p.begin("preparing groups")
+	for definition, state := range t.projections {
+		if state == perhaps && t.hasLinks(ctx) {
+			t.projections[definition] = runs
+		}
+	}
 	if _, err := t.prepareGroups(ctx, p, false); err != nil {
 		return err
 	}
@@ -156,14 +161,12 @@ func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, place 
 		return groupconfig.ParseStart(fmt.Sprint(next))
 	}
 	for recorded := false; !place.IsStart(); recorded = true {
-		ended, err := t.cursor(g.Stream, place).each(ctx, func(e *eventstore.ResolvedEvent) bool {
-			start = eventstore.AtPosition(e.Position)
-			return false
-		})
-		if !ended || err != nil {
+		switch e, err := t.first(ctx, g.Stream, place); {
+		case err != nil:
 			return start, err
-		}
-		if recorded {
+		case e != nil:
+			return eventstore.AtPosition(e.Position), nil
+		case recorded:
 			return start, fmt.Errorf("$all of the target has no event %v", place)
 		}
 		if err := t.writeRecord(ctx, c); err != nil { // a group cannot begin after the last event of $all

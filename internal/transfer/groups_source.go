@@ -300,11 +300,11 @@ func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eve
 	}
 	for err == nil && low < high {
 		middle, later := low+(high-low)/2, true
-		_, err = f.cursor(stream, eventstore.At(middle)).each(ctx, func(e *eventstore.ResolvedEvent) bool {
+		var e *eventstore.ResolvedEvent
+		if e, err = f.first(ctx, stream, eventstore.At(middle)); e != nil {
 			position, _, known := origin(e)
 			later = !known || position.Compare(at) > 0
-			return false
-		})
+		}
 		if later {
 			high = middle
 		} else {
