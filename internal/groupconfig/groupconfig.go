@@ -34,7 +34,10 @@ func CheckpointStream(stream, name string) string {
 }
 
 // The types of the events with checkpoints. Servers from 24.6 on write the second one, and read both.
-const CheckpointType, SystemCheckpointType = "SubscriptionCheckpoint", "$SubscriptionCheckpoint"
+const (
+	CheckpointType       = "SubscriptionCheckpoint"
+	SystemCheckpointType = "$SubscriptionCheckpoint"
+)
 
 // Group is a stored group.
 type Group struct {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/scope"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // ParseCheckpoint parses the text of a checkpoint. A number or a position alone is that of the last handled event.
@@ -35,14 +36,20 @@ func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	return nil
 }
 
-// end returns the checkpoint after the last event of a stream.
+// end returns the checkpoint after the last event of a stream. It returns End if the metadata may hide all events, and the
+// server does not tell the last number.
 func (s Server) end(ctx context.Context, stream string) (eventstore.Checkpoint, error) {
-	if stream != eventstore.AllStreams { // the metadata may hide all events
+	if stream != eventstore.AllStreams {
 		page, err := s.page(ctx, stream, eventstore.End, 1, eventstore.Backward())
-		if err != nil || page.Last < 0 {
-			return eventstore.Start, err
+		if err != nil || page.Last >= 0 {
+			return eventstore.After(page.Last), err
 		}
-		return eventstore.After(page.Last), nil
+		if last, _ := s.last(ctx, streammeta.Prefix+stream); last.Event != nil { // not each reader may see them
+			if m := rulesOf(last.Event.Data); m.MaxAge > 0 || m.TruncateBefore > 0 {
+				return eventstore.End, nil
+			}
+		}
+		return eventstore.Start, nil
 	}
 	last, err := s.last(ctx, stream)
 	if last.Event == nil {

@@ -194,7 +194,9 @@ func (x *index) translate(ctx context.Context, stops []eventstore.Checkpoint) er
 		if _, twice := places[at]; twice {
 			continue
 		}
-		if a := &x.anchors[i]; i == len(x.anchors)-1 || a.source == at {
+		if a := &x.anchors[i]; len(x.anchors) == 1 && at.Exclusive() { // the source hides all links that were handled
+			places[at] = Place{a.target, 1}
+		} else if i == len(x.anchors)-1 || a.source == at {
 			places[at] = a.place()
 		} else if known, ok := x.places[at]; ok {
 			places[at] = known

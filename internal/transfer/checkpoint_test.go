@@ -351,3 +351,19 @@ func TestTranslateCountsADeleteThatComesAgain(t *testing.T) {
 		require.Equal(t, int64(1), place.Repeated)
 	})
 }
+
+func TestAGroupOnATruncatedCategory(t *testing.T) {
+	for before, want := range map[int64][]string{2: {"0@a-4"}, 4: {"0@a-1", "0@a-2", "0@a-3", "0@a-4"}} {
+		withTwo(t, func(t *testing.T, to, from side) {
+			from = from.overGRPC()
+			from.add("a-1", "a-2", "a-3", "a-4")
+			synctest.Wait()
+			from.createGroup("$ce-a", "g", eventstore.Start)
+			from.storeCheckpoint("$ce-a", "g", eventstore.After(2))
+			require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", before))
+			notes := strings.Join(run(t, job(to, from)).Notes, "\n")
+			require.Equal(t, want, to.consume("$ce-a", "g"))
+			require.Equal(t, len(want) > 1, strings.Contains(notes, "gets some events again"), notes)
+		})
+	}
+}

@@ -70,7 +70,7 @@ const (
 	noteGroupTaken   = "a group exists on the target already, and gets the settings and the position of the source"
 	noteGroupExtra   = "the target has groups that the source does not have, which stay"
 	noteGroupRemoved = "the source has deleted groups that an earlier copy has created, so they are deleted on the target too"
-	noteGroupRepeat  = "a group gets some events again, because their order differs on the target"
+	noteGroupRepeat  = "a group gets some events again, because their order differs on the target, or the source no longer lists them"
 	noteGroupLeft    = "a group is not copied"
 	noteGroupLinks   = "this older export does not say which events the parked messages of these groups point to, " +
 		"so a replay may deliver other events: export again, or check the messages before a replay"

@@ -195,7 +195,10 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 		}
 	}
 	err := eachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
-		return p.groups[i].tolerate(f.locate(ctx, p.groups[i], stored[i]))
+		if g := p.groups[i]; g.err == nil {
+			return g.tolerate(f.locate(ctx, g, stored[i]))
+		}
+		return nil
 	})
 	if err != nil {
 		return err
@@ -258,7 +261,7 @@ func badCheckpoint(g *group, err error) error {
 func (f *serverSource) locate(ctx context.Context, g *group, l *listed) error {
 	number, _ := g.at.Number()
 	switch {
-	case g.err != nil, g.at.IsStart():
+	case g.at.IsStart():
 	case g.Stream == eventstore.AllStreams:
 		if g.at.IsEnd() {
 			g.at = eventstore.AfterPosition(l.position)
@@ -295,7 +298,7 @@ func (f *serverSource) locate(ctx context.Context, g *group, l *listed) error {
 func (f *serverSource) firstLinkAfter(ctx context.Context, stream string, at eventstore.Position) (int64, error) {
 	end, err := f.end(ctx, stream)
 	low, high := int64(0), int64(0)
-	if last, ok := end.Number(); ok && !end.IsStart() {
+	if last, ok := end.Number(); ok && end.Exclusive() {
 		high = last + 1
 	}
 	for err == nil && low < high {

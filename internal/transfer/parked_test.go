@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/transfer"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 )
 
 // park parks links as a server does.
@@ -44,20 +45,22 @@ func (s side) parked(stream, name string) (links []string) {
 }
 
 func TestParkedMessagesFollowReplaysAndNewGroups(t *testing.T) {
-	for _, stream := range []string{"Läden::a-1", eventstore.AllStreams} {
+	for stream, version := range map[string]string{"Läden::a-1": server.DialectNames()[0], eventstore.AllStreams: "26.1"} {
 		eachWay(t, func(t *testing.T, move mover) {
-			to, from := newSide(t, "26.1").overGRPC(), newSide(t, "23.10").overGRPC()
+			to, from := plainSide(t, version), plainSide(t, version)
+			if stream == eventstore.AllStreams {
+				to, from = to.overGRPC(), from.overGRPC()
+			}
 			const name = "b::ü"
 			parked := admin.ParkedStream(stream, name)
 			from.add("Läden::a-1", "Läden::a-1", "Läden::a-1")
 			from.createGroup(stream, name, eventstore.Start)
 			from.park(stream, name, "0@Läden::a-1", "1@Läden::a-1", "2@Läden::a-1")
 			for _, before := range []int{1, 2, 3, 6} {
-				from.replayed(stream, name, min(before, 4))
 				if before == 6 {
 					from.park(stream, name, "0@Läden::a-1", "1@Läden::a-1", "2@Läden::a-1", "1@Läden::a-1")
-					from.replayed(stream, name, before)
 				}
+				from.replayed(stream, name, before)
 				require.Equal(t, 1, move(t, to, from).Streams)
 				require.Equal(t, from.shown(parked), to.shown(parked), before)
 			}

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/persistent"
+)
+
+// The sample has a parked link into $ce-account, handled deletes, and a group on $all that continues on a second line.
+func TestImportOfTheSampleWithParkedLinks(t *testing.T) {
+	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
+	code, _, stderr := runWith(t, "", "import", "../../testdata/formats/00ca69d/export/export.jsonl.gz", "--connect="+to.GRPCURL())
+	require.Zero(t, code, stderr)
+	c := to.Client(t)
+	link, err := c.LastEvent(t.Context(), admin.ParkedStream("$ce-account", "mail"))
+	require.NoError(t, err)
+	require.Equal(t, "0@account-1", string(link.Event.Data))
+	for stream, name := range map[string]string{"$ce-account": "mail", eventstore.AllStreams: "audit"} {
+		g, err := groupconfig.Find(t.Context(), c, stream, name)
+		require.NoError(t, err)
+		next, err := c.ReadPage(t.Context(), stream, g.From, 1)
+		require.NoError(t, err)
+		require.Equal(t, "account-2", next.Events[0].Event.Stream, stream)
+	}
+}
+
+func TestTheDryRunAsksTheTargetForItsProjections(t *testing.T) {
+	from := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
+	settings := persistent.DefaultSettings()
+	settings.From = eventstore.At(1)
+	require.NoError(t, persistent.Create(t.Context(), from.Client(t), "$ce-account", "mail", settings))
+	dryRun := func(opts ...eventstoretest.Option) (int, string) {
+		to := eventstoretest.Run(t, append(opts, eventstoretest.ForceEmbedded())...)
+		code, _, stderr := runWith(t, "", "copy", "--all", "--dry-run", "--connect="+from.URL(), "--to="+to.GRPCURL())
+		return code, stderr
+	}
+	code, stderr := dryRun()
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, stderr, "$by_category does not run on the target")
+	code, stderr = dryRun(eventstoretest.Projections())
+	require.Zero(t, code, stderr)
+	require.NotContains(t, stderr, "projection")
+}
