@@ -21,6 +21,7 @@ type groupCopy struct {
 
 	group      *groupconfig.Group // nil if it does not exist
 	checkpoint bool               // it has stored one
+	moved      bool               // the checkpoint is beyond the start. With some settings, a server stores one without any progress
 	parked     *parked
 	record     copyRecord
 	recorded   bool // a run has written the record
@@ -54,7 +55,10 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 		},
 		func(ctx context.Context) error {
 			last, err := t.last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
-			c.checkpoint = last.Event != nil
+			if c.checkpoint, c.moved = last.Event != nil, false; c.checkpoint && c.group != nil {
+				at, invalid := storedCheckpoint(string(last.Event.Data))
+				c.moved = invalid != nil || !at.IsStart() && !before(at, c.group.From) || c.group.From.IsEnd()
+			}
 			return err
 		},
 		func(ctx context.Context) error {
@@ -94,7 +98,7 @@ func (c *groupCopy) ours() bool {
 
 // used reports whether consumers have left traces in the group. A group with a filter stores checkpoints without any.
 func (c *groupCopy) used(source *parked) bool {
-	if c.group != nil && c.checkpoint && (c.group.Filter == nil || c.group.Busy) {
+	if c.group != nil && c.moved && (c.group.Filter == nil || c.group.Busy) {
 		return true
 	}
 	k := c.parked

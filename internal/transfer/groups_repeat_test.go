@@ -71,6 +71,18 @@ func TestARepeatedCopyUpdatesItsOwnGroups(t *testing.T) {
 	})
 }
 
+func TestACheckpointWithoutProgressIsNoUse(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "a-1", "a-1")
+		from.createGroup("a-1", "g", eventstore.At(1))
+		run(t, job(to, from))
+		to.storeCheckpoint("a-1", "g", eventstore.After(0))
+		from.storeCheckpoint("a-1", "g", eventstore.After(1))
+		run(t, job(to, from))
+		require.Equal(t, []string{"2@a-1"}, to.consume("a-1", "g"))
+	})
+}
+
 func TestAGroupThatTheSourceHasDeletedDoesNotStaySilently(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.add("a-1")

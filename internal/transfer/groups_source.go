@@ -226,11 +226,11 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	if parked := groupStream(g.key(), groupconfig.ParkedSuffix); f.streams[parked] != nil && p.wantsParked(parked) {
 		g.parked = &f.streams[parked].parked
 	}
-	if s == nil || s.checkpoint == "" || !isHidden(name) && s.firstByRules() > s.last || strings.HasPrefix(strings.TrimLeft(s.checkpoint, `"C:`), "-1") {
+	if s == nil || s.checkpoint == "" || !isHidden(name) && s.firstByRules() > s.last {
 		return g
 	}
-	at, err := ParseCheckpoint(s.checkpoint)
-	if err == nil {
+	at, err := storedCheckpoint(s.checkpoint)
+	if err == nil && !at.IsStart() {
 		g.at, err = at, checkKind(g.Stream, at)
 	}
 	if position, inLog := at.Position(); err == nil && inLog {
@@ -245,6 +245,14 @@ func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	}
 	g.fail(badCheckpoint(g, err))
 	return g
+}
+
+// storedCheckpoint parses the data of an event with a checkpoint. It returns Start for -1, which says that nothing is handled.
+func storedCheckpoint(data string) (eventstore.Checkpoint, error) {
+	if strings.HasPrefix(strings.TrimLeft(data, `"C:`), "-1") {
+		return eventstore.Start, nil
+	}
+	return ParseCheckpoint(data)
 }
 
 // hiddenTail is how many bytes of hidden events may follow the last event of $all, if the server does not tell their positions.

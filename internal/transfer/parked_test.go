@@ -122,6 +122,21 @@ func TestParkedLinksOfProjectionsPointToTheSameEvents(t *testing.T) {
 	})
 }
 
+// The copy has only the last metadata of a stream, so its projection never writes the link that is parked.
+func TestAParkedLinkToMetadataIsNotAwaited(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from = from.overGRPC()
+		from.add("a-1", "a-1")
+		from.setMetadata("a-1", `{"a":1}`)
+		from.setMetadata("a-1", `{"a":2}`)
+		synctest.Wait()
+		from.createGroup(eventstore.AllStreams, "raw", eventstore.Start)
+		from.park(eventstore.AllStreams, "raw", "1@$et-$metadata")
+		run(t, job(to, from))
+		require.Equal(t, []string{"1@a-1"}, to.parked(eventstore.AllStreams, "raw"))
+	})
+}
+
 func TestAnOlderExportNamesParkedLinksOfProjections(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.add("a-1")
