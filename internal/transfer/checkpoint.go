@@ -158,10 +158,17 @@ func (s Server) handled(
 		if !e.All {
 			return errEnough
 		}
-		// If $all has a number again, the handled event was the rest of a cut append, and the copy has this one.
-		if m := k.peek(e); m.isEvent() && k.has(m) {
-			if k.Streams[m.stream] = m.number - 1; m.number == 0 {
-				delete(k.Streams, m.stream)
+		m := k.peek(e)
+		name := strings.TrimPrefix(m.stream, streammeta.Prefix)
+		switch _, begun := k.Streams[name]; {
+		case m.isEvent() && k.has(m): // the handled event with this number was the rest of a cut append
+			k.Streams[name] = m.number - 1
+		case begun:
+		case m.number == hardDelete: // a scavenge has removed the events before this one, which an earlier copy can have
+			k.Streams[name], k.Streams[m.stream] = hardDelete, hardDelete-1
+		case m.isEvent():
+			if k.Streams[name] = m.number - 1; m.number > 0 {
+				k.Streams[streammeta.Prefix+name] = m.number + 1
 			}
 		}
 		return nil

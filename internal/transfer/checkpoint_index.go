@@ -106,7 +106,7 @@ func (x *index) settle(ctx context.Context) error {
 	for skip := eventstore.Start; ; {
 		ended, err := x.target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 			m := x.seen.peek(e)
-			if m.matters() && !x.handled.has(m) && passed(e, skip) {
+			if m.matters() && !x.handled.has(m) && passed(e, skip) && !x.p.outdated(e, m) {
 				return false
 			}
 			x.seen.add(m)

@@ -4,9 +4,11 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/scope"
+	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
 // This file finds the places of readers whose handled events are known, as those in an export file are.
@@ -90,6 +92,7 @@ type search struct {
 	seen    *marker
 	names   columns
 	order   *sourceOrder // nil if the order of the target is not known
+	plan    *plan        // nil if there is no run
 	readers []placing
 }
 
@@ -109,7 +112,7 @@ func (x *search) readOn(ctx context.Context) error {
 		if !known {
 			column = -1
 		}
-		matters, inOrder, proves := m.matters(), x.order.has(m), x.order.proves(m)
+		matters, inOrder, proves := m.matters() && !x.plan.outdated(e, m), x.order.has(m), x.order.proves(m)
 		for i := range x.readers {
 			r := &x.readers[i]
 			switch handled := matters && r.has(m, column); {
@@ -155,8 +158,7 @@ func (o *sourceOrder) has(m mark) bool {
 	if o == nil {
 		return false
 	}
-	name, _ := streamOf(&eventstore.Event{Stream: m.stream})
-	s := o.byName[name]
+	s := o.byName[strings.TrimPrefix(m.stream, streammeta.Prefix)]
 	return s != nil && s.known
 }
 
@@ -167,4 +169,20 @@ func (o *sourceOrder) proves(m mark) bool { return o != nil && (*plan)(o).copies
 func (p *plan) copies(m mark) bool {
 	s := p.byName[m.stream]
 	return m.isEvent() && s != nil && s.known && s.err == nil && s.first <= m.number && m.number <= s.from.last
+}
+
+// outdated reports whether an event in $all of the sink is from an earlier run, and a new copy would not have it. A scavenge
+// may have removed it from the source, so that no checkpoint shows it as handled. A reader does not stop for it.
+func (p *plan) outdated(e *eventstore.ResolvedEvent, m mark) bool {
+	if p == nil || !e.All {
+		return false
+	}
+	switch s := p.byName[strings.TrimPrefix(m.stream, streammeta.Prefix)]; {
+	case s == nil || !s.known || p.moved(s):
+		return false
+	case m.isDelete():
+		return m.number != hardDelete && (s.from.hard || m.number < s.from.last+2)
+	default:
+		return s.from.hard || m.number < s.first
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -366,4 +367,45 @@ func TestAGroupOnATruncatedCategory(t *testing.T) {
 			require.Equal(t, len(want) > 1, strings.Contains(notes, "gets some events again"), notes)
 		})
 	}
+}
+
+// The target has events and a delete from a first copy, which a scavenge has removed from the source since.
+func TestScavengedEventsOfAnEarlierCopyAreNotRepeated(t *testing.T) {
+	eachWay(t, func(t *testing.T, move mover) {
+		to, from := plainSide(t, "26.1").overGRPC(), plainSide(t, "23.10").overGRPC()
+		from.createGroup(eventstore.AllStreams, "g", eventstore.Start)
+		from.add("cut-1", "cut-1", "hard-1", "soft-1")
+		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.add("a-1", "cut-1")
+		move(t, to, from)
+		from.add("a-1")
+		at := from.position()
+		from.storeCheckpoint(eventstore.AllStreams, "g", at)
+		from.add("a-1", "soft-1")
+		require.NoError(t, from.TruncateBefore(t.Context(), "cut-1", 2))
+		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		move(t, to, from)
+		from.scavengeNow()
+		require.NotContains(t, from.changes(eventstore.Start), "0@soft-1")
+
+		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")
+		want := []string{"2@a-1", "1@soft-1", "delete hard-1"}
+		require.Equal(t, want, to.changes(to.group(eventstore.AllStreams, "g").From))
+		place, err := transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, eventstore.AllStreams, at)
+		require.NoError(t, err)
+		require.Equal(t, want, to.changes(place.Checkpoint))
+		require.Zero(t, place.Repeated)
+	})
+}
+
+func TestAGroupThatHasHandledAHardDeleteIsCopied(t *testing.T) {
+	eachWay(t, func(t *testing.T, move mover) {
+		to, from := plainSide(t, "3.9"), plainSide(t, "4.1")
+		from.add("a-1")
+		from.createGroup("a-1", "g", eventstore.Start)
+		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		from.storeCheckpoint("a-1", "g", eventstore.After(math.MaxInt64))
+		move(t, to, from)
+		require.Equal(t, eventstore.At(1), to.group("a-1", "g").From)
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"unicode/utf8"
 
@@ -165,7 +166,9 @@ func (f *fileGroups) add(p *plan, r *Record) bool {
 		}
 	case r.Group != nil:
 		g := &group{Group: *r.Group}
-		g.Handled, g.Parked = nil, nil
+		if g.Handled, g.Parked = nil, nil; g.Next == math.MinInt64 { // earlier releases wrote this after a hard delete
+			g.Next = 0
+		}
 		if name := groupStream(g.key(), groupconfig.ParkedSuffix); p.wantsParked(name) {
 			g.parked = f.parked[name]
 		}

@@ -86,7 +86,7 @@ func (t *serverSink) placeReaders(ctx context.Context, p *plan, groups []*group,
 		readers[i] = g.reader
 	}
 	x := t.search(&p.Select, stream, p.columns, readers...)
-	x.order = p.orderIn(stream)
+	x.plan, x.order = p, p.orderIn(stream)
 	err := t.awaitProjection(ctx, p, stream, last, func() error {
 		if err := x.readOn(ctx); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -196,7 +197,7 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 	}
 	err := eachIndex(ctx, len(stored), func(ctx context.Context, i int) error {
 		if g := p.groups[i]; g.err == nil {
-			return g.tolerate(f.locate(ctx, g, stored[i]))
+			return g.tolerate(f.locate(ctx, p, g, stored[i]))
 		}
 		return nil
 	})
@@ -266,7 +267,7 @@ func badCheckpoint(g *group, err error) error {
 }
 
 // locate replaces the end in the checkpoint of a group, and sets Next for a stream that is copied.
-func (f *serverSource) locate(ctx context.Context, g *group, l *listed) error {
+func (f *serverSource) locate(ctx context.Context, p *plan, g *group, l *listed) error {
 	number, _ := g.at.Number()
 	switch {
 	case g.at.IsStart():
@@ -277,7 +278,9 @@ func (f *serverSource) locate(ctx context.Context, g *group, l *listed) error {
 	case !scope.Renumbered(g.Stream):
 		if g.Next = number; g.at.IsEnd() {
 			g.Next = l.next
-		} else if g.at.Exclusive() {
+		} else if s := p.byName[g.Stream]; s != nil && s.from.hard && number >= math.MaxInt32 { // it has handled the delete
+			g.Next = s.from.last + 1
+		} else if g.at.Exclusive() && number < math.MaxInt64 {
 			g.Next++
 		}
 		g.at = eventstore.Start
