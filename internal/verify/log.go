@@ -142,6 +142,7 @@ func (v *Verifier) readLog(ctx context.Context, d *side, upTo eventstore.Positio
 			v.markChanged(s)
 			if s.record(d.index, r, isMetadata); d.index == source {
 				s.inSource, v.newest = true, s
+				v.progress.Events.Add(1)
 			}
 		case isMetadata && scope.KindOf(name).Fate == scope.Projected && v.Select.HasGroupsOf(name):
 			d.recordProjected(name, metadataOf(r.Event))

@@ -279,6 +279,15 @@ func TestAReportIsBounded(t *testing.T) {
 	})
 }
 
+func TestProgress(t *testing.T) {
+	withVerified(t, "from scratch", verify.Options{}, func(t *testing.T, p pair, _ *verify.Verifier) {
+		var events, done, total atomic.Int64
+		passes(t)(p.verifier(verify.Options{}).Run(t.Context(), verify.Progress{Events: &events, Done: &done, Total: &total}))
+		require.EqualValues(t, 5, events.Load())
+		require.InDelta(t, 0.9, float64(done.Load())/float64(total.Load()), 0.1)
+	})
+}
+
 // addLarge appends events that are so large that the logs have many cuts, and returns their positions.
 func (s side) addLarge(events []string) (positions []eventstore.Position) {
 	for _, text := range events {

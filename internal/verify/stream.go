@@ -64,7 +64,7 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 	for _, s := range v.changed {
 		switch {
 		case !v.alone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
-			v.countEqual(s.in[source].last - s.last)
+			v.events.Add(s.in[source].last - s.last)
 			s.first, s.last, s.problem = 0, s.in[source].last, nil
 		case !v.alone && s.deletedInLogs() && beyondSample(&deleted):
 			s.first, s.problem = math.MaxInt64, nil
@@ -99,11 +99,6 @@ func (v *Verifier) compareChanged(ctx context.Context) error {
 		}
 	}
 	return v.findLater(ctx, v.from)
-}
-
-func (v *Verifier) countEqual(events int64) {
-	v.events.Add(events)
-	v.progress.Events.Add(events)
 }
 
 // view is what one server shows of a stream.
@@ -203,7 +198,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			if previous = got.Number; known.has(previous) {
 				previous = known.last
 			} else {
-				v.countEqual(1)
+				v.events.Add(1)
 			}
 			s.last = max(s.last, previous)
 			from.skipTo(previous + 1)

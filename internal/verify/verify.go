@@ -36,7 +36,7 @@ type Options struct {
 
 // Progress has counters that another goroutine may read during a round. The zero value counts nothing.
 type Progress struct {
-	Events      *atomic.Int64 // that are compared
+	Events      *atomic.Int64 // that are read in the log of the source
 	Done, Total *atomic.Int64
 }
 
@@ -69,9 +69,7 @@ type Verifier struct {
 
 // New returns a verifier for a copy on the server to. The user of from needs permission to read $all.
 func New(to, from *eventstore.Client, o Options) *Verifier {
-	v := &Verifier{Options: o, from: newSide(source, from), to: newSide(target, to), byName: make(map[string]*stream)}
-	v.order = newOrder()
-	return v
+	return &Verifier{Options: o, from: newSide(source, from), to: newSide(target, to), byName: make(map[string]*stream), order: newOrder()}
 }
 
 const (
@@ -209,9 +207,9 @@ func (v *Verifier) checkSelection(r *Report) error {
 // The shares of the steps of a round in its progress.
 const (
 	startOfSource  = 0
-	startOfTarget  = 1_000
-	startOfStreams = 2_000
-	startOfOrder   = 8_000
+	startOfTarget  = 2_000
+	startOfStreams = 4_000
+	startOfOrder   = 7_000
 	endOfRound     = 10_000
 )
 
