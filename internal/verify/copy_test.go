@@ -1,14 +1,19 @@
 package verify_test
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/internal/verify"
+	"github.com/goeventstore/eventstore/messages"
 )
 
 // The copy places a group by its own means. What it has placed must pass.
@@ -64,4 +69,74 @@ func TestRoundsOutlastAnElection(t *testing.T) {
 		require.EqualValues(t, 2, r.Events)
 		require.Empty(t, r.Notes, "the new leader has the same log")
 	})
+}
+
+// change makes a random change that programs make. None of them shows a hidden event again.
+func (s side) change(random *rand.Rand) {
+	ctx, name := s.t.Context(), fmt.Sprint("a-", random.IntN(6))
+	m, err := s.Metadata(ctx, name)
+	if err != nil {
+		require.ErrorIs(s.t, err, eventstore.ErrStreamDeleted)
+		return
+	}
+	page, _ := s.ReadPage(ctx, name, eventstore.End, 1, eventstore.Backward())
+	switch n := random.IntN(60); {
+	case n == 0:
+		s.hardDelete(name)
+	case n < 4:
+		s.softDelete(name)
+	case n < 10:
+		if m.SoftDeleted() {
+			m.TruncateBefore = 0
+		}
+		if n < 7 {
+			m.TruncateBefore = max(m.TruncateBefore, page.Last-random.Int64N(3)+1)
+		} else if n < 8 {
+			m.MaxCount = 2
+		} else {
+			m.MaxAge = time.Second
+		}
+		s.must(s.SetMetadata(ctx, name, eventstore.Any, m))
+	default:
+		s.write(name, "added", fmt.Sprint(n))
+	}
+}
+
+// Each frame is delayed, so that the source changes between any two reads of the verification.
+func TestARunningCopyIsNeverDifferent(t *testing.T) {
+	for seed := range uint64(testenv.ByLane(2, 100)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				random := rand.New(rand.NewPCG(seed, 2))
+				p := pair{newSide(t, []string{"3.9.3", "23.10"}[seed%2], false), newSide(t, []string{"26.1", "3.9.4"}[seed%2], seed%2 == 0)}
+				p.from.add("first/0")
+				slow := pair{p.from.as("admin", "changeit", false), p.to}
+				p.from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+					if f.Command == messages.ReadAllEventsForward || f.Command == messages.ReadStreamEventsForward {
+						return eventstoretest.Delay(10 * time.Millisecond)
+					}
+					return eventstoretest.Pass
+				})
+				o := verify.Options{Unordered: seed%4 > 1, Stopped: true}
+				v, stop, copied, alone := slow.verifier(o), make(chan struct{}), make(chan error, 1), make(chan verify.Report, 1)
+				go func() { copied <- follow(t, slow, v, stop) }()
+				for i := range 100 {
+					if p.from.change(random); i == 20 {
+						go func() {
+							r, _ := slow.verifier(o).Run(t.Context(), verify.Progress{})
+							alone <- r
+						}()
+					}
+					time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
+				}
+				time.Sleep(time.Second)
+				close(stop)
+				require.NoError(t, <-copied)
+				r := <-alone
+				require.Positive(t, r.Streams)
+				require.Zero(t, r.Different, "%q", r.Problems)
+				passes(t)(p.run(o))
+			})
+		})
+	}
 }

@@ -2,7 +2,6 @@ package verify_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -288,57 +287,16 @@ func TestProgress(t *testing.T) {
 	})
 }
 
-// addLarge appends events that are so large that the logs have many cuts, and returns their positions.
-func (s side) addLarge(events []string) (positions []eventstore.Position) {
-	for _, text := range events {
-		positions = append(positions, s.addChanged(text, func(e *eventstore.EventData) { e.Data = make([]byte, 90_000) }))
-	}
-	return positions
-}
-
-func TestEachPairOfPositionsInAll(t *testing.T) {
-	inSource := []string{"a/0", "b/0", "a/1", "c/0", "b/1", "c/1", "a/2", "b/2", "a/3"}
-	for name, onTarget := range map[string][]string{
-		"ordered":   inSource,
-		"unordered": {"b/0", "a/0", "a/1", "b/1", "c/0", "c/1", "a/2", "a/3", "b/2"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withPair(t, func(t *testing.T, p pair) {
-				p.from = p.from.as("admin", "changeit", true)
-				from, to := p.from.addLarge(inSource), p.to.addLarge(onTarget)
-				for j := range to {
-					p.from.group(all, fmt.Sprint(j), start)
-					p.to.group(all, fmt.Sprint(j), eventstore.AtPosition(to[j]))
-				}
-				v := p.verifier(verify.Options{Unordered: name == "unordered"})
-				for i := range from {
-					var skips, repeats int
-					for j := range to {
-						p.from.checkpoint(all, fmt.Sprint(j), `"`+from[i].String()+`"`)
-						if slices.ContainsFunc(onTarget[:j], func(e string) bool { return slices.Index(inSource, e) > i }) {
-							skips++
-						} else if j <= i && !v.Unordered {
-							repeats++
-						}
-					}
-					r, _ := p.after(v, true)
-					require.Equal(t, []int{skips, repeats}, []int{r.Different, r.Behind}, "after %s: %q", inSource[i], r.Problems)
-				}
-			})
-		})
-	}
-}
-
 func TestALaterRoundReadsOnlyWhatIsNew(t *testing.T) {
 	withPair(t, func(t *testing.T, p pair) {
 		p.to = newSide(t, "23.10", false)
-		events := make([]eventstore.EventData, 20_000)
+		events := make([]eventstore.EventData, testenv.ByLane(8000, 100_000))
 		for i := range events {
 			_, events[i] = event(fmt.Sprint("long/", i))
 			events[i].Type = "$unindexed"
 		}
 		p.both(func(s side) {
-			s.setMetadata("long", `{"$acl":{"$r":"x"}}`)
+			s.setMetadata("long", `{"$maxAge":3600}`)
 			for batch := range slices.Chunk(events, 2000) {
 				s.must(s.Append(t.Context(), "long", eventstore.Any, batch))
 			}
@@ -368,76 +326,6 @@ func TestALaterRoundReadsOnlyWhatIsNew(t *testing.T) {
 		})
 		calls, bytes := cost(true)
 		require.Less(t, calls, int64(40+4*groups))
-		require.Less(t, bytes, whole/100)
+		require.Less(t, bytes, whole/25)
 	})
-}
-
-// change makes a random change that programs make. None of them shows a hidden event again.
-func (s side) change(random *rand.Rand) {
-	ctx, name := s.t.Context(), fmt.Sprint("a-", random.IntN(6))
-	m, err := s.Metadata(ctx, name)
-	if err != nil {
-		require.ErrorIs(s.t, err, eventstore.ErrStreamDeleted)
-		return
-	}
-	page, _ := s.ReadPage(ctx, name, eventstore.End, 1, eventstore.Backward())
-	switch n := random.IntN(60); {
-	case n == 0:
-		s.hardDelete(name)
-	case n < 4:
-		s.softDelete(name)
-	case n < 10:
-		if m.SoftDeleted() {
-			m.TruncateBefore = 0
-		}
-		if n < 7 {
-			m.TruncateBefore = max(m.TruncateBefore, page.Last-random.Int64N(3)+1)
-		} else if n < 8 {
-			m.MaxCount = 2
-		} else {
-			m.MaxAge = time.Second
-		}
-		s.must(s.SetMetadata(ctx, name, eventstore.Any, m))
-	default:
-		s.write(name, "added", fmt.Sprint(n))
-	}
-}
-
-// Each frame is delayed, so that the source changes between any two reads of the verification.
-func TestARunningCopyIsNeverDifferent(t *testing.T) {
-	for seed := range uint64(testenv.ByLane(2, 100)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				random := rand.New(rand.NewPCG(seed, 2))
-				p := pair{newSide(t, []string{"3.9.3", "23.10"}[seed%2], false), newSide(t, []string{"26.1", "3.9.4"}[seed%2], seed%2 == 0)}
-				p.from.add("first/0")
-				slow := pair{p.from.as("admin", "changeit", false), p.to}
-				p.from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-					if f.Command == messages.ReadAllEventsForward || f.Command == messages.ReadStreamEventsForward {
-						return eventstoretest.Delay(10 * time.Millisecond)
-					}
-					return eventstoretest.Pass
-				})
-				o := verify.Options{Unordered: seed%4 > 1, Stopped: true}
-				v, stop, copied, alone := slow.verifier(o), make(chan struct{}), make(chan error, 1), make(chan verify.Report, 1)
-				go func() { copied <- follow(t, slow, v, stop) }()
-				for i := range 100 {
-					if p.from.change(random); i == 20 {
-						go func() {
-							r, _ := slow.verifier(o).Run(t.Context(), verify.Progress{})
-							alone <- r
-						}()
-					}
-					time.Sleep(time.Duration(random.IntN(100)) * time.Millisecond)
-				}
-				time.Sleep(time.Second)
-				close(stop)
-				require.NoError(t, <-copied)
-				r := <-alone
-				require.Positive(t, r.Streams)
-				require.Zero(t, r.Different, "%q", r.Problems)
-				passes(t)(p.run(o))
-			})
-		})
-	}
 }

@@ -179,9 +179,11 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 			return v.checkHidden(ctx, s, hidden, p)
 		case want == nil || got.Number < want.Number:
 			p = cmp.Or(p, onlyInTarget(got, from, to))
-			if to.take(); want != nil && known.has(got.Number) {
-				to.skipTo(min(want.Number, known.last+1))
+			next := known.last + 1 // an earlier round has seen the events before it
+			if want != nil {
+				next = min(next, want.Number)
 			}
+			to.skipTo(max(next, got.Number+1))
 		case want.Number < got.Number:
 			hidden = want.Number
 			from.take()
