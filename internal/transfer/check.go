@@ -105,7 +105,7 @@ func (p *plan) verify(s *stream) {
 	case s.want != s.got:
 		s.fail(differs)
 	case p.InUse: // programs may have changed the rest
-	case from.soft != to.soft && from.last >= 0:
+	case from.soft != to.soft:
 		s.fail("it is deleted on one side only")
 	case from.soft && sameRules(from.metadata, to.metadata):
 	case !streammeta.Same(p.metadataFor(s, to), to.metadata):

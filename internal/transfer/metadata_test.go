@@ -123,3 +123,16 @@ func TestAStreamWithMaxCountKeepsItsMetadataWhileItGrows(t *testing.T) {
 		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
 	})
 }
+
+func TestASoftDeleteOfAStreamWithoutEventsIsCopied(t *testing.T) {
+	for _, version := range []string{"3.9.4", "26.1"} {
+		synctest.Test(t, func(t *testing.T) {
+			to, from := newSide(t, version), newSide(t, "4.1")
+			from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+			directly(t, to, from)
+			m, err := to.Metadata(t.Context(), "a-1")
+			require.NoError(t, err)
+			require.True(t, m.SoftDeleted(), version)
+		})
+	}
+}

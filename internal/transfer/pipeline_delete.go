@@ -20,10 +20,14 @@ type deletion struct {
 	seenTB    bool  // the server itself has written it in this run
 }
 
+// isPlainDelete reports whether a call of Delete copies the soft delete of a stream. It would remove the other keys of the
+// metadata, and newer servers do not delete a stream without events.
+func (s *stream) isPlainDelete() bool { return s.from.last >= 0 && sameRules(s.from.metadata, nil) }
+
 // findDeletedTB sets deletedTB by the version of the server, if the round needs it.
 func (t *serverSink) findDeletedTB(ctx context.Context, p *plan) error {
 	i := slices.IndexFunc(p.round, func(s *stream) bool {
-		return s.err == nil && s.deletes && s.from.soft && !sameRules(s.from.metadata, nil)
+		return s.err == nil && s.deletes && s.from.soft && !s.isPlainDelete()
 	})
 	if i < 0 || t.deletedTB != 0 {
 		return nil
@@ -55,7 +59,7 @@ func (t *serverSink) deletedMetadata(s *stream) []byte {
 
 // deleteInOrder deletes a stream after all appends in flight.
 func (t *serverSink) deleteInOrder(ctx context.Context, p *plan, s *stream) error {
-	plain := s.from.soft && sameRules(s.from.metadata, nil)
+	plain := s.from.soft && s.isPlainDelete()
 	// With InUse, only a real delete notices that a program has written to the stream meanwhile.
 	pipes := t.keepsOrder && s.from.soft && !p.InUse
 	if pipes && (t.seenTB || !plain) {
@@ -91,9 +95,9 @@ func (t *serverSink) delete(ctx context.Context, s *stream) (err error) {
 		if errors.Is(err, eventstore.ErrStreamDeleted) { // by a run that was killed
 			return nil
 		}
-	case sameRules(s.from.metadata, nil):
+	case s.isPlainDelete():
 		_, err = t.Client.Delete(ctx, s.name, eventstore.ExpectedVersion(s.from.last), t.calls())
-	default: // a delete would remove the other keys
+	default:
 		to := noStream
 		if err = t.readMetadata(ctx, s.name, &to); err == nil && !to.soft { // a second write would restore the stream
 			_, err = t.setMetadata(ctx, s.name, to.version, t.deletedMetadata(s))
