@@ -2,12 +2,18 @@ package transfer_test
 
 import (
 	"bytes"
+	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
+	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/server"
 )
 
 // The embedded 23.10 counts only the data of an append.
@@ -65,4 +71,27 @@ func TestAReadOnlyTargetIsRefusedFirst(t *testing.T) {
 		defer func() { require.NoError(t, c.Close()) }()
 		requireRefused(t, to, func() transfer.Job { return job(side{c, t, to.server}, from) }, "remove readOnly")
 	})
+}
+
+// A proxy stands in for a server with a low MaxAppendSize.
+func TestALowLimitForAppendsIsFoundFirst(t *testing.T) {
+	for _, unordered := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New()
+			s, err := server.Start(server.Config{Listen: network.Listen})
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, s.Close()) })
+			host := strings.TrimPrefix(s.HTTPURL(), "http://")
+			proxy := grpcproxy.Start(t, network.Dial, host, grpcproxy.Limits{Body: 64 << 10})
+			to, from := side{Client: dialed(t, "kurrentdb://admin:changeit@"+host+"?tls=false", proxy.Dial), t: t}, plainSide(t, "4.1")
+			for i := range 400 {
+				from.must(from.AppendOne(t.Context(), fmt.Sprint("a-", i/300*i), eventstore.Any, eventstore.EventData{Type: "added", Data: make([]byte, 1000)}))
+			}
+			from.must(from.AppendOne(t.Context(), "large-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 100_000)}))
+			requireRefused(t, to, func() transfer.Job { return job(to, from) }, `"large-1": `+eventstore.ErrTooLarge.Error())
+			j := job(to, from)
+			j.Select.Exclude, j.Unordered = []string{"large-1"}, unordered
+			require.EqualValues(t, 400, run(t, j).Events)
+		})
+	}
 }
