@@ -148,15 +148,15 @@ func (s Server) handled(
 ) (h *Handled, upTo eventstore.Checkpoint, err error) {
 	k := newMarker(selection)
 	var last eventstore.ResolvedEvent
-	err = s.read(ctx, stream, eventstore.Start, func(e *eventstore.ResolvedEvent) error {
+	_, err = s.cursor(stream, eventstore.Start).each(ctx, func(e *eventstore.ResolvedEvent) bool {
 		if !passed(e, at) {
 			if k.next(e); !e.All {
-				last = e.Clone()
+				last = *e
 			}
-			return nil
+			return true
 		}
 		if !e.All {
-			return errEnough
+			return false
 		}
 		m := k.peek(e)
 		name := strings.TrimPrefix(m.stream, streammeta.Prefix)
@@ -171,7 +171,7 @@ func (s Server) handled(
 				k.Streams[streammeta.Prefix+name] = m.number + 1
 			}
 		}
-		return nil
+		return true
 	})
 	if last.Event != nil {
 		if position, _, known := origin(&last); known {

@@ -1,9 +1,11 @@
 package transfer
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -45,6 +47,9 @@ func (c *cursor) peek(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 			return nil, nil
 		}
 		page, err := c.server.page(ctx, c.stream, c.from, c.count)
+		if err == nil && strings.HasPrefix(c.stream, scope.CategoryPrefix) {
+			err = c.server.readOrigins(ctx, page.Events)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -55,6 +60,47 @@ func (c *cursor) peek(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 		}
 	}
 	return &c.page[0], nil
+}
+
+// readOrigins is for the links of a category. One that was written for the link of an application names only the event that
+// both point to, which several links can share. So readOrigins adds the number of the application's link to the metadata, or
+// -1 if a scavenge has removed it. It adds nothing if the user may not read $all.
+func (s Server) readOrigins(ctx context.Context, links []eventstore.ResolvedEvent) error {
+	var open []*eventstore.ResolvedEvent
+	for i := range links {
+		e := links[i].Event
+		_, name, _ := bytes.Cut(e.Data, []byte("@"))
+		if bytes.Contains(e.Metadata, fmt.Appendf(nil, `"$o":"%s"`, name)) { // most links need no parsing
+			continue
+		}
+		if c := causeOf(e.Metadata); c.Origin != "" && c.Origin != string(name) && c.Deleted == nil && c.Commit != nil {
+			open = append(open, &links[i])
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	err := eachIndex(ctx, len(open), func(ctx context.Context, i int) error {
+		at, _, _ := origin(open[i])
+		add := func(number int64) {
+			_, rest, _ := bytes.Cut(open[i].Event.Metadata, []byte("{"))
+			open[i].Event.Metadata = fmt.Appendf(nil, "%s%d,%s", originNumber, number, rest)
+		}
+		var refused *eventstore.ServerError // a server can refuse a position that a scavenge has removed
+		switch e, err := s.first(ctx, eventstore.AllStreams, eventstore.AtPosition(at)); {
+		case err != nil && !errors.As(err, &refused):
+			return err
+		case e == nil || e.Position != at:
+			add(-1)
+		case e.Event.Type == linkType:
+			add(e.Event.Number)
+		}
+		return nil
+	})
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		return nil
+	}
+	return err
 }
 
 // take passes the event that peek has returned.

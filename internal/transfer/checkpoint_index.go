@@ -230,15 +230,15 @@ func (a *anchor) place() Place {
 func (x *index) between(ctx context.Context, at eventstore.Checkpoint) (Place, error) {
 	i := x.anchorBefore(at)
 	lower, upper := &x.anchors[i], &x.anchors[i+1]
-	// Without the events before them, two links to an event or two deletes of a stream have the same mark. If only one of them
-	// is handled, the reader gets both.
+	// Without the events before them, two deletes of a stream have the same mark. If only one of them is handled, the reader
+	// gets both.
 	k, open := newMarker(&x.p.Select), make(map[mark]bool)
 	_, err := x.from.cursor(x.source.stream, lower.source).each(ctx, func(e *eventstore.ResolvedEvent) bool {
 		if passed(e, upper.source) {
 			return false
 		}
 		if m := k.peek(e); m.matters() && !x.from.isCut(x.p, e, m) {
-			open[m] = passed(e, at)
+			open[m.key()] = passed(e, at)
 		}
 		return true
 	})
@@ -251,7 +251,7 @@ func (x *index) between(ctx context.Context, at eventstore.Checkpoint) (Place, e
 		if passed(e, upper.target) {
 			return false
 		}
-		if isOpen, known := open[k.peek(e)]; isOpen && !found {
+		if isOpen, known := open[k.peek(e).key()]; isOpen && !found {
 			place.Checkpoint, found = target.at, true
 		} else if found && known && !isOpen {
 			place.Repeated = 1

@@ -1,6 +1,8 @@
 package transfer
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"math"
 	"strconv"
@@ -16,9 +18,11 @@ import (
 // Handled says which events a reader of $all or of a projection has handled, in a form that is the same on each server.
 type Handled struct {
 	// Streams has the last handled number of each stream. Under the name of its metadata, it has the number of the last
-	// handled delete: see deleteOf. Earlier releases wrote 0 there, which stands for each delete.
+	// handled delete: see deleteOf. Earlier releases wrote 0 there, which stands for each delete. Under $ce- and its
+	// name, it has the number of its last handled link, for a reader of a category.
 	Streams map[string]int64 `json:"streams"`
-	// Links has the ids of the events that handled links of applications point to. A second link to an event has #2.
+	// Links has the handled links of applications whose numbers are not known, as the ids of the events that they point to. A
+	// second link to an event has #2.
 	Links map[string]bool `json:"links,omitempty"`
 }
 
@@ -28,7 +32,7 @@ func newHandled() *Handled { return &Handled{map[string]int64{}, map[string]bool
 type mark struct {
 	stream string
 	number int64
-	link   string // for the link of an application in the stream of a category. stream is then that of this link
+	link   string // for the link of an application in the stream of a category. stream and number are then those of this link
 	filler bool
 }
 
@@ -40,6 +44,25 @@ func (m mark) isDelete() bool { return strings.HasPrefix(m.stream, streammeta.Pr
 // isEvent reports whether the mark has the number of an event in its stream.
 func (m mark) isEvent() bool { return m.matters() && m.link == "" && !m.isDelete() }
 
+// unknown is the number of a link that is known only by the event that it points to.
+const unknown = math.MaxInt64
+
+// column returns the name under which Handled has the number of the mark.
+func (m mark) column() string {
+	if m.link != "" {
+		return scope.CategoryPrefix + m.stream
+	}
+	return m.stream
+}
+
+// key returns a mark that is equal for the same event on both sides.
+func (m mark) key() mark {
+	if m.link != "" && m.number != unknown {
+		m.link = "-"
+	}
+	return m
+}
+
 // within reports whether the mark is handled if this is the number of its stream in Handled.
 func (m mark) within(last int64) bool { return m.number <= last || last == 0 && m.isDelete() }
 
@@ -48,21 +71,18 @@ const hardDelete = 1 << 40
 
 func (h *Handled) add(m mark) {
 	switch name, isDelete := strings.CutPrefix(m.stream, streammeta.Prefix); {
-	case m.link != "":
+	case m.link != "" && m.number == unknown:
 		h.Links[m.link] = true
 	case isDelete && m.number == hardDelete: // a scavenge may have removed its events, which an earlier copy has
 		h.Streams[m.stream], h.Streams[name] = hardDelete, hardDelete
 	case m.stream != "":
-		h.Streams[m.stream] = m.number
+		h.Streams[m.column()] = m.number
 	}
 }
 
 func (h *Handled) has(m mark) bool {
-	if m.link != "" {
-		return h.Links[m.link]
-	}
-	last, known := h.Streams[m.stream]
-	return known && m.within(last)
+	last, known := h.Streams[m.column()]
+	return known && m.within(last) || m.link != "" && h.Links[m.link]
 }
 
 // marker finds the marks of the events of a stream. They depend on the events before them, which the caller adds.
@@ -96,7 +116,14 @@ func (k *marker) peek(e *eventstore.ResolvedEvent) mark {
 	if e.All {
 		return k.ofEvent(e.Event)
 	}
-	return k.ofLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
+	m := k.ofLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
+	if !bytes.HasPrefix(e.Event.Metadata, []byte(originNumber)) {
+		return m
+	}
+	if c := causeOf(e.Event.Metadata); c.Number >= 0 {
+		return mark{stream: c.Origin, number: c.Number, link: cmp.Or(m.link, "-")}
+	}
+	return mark{}
 }
 
 // deleteOf returns the mark of a delete. A copy has only some deletes of a stream, and gives them new ids. So the number of a
@@ -133,7 +160,11 @@ type cause struct {
 	Deleted *int64 `json:"$deleted"`
 	Commit  *int64 `json:"$c"`
 	Prepare int64  `json:"$p"`
+	Number  int64  `json:"originNumber"` // only after readOrigins
 }
+
+// originNumber is how the metadata of a link begin when readOrigins has added the number.
+const originNumber = `{"originNumber":`
 
 func causeOf(metadata []byte) (c cause) {
 	_ = json.Unmarshal(metadata, &c) // each key is optional
@@ -177,9 +208,9 @@ func (k *marker) ofLink(eventType string, data, metadata []byte) mark {
 	case c.Deleted != nil || number == math.MaxInt64 || isMetadata:
 		return k.deleteOf(owner, number >= math.MaxInt32)
 	case c.Origin != "" && c.Origin != name && c.ID != "":
-		m.stream, m.link = c.Origin, c.ID
+		m = mark{stream: c.Origin, number: unknown, link: c.ID}
 	case k.has(m) && c.ID != "":
-		m.link = c.ID
+		m.number, m.link = unknown, c.ID
 	default:
 		const version = len("00000000-0000-")
 		m.filler = len(c.ID) > version && c.ID[version] == '5' && c.ID == fillerID(name, number).String()

@@ -42,10 +42,7 @@ func (r *reader) add(names columns, h *Handled) {
 
 // has is Handled.has. column is that of the stream of the mark, or -1.
 func (r *reader) has(m mark, column int) bool {
-	if m.link != "" {
-		return r.links[m.link]
-	}
-	return column >= 0 && column < len(r.next) && r.next[column] > 0 && m.within(r.next[column]-1)
+	return column >= 0 && column < len(r.next) && r.next[column] > 0 && m.within(r.next[column]-1) || m.link != "" && r.links[m.link]
 }
 
 // lacking returns the last handled event of each stream, if it is not among those that were seen.
@@ -61,16 +58,16 @@ func (r *reader) lacking(names columns, seen *Handled) (marks []mark) {
 }
 
 // hopes reports whether a handled delete or link of an application is not among those that were seen.
-func (r *reader) hopes(names columns, seen *Handled) bool {
+func (r *reader) hopes(names columns, seen *marker) bool {
 	for name, i := range names {
-		if m := (mark{stream: name}); m.isDelete() && i < len(r.next) && r.next[i] > 0 {
+		if m := (mark{stream: name}); (m.isDelete() || strings.HasPrefix(name, scope.CategoryPrefix)) && i < len(r.next) && r.next[i] > 0 {
 			if m.number = r.next[i] - 1; !seen.has(m) {
 				return true
 			}
 		}
 	}
 	for id := range r.links {
-		if !seen.Links[id] {
+		if !seen.Links[id] && seen.linksTo[id] == 0 {
 			return true
 		}
 	}
@@ -108,7 +105,7 @@ func (s Server) search(selection *scope.Selection, stream string, names columns,
 func (x *search) readOn(ctx context.Context) error {
 	_, err := x.target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 		m, at := x.seen.next(e), e.Checkpoint()
-		column, known := x.names[m.stream]
+		column, known := x.names[m.column()]
 		if !known {
 			column = -1
 		}
@@ -131,7 +128,7 @@ func (x *search) readOn(ctx context.Context) error {
 
 // settle reads on while the stream ends at the place of a reader and lacks one of its deletes or links: see linger.
 func (x *search) settle(ctx context.Context, inUse bool) error {
-	hopes := func(r placing) bool { return !r.found && r.hopes(x.names, &x.seen.Handled) }
+	hopes := func(r placing) bool { return !r.found && r.hopes(x.names, x.seen) }
 	if x.target.stream == eventstore.AllStreams || !slices.ContainsFunc(x.readers, hopes) {
 		return nil
 	}

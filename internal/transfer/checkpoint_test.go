@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -255,6 +256,11 @@ func TestASecondLinkToAnEventIsNotLost(t *testing.T) {
 		from.storeCheckpoint("$ce-a", "g", eventstore.After(0))
 		move(t, to, from)
 		require.Equal(t, []string{"0@b-1"}, to.consume("$ce-a", "g"))
+
+		require.NoError(t, from.TruncateBefore(t.Context(), "a-1", 1)) // so a copy lacks the link that is handled
+		to = newSide(t, "23.10")
+		move(t, to, from)
+		require.Equal(t, []string{"0@b-1"}, to.consume("$ce-a", "g"))
 	})
 }
 
@@ -386,6 +392,7 @@ func TestScavengedEventsOfAnEarlierCopyAreNotRepeated(t *testing.T) {
 		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
 		move(t, to, from)
 		from.scavengeNow()
+		time.Sleep(time.Minute) // it runs in the background
 		require.NotContains(t, from.changes(eventstore.Start), "0@soft-1")
 
 		require.NotContains(t, strings.Join(move(t, to, from).Notes, "\n"), "again")

@@ -67,7 +67,7 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 			}
 			var err error
 			if ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
-				found := k.peek(e)
+				found := k.ofLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
 				for _, same := range wanted[found] {
 					same.copied = fmt.Appendf(nil, "%d@%s", e.Event.Number, stream)
 				}
