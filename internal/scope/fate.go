@@ -32,10 +32,14 @@ type Kind struct {
 
 // The kinds that need more than a note.
 var (
-	Settings = &Kind{LeftBehind, "the default access lists of the server are not copied: set them on the target, or its own defaults apply",
-		[]string{access.SettingsStream, eventstore.AllStreams}} // only the metadata of $all exist
-	Policies = &Kind{LeftBehind, "authorization policies are not copied: set them on the target",
-		[]string{"$authorization-policy-settings", "$policies"}}
+	Settings = &Kind{
+		LeftBehind, "the default access lists of the server are not copied: set them on the target, or its own defaults apply",
+		[]string{access.SettingsStream, eventstore.AllStreams},
+	} // only the metadata of $all exist
+	Policies = &Kind{
+		LeftBehind, "authorization policies are not copied: set them on the target",
+		[]string{"$authorization-policy-settings", "$policies"},
+	}
 	Users = &Kind{LeftBehind, "users are not copied: create them on the target", []string{UserPrefix + "*"}}
 	// Definitions has the code, the state and the results of projections.
 	Definitions = &Kind{LeftBehind, "projections and their streams are not copied: create them on the target", []string{ProjectionPrefix + "*"}}

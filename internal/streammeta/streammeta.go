@@ -25,8 +25,10 @@ const (
 	KeyTruncateBefore = "$tb"
 	// KeyIgnored is the key under which a copy keeps the text of metadata that servers ignore. See Quote.
 	KeyIgnored = "ignoredMetadata"
-	// Deleted is the value of $tb for a soft-deleted stream. Servers before 4.0 write Deleted32.
-	Deleted, Deleted32 = math.MaxInt64, math.MaxInt32
+	// Deleted is the value of $tb for a soft-deleted stream.
+	Deleted = math.MaxInt64
+	// Deleted32 is what servers before 4.0 write instead.
+	Deleted32 = math.MaxInt32
 )
 
 // Rules has the keys that servers obey. A zero field is not set.

@@ -49,8 +49,8 @@ func (p *plan) copy(ctx context.Context) error {
 
 // pass gives the sink an event or a delete of the source, if it is the next one that the sink lacks of its stream.
 func (p *plan) pass(ctx context.Context, s *stream, e *eventstore.Event) error {
-	switch failed := s.err != nil; {
-	case failed: // the report has it
+	switch {
+	case s.failed():
 	case e == nil && s.deletes:
 		s.deletes = false
 		return p.To.remove(ctx, p, s)

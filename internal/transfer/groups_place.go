@@ -31,11 +31,11 @@ func (t *serverSink) placeGroups(ctx context.Context, p *plan, last bool) map[*g
 			what, _ := t.decide(p, t.copies[g.key()], g)
 			return what == keep || g.at.IsStart() && g.reader == nil && (last || t.projections[projectionOf(stream)] != runs && stream != eventstore.AllStreams)
 		})
-		if isServer && len(lists[i]) > 0 && t.indexes[stream] == nil {
-			if t.indexes == nil {
-				t.indexes = make(map[string]*index)
+		if isServer && len(lists[i]) > 0 && t.translators[stream] == nil {
+			if t.translators == nil {
+				t.translators = make(map[string]*translator)
 			}
-			t.indexes[stream] = newIndex(p, t.Server, from, stream)
+			t.translators[stream] = newTranslator(p, t.Server, from, stream)
 		}
 	}
 	lists = slices.DeleteFunc(lists, func(list []*group) bool { return len(list) == 0 })
@@ -63,7 +63,7 @@ func (t *serverSink) placeGroups(ctx context.Context, p *plan, last bool) map[*g
 // placeCheckpoints finds the places of the groups of a server that are on one stream.
 func (t *serverSink) placeCheckpoints(ctx context.Context, p *plan, groups []*group, places []Place, last bool) error {
 	stream := groups[0].Stream
-	x, stops := t.indexes[stream], make([]eventstore.Checkpoint, len(groups))
+	x, stops := t.translators[stream], make([]eventstore.Checkpoint, len(groups))
 	for i, g := range groups {
 		stops[i] = g.at
 	}

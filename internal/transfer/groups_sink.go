@@ -19,11 +19,11 @@ import (
 
 // groupSink is what a server that is the sink has of its groups.
 type groupSink struct {
-	copies      map[string]*groupCopy // by their keys
-	indexes     map[string]*index     // by their streams
-	source      uuid.UUID             // see copyRecord
-	projections map[string]projecting // see runsProjection
-	answers     map[string]error      // see once
+	copies      map[string]*groupCopy  // by their keys
+	translators map[string]*translator // by their streams
+	source      uuid.UUID              // see copyRecord
+	projections map[string]projecting  // see runsProjection
+	answers     map[string]error       // see once
 }
 
 // followGroups does all that takes longer for a larger database: it translates checkpoints, and stores parked messages. The

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	indexes "github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/streammeta"
 )
@@ -56,7 +56,7 @@ func (o others) add(e *eventstore.Event) {
 	name, isMetadata := streamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
 	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
-		o.assumeEnabled(scope.ProjectionPrefix+indexes.ProjectionOf(name), byCategory, byEventType)
+		o.assumeEnabled(scope.ProjectionPrefix+index.ProjectionOf(name), byCategory, byEventType)
 	}
 	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):

@@ -58,7 +58,7 @@ func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, link
 		}
 	}
 	slices.SortFunc(links, func(a, b *rawLink) int { return cmp.Compare(a.number, b.number) })
-	target, x, ended := t.cursor(stream, eventstore.Start), t.indexes[stream], false
+	target, x, ended := t.cursor(stream, eventstore.Start), t.translators[stream], false
 	for _, l := range links {
 		m := markOf(l)
 		if wanted[m] != nil && !ended {

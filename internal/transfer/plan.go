@@ -71,6 +71,9 @@ func (s *stream) missing() (fillers, events int64) {
 	return max(s.first-s.to.last-1, 0), max(s.from.last+1-max(s.first, s.to.last+1), 0)
 }
 
+// failed reports whether the stream is not copied. The report has the reason.
+func (s *stream) failed() bool { return s.err != nil }
+
 // fail records the first reason why the stream is not copied.
 func (s *stream) fail(format string, args ...any) {
 	if s.err == nil {

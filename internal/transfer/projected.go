@@ -12,7 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
-	indexes "github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/streammeta"
@@ -113,7 +113,7 @@ func (t *serverSink) protecting(ctx context.Context, f func() error) error {
 // settleProtections waits for the projections of the sink to create the protected streams, and names those that they have not.
 func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.Time) error {
 	waits := func(o *protection) bool {
-		return t.runsProjection(ctx, p, scope.ProjectionPrefix+indexes.ProjectionOf(o.Stream)) != stopped
+		return t.runsProjection(ctx, p, scope.ProjectionPrefix+index.ProjectionOf(o.Stream)) != stopped
 	}
 	for {
 		if err := t.protect(ctx); err != nil {

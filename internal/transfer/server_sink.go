@@ -77,8 +77,8 @@ const fillersAtOnce = 1000
 // prepare writes the metadata of a stream, and then its fillers. So no reader sees a filler, or an event without its
 // access list. Neither has a place in the order of $all, so all streams of a round are prepared side by side.
 func (t *serverSink) prepare(ctx context.Context, p *plan, s *stream) error {
-	if s.err != nil || s.to.hard || s.from.hard || s.from.soft && !s.deletes {
-		return nil //nolint:nilerr // the report has s.err
+	if s.failed() || s.to.hard || s.from.hard || s.from.soft && !s.deletes {
+		return nil
 	}
 	if err := t.writeMetadata(ctx, p, s); err != nil {
 		return err

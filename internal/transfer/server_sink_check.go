@@ -57,8 +57,8 @@ func (t *serverSink) checkPermissions(ctx context.Context, p *plan) error {
 		return nil
 	}
 	return each(ctx, p.round, func(ctx context.Context, s *stream) (err error) {
-		if s.err != nil {
-			return nil //nolint:nilerr // the report has s.err
+		if s.failed() {
+			return nil
 		}
 		metadata := p.metadataFor(s, &s.to)
 		changes := !s.from.hard && !streammeta.Same(metadata, s.to.metadata)

@@ -60,8 +60,8 @@ func (t *serverSink) writeAll(ctx context.Context, p *plan, events func() error)
 		return err
 	}
 	return each(ctx, p.round, func(ctx context.Context, s *stream) error {
-		if s.err != nil || !s.deletes {
-			return nil //nolint:nilerr // the report has s.err
+		if s.failed() || !s.deletes {
+			return nil
 		}
 		return p.tolerate(s, t.delete(ctx, s))
 	})

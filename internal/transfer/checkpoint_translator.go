@@ -8,12 +8,12 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// index translates the checkpoints of all groups on $all, or on the stream of one projection.
+// translator translates the checkpoints of all groups on $all, or on the stream of one projection.
 //
 // It reads the stream once on both servers, as a reader would that handles some hundred events of the source at a time. After
 // each step, it records the checkpoints of this reader on both sides as an anchor. For a checkpoint between two anchors, only
 // the events between them are in question, so a translation reads only these. Each round adds the anchors for its events.
-type index struct {
+type translator struct {
 	p              *plan
 	from           *serverSource
 	source, target *cursor
@@ -34,8 +34,8 @@ type anchor struct {
 // anchorEvery is how many events of the source are between two anchors at most.
 const anchorEvery = 512
 
-func newIndex(p *plan, to Server, from *serverSource, stream string) *index {
-	return &index{
+func newTranslator(p *plan, to Server, from *serverSource, stream string) *translator {
+	return &translator{
 		p: p, from: from, source: from.cursor(stream, eventstore.Start), target: to.cursor(stream, eventstore.Start),
 		handled: newMarker(&p.Select), seen: newMarker(&p.Select), awaited: make(map[string]int64), anchors: make([]anchor, 1),
 	}
@@ -43,7 +43,7 @@ func newIndex(p *plan, to Server, from *serverSource, stream string) *index {
 
 // sweep adds anchors up to the last of some checkpoints, or with whole up to the end of the round. It returns errBehind if the
 // projection of the target has not got so far. The next call continues.
-func (x *index) sweep(ctx context.Context, stops []eventstore.Checkpoint, whole bool) error {
+func (x *translator) sweep(ctx context.Context, stops []eventstore.Checkpoint, whole bool) error {
 	stops = slices.SortedFunc(slices.Values(stops), func(a, b eventstore.Checkpoint) int {
 		order, _ := a.Compare(b)
 		return order
@@ -70,7 +70,7 @@ func (x *index) sweep(ctx context.Context, stops []eventstore.Checkpoint, whole 
 
 // extend handles the next events of the source, and adds an anchor after them. It ends at the first stop, so that this needs
 // no further reads.
-func (x *index) extend(ctx context.Context, stops []eventstore.Checkpoint) (grown bool, err error) {
+func (x *translator) extend(ctx context.Context, stops []eventstore.Checkpoint) (grown bool, err error) {
 	count, ordered := 0, x.p.orderIn(x.source.stream) != nil
 	_, err = x.source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 		for count == 0 && len(stops) > 0 && passed(e, stops[0]) {
@@ -102,7 +102,7 @@ func (x *index) extend(ctx context.Context, stops []eventstore.Checkpoint) (grow
 }
 
 // settle moves the last anchor to the first event of the target that is not handled.
-func (x *index) settle(ctx context.Context) error {
+func (x *translator) settle(ctx context.Context) error {
 	for skip := eventstore.Start; ; {
 		ended, err := x.target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
 			m := x.seen.peek(e)
@@ -134,7 +134,7 @@ func (x *index) settle(ctx context.Context) error {
 }
 
 // settleHoped settles again while the target ends at the last anchor and lacks a delete or a link.
-func (x *index) settleHoped(ctx context.Context) error {
+func (x *translator) settleHoped(ctx context.Context) error {
 	defer func() { x.hoped = nil }()
 	done := func() bool {
 		x.hoped = slices.DeleteFunc(x.hoped, x.seen.has)
@@ -152,7 +152,7 @@ func (x *index) settleHoped(ctx context.Context) error {
 // lookAhead is for an ordered copy whose next link is not handled, although a handled one has not come yet. So one of the two
 // projections has skipped a link. If it was that of the source, lookAhead returns the checkpoint after the next handled link.
 // It reports whether it has reached the end of the target without an answer.
-func (x *index) lookAhead(ctx context.Context) (skip eventstore.Checkpoint, ended bool, err error) {
+func (x *translator) lookAhead(ctx context.Context) (skip eventstore.Checkpoint, ended bool, err error) {
 	order := x.p.orderIn(x.target.stream)
 	if order == nil {
 		return skip, false, nil
@@ -181,12 +181,12 @@ func (x *index) lookAhead(ctx context.Context) (skip eventstore.Checkpoint, ende
 }
 
 // anchorBefore returns the number of the last anchor that is not after a checkpoint of the source.
-func (x *index) anchorBefore(at eventstore.Checkpoint) int {
+func (x *translator) anchorBefore(at eventstore.Checkpoint) int {
 	return sort.Search(len(x.anchors), func(i int) bool { return before(at, x.anchors[i].source) }) - 1
 }
 
 // translate sets places for some checkpoints that sweep has reached. Repeated says only whether there are such events.
-func (x *index) translate(ctx context.Context, stops []eventstore.Checkpoint) error {
+func (x *translator) translate(ctx context.Context, stops []eventstore.Checkpoint) error {
 	places := make(map[eventstore.Checkpoint]Place, len(stops))
 	var open []eventstore.Checkpoint
 	for _, at := range stops {
@@ -227,7 +227,7 @@ func (a *anchor) place() Place {
 }
 
 // between translates a checkpoint between two anchors. The target has the first event that is not handled between them too.
-func (x *index) between(ctx context.Context, at eventstore.Checkpoint) (Place, error) {
+func (x *translator) between(ctx context.Context, at eventstore.Checkpoint) (Place, error) {
 	i := x.anchorBefore(at)
 	lower, upper := &x.anchors[i], &x.anchors[i+1]
 	// Without the events before them, two deletes of a stream have the same mark. If only one of them is handled, the reader
