@@ -272,6 +272,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 			switch unhandled, delivered := i < list[at-1].groups, g.places[target].position.Compare(r.Position) <= 0; {
 			case unhandled && !delivered && g.skipped == "" && gets[i](r.Event):
 				g.skipped = e.String()
+			case r.Event.Type == "$>" && g.stream != eventstore.AllStreams: // a projection does not list a link whose target it lacks
 			case !unhandled && delivered && g.repeated == "" && !v.Unordered && v.order.problem == nil && gets[i](r.Event):
 				g.repeated = e.String()
 			}
@@ -287,7 +288,7 @@ func (g *group) filter(categoryOf func(string) string) func(*eventstore.Event) b
 		}
 	}
 	if eventType, ok := strings.CutPrefix(g.stream, scope.TypePrefix); ok {
-		return func(e *eventstore.Event) bool { return e.Type == eventType }
+		return func(e *eventstore.Event) bool { return !strings.HasPrefix(e.Stream, "$") && e.Type == eventType }
 	}
 	where := g.in[source].Filter.Where()
 	return func(e *eventstore.Event) bool { return where.IsZero() || where.Match(e) }
