@@ -119,7 +119,8 @@ func (m *mover) run(ctx context.Context, job transfer.Job) (transfer.Report, err
 	}
 	job.OnPlan = func(r transfer.Report) {
 		if sayNotes(&r); !job.DryRun && (m.std.errTerminal || r.Fillers > 0) && (len(r.Errors) == 0 || job.InUse) {
-			m.say("Copying %d events of %d streams, with %d fillers for the numbers of deleted events.", r.Events, r.Streams, r.Fillers)
+			m.say("Copying %s of %s, with %s for the numbers of deleted events.",
+				counted(r.Events, "event"), counted(int64(r.Streams), "stream"), counted(r.Fillers, "filler"))
 		}
 	}
 	showing, stop := context.WithCancel(ctx)

@@ -146,7 +146,7 @@ func (m *mover) sayProblems(r *verify.Report, err error) error {
 		return fmt.Errorf("%w in %s, so do not use it yet: repeat the copy; if that does not help, correct the target, or copy to an empty server",
 			err, counted(int64(r.Different), "place"))
 	case errors.Is(err, verify.ErrBehind):
-		return fmt.Errorf("%w in %s, but does not differ: stop the writers and consumers of the source, and finish or repeat the copy",
+		return fmt.Errorf("%w in %s, but does not differ: finish or repeat the copy while the writers and consumers of the source are stopped",
 			err, counted(int64(r.Behind), "place"))
 	case errors.Is(err, verify.ErrUnreadable):
 		return fmt.Errorf("%w: use administrators of both servers, or leave these out with --exclude NAME or --no-groups", err)

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,8 +77,8 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 	if policies := p.others[policySettings]; policies.Data != "" && !p.target.has(policies) {
 		reasons = append(reasons, "the source has authorization policies, and the target has none or others: set them there first")
 	}
-	if protected != "" {
-		found, err := t.openedByServer(ctx, p, protected)
+	if t.protected = cmp.Or(t.protected, protected); t.protected != "" && len(streams) > 0 {
+		found, err := t.openedByServer(ctx, p, t.protected)
 		if err != nil {
 			return err
 		}
@@ -128,13 +129,51 @@ func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected 
 	return reasons, protected
 }
 
+// checksLinks reports whether the server checks the access list of an event that is read through a link. Servers from 20.6
+// on do not.
+func (s Server) checksLinks(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	since20, err := s.Client.Transport().KnowsFilters(ctx)
+	return !since20, err
+}
+
+// openedByLinks finds the links through which everybody could read a protected stream, but only in the sink.
+func (t *serverSink) openedByLinks(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
+	if checks, err := t.checksLinks(ctx); checks || err != nil {
+		return nil, err
+	}
+	var running, added []string
+	for _, definition := range linkingProjections {
+		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) == runs {
+			if running = append(running, name); p.othersKnown && !p.others.projection(definition).Enabled {
+				added = append(added, name)
+			}
+		}
+	}
+	const unchecked = "unlike the source, the target does not check the access list of an event that is read through a link"
+	switch {
+	case p.checksLinks && len(running) > 0:
+		reasons = append(reasons, fmt.Sprintf("%s, so everybody may read %q through the streams of %s: disable these projections, or "+
+			"protect their streams with eventstore streams acl after the copy", unchecked, protected, strings.Join(running, ", ")))
+	case len(added) > 0:
+		reasons = append(reasons, fmt.Sprintf("only the target runs %s, and everybody may read %q through these links: disable that",
+			strings.Join(added, ", "), protected))
+	}
+	defaults := p.others.defaults()
+	for _, s := range p.linked {
+		own, other := rulesOf(s.from.metadata).ACL, rulesOf(s.linkedBy.from.metadata).ACL
+		if p.checksLinks && gained(readers(defaults, s.name, &own, access.Read), readers(defaults, s.linkedBy.name, &other, access.Read)) != "" {
+			return append(reasons, fmt.Sprintf("%s, so the readers of %q may read %q: protect the former in the source", unchecked, s.linkedBy.name, s.name)), nil
+		}
+	}
+	return reasons, nil
+}
+
 // openedByServer finds the features of the target that bypass the access list of a stream.
 func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
-	for _, name := range []string{byCategory, byEventType} {
-		if p.othersKnown && !p.others.projection(name).Enabled && t.runsProjection(ctx, p, name) == runs {
-			reasons = append(reasons, fmt.Sprintf("%s runs only on the target, and everybody may read the events of %q through its links: disable it",
-				strings.TrimPrefix(name, scope.ProjectionPrefix), protected))
-		}
+	if reasons, err = t.openedByLinks(ctx, p, protected); err != nil {
+		return nil, err
 	}
 	if t.checkedLogins {
 		return reasons, nil

@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,7 +40,7 @@ func requireRefused(t *testing.T, to side, newJob func() transfer.Job, reason st
 	before := to.position()
 	for _, dry := range []bool{true, false} {
 		j := newJob()
-		j.DryRun = dry
+		j.DryRun, j.AcceptAccess = dry, false
 		r, err := transfer.Run(t.Context(), j)
 		require.ErrorIs(t, err, transfer.ErrRefused, reason)
 		require.ErrorContains(t, errors.Join(r.Errors...), reason)
@@ -70,7 +71,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 			func(_, from side) { from.put("$authorization-policy-settings", "changed", `{"type":"streampolicy"}`) },
 			func(to, _ side) { to.put("$authorization-policy-settings", "changed", `{ "type": "streampolicy" }`) },
 		},
-		"$by_event_type runs only on the target": {
+		"only the target runs $by_event_type": {
 			func(to, from side) {
 				from.setMetadata("a-1", `{"$acl":{"$r":"hr"}}`)
 				from.define("$by_event_type", "", false)
@@ -87,16 +88,54 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 		},
 	} {
 		for _, ways := range []func(*testing.T, side, side) transfer.Job{importJob, func(_ *testing.T, to, from side) transfer.Job { return job(to, from) }} {
-			withTwo(t, func(t *testing.T, to, from side) {
+			synctest.Test(t, func(t *testing.T) {
+				to, from := newSide(t, "26.1").overGRPC(), newSide(t, "23.10")
 				from.add("a-1")
 				synctest.Wait() // for the projections
 				c.open(to, from)
 				requireRefused(t, to, func() transfer.Job { return ways(t, to, from) }, reason)
 				accepting := ways(t, to, from)
-				accepting.AcceptAccess, accepting.DryRun = true, true
+				accepting.DryRun = true
 				require.Contains(t, notes(run(t, accepting)), reason)
 				c.fix(to, from)
 				require.NotContains(t, notes(run(t, ways(t, to, from))), "more readable")
+			})
+		}
+	}
+}
+
+// Each case first checks with an ordinary user what the servers do.
+func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
+	for _, c := range []struct {
+		from, to, through, reason string
+	}{
+		{"4.1", "23.10", "$ce-hr", `everybody may read "hr-1" through the streams of $by_category, $by_event_type`},
+		{"5.0", "26.1", "index-1", `the readers of "index-1" may read "hr-1"`},
+		{"4.1", "5.0", "$ce-hr", ""},
+		{"23.10", "26.1", "index-1", ""},
+	} {
+		for _, newJob := range []func(*testing.T, side, side) transfer.Job{importJob, func(_ *testing.T, to, from side) transfer.Job { return job(to, from) }} {
+			synctest.Test(t, func(t *testing.T) {
+				to, from := newSide(t, c.to), newSide(t, c.from)
+				from.setMetadata("hr-1", `{"$acl":{"$r":"hr"}}`)
+				from.add("hr-1")
+				from.must(from.AppendOne(t.Context(), "index-1", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@hr-1")}))
+				reads := func(s side) bool {
+					synctest.Wait()
+					e, err := s.ReadEvent(t.Context(), c.through, eventstore.Start, s.addUser("bob"))
+					return err == nil && e.Event != nil && e.Event.Stream == "hr-1"
+				}
+				before := reads(from)
+				withHTTP := func() transfer.Job {
+					j := newJob(t, to, from)
+					j.ToHTTP = to.server.Admin(t)
+					return j
+				}
+				if c.reason != "" {
+					requireRefused(t, to, withHTTP, c.reason)
+				}
+				require.Equal(t, c.reason != "", strings.Contains(notes(run(t, withHTTP())), "more readable"))
+				require.Equal(t, c.reason != "", reads(to) && !before)
 			})
 		}
 	}
@@ -120,7 +159,7 @@ func TestDefaultsThatChangeWhileFollowingStopTheCopy(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.add("a-1")
 		j, stop := job(to, from), make(chan struct{})
-		j.Stop = stop
+		j.Stop, j.AcceptAccess = stop, false
 		j.OnRound = func(bool) {
 			from.put("$settings", "$settings", staffReads)
 			close(stop)
@@ -135,11 +174,11 @@ func TestATargetWithoutAuthenticationGetsOnlyPublicStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from, openSource := sideWith(t, server.Config{NoAuth: true}), newSide(t, "4.1"), sideWith(t, server.Config{NoAuth: true})
 		from.add("a-1")
-		directly(t, to, from)
+		require.NotContains(t, notes(directly(t, to, from)), "more readable")
 		from.setMetadata("a-2", `{"$acl":{"$r":"hr"}}`)
 		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `does not check logins, so everybody may read "a-2"`)
 		openSource.setMetadata("b-1", `{"$acl":{"$r":"hr"}}`)
-		directly(t, to, openSource)
+		require.NotContains(t, notes(directly(t, to, openSource)), "more readable")
 	})
 }
 

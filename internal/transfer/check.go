@@ -4,7 +4,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/streammeta"
 )
 
-const differs = "an event differs in both storages: the target has other events, or a program writes to both"
+const differs = "an event differs in both storages: the target has other events, or a program writes to both; eventstore verify names the event"
 
 // moved reports whether the sink has all events of a stream, and may have changed the stream since.
 func (p *plan) moved(s *stream) bool {

@@ -70,6 +70,9 @@ type Place struct {
 // such as $ce-account. at is the checkpoint of the reader in the source, and selection says which streams were copied.
 func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Place, error) {
 	switch {
+	case !scope.Renumbered(stream) && scope.OfServer(stream):
+		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
+			"the target has other events under these numbers, so let the reader begin at the start", stream)
 	case !scope.Renumbered(stream):
 		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
 			"a copied stream keeps its event numbers", stream)

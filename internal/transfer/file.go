@@ -43,7 +43,9 @@ type End struct {
 	Events  int64 `json:"events"`
 	Groups  int   `json:"groups"`
 	Others  int   `json:"others,omitempty"`
-	More    int   `json:"more,omitempty"`
+	// ChecksLinks says that the file has protected streams, and that the source has protected them also behind links.
+	ChecksLinks bool `json:"checksLinks,omitempty"`
+	More        int  `json:"more,omitempty"`
 }
 
 // Records calls f for each record of a file, from its beginning. It adds the place in the file to an error of f, and
@@ -123,7 +125,7 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 			return fmt.Errorf("the export has %d lines that continue groups, but the file has %d: lines are missing or added", r.End.More, counted.More)
 		case r.End.Others != counted.Others:
 			return fmt.Errorf("the export has %d other streams of the server, but the file has %d: lines are missing or added", r.End.Others, counted.Others)
-		case *r.End != counted:
+		case r.End.Streams != counted.Streams || r.End.Events != counted.Events || r.End.Groups != counted.Groups:
 			return fmt.Errorf("the export has %d streams, %d events and %d groups, but the file has %d, %d and %d: lines are missing or added",
 				r.End.Streams, r.End.Events, r.End.Groups, counted.Streams, counted.Events, counted.Groups)
 		default:
@@ -162,8 +164,10 @@ func (f fileSource) survey(ctx context.Context, p *plan) error {
 		case r.Other != nil:
 			p.sawName(r.Other.Stream)
 			p.others[r.Other.Stream], p.othersKnown = *r.Other, true
-		case r.End != nil && !p.othersKnown:
-			p.noteWith("the file has neither users nor default access lists: if the old server had any, create them on the target")
+		case r.End != nil:
+			if p.checksLinks = r.End.ChecksLinks; !p.othersKnown {
+				p.noteWith("the file has neither users nor default access lists: if the old server had any, create them on the target")
+			}
 		case r.Event != nil && p.selects(r.Event.Stream):
 			s := p.byName[r.Event.Stream]
 			s.from.isKey = s.from.isKey || r.Event.Type == erasedKeyType
@@ -267,6 +271,8 @@ func (t *fileSink) store(ctx context.Context, p *plan, events func() error) erro
 			return err
 		}
 	}
+	_, protected := p.openedByDefaults(p.round)
+	t.counted.ChecksLinks = p.checksLinks && protected != ""
 	return t.add(&Record{End: &t.counted})
 }
 

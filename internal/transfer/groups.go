@@ -66,7 +66,7 @@ func (p *plan) wantsParked(name string) bool {
 const (
 	noteGroupsOff    = "groups are left out, with their checkpoints and parked messages"
 	noteGroupOrphans = "these streams belong to no group, and are not copied"
-	noteGroupRuns    = "a group exists on the target already, and stays as it is"
+	noteGroupRuns    = "a group is in use on the target, so it keeps its position there: if that was only a test, delete it on the target and repeat the command"
 	noteGroupTaken   = "a group exists on the target already, and gets the settings and the position of the source"
 	noteGroupExtra   = "the target has groups that the source does not have, which stay"
 	noteGroupRemoved = "the source has deleted groups that an earlier copy has created, so they are deleted on the target too"

@@ -123,7 +123,7 @@ func TestAGroupThatConsumersHaveUsedIsNotChanged(t *testing.T) {
 				run(t, job(to, from))
 				use(to)
 				before := to.position()
-				require.Contains(t, strings.Join(run(t, job(to, from)).Notes, "\n"), `stays as it is ("a-1::g")`)
+				require.Contains(t, strings.Join(run(t, job(to, from)).Notes, "\n"), `repeat the command ("a-1::g")`)
 				require.Equal(t, before, to.position())
 
 				again := func() transfer.Job { return job(to, from) }

@@ -49,8 +49,9 @@ func withTwo(t *testing.T, test func(t *testing.T, to, from side)) {
 
 func (s side) end() transfer.Server { return transfer.Server{Client: s.Client} }
 
+// job accepts that the newer server of withTwo does not protect events behind links. requireRefused does not.
 func job(to, from side) transfer.Job {
-	return transfer.Job{From: transfer.FromServer(from.end()), To: transfer.ToServer(to.end()), Groups: true}
+	return transfer.Job{From: transfer.FromServer(from.end()), To: transfer.ToServer(to.end()), Groups: true, AcceptAccess: true}
 }
 
 func run(t *testing.T, j transfer.Job) transfer.Report {

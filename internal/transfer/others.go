@@ -1,13 +1,13 @@
 package transfer
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/scope"
 	"github.com/goeventstore/eventstore/internal/streammeta"
 )
@@ -36,18 +36,20 @@ const (
 	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
 )
 
-// systemProjections are the streams with the definitions of the system projections.
-var systemProjections = []string{
-	byCategory, byEventType, scope.ProjectionPrefix + "$streams", scope.ProjectionPrefix + "$stream_by_category", scope.ProjectionPrefix + "$by_correlation_id",
-}
+// The streams with the definitions of the system projections that write links to events, and of all of them.
+var (
+	linkingProjections = []string{byCategory, byEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
+	systemProjections  = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
+)
 
-// assumeEnabled records that system projections run, unless their definitions are known. The embedded server stores none,
-// and starts all of them together.
-func (o others) assumeEnabled(definitions ...string) {
-	for _, name := range definitions {
-		if name != scope.ProjectionPrefix && o[name].Data == "" {
-			o[name] = Other{Stream: name, Data: `{"enabled":true}`}
-		}
+// assumeEnabled records that the system projections run, unless the server has their definitions. The embedded server stores
+// none, and starts all of them together.
+func (o others) assumeEnabled() {
+	if o[byCategory].Data != "" {
+		return
+	}
+	for _, name := range systemProjections {
+		o[name] = Other{Stream: name, Data: cmp.Or(o[name].Data, `{"enabled":true}`)}
 	}
 }
 
@@ -56,7 +58,7 @@ func (o others) add(e *eventstore.Event) {
 	name, isMetadata := streamOf(e)
 	other, kind := Other{Stream: name}, scope.KindOf(name)
 	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
-		o.assumeEnabled(scope.ProjectionPrefix+index.ProjectionOf(name), byCategory, byEventType)
+		o.assumeEnabled()
 	}
 	switch {
 	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
@@ -105,6 +107,8 @@ func (p *plan) account() {
 			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.UserPrefix))
 		case kind == scope.Definitions:
 			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
+		case o.Stream == eventstore.AllStreams && !p.target.has(o):
+			p.noteWith("the access list of $all is not copied: set it on the target with eventstore streams acl '$all'")
 		case kind.Fate == scope.LeftBehind && !p.target.has(o):
 			p.noteEach(kind.Note, o.Stream)
 		}

@@ -43,7 +43,7 @@ func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
 			}
 		}
 		for _, want := range []string{
-			`"üser0", "üser1", "üser2", "üser3", "üser4")`, `"report0", "report1", "report2", "report3", "report4")`, `("$all")`,
+			`"üser0", "üser1", "üser2", "üser3", "üser4")`, `"report0", "report1", "report2", "report3", "report4")`, `the access list of $all is not copied`,
 			`no server is known to write them ("$keys-1", "$of-a-future-server")`, `the rule of $by_category is not copied`, `("last _")`,
 		} {
 			require.Contains(t, said, want)
@@ -68,7 +68,7 @@ func sideWith(t *testing.T, config server.Config) side {
 
 func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		with, without := newSide(t, "4.1"), sideWith(t, server.Config{})
+		with, without := newSide(t, "23.10"), sideWith(t, server.Config{})
 		with.add("a-1")
 		synctest.Wait()
 		j := job(without, with)
@@ -80,7 +80,7 @@ func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
 
 		without.add("salary-1")
 		without.setMetadata("salary-1", `{"$acl":{"$r":"hr"}}`)
-		requireRefused(t, with, func() transfer.Job { return job(with, without) }, `$by_category runs only on the target`)
+		requireRefused(t, with, func() transfer.Job { return job(with, without) }, `through the streams of $by_category`)
 	})
 }
 

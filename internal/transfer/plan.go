@@ -22,6 +22,7 @@ type stream struct {
 	repeats    map[int64]*repeat   // the event numbers that $all of the source has twice in this round
 	deletedAt  eventstore.Position // of the delete in the source
 	truncation int64               // the least $tb that the sink needs
+	linkedBy   *stream             // a stream with a link to this one, or nil
 	deletes    bool                // the sink lacks the delete of the stream
 
 	known   bool // the source has the stream
@@ -99,6 +100,8 @@ type plan struct {
 	target      others              // the same of the sink
 	blind       bool                // the user may not read $all of the sink, so its fillers are not known
 	unmatched   []string            // the excluded names that nothing has matched yet
+	checksLinks bool                // see Server.checksLinks. It is about the source
+	linked      []*stream           // those with linkedBy
 	refusals    []error             // the reasons against the whole run
 }
 
@@ -136,12 +139,25 @@ func (p *plan) changed(name string) *stream {
 	return s
 }
 
+// sawLink records a link between two streams. Of the streams with links to one, it keeps one without an access list, if it
+// knows one.
+func (p *plan) sawLink(from, to *stream) {
+	if to.linkedBy == nil {
+		p.linked = append(p.linked, to)
+	}
+	if to.linkedBy == nil || from.from.metadata == nil {
+		to.linkedBy = from
+	}
+}
+
 // saw records what the plan has to say about an event of the source.
 func (p *plan) saw(s *stream, e *eventstore.Event) {
 	s.measure(e)
 	if e.Type == linkType {
 		if _, to, _ := strings.Cut(string(e.Data), "@"); scope.KindOf(to).Fate == scope.Projected {
 			p.note(noteLinks, s.name)
+		} else if target := p.byName[to]; target != nil && target != s {
+			p.sawLink(s, target)
 		}
 	}
 	if e.Number == 0 && strings.Contains(string(e.Metadata), `"$causedBy"`) && streammeta.Values(e.Metadata)["$v"] != "" {

@@ -31,6 +31,7 @@ type serverSink struct {
 	unknown       bool   // the user may not read the default access lists
 	checkedRules  string // the default access lists of both sides at the last check
 	checkedLogins bool
+	protected     string // a stream that not everybody may read
 	protections   map[string]*protection
 }
 

@@ -24,6 +24,11 @@ func (f *serverSource) survey(ctx context.Context, p *plan) (err error) {
 	if f.part, err = f.next(ctx, f.part); err != nil {
 		return err
 	}
+	if !p.othersKnown {
+		if p.checksLinks, err = f.checksLinks(ctx); err != nil {
+			return err
+		}
+	}
 	p.othersKnown, p.upTo = true, f.part.end
 	err = f.scan(ctx, f.part, &p.Select, p.begin("reading the source"), func(r *eventstore.ResolvedEvent) error {
 		name, isMetadata := streamOf(r.Event)

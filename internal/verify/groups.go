@@ -18,7 +18,7 @@ import (
 
 const (
 	noteGroupLater    = "groups have changed in the source since they were copied: stop their consumers, and repeat the command"
-	noteGroupRuns     = "groups have their own checkpoint on the target, which differs from that in the source"
+	noteGroupRuns     = "groups have their own checkpoint on the target, which differs from that in the source: if that was only a test, delete them there and repeat the copy"
 	noteGroupOnly     = "the target has groups that the source does not have"
 	noteGroupPosition = "the positions of groups are not verified, because "
 )
@@ -247,7 +247,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	switch {
 	case p != nil:
 	case g.skipped != "":
-		p = differs("on the target it skips %s, which it has not handled in the source", g.skipped)
+		p = differs("on the target it skips %s, which it has not handled in the source; if only a test has used it there, delete it", g.skipped)
 	case g.repeated != "" && g.places[source].exact:
 		p, harmless = behind("on the target it gets %s again, which it has handled in the source", g.repeated), true
 	default:
