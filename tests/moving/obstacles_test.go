@@ -19,9 +19,11 @@ var obstacles = []change{
 	}},
 	{"a group on $all, and a target over TCP", withGroupsOnAll, func(r *run) { r.to = r.target.relay(overTCP, 0) }},
 	{"an event that is too large, next to one with large metadata", nil, func(r *run) {
-		r.target.Dialect = "23.10" // over gRPC, it limits the data of an event to 1 MiB
+		p := *r.plan
+		p.toDialect, p.to = "23.10", overGRPC // it limits the data of an event to 1 MiB
+		r.plan, r.target.Dialect = &p, p.toDialect
 		r.target.restart()
-		r.to = r.target.relay(overGRPC, 0)
+		r.to = r.target.relay(p.to, 0)
 		r.append(r.source, "large-1", eventstore.EventData{Type: "scanned", Data: make([]byte, 1_100_000)})
 		r.append(r.source, "large-1", eventstore.EventData{Type: "scanned", Metadata: make([]byte, 1_200_000)})
 	}},

@@ -119,11 +119,11 @@ func named(changes []change, name string) change {
 func (p *plan) excludes(stream string) bool { return p.exclude && strings.HasPrefix(stream, "test-") }
 
 // opensLinks reports whether only the source checks the access list of the event that a link points to. Servers from 20.6 on
-// do not, so the command needs --accept access.
+// do not, and only they have gRPC. The command then needs --accept access.
 func (p *plan) opensLinks() bool {
 	dialects := server.DialectNames()
 	first := slices.Index(dialects, "20.10")
-	return slices.Index(dialects, p.fromDialect) < first && slices.Index(dialects, p.toDialect) >= first
+	return slices.Index(dialects, p.fromDialect) < first && (slices.Index(dialects, p.toDialect) >= first || p.to == overGRPC)
 }
 
 // features returns what a run of the plan tries.
