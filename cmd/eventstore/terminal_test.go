@@ -13,7 +13,7 @@ import (
 // A new command must be in this list, or in the script that checks the confirmations.
 func TestEachCommandThatChangesSomethingSaysSo(t *testing.T) {
 	changeNothing := []string{
-		"read", "tail", "status", "ping", "translate", "cluster", "version", "completion", "help",
+		"read", "tail", "status", "ping", "translate", "verify", "cluster", "version", "completion", "help",
 		"streams info", "groups info", "groups parked", "projections state",
 		"serve", "gateway", "page", // they run until an interrupt
 		"bench append", "bench read", "bench follow", // they delete what they write
