@@ -158,7 +158,7 @@ func sound(f messages.Frame) messages.Request {
 	case messages.ReadEvent:
 		var m messages.EventRead
 		_ = m.Decode(f.Body, nil)
-		record := messages.EventRecord{Stream: m.Stream, ID: uuid.New(), Type: "t", Data: []byte(`{"$tb":9223372036854775807}`)}
+		record := messages.EventRecord{Stream: m.Stream, ID: uuid.New(), Type: "t", ContentType: 1, Data: []byte(`{"$tb":9223372036854775807}`)}
 		if m.Stream != "holds" && m.Stream != "$$gone" {
 			return messages.Raw(messages.ReadEventCompleted, messages.AppendEventRead(nil, messages.ReadEventNotFound, nil, nil, ""))
 		}
