@@ -34,8 +34,9 @@ type FoldedStore[E, S any] struct{ scopes *scopes[E, S] }
 
 // FoldedResult is the result of a request that was accepted.
 type FoldedResult[E, S any] struct {
-	State  S                // after the events of the request
-	Stored []typed.Event[E] // the events of the request
+	State    S                // after the events of the request
+	Stored   []typed.Event[E] // the events of the request
+	Repeated bool             // an earlier request with the same RequestID has stored them, and this one has stored nothing
 }
 
 // foldedWeight is how many events a folded scope counts as in Config.CacheSize.
@@ -91,7 +92,7 @@ func (s *FoldedStore[E, S]) StoreAllIfValid(
 			return FoldedResult[E, S]{}, engine.NoResult(r.stream(r.scope), err)
 		}
 	}
-	return FoldedResult[E, S]{State: r.after.state, Stored: r.stored}, nil
+	return FoldedResult[E, S]{State: r.after.state, Stored: r.stored, Repeated: r.earlier != nil}, nil
 }
 
 // readEarlier reads the result of a request that was accepted before.

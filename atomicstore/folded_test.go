@@ -138,6 +138,7 @@ func TestARepeatedRequestOfAFoldedScope(t *testing.T) {
 		for _, s := range []*atomicstore.FoldedStore[LotEvent, int64]{s, openFolded(t, srv, "lotsum")} {
 			result, err := s.StoreIfValid(t.Context(), "1", BidPlaced{100}, func(context.Context, int64) error { return errRejected }, id)
 			require.NoError(t, err)
+			require.True(t, result.Repeated)
 			require.EqualValues(t, 1600, result.State)
 			require.Len(t, result.Stored, 1)
 			require.EqualValues(t, 1500, result.Stored[0].Event.Number)

@@ -21,11 +21,13 @@ func TestARepeatedRequestReturnsItsFirstResult(t *testing.T) {
 		id := atomicstore.RequestID("order 17")
 		first, err := s.StoreAllIfValid(t.Context(), "1", request, accept, id)
 		require.NoError(t, err)
+		require.False(t, first.Repeated)
 		place(t, s, "1", 4)
 
 		for name, store := range map[string]*atomicstore.Store[LotEvent]{"same store": s, "after a restart": open(t, srv)} {
 			again, err := store.StoreAllIfValid(t.Context(), "1", request, reject, id)
 			require.NoError(t, err, name)
+			require.True(t, again.Repeated, name)
 			require.Equal(t, []int64{1, 2, 3}, bids(again.Events), name)
 			require.Equal(t, []int64{2, 3}, bids(again.Stored), name)
 			require.Equal(t, first.Stored[0].Event.ID, again.Stored[0].Event.ID, name)

@@ -22,8 +22,8 @@ type options struct {
 }
 
 // RequestID makes it safe to repeat a request, also after a restart and in another process. If a request with the same
-// id was accepted in the scope before, it returns the result of that time, and does not call the validation. A request
-// that was rejected is validated again. The id is stored in the metadata of the events, with the key
+// id was accepted in the scope before, it returns the result of that time with Repeated set, and does not call the
+// validation. A request that was rejected is validated again. The id is stored in the metadata of the events, with the key
 // atomicStoreRequest. It must be UTF-8 and have 1 to 256 bytes.
 func RequestID(id string) Option {
 	return func(o *options) { o.requestID, o.err = id, engine.CheckRequestID(id) }

@@ -80,6 +80,8 @@ type Result[E any] struct {
 	Events []typed.Event[E]
 	// Stored has only the events of the request.
 	Stored []typed.Event[E]
+	// Repeated is true if an earlier request with the same RequestID has stored the events, and this one has stored nothing.
+	Repeated bool
 }
 
 // New returns a store. It does not connect to the server, and starts no goroutine.
@@ -128,7 +130,7 @@ func (s *Store[E]) StoreAllIfValid(
 		past.list = past.list[:past.before(r.earlier.Last+1)]
 		r.stored = past.all()[past.before(r.earlier.First):]
 	}
-	return Result[E]{Events: past.all(), Stored: r.stored}, nil
+	return Result[E]{Events: past.all(), Stored: r.stored, Repeated: r.earlier != nil}, nil
 }
 
 // Events returns all events of a scope, the oldest first. It does not wait for requests that are being validated. A

@@ -10,8 +10,9 @@ import (
 )
 
 // RequestID makes it safe to repeat a call of Update or Save, also after a restart and in another process. If a call with
-// the same id has stored events in the stream before, it returns the result of that time, and does not call your functions. A
-// call that has stored nothing is decided again. For Stream.Save, give it to Operation.With of any of the operations.
+// the same id has stored events in the stream before, it returns the result of that time with Repeated set, and does not call
+// your functions. A call that has stored nothing is decided again. For Stream.Save, give it to Operation.With of any of the
+// operations.
 //
 // The id is recognized if at most 1,000 events were stored in the stream since then, and its events were not deleted. It is
 // stored in their metadata, with the key eventsrcRequest. It must be UTF-8 and have 1 to 256 bytes. If the id is

@@ -17,19 +17,22 @@ func TestARepeatedCallReturnsItsFirstResult(t *testing.T) {
 		deposit(t, accounts, 600)
 		_, err := accounts.Update(t.Context(), "7", withdraw(601), eventsrc.RequestID("Überweisung"))
 		require.ErrorIs(t, err, errFunds)
-		_, err = accounts.Update(t.Context(), "7", withdraw(600), eventsrc.RequestID("Überweisung"))
+		first, err := accounts.Update(t.Context(), "7", withdraw(600), eventsrc.RequestID("Überweisung"))
 		require.NoError(t, err, "a call that has stored nothing is decided again")
-		_, err = stream.Save(t.Context(), "7", stream.Insert(Deposited{1}), stream.Insert(Deposited{1}).With(eventsrc.RequestID("b")))
+		require.False(t, first.Repeated)
+		saved, err := stream.Save(t.Context(), "7", stream.Insert(Deposited{1}), stream.Insert(Deposited{1}).With(eventsrc.RequestID("b")))
 		require.NoError(t, err)
+		require.False(t, saved.Repeated)
 		deposit(t, accounts, 998)
 
 		for range 2 {
 			after, err := accounts.Update(t.Context(), "7", func(Account) ([]AccountEvent, error) { panic("it was called") }, eventsrc.RequestID("Überweisung"))
 			require.NoError(t, err)
 			require.Equal(t, [2]int64{600, 0}, [2]int64{after.Sequence, after.Value.Cents})
+			require.True(t, after.Repeated)
 			result, err := stream.Save(t.Context(), "7", stream.IfSequence(-1, Deposited{1}).With(eventsrc.RequestID("b")))
 			require.NoError(t, err)
-			require.EqualValues(t, 602, result.Sequence)
+			require.Equal(t, eventsrc.Result{Sequence: 602, Repeated: true}, result)
 			requireBalance(t, 1000, accounts)
 			stream, accounts = newAccounts(storage, accountConfig{}) // another process
 		}
@@ -44,8 +47,9 @@ func TestRepeatedChangesOfAValue(t *testing.T) {
 		n := i % len(operations)
 		change, err := eventsrc.NewValues[int](storage, "price").Save(t.Context(), "7", operations[n], eventsrc.RequestID(string(rune('a'+n))))
 		require.NoError(t, err)
+		require.Equal(t, i > n, change.Repeated)
 		if first = append(first, change); i > n {
-			change.New.Time = first[n].New.Time // that of the computer
+			change.Repeated, change.New.Time = false, first[n].New.Time // that of the computer
 			require.Equal(t, first[n], change)
 		}
 	}

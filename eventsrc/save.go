@@ -17,6 +17,9 @@ type Result struct {
 	Sequence int64
 	// Retries is how often Save tried again because other writers stored events at the same time.
 	Retries int
+	// Repeated is true if an earlier call with the same RequestID has stored the events. This call has stored nothing, and
+	// Sequence is the number of the last of those events.
+	Repeated bool
 }
 
 // Operation is a part of Stream.Save: new events and their condition. Stream.Insert, Stream.IfSequence, View.If and
@@ -164,7 +167,7 @@ func (s *Stream[E]) save(ctx context.Context, key string, operations []Operation
 	case err != nil:
 		return a, fmt.Errorf("store in %.200q: %w", a.request.Stream, err)
 	case a.earlier != nil:
-		a.result.Sequence = a.earlier.Last
+		a.result.Sequence, a.result.Repeated = a.earlier.Last, true
 	}
 	return a, nil
 }

@@ -15,6 +15,9 @@ type State[A any] struct {
 	Sequence int64
 	// Time is when this event was stored. If this process has just stored it, it is the time of this computer.
 	Time time.Time
+	// Repeated is true in the result of Update or UpdateState if an earlier call with the same RequestID has stored the events.
+	// This call has stored nothing, and the state is the one after those events.
+	Repeated bool
 
 	stream string // for Token
 }

@@ -38,6 +38,7 @@ func (v *View[E, A]) UpdateState(ctx context.Context, key string, decide func(St
 	if err != nil {
 		return u.after, err
 	}
+	u.after.Repeated = u.earlier != nil
 	return u.after, u.reason
 }
 

@@ -59,6 +59,7 @@ type Change[V any] struct {
 	Kind     ChangeKind
 	Old, New State[V] // before and after the change. They are the same if nothing was stored
 	Retries  int      // how often Save tried again because the stream had newer events
+	Repeated bool     // an earlier call with the same RequestID has made the change, and this one has stored nothing
 }
 
 // ChangeKind is the kind of a Change.
@@ -112,7 +113,7 @@ func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperati
 	if u.reason != nil {
 		err = &RejectedError{Stream: s.view.stream.name(key), Sequence: u.after.Sequence, Reasons: []error{u.reason}}
 	}
-	return Change[V]{Kind: kind, Old: u.before, New: u.after, Retries: u.retries}, err
+	return Change[V]{Kind: kind, Old: u.before, New: u.after, Retries: u.retries, Repeated: u.earlier != nil}, err
 }
 
 var errNoReason = errors.New("the operation rejected the change without a reason")

@@ -172,6 +172,9 @@ func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfVali
 	stored, err := c.store.StoreIfValid(ctx, m.GetScopeId(), event, validate, opts...)
 	if err == nil {
 		result.WasAccepted = proto.Bool(true)
+		if stored.Repeated {
+			result.WasRepeated = proto.Bool(true)
+		}
 		setEvents(result, stored.Events)
 	}
 	return err

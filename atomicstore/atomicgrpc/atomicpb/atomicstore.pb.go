@@ -211,7 +211,7 @@ type StoreIfValidProto struct {
 	ScopeId   *string                `protobuf:"bytes,100,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
 	EventType *string                `protobuf:"bytes,101,opt,name=event_type,json=eventType" json:"event_type,omitempty"`
 	// request_id comes back in the validation requests and the result. A request whose id was accepted before gets the
-	// first result again, and stores nothing.
+	// first result again, with was_repeated, and stores nothing.
 	RequestId     *string `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	EventIsJson   *bool   `protobuf:"varint,104,opt,name=event_is_json,json=eventIsJson" json:"event_is_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -459,7 +459,9 @@ type ResultProto struct {
 	// failed says that the server could not finish the request. reason then has the error.
 	Failed *bool `protobuf:"varint,105,opt,name=failed" json:"failed,omitempty"`
 	// maybe_stored says that the event may be stored although the request has failed. Repeat the request with its id.
-	MaybeStored   *bool `protobuf:"varint,106,opt,name=maybe_stored,json=maybeStored" json:"maybe_stored,omitempty"`
+	MaybeStored *bool `protobuf:"varint,106,opt,name=maybe_stored,json=maybeStored" json:"maybe_stored,omitempty"`
+	// was_repeated says that an earlier request with the same request_id has stored the event. This one has stored nothing.
+	WasRepeated   *bool `protobuf:"varint,107,opt,name=was_repeated,json=wasRepeated" json:"was_repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -564,6 +566,13 @@ func (x *ResultProto) GetMaybeStored() bool {
 	return false
 }
 
+func (x *ResultProto) GetWasRepeated() bool {
+	if x != nil && x.WasRepeated != nil {
+		return *x.WasRepeated
+	}
+	return false
+}
+
 // MetaProto has fields of your own. The server passes them on.
 type MetaProto struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -641,7 +650,7 @@ const file_atomicstore_proto_rawDesc = "" +
 	"\x05event\x18\v \x01(\fR\x05event\x12\x16\n" +
 	"\x06reason\x18\f \x01(\tR\x06reason\x12:\n" +
 	"\x04meta\x18\r \x01(\v2&.goeventstore.atomicstore.v1.MetaProtoR\x04meta\x12)\n" +
-	"\x10validation_token\x18g \x01(\tR\x0fvalidationToken\"\x80\x03\n" +
+	"\x10validation_token\x18g \x01(\tR\x0fvalidationToken\"\xa3\x03\n" +
 	"\vResultProto\x12!\n" +
 	"\fwas_accepted\x18\x0e \x01(\bR\vwasAccepted\x12+\n" +
 	"\x11prospective_event\x18\x0f \x01(\fR\x10prospectiveEvent\x12*\n" +
@@ -653,7 +662,8 @@ const file_atomicstore_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18f \x01(\tR\trequestId\x12\x16\n" +
 	"\x06failed\x18i \x01(\bR\x06failed\x12!\n" +
-	"\fmaybe_stored\x18j \x01(\bR\vmaybeStored\"\v\n" +
+	"\fmaybe_stored\x18j \x01(\bR\vmaybeStored\x12!\n" +
+	"\fwas_repeated\x18k \x01(\bR\vwasRepeated\"\v\n" +
 	"\tMetaProto2\x89\x01\n" +
 	"\vAtomicStore\x12z\n" +
 	"\bRequests\x124.goeventstore.atomicstore.v1.AtomicStoreMessageProto\x1a4.goeventstore.atomicstore.v1.AtomicStoreMessageProto(\x010\x01BDZBgithub.com/goeventstore/eventstore/atomicstore/atomicgrpc/atomicpb"
