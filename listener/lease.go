@@ -27,6 +27,7 @@ var ErrFenced = errors.New("the lease is lost")
 //
 //	free, expired -> held     an instance acquires the lease. The store gives the lease a new token
 //	held          -> held     the instance renews the lease, every third of Config.LeaseTTL and with each save
+//	held          -> held     a new instance with the same owner reclaims the lease, with a new token
 //	held          -> free     Run returns and releases the lease
 //	held          -> expired  the lease was not renewed for Config.LeaseTTL
 //
@@ -41,7 +42,7 @@ var ErrFenced = errors.New("the lease is lost")
 //   - With NewTx the token is compared in the transaction of the handler, under a lock that lasts until the commit.
 //     So the results of two instances are never mixed.
 //   - The context of the handler ends when a fifth of Config.LeaseTTL is left before another instance can acquire the
-//     lease.
+//     lease. This does not hold for a lease that is reclaimed, see Config.ReclaimLease.
 //
 // What is not promised: a handler that ignores its context, or a process that was suspended, can still be working
 // when the next instance begins. Its effects outside of a transaction can then happen late, and more than once. After a
@@ -49,8 +50,8 @@ var ErrFenced = errors.New("the lease is lost")
 // NewTx if this matters.
 type Leaser interface {
 	// Acquire waits until the lease of name is free or expired, and takes it for ttl. Each call makes a new lease.
-	// owner is only shown to people, and two instances may use the same. While Acquire waits, it may call
-	// ReportLeaseOwner.
+	// owner is shown to people, and two instances may use the same. Acquire may call MayReclaimLease, and
+	// ReportLeaseOwner while it waits.
 	Acquire(ctx context.Context, name, owner string, ttl time.Duration) (Lease, error)
 }
 
@@ -193,13 +194,14 @@ func (l *Listener) acquire(ctx context.Context, store Leaser) (Lease, error) {
 			l.report(leaseTaken, nil)
 		}
 	})
-	lease, err := store.Acquire(bookkeeping.Mark(ctx), l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
+	lease, err := store.Acquire(l.withReclaim(bookkeeping.Mark(ctx)), l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
 	cancel()
 	reporter.Wait()
 	if err != nil {
 		l.problems.And(^uint32(1 << leaseTaken)) // the error is another problem
 		return nil, err
 	}
+	l.hadLease = true
 	l.solved(leaseTaken)
 	return lease, nil
 }

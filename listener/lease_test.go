@@ -366,7 +366,7 @@ func TestAListenerThatWaitsForALeaseSaysWhy(t *testing.T) {
 		next := fmt.Sprintf(`the listener begins when "killed" releases the lease, or at %s if the lease is not renewed before`,
 			began.Add(15*time.Second).Format(time.RFC3339))
 		require.Equal(t, next, status.Next)
-		require.Equal(t, 1, strings.Count(log.String(), "level=INFO msg=\"a listener is waiting\" listener=l"))
+		require.Equal(t, 1, strings.Count(log.String(), "level=WARN msg=\"a listener is waiting\" listener=l"))
 		require.Contains(t, log.String(), fmt.Sprintf("next=%q", next))
 		time.Sleep(12 * time.Second)
 		synctest.Wait()
@@ -394,6 +394,7 @@ func TestAnInstanceThatWaitsForHoursIsLoggedRarely(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, "the listener begins when it has acquired the lease", waits.Status().Next)
 		require.InDelta(t, 10, strings.Count(log.String(), `problem="the listener waits for the lease"`), 1)
+		require.Equal(t, 1, strings.Count(log.String(), "level=WARN"))
 		require.NoError(t, stopOwner())
 		time.Sleep(2 * time.Second)
 		synctest.Wait()

@@ -63,6 +63,14 @@ type Config struct {
 	// Owner is the name of this instance that a store with leases shows to people. Default: host, process and a
 	// random part.
 	Owner string
+	// ReclaimLease avoids the wait for LeaseTTL after a crash: a new listener takes over at once a lease that is held
+	// under its own Owner. Owner must then be set to a name that stays the same after a restart, and that no other
+	// running instance has, such as the name of a pod in a StatefulSet.
+	//
+	// If the old instance is in fact running, it cannot save a checkpoint or commit a transaction of NewTx any more.
+	// But its handler can go on until its next save or renewal, for up to a third of LeaseTTL. It then waits like any
+	// other instance, because a Listener reclaims only the first lease that it acquires. Default: false.
+	ReclaimLease bool
 	// LeaseTTL is how long other instances wait, in a store with leases, before they replace one that does not renew
 	// its lease. Default: 15 s.
 	LeaseTTL time.Duration
@@ -140,6 +148,7 @@ type Listener struct {
 	saves        calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
+	hadLease    bool             // the listener has acquired the lease before, in any call of Run
 	hasFollowed bool             // the listener has subscribed since Run began
 	trouble     consumer.Trouble // of the subscriptions and leases since then
 }
@@ -175,6 +184,9 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 		cfg.SaveAfter = time.Second
 	}
 	if cfg.Owner == "" {
+		if cfg.ReclaimLease {
+			return nil, cfg.invalid("ReclaimLease needs an Owner that stays the same after a restart")
+		}
 		cfg.Owner = defaultOwner()
 	}
 	if cfg.LeaseTTL == 0 {

@@ -41,7 +41,7 @@ func (l *leasedTxStore) Acquire(ctx context.Context, name, owner string, ttl tim
 		have := l.leases[name]
 		mine := &memoryLease{store: l, name: name, owner: owner, ttl: ttl, until: time.Now().Add(ttl)}
 		wait := ttl / 10
-		free := have == nil || !time.Now().Before(have.until)
+		free := have == nil || !time.Now().Before(have.until) || have.owner == owner && listener.MayReclaimLease(ctx)
 		if free {
 			l.count++
 			mine.number, l.leases[name] = l.count, mine

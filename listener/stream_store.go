@@ -239,7 +239,7 @@ func (s *streamStore) Acquire(ctx context.Context, name, owner string, ttl time.
 			lastVersion, since = seen.version, time.Now()
 		}
 		left := time.Duration(seen.TTL)*time.Millisecond - time.Since(since)
-		if seen.Lease == uuid.Nil || left <= 0 {
+		if seen.Lease == uuid.Nil || left <= 0 || seen.Owner == owner && MayReclaimLease(ctx) {
 			mine.Checkpoint, mine.ID = seen.Checkpoint, seen.ID
 			err := s.appendRecord(ctx, stream, &seen, mine)
 			if err == nil {

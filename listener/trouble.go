@@ -102,6 +102,7 @@ func (l *Listener) next(p problem) string {
 func (l *Listener) report(p problem, err error) {
 	l.mu.Lock()
 	due, since := l.reminders[p].Due()
+	isNew := !since.Equal(l.problemsSince[p])
 	l.problemsSince[p] = since
 	next := l.next(p)
 	l.mu.Unlock()
@@ -110,11 +111,15 @@ func (l *Listener) report(p problem, err error) {
 		return
 	}
 	log, name, what := l.cfg.Logger, slog.String("listener", l.cfg.Name), slog.String("problem", problemTexts[p].what)
-	if p == leaseTaken { // this is the usual state of all instances but one
-		log.Info("a listener is waiting", name, what, slog.Time("since", since), slog.String("next", next))
-		return
+	began, then := slog.Time("since", since), slog.String("next", next)
+	switch {
+	case p != leaseTaken:
+		log.Warn("a listener has a problem", name, what, began, slog.Any("err", err), then)
+	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed
+		log.Warn("a listener is waiting", name, what, began, then, slog.String("advice", l.leaseAdvice()))
+	default: // the owner is alive, and waiting is the usual state of all instances but one
+		log.Info("a listener is waiting", name, what, began, then)
 	}
-	log.Warn("a listener has a problem", name, what, slog.Time("since", since), slog.Any("err", err), slog.String("next", next))
 }
 
 // logEnd logs the error with which Run of a listener or a fan-out returns, because programs often call Run in a goroutine

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -53,6 +54,17 @@ func _(ctx context.Context, client *eventstore.Client, db *sql.DB) error {
 			_, err := tx.ExecContext(ctx, "UPDATE balances SET changes = changes + 1 WHERE account = $1", e.Event.Stream)
 			return err
 		})
+	if err != nil {
+		return err
+	}
+	return l.Run(ctx)
+}
+
+func _(ctx context.Context, client *eventstore.Client, handler listener.Handler) error {
+	l, err := listener.New(client, listener.Config{
+		Name: "balances", Stream: "$ce-account", Store: listener.StreamStore(client, "checkpoint-"),
+		Owner: os.Getenv("POD_NAME"), ReclaimLease: true,
+	}, handler)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -31,7 +32,7 @@ func (s *Store) Acquire(ctx context.Context, name, owner string, ttl time.Durati
 		if r.token != seen.token || r.expires != seen.expires {
 			seen, since = r, time.Now()
 		}
-		if r.isFree() || r.isAbandoned(since) {
+		if r.isFree() || r.isAbandoned(since) || r.isReclaimable(ctx, owner) {
 			l, err := s.tryAcquire(ctx, name, owner, ttl, &r)
 			if l != nil || err != nil {
 				return l, s.wrap(ctx, name, err)
@@ -58,14 +59,14 @@ func (s *Store) lookAt(ctx context.Context, name string) (r row, err error) {
 	return r, err
 }
 
-// tryAcquire acquires the lease if it is free or expired, or if its row is still the same as seen. Otherwise it returns
-// nil.
+// tryAcquire acquires the lease if it is free, expired or reclaimable, or if its row is still the same as seen. Otherwise
+// it returns nil.
 func (s *Store) tryAcquire(ctx context.Context, name, owner string, ttl time.Duration, seen *row) (listener.Lease, error) {
 	var l *lease
 	err := s.tx.Do(ctx, sqltx.IdleLimit, func(tx *sql.Tx) error {
 		l = nil
 		r, err := s.lockRow(ctx, tx, name)
-		if err != nil || !r.isFree() && (r.token != seen.token || r.expires != seen.expires) {
+		if err != nil || !r.isFree() && !r.isReclaimable(ctx, owner) && (r.token != seen.token || r.expires != seen.expires) {
 			return err
 		}
 		// If the row was deleted, the token must still differ from earlier ones. So it begins with the time and a
@@ -88,6 +89,15 @@ func ownerWithTTL(owner string, ttl time.Duration) string {
 }
 
 var storedTTL = regexp.MustCompile(`\(lease of ([^ ()]+)\)$`)
+
+// isReclaimable reports whether owner has the lease, and the caller of Acquire asks to take it over.
+func (r *row) isReclaimable(ctx context.Context, owner string) bool {
+	stored := r.owner
+	if at := storedTTL.FindStringIndex(stored); at != nil {
+		stored = strings.TrimSuffix(stored[:at[0]], " ")
+	}
+	return stored == owner && listener.MayReclaimLease(ctx)
+}
 
 // isAbandoned reports whether nobody has renewed the lease for its whole time, although it expires later by the clock
 // of the database. That clock was set back, or the lease would have expired. since is the time since when the row is

@@ -24,7 +24,7 @@
 //
 // An instance that waits for the lease also measures with its own clock. When nobody has renewed the lease for its
 // whole time, the instance acquires it, even if it expires later by the clock of the database. That clock was then set
-// back.
+// back. With listener.Config.ReclaimLease, a new instance with the same owner waits only for a transaction in progress.
 //
 // # PostgreSQL
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -146,6 +147,33 @@ func Leaser(t *testing.T, s, other LeaserStore) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.NoError(t, l.Renew(t.Context()))
 	})
+	t.Run("only the same owner reclaims a lease", func(t *testing.T) {
+		const owner = "pod (lease of 1s)" // like the text that sqlstore adds
+		old, err := s.Acquire(t.Context(), "reclaimed", owner, long)
+		require.NoError(t, err)
+		require.NoError(t, old.Save(t.Context(), "reclaimed", eventstore.After(1)))
+		reclaiming := reclaimContext(t)
+		var refusals sync.WaitGroup
+		for name, parent := range map[string]context.Context{owner: t.Context(), "pod": reclaiming, owner + " ": reclaiming} {
+			refusals.Go(func() {
+				ctx, cancel := context.WithTimeout(parent, short)
+				defer cancel()
+				if _, err := other.Acquire(ctx, "reclaimed", name, long); !errors.Is(err, context.DeadlineExceeded) {
+					t.Errorf("%q has not waited for the lease: %v", name, err)
+				}
+			})
+		}
+		refusals.Wait()
+		require.NoError(t, old.Renew(t.Context()))
+
+		next, err := other.Acquire(reclaiming, "reclaimed", owner, long/2)
+		require.NoError(t, err)
+		refused(t, old, "reclaimed")
+		at, err := next.Load(t.Context(), "reclaimed")
+		require.NoError(t, err)
+		require.Equal(t, eventstore.After(1), at)
+		require.NoError(t, next.Save(t.Context(), "reclaimed", eventstore.After(2)))
+	})
 	t.Run("many instances, one at a time", func(t *testing.T) {
 		const each = 5
 		var all sync.WaitGroup
@@ -181,6 +209,31 @@ func Leaser(t *testing.T, s, other LeaserStore) {
 		require.NoError(t, err)
 		require.Equal(t, eventstore.At(4*each), at)
 	})
+}
+
+// reclaimContext returns a context as a listener with Config.ReclaimLease passes it to Acquire. It ends after a minute.
+func reclaimContext(t *testing.T) context.Context {
+	t.Helper()
+	client := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+	store := contextStore{Store: listener.MemoryStore(), got: make(chan context.Context, 1)}
+	l, err := listener.New(client, listener.Config{Stream: "s", Store: store, Owner: "any", ReclaimLease: true},
+		func(context.Context, eventstore.ResolvedEvent) error { return nil })
+	require.NoError(t, err)
+	require.ErrorIs(t, l.Run(t.Context()), eventstore.ErrArgument)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(<-store.got), time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// contextStore passes on the context of Acquire, and ends Run.
+type contextStore struct {
+	listener.Store
+	got chan context.Context
+}
+
+func (s contextStore) Acquire(ctx context.Context, _, _ string, _ time.Duration) (listener.Lease, error) {
+	s.got <- ctx
+	return nil, eventstore.ErrArgument
 }
 
 // refused checks that a lost lease cannot change anything.
