@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -82,6 +83,7 @@ func (s *scopes[E, S]) store(
 			return err
 		}
 		if _, err = s.engine.Do(ctx, call); err == nil {
+			erasure.From(ctx).AddValue(r.after.Expiry)
 			s.saveSnapshot(ctx, own, r.after)
 		}
 		return err
@@ -111,6 +113,7 @@ func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
 
 // decide validates the request, which has the turn.
 func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (data []eventstore.EventData, err error) {
+	ctx, read := engine.Attempt(ctx, r.cfg.Events)
 	if t.WasUnseen && r.undo != nil && r.before != nil {
 		r.undo(r.before.state, r.after.state)
 	}
@@ -132,8 +135,14 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 		r.earlier = &earlier
 		return nil, err
 	}
-	if r.rejection, err = r.call(ctx, t); r.rejection != nil || err != nil {
-		return nil, err
+	read.AddValue(r.after.Expiry)
+	if r.rejection, err = r.call(ctx, t); read.IsStale(r.rejection) {
+		r.rejection, err = nil, r.rejection
+	} else if r.rejection == nil && err == nil {
+		err = read.CheckEncoded(ctx, r.events.Expiry)
+	}
+	if r.rejection != nil || err != nil {
+		return nil, engine.AgainIfErased(read, err)
 	}
 	if r.events.Expiry.IsOver() { // the next requests of the round may have arrived after an erasure
 		if err := r.events.Decode(ctx, r.cfg.Events, r.stream(r.scope)); err != nil {

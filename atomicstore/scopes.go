@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
 
@@ -119,6 +120,7 @@ func (s *scopes[E, S]) read(ctx context.Context, scope string) (state S, err err
 		p, err := s.latest(ctx, scope)
 		if err == nil {
 			state = p.state
+			erasure.From(ctx).AddValue(p.Expiry)
 		}
 		return err
 	})

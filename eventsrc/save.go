@@ -26,10 +26,11 @@ type Result struct {
 // View.Decide return one.
 type Operation[E any] struct {
 	// decide returns the new events. If the condition is not met, it adds the reason to the attempt.
-	decide  func(ctx context.Context, a *attempt[E]) ([]E, error)
-	isBlind bool // decide needs nothing of the stream
-	options []WriteOption
-	ids     []string // of RequestID
+	decide      func(ctx context.Context, a *attempt[E]) ([]E, error)
+	isBlind     bool // decide needs nothing of the stream
+	makesEvents bool // a function of the program makes the events from a state
+	options     []WriteOption
+	ids         []string // of RequestID
 }
 
 // WriteOption changes new events before they are stored. With, CausedBy and RequestID return one.
@@ -142,6 +143,7 @@ type attempt[E any] struct {
 	result     Result
 
 	turn     *engine.Turn[round[E]]
+	read     *erasure.Trace  // the keys of the states that the operations have seen; nil if the registry has none
 	round[E]                 // with the new events of the operations until now
 	data     typed.NewEvents // only these events
 	reasons  []error         // why they cannot be stored
@@ -159,6 +161,7 @@ func (s *Stream[E]) save(ctx context.Context, key string, operations []Operation
 		done, err = s.engine.Do(ctx, a.request)
 		if a.result.Retries = done.Retries; err == nil {
 			a.result.Sequence = done.Last
+			erasure.From(ctx).AddValue(a.read.Expiry())
 		}
 	}
 	switch {
@@ -194,12 +197,14 @@ func (a *attempt[E]) check() error {
 }
 
 // decide lets all operations add their events. It returns none if a condition is not met.
-func (a *attempt[E]) decide(ctx context.Context, t *engine.Turn[round[E]]) (_ []eventstore.EventData, err error) {
+func (a *attempt[E]) decide(caller context.Context, t *engine.Turn[round[E]]) (_ []eventstore.EventData, err error) {
+	ctx, read := engine.Attempt(caller, a.stream.events)
+	a.read = read
 	a.turn, a.round = t, round[E]{t.State.events, t.State.expiry, slices.Clone(t.State.views)}
 	a.data, a.reasons, a.rejected, a.earlier = nil, nil, 0, nil
 	defer func() {
 		if err != nil {
-			a.reasons = nil
+			a.reasons, err = nil, engine.AgainIfErased(read, err)
 		}
 	}()
 	if earlier, isRepeated, err := t.Repeated(ctx); isRepeated || err != nil {
@@ -209,10 +214,14 @@ func (a *attempt[E]) decide(ctx context.Context, t *engine.Turn[round[E]]) (_ []
 	for _, o := range a.operations {
 		reasons := len(a.reasons)
 		events, err := o.decide(ctx, a)
-		if err == nil && len(a.reasons) > reasons { // the next operations must not see events that cannot be stored
+		switch {
+		case err != nil || len(events) == 0:
+		case len(a.reasons) > reasons: // the next operations must not see events that cannot be stored
 			a.rejected += len(events)
-		} else if err == nil && len(events) > 0 {
-			err = a.add(ctx, events, o.options)
+		case o.makesEvents:
+			err = a.add(ctx, events, o.options, nil)
+		default: // another attempt has the same events, so it does not help if they are a copy of erased data
+			err = a.add(caller, events, o.options, read)
 		}
 		if err != nil {
 			return nil, err
@@ -228,9 +237,12 @@ func (a *attempt[E]) decide(ctx context.Context, t *engine.Turn[round[E]]) (_ []
 	return a.data, nil
 }
 
-// add encodes new events.
-func (a *attempt[E]) add(ctx context.Context, events []E, options []WriteOption) error {
+// add encodes new events. It checks the keys of ctx before that, and those of unchecked afterwards. unchecked may be nil.
+func (a *attempt[E]) add(ctx context.Context, events []E, options []WriteOption, unchecked *erasure.Trace) error {
 	encoded, err := engine.Encode(ctx, &a.stream.engine, &a.request, a.stream.events, events, options)
+	if err == nil {
+		err = unchecked.CheckEncoded(ctx, encoded.Expiry)
+	}
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,9 @@ func (v *View[E, A]) update(ctx context.Context, key string, decide func(State[A
 	case len(a.reasons) > 0:
 		u.after, u.reason = u.before, a.reasons[0]
 	default:
-		u.after = v.state(a.views[v.indexIn(a)].(*viewUse[E, A]).now, key)
+		now := a.views[v.indexIn(a)].(*viewUse[E, A]).now
+		u.after = v.state(now, key)
+		erasure.From(ctx).AddValue(now.Expiry)
 	}
 	return u, err
 }
@@ -98,12 +100,14 @@ func (v *View[E, A]) Decide(key string, decide func(State[A]) ([]E, error)) Oper
 // If is an operation for Stream.Save. It stores events if a function returns nil for the current value of a key. Otherwise
 // the error of the function is the reason. See Decide.
 func (v *View[E, A]) If(key string, condition func(value A) error, events ...E) Operation[E] {
-	return v.Decide(key, func(s State[A]) ([]E, error) { return events, condition(s.Value) })
+	o := v.Decide(key, func(s State[A]) ([]E, error) { return events, condition(s.Value) })
+	o.makesEvents = false
+	return o
 }
 
 // decide returns an operation that also tells the state before its events.
 func (v *View[E, A]) decide(key string, decide func(State[A]) ([]E, error), before *State[A]) Operation[E] {
-	return Operation[E]{decide: func(ctx context.Context, a *attempt[E]) (events []E, err error) {
+	return Operation[E]{makesEvents: true, decide: func(ctx context.Context, a *attempt[E]) (events []E, err error) {
 		now, err := v.use(ctx, a, key)
 		if err != nil {
 			return nil, err
@@ -159,7 +163,9 @@ func (v *View[E, A]) use(ctx context.Context, a *attempt[E], key string) (s Stat
 		i, a.views = len(a.views), append(a.views, &viewUse[E, A]{v, a.key, en, en})
 	}
 	a.views[i] = a.views[i].with(a.numbered(), a.expiry)
-	return v.state(a.views[i].(*viewUse[E, A]).now, key), nil
+	now := a.views[i].(*viewUse[E, A]).now
+	a.read.AddValue(now.Expiry)
+	return v.state(now, key), nil
 }
 
 func (u *viewUse[E, A]) with(events []typed.Event[E], expiry *erasure.Expiry) usedView[E] {

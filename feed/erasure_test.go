@@ -89,6 +89,42 @@ func TestDocumentsThatWaitForTheRateAreErased(t *testing.T) {
 	})
 }
 
+// funcIndex calls a function for the documents of its only generation.
+type funcIndex[D any] struct {
+	textIndex[D]
+	write func(context.Context, []D) error
+}
+
+func (i funcIndex[D]) Write(ctx context.Context, _ int, documents []D) error {
+	return i.write(ctx, documents)
+}
+
+func TestAnIndexDoesNotStoreAnErasedNameWithANewKey(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		keys := typed.MemoryKeys()
+		events := memberEvents.Personal(keys)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err := c.Append(ctx, "member-7", eventstore.Any, events.Encode(joined{"7", "Ann"}))
+		require.NoError(t, err)
+		var stored []any
+		index := funcIndex[typed.Event[any]]{write: func(ctx context.Context, documents []typed.Event[any]) error {
+			if err := keys.Erase(ctx, "7"); err != nil {
+				return err
+			}
+			_, err := c.Append(ctx, "copy", eventstore.Any, events.EncodeContext(ctx, documents[0].Value))
+			if err == nil {
+				stored = append(stored, documents[0].Value)
+			}
+			return err
+		}}
+		f, err := feed.New(c, feed.Config{Listener: listener.Config{Stream: "member-7"}}, feed.Events(events), index)
+		require.NoError(t, err)
+		require.NoError(t, f.Run(ctx))
+		require.Equal(t, []any{joined{Member: "7"}}, stored)
+	})
+}
+
 // One process erases a person. Both go on, and nobody calls Refresh.
 func TestAnErasedNameIsNowhere(t *testing.T) {
 	const name = "Ann Example"

@@ -88,13 +88,14 @@ func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[
 		}
 		waited, err := pacer.wait(ctx, &g.isLive, len(documents))
 		if err == nil && waited && trace.Expiry().IsOver() { // a person may have been erased meanwhile
-			documents, err = source(ctx, events)
+			traced, _ = erasure.Begin(ctx)
+			documents, err = source(traced, events)
 		}
 		if err != nil || len(documents) == 0 {
 			return err
 		}
 		g.markSent(events[len(events)-1].Checkpoint())
-		return index.Write(ctx, g.number, documents)
+		return index.Write(traced, g.number, documents)
 	}
 	if _, err := f.newGeneration(cfg.Generation); err != nil { // checks the configuration of its listener
 		return nil, err

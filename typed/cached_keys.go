@@ -2,6 +2,7 @@ package typed
 
 import (
 	"context"
+	"hash/maphash"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,12 +15,16 @@ import (
 //
 // An Erase of the result takes effect in this process at once. Other processes can read the data until their time is
 // over. Packages eventsrc and atomicstore keep a value that was computed from personal data as long as its keys are kept.
+//
+// While a key is kept, the cache also remembers hashes of the values that it has decrypted. If another process has erased the
+// key, packages eventsrc and atomicstore refuse an equal value for the same person with ErrErased, and so does a context of
+// TrackKeys. The cache then forgets the person.
 func CachedKeys(keys Keys, keep time.Duration) Keys {
-	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey)}
+	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey), origins: make(map[uint64]keyID)}
 }
 
 // keyID is the first part of a Key. Each new key has another one.
-type keyID [keyIDSize]byte
+type keyID = erasure.KeyID
 
 func (k *Key) id() keyID { return keyID(k[:keyIDSize]) }
 
@@ -27,9 +32,10 @@ type cachedKeys struct {
 	Keys
 	keep time.Duration
 
-	mu     sync.Mutex
-	erased atomic.Int64 // how often Erase was called; a key that was read before must not be kept
-	known  map[keyID]cachedKey
+	mu      sync.Mutex
+	erased  atomic.Int64 // how many erasures it has seen; a key that was read before must not be kept
+	known   map[keyID]cachedKey
+	origins map[uint64]keyID // which key has decrypted a value, by hashOf
 }
 
 type cachedKey struct {
@@ -39,8 +45,11 @@ type cachedKey struct {
 	until  time.Time // when to read it again
 }
 
-// maxCached bounds the memory of the cache, which is emptied when it is full.
-const maxCached = 10_000
+// These bound the memory of the cache. Each map is emptied when it is full.
+const (
+	maxCached  = 10_000
+	maxOrigins = 100_000
+)
 
 // findID returns the key of a person with this id, and how long it may be used. The expiry is nil if it was erased.
 func (c *cachedKeys) findID(ctx context.Context, person string, id keyID) (Key, *erasure.Expiry, error) {
@@ -73,12 +82,45 @@ func (c *cachedKeys) remember(id keyID, k cachedKey, erased int64) {
 	}
 }
 
+var valueSeed = maphash.MakeSeed()
+
+// hashOf returns the hash of a JSON value of a person.
+func hashOf(person string, value []byte) uint64 {
+	return maphash.Comparable(valueSeed, [2]uint64{maphash.String(valueSeed, person), maphash.Bytes(valueSeed, value)})
+}
+
+// noteValue remembers that a key has decrypted a value. Empty values say nothing about a person.
+func (c *cachedKeys) noteValue(person string, id keyID, value []byte) {
+	switch string(value) {
+	case `""`, "0", "false", "[]", "{}":
+		return
+	}
+	hash := hashOf(person, value)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, isKnown := c.origins[hash]; !isKnown && len(c.origins) >= maxOrigins {
+		clear(c.origins)
+	}
+	c.origins[hash] = id
+}
+
+// originOf returns the key that has decrypted an equal value of the person, if it is still kept.
+func (c *cachedKeys) originOf(person string, value []byte) (id keyID, found bool) {
+	hash := hashOf(person, value)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	id, found = c.origins[hash]
+	known := c.known[id]
+	return id, found && !known.gone && time.Now().Before(known.until)
+}
+
 // Erase implements Keys.
 func (c *cachedKeys) Erase(ctx context.Context, person string) error {
 	defer c.forget(person) // also a key that is read meanwhile
 	return c.Keys.Erase(ctx, person)
 }
 
+// forget removes the keys of a person, and ends all values that were computed with any key of the cache.
 func (c *cachedKeys) forget(person string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

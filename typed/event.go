@@ -42,9 +42,10 @@ func Events[E any](r *Registry[E], events iter.Seq2[eventstore.ResolvedEvent, er
 
 // Handler returns a handler for listener.New or for RunEvents of a persistent subscription. It skips the same events as
 // Events. If an event cannot be decoded, the handler fails. Then the policy of the listener decides, or the group
-// delivers the message again.
+// delivers the message again. If the registry has keys, the context of handle is one of TrackKeys.
 func Handler[E any](r *Registry[E], handle func(ctx context.Context, e Event[E]) error) func(context.Context, eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, e eventstore.ResolvedEvent) error {
+		ctx = r.tracked(ctx)
 		event, wanted, err := r.receive(r.keyringFor(ctx), e)
 		if !wanted || err != nil {
 			return err
@@ -56,6 +57,7 @@ func Handler[E any](r *Registry[E], handle func(ctx context.Context, e Event[E])
 // BatchHandler is Handler for listener.NewBatch. It does not call handle for a batch whose events are all skipped.
 func BatchHandler[E any](r *Registry[E], handle func(ctx context.Context, batch []Event[E]) error) func(context.Context, []eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
+		ctx = r.tracked(ctx)
 		events := make([]Event[E], 0, len(batch))
 		for _, e := range batch {
 			event, wanted, err := r.receive(r.keyringFor(ctx), e)
@@ -76,6 +78,7 @@ func BatchHandler[E any](r *Registry[E], handle func(ctx context.Context, batch 
 // TxHandler is Handler for listener.NewTx. Tx is the transaction of the store.
 func TxHandler[Tx, E any](r *Registry[E], handle func(ctx context.Context, tx Tx, e Event[E]) error) func(context.Context, Tx, eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, tx Tx, e eventstore.ResolvedEvent) error {
+		ctx = r.tracked(ctx)
 		event, wanted, err := r.receive(r.keyringFor(ctx), e)
 		if !wanted || err != nil {
 			return err

@@ -10,8 +10,14 @@ import (
 
 // keyring looks up the keys for one call of a registry.
 type keyring interface {
-	key(person string) (Key, error)
 	find(person string, id keyID) (k Key, found bool, err error) // found is false if the key was erased
+	decrypted(person string, id keyID, value []byte)
+	forNewEvents() encrypter
+}
+
+// encrypter returns the key with which a value of a person is encrypted.
+type encrypter interface {
+	key(person string, value []byte) (Key, error)
 }
 
 // keysTime is how long a call waits for the key of a person.
@@ -26,8 +32,11 @@ type lookup struct {
 	keys Keys            // nil if the registry has none
 }
 
-// noKeys is the keyring of a registry without keys.
-var noKeys keyring = lookup{}
+// These belong to a registry without keys. They never change.
+var (
+	noKeys       keyring   = lookup{}
+	noEncryption encrypter = new(encryption)
+)
 
 // keyring returns the keys for a call without an argument for the context.
 func (r *Registry[E]) keyring() keyring { return r.keyringFor(r.ctx) }
@@ -40,32 +49,27 @@ func (r *Registry[E]) keyringFor(ctx context.Context) keyring {
 	return lookup{ctx, r.keys}
 }
 
-func (l lookup) context() (context.Context, context.CancelFunc) {
-	ctx := l.ctx
-	if ctx == nil {
-		ctx = context.Background()
-	}
-	return context.WithTimeout(ctx, keysTime)
-}
-
-func (l lookup) key(person string) (Key, error) {
+func (l lookup) forNewEvents() encrypter {
 	if l.keys == nil {
-		return Key{}, errNoKeys
+		return noEncryption
 	}
-	ctx, cancel := l.context()
-	defer cancel()
-	k, err := l.keys.Key(ctx, person)
-	if err != nil {
-		err = keysError(person, err)
-	}
-	return k, err
+	return &encryption{lookup: l}
 }
 
+// base returns the context of the call.
+func (l lookup) base() context.Context {
+	if l.ctx == nil {
+		return context.Background()
+	}
+	return l.ctx
+}
+
+// find returns the key with an id, and reports it to the trace of the context. found is false if the key was erased.
 func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 	if l.keys == nil {
 		return Key{}, false, errNoKeys
 	}
-	ctx, cancel := l.context()
+	ctx, cancel := context.WithTimeout(l.base(), keysTime)
 	defer cancel()
 	var expiry *erasure.Expiry
 	if cached, ok := l.keys.(*cachedKeys); ok {
@@ -82,10 +86,35 @@ func (l lookup) find(person string, id keyID) (k Key, found bool, err error) {
 		return k, false, nil
 	}
 	if trace, keys := erasure.From(ctx), l.keys; trace != nil {
-		trace.AddKey(string(id[:]), expiry, func(ctx context.Context) (bool, error) {
+		read := erasure.Key{Person: person, ID: id, IsStored: func(ctx context.Context) (bool, error) { return isStored(ctx, keys, person, id) }}
+		trace.AddKey(read, expiry, func(ctx context.Context) (bool, error) {
 			_, found, err := lookup{ctx, keys}.find(person, id) //nolint:contextcheck // the lookup has it
 			return found, err
 		})
 	}
 	return k, true, nil
+}
+
+// decrypted tells a cache of the keys which value a key has decrypted.
+func (l lookup) decrypted(person string, id keyID, value []byte) {
+	if cached, ok := l.keys.(*cachedKeys); ok {
+		cached.noteValue(person, id, value)
+	}
+}
+
+// isStored implements erasure.Key.IsStored.
+func isStored(ctx context.Context, keys Keys, person string, id keyID) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	defer cancel()
+	k, found, err := findStored(ctx, keys, person, id)
+	switch {
+	case err != nil:
+		return false, keysError(person, err)
+	case found && k.id() == id:
+		return true, nil
+	}
+	if cached, ok := keys.(*cachedKeys); ok { // without a cache, the values have expired already
+		cached.forget(person)
+	}
+	return false, nil
 }

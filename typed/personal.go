@@ -135,7 +135,7 @@ func (e *KeysError) Error() string {
 func (e *KeysError) Unwrap() []error { return []error{e.Err, listener.ErrStoreUnavailable} }
 
 // dataOf returns the data that are stored for a value.
-func (t *Type) dataOf(keys keyring, v any) ([]byte, error) {
+func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if field := exposedField(v, t.personal, t.isJSON); field != "" {
 		return nil, fmt.Errorf("the field %s has personal data and is inside of another field, where it is not encrypted: "+
 			"tag the outer field of an event that is registered with typed.JSON", field)
@@ -171,7 +171,7 @@ func (t *Type) dataOf(keys keyring, v any) ([]byte, error) {
 }
 
 // protect encrypts the personal fields in the JSON object of an event.
-func protect(keys keyring, fields []personalField, all map[string]json.RawMessage) ([]byte, error) {
+func protect(keys encrypter, fields []personalField, all map[string]json.RawMessage) ([]byte, error) {
 	for _, f := range fields {
 		value, there := all[f.key]
 		if !there || string(value) == "null" {
@@ -185,7 +185,7 @@ func protect(keys keyring, fields []personalField, all map[string]json.RawMessag
 			return nil, fmt.Errorf("the tag of the field %s names two fields with different persons, one of them in an embedded struct: "+
 				"rename one, and keep its key with the tag json", f.name)
 		}
-		k, err := keys.key(person)
+		k, err := keys.key(person, value)
 		if err != nil {
 			return nil, err
 		}
@@ -235,6 +235,7 @@ func reveal(keys keyring, data []byte) (plain []byte, erased bool, err error) {
 		if all[key], err = open(k, s.Person, key, s.Sealed); err != nil {
 			return nil, false, fmt.Errorf("decrypt %q: %w", key, err)
 		}
+		keys.decrypted(s.Person, k.id(), all[key])
 	}
 	if !changed {
 		return data, false, nil

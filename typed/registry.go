@@ -86,7 +86,7 @@ func (r *Registry[E]) Personal(keys Keys) *Registry[E] {
 }
 
 // WithContext returns a registry for one call, which waits for the keys of personal data only until ctx ends. Give it to
-// Events and EventsOfPage, which have no context.
+// Events and EventsOfPage, which have no context. If ctx comes from TrackKeys, it remembers the keys.
 func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 	if r.keys == nil {
 		return r
@@ -100,7 +100,7 @@ func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 // registered, the append returns the error and stores nothing.
 func (r *Registry[E]) Encode(values ...E) NewEvents { return r.encodeAll(r.keyring(), values) }
 
-// EncodeContext is Encode with a context for the keys of personal data, and for MetadataFromContext. Encode and
+// EncodeContext is Encode with a context for the keys of personal data, for TrackKeys and for MetadataFromContext. Encode and
 // EncodeContext wait at most 10 s for each key.
 func (r *Registry[E]) EncodeContext(ctx context.Context, values ...E) NewEvents {
 	events := r.encodeAll(r.keyringFor(ctx), values)
@@ -112,13 +112,14 @@ func (r *Registry[E]) EncodeContext(ctx context.Context, values ...E) NewEvents 
 
 func (r *Registry[E]) encodeAll(keys keyring, values []E) NewEvents {
 	events := make(NewEvents, len(values))
+	call := keys.forNewEvents()
 	for i, v := range values {
-		events[i] = r.encode(keys, v)
+		events[i] = r.encode(call, v)
 	}
 	return events
 }
 
-func (r *Registry[E]) encode(keys keyring, v E) eventstore.EventData {
+func (r *Registry[E]) encode(keys encrypter, v E) eventstore.EventData {
 	e := eventstore.EventData{}.WithNewID()
 	if r.toRaw != nil {
 		raw := r.toRaw(v)

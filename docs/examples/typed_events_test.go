@@ -119,6 +119,19 @@ func eraseCustomer(ctx context.Context, client *eventstore.Client, use func(even
 	return nil
 }
 
+func _(ctx context.Context, client *eventstore.Client, events *typed.Registry[any]) error {
+	ctx = typed.TrackKeys(ctx)
+	for e, err := range typed.Events(events.WithContext(ctx), client.ReadStream(ctx, "customer-7", eventstore.Start)) {
+		if err != nil {
+			return err
+		}
+		if _, err := client.Append(ctx, "archive-7", eventstore.Any, events.EncodeContext(ctx, e.Value)); err != nil {
+			return err // typed.ErrErased if the customer was erased after the read
+		}
+	}
+	return nil
+}
+
 func TestPersonalDataOfTheManual(t *testing.T) {
 	client := eventstoretest.Run(t).Client(t)
 	var names []string

@@ -23,10 +23,13 @@ type NewEvents[E any] struct {
 }
 
 // Encode encodes the events of a request, and lets options change them. It also decodes them again: an event that cannot be
-// read back would make all later reads fail.
+// read back would make all later reads fail. It fails with typed.ErrErased if the trace of ctx has a key that is gone.
 func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
 ) (n NewEvents[E], err error) {
+	if erasure.From(ctx) == nil { // with any trace, CachedKeys looks for copies of erased values
+		ctx, _ = Attempt(ctx, registry)
+	}
 	n.Data = registry.EncodeContext(ctx, values...)
 	if len(options) > 0 {
 		made := slices.Clone(n.Data)
@@ -53,7 +56,8 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 
 // Decode decodes the events. Encode calls it. Call it again if they have expired while their request has waited.
 func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], stream string) (err error) {
-	registry, trace := Traced(ctx, registry)
+	ctx, trace := Attempt(ctx, registry) // the caller has not read these keys
+	registry = registry.WithContext(ctx)
 	decoded := make([]typed.Event[E], len(n.Data))
 	for i := range n.Data {
 		data := &n.Data[i]
@@ -68,11 +72,33 @@ func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], 
 
 // Traced returns a registry for one call, and the trace of the keys with which it decrypts. Without keys, the trace is nil.
 func Traced[E any](ctx context.Context, registry *typed.Registry[E]) (*typed.Registry[E], *erasure.Trace) {
-	if registry.WithContext(ctx) == registry { // only a registry with keys needs a context
+	if !hasKeys(ctx, registry) {
 		return registry, nil
 	}
 	ctx, trace := erasure.Begin(ctx)
 	return registry.WithContext(ctx), trace
+}
+
+// hasKeys relies on the fact that only a registry with keys needs a context.
+func hasKeys[E any](ctx context.Context, registry *typed.Registry[E]) bool {
+	return registry.WithContext(ctx) != registry
+}
+
+// Attempt is erasure.Attempt for a registry with keys. For another one it returns ctx and nil.
+func Attempt[E any](ctx context.Context, registry *typed.Registry[E]) (context.Context, *erasure.Trace) {
+	if !hasKeys(ctx, registry) {
+		return ctx, nil
+	}
+	return erasure.Attempt(ctx)
+}
+
+// AgainIfErased returns the error for Request.Decide. If a state of the attempt had data that are erased now, the round begins
+// again, as after a conflict.
+func AgainIfErased(read *erasure.Trace, err error) error {
+	if read.IsStale(err) {
+		return errOutdated
+	}
+	return err
 }
 
 // Add appends the events to a list, as they will be stored after the event with the number last. The server does not return

@@ -2,6 +2,9 @@
 //
 // Package typed reports each key that it decrypts with to the Trace in its context. The value that is computed meanwhile gets
 // the Expiry of the trace. A value with an Expiry is never stored, and is not used after it has expired.
+//
+// An Expiry also says which keys these were. Before package typed encrypts new data, it checks that the keys of the Trace in its
+// context still exist. So a copy of erased data does not get a new key.
 package erasure
 
 import (
@@ -18,6 +21,15 @@ type Expiry struct {
 	// Erasures counts the erasures of this process, and Seen is its value from before the keys were read. It may be nil.
 	Erasures *atomic.Int64
 	Seen     int64
+
+	keys *keySet
+}
+
+func (e *Expiry) set() *keySet {
+	if e == nil {
+		return nil
+	}
+	return e.keys
 }
 
 // IsOver reports whether a key may have been erased.
@@ -35,9 +47,9 @@ func (e *Expiry) And(other *Expiry) *Expiry {
 	case other.Until.IsZero():
 		return e
 	case e.Erasures != other.Erasures: // one counter cannot stand for two caches
-		return &Expiry{Until: time.Now()}
+		return &Expiry{Until: time.Now(), keys: e.keys.union(other.keys)}
 	}
-	both := Expiry{Until: e.Until, Erasures: e.Erasures, Seen: min(e.Seen, other.Seen)}
+	both := Expiry{Until: e.Until, Erasures: e.Erasures, Seen: min(e.Seen, other.Seen), keys: e.keys.union(other.keys)}
 	if other.Until.Before(e.Until) {
 		both.Until = other.Until
 	}
@@ -49,13 +61,14 @@ type Find func(ctx context.Context) (found bool, err error)
 
 // Trace collects the keys that are used with a context. It is safe for concurrent use. A nil trace stays empty.
 type Trace struct {
-	outer *Trace // gets the same keys; may be nil
+	outer     *Trace // may be nil
+	isAttempt bool   // outer does not get the same keys
 
 	mu        sync.Mutex // guards the fields below
 	expiry    *Expiry
-	keys      map[string]Find // by the id of the key
-	isPartial bool            // keys lacks those of a value that was computed earlier
-	rest      time.Time       // Renew reads no keys before it
+	keys      map[KeyID]Find
+	isPartial bool      // keys lacks those of a value that was computed earlier
+	rest      time.Time // Renew reads no keys before it
 }
 
 // fewKeys is how many keys without a cache Renew reads at each call.
@@ -75,21 +88,30 @@ func From(ctx context.Context) *Trace {
 	return t
 }
 
-// AddKey notes that data were decrypted with a key.
-func (t *Trace) AddKey(id string, e *Expiry, find Find) {
-	for ; t != nil; t = t.outer {
+// next returns the trace that gets the same keys, or nil.
+func (t *Trace) next() *Trace {
+	if t.isAttempt {
+		return nil
+	}
+	return t.outer
+}
+
+// AddKey notes that data were decrypted with a key, which may be used until an expiry.
+func (t *Trace) AddKey(k Key, until *Expiry, find Find) {
+	e := &Expiry{until.Until, until.Erasures, until.Seen, setOf(&k)}
+	for ; t != nil; t = t.next() {
 		t.mu.Lock()
 		if t.keys == nil {
-			t.keys = make(map[string]Find)
+			t.keys = make(map[KeyID]Find)
 		}
-		t.expiry, t.keys[id] = t.expiry.And(e), find
+		t.expiry, t.keys[k.ID] = t.expiry.And(e), find
 		t.mu.Unlock()
 	}
 }
 
 // AddValue notes that a value from memory was used.
 func (t *Trace) AddValue(e *Expiry) {
-	for ; t != nil && e != nil; t = t.outer {
+	for ; t != nil && e != nil; t = t.next() {
 		t.mu.Lock()
 		t.expiry, t.isPartial = t.expiry.And(e), t.isPartial || !e.Until.IsZero()
 		t.mu.Unlock()
@@ -138,7 +160,7 @@ func (t *Trace) Renew(ctx context.Context) (bool, error) {
 }
 
 // take empties the trace.
-func (t *Trace) take() (keys map[string]Find, isPartial bool) {
+func (t *Trace) take() (keys map[KeyID]Find, isPartial bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	keys, isPartial = t.keys, t.isPartial

@@ -117,7 +117,10 @@ var table = []row{
 		pkg: "internal/verify", imports: []string{".", "internal/access", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta"},
 		tests: []string{"admin", "persistent", "internal/transfer"},
 	},
-	{pkg: "atomicstore", imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape"}},
+	{
+		pkg:     "atomicstore",
+		imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape", "internal/erasure"},
+	},
 	{pkg: "internal/quickjson"},
 	{pkg: "internal/jsonshape"},
 	{

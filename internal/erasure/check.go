@@ -1,0 +1,96 @@
+package erasure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// ErrErased is typed.ErrErased.
+var ErrErased = errors.New("the personal data were erased after they were read")
+
+// Error says that new events were made from data whose key is gone. It matches ErrErased.
+type Error struct {
+	Person string
+	trace  *Trace // the outermost one that has the key; may be nil
+}
+
+func (e *Error) Error() string {
+	return fmt.Sprintf("the person %q: %v: read again, and make the events from the new values", e.Person, ErrErased)
+}
+
+func (e *Error) Unwrap() error { return ErrErased }
+
+// Attempt returns a context for one attempt to read, decide and encode. Unlike Begin, its trace keeps its keys to itself, so
+// that the next attempt begins without them. Encoding still checks the keys that ctx has.
+func Attempt(ctx context.Context) (context.Context, *Trace) {
+	t := &Trace{outer: From(ctx), isAttempt: true}
+	return context.WithValue(ctx, traceKey{}, t), t
+}
+
+// IsStale reports whether err says that a key of this trace was erased, and no outer trace has it. The states that were computed
+// with the key have expired then, so another attempt reads them without the data.
+func (t *Trace) IsStale(err error) bool {
+	if t == nil || err == nil {
+		return false
+	}
+	var erased *Error
+	return errors.As(err, &erased) && erased.trace == t
+}
+
+// MostChecked is how many keys a trace may have so that Check asks for all of them.
+const MostChecked = 32
+
+// Has reports whether data of a person were read with this trace or an outer one.
+func (t *Trace) Has(person string) bool {
+	return t != nil && (len(t.Expiry().set().appendOf(nil, person)) > 0 || t.outer.Has(person))
+}
+
+// Check is called before data of a person are encrypted. It returns an *Error if this trace or an outer one has a key that is
+// gone. It asks for each key of the person, and for those of other persons up to MostChecked. It skips the keys in stored, and
+// adds those that it finds.
+func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool) error {
+	if t == nil {
+		return nil
+	}
+	if err := t.outer.Check(ctx, person, stored); err != nil {
+		return err
+	}
+	var keys []*Key
+	if set := t.Expiry().set(); set.len() <= MostChecked {
+		keys = set.appendAll(nil)
+	} else {
+		keys = set.appendOf(nil, person)
+	}
+	for _, k := range keys {
+		if stored[k.ID] {
+			continue
+		}
+		switch isStored, err := k.IsStored(ctx); {
+		case err != nil:
+			return err
+		case !isStored:
+			return &Error{k.Person, t}
+		}
+		stored[k.ID] = true
+	}
+	return nil
+}
+
+// CheckEncoded is Check for events that were encoded without the trace. encoded has their keys.
+func (t *Trace) CheckEncoded(ctx context.Context, encoded *Expiry) error {
+	if t == nil || encoded == nil {
+		return nil
+	}
+	keys := encoded.keys.appendAll(nil)
+	stored := make(map[KeyID]bool)
+	for _, k := range keys {
+		stored[k.ID] = true
+	}
+	for _, k := range keys {
+		if err := t.Check(ctx, k.Person, stored); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+package typed
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore/internal/erasure"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// ErrErased says that an event with personal data was not encoded, because it was made from data that have been erased since they
+// were read. Nothing was stored. Read again, and make the event from the new values. If a handler returns the error, a listener
+// calls it again without the data, whatever its policy is. See TrackKeys.
+var ErrErased = erasure.ErrErased
+
+// TrackKeys returns a context that remembers the keys of the personal data that are read with it. If one of them is erased,
+// encoding an event with personal data with this context fails with ErrErased. Otherwise a copy of the erased data would be
+// stored under a new key, and be readable again.
+//
+// Use it for one piece of work that reads and then writes, such as an HTTP request. Reads are those of Registry.WithContext and
+// of packages eventsrc and atomicstore. Handler, BatchHandler, TxHandler and View.Update track their keys by themselves.
+//
+// The keys of the persons that the new events name are always checked. Those of other persons are checked if at most 32 keys
+// were read. Each check is a call of Keys.Find.
+func TrackKeys(ctx context.Context) context.Context {
+	ctx, _ = erasure.Begin(ctx)
+	return ctx
+}
+
+// tracked returns the context for a handler.
+func (r *Registry[E]) tracked(ctx context.Context) context.Context {
+	if r.keys == nil {
+		return ctx
+	}
+	return TrackKeys(ctx)
+}
+
+// erasedError also tells a listener that the event has not failed.
+type erasedError struct{ error }
+
+func (e erasedError) Unwrap() []error { return []error{e.error, listener.ErrStoreUnavailable} }
+
+// encryption implements encrypter for one call of Encode. It asks once for the key of each person.
+type encryption struct {
+	lookup
+	byPerson map[string]Key
+	stored   map[erasure.KeyID]bool // the store has had these keys during the call
+	erased   error                  // the later events of the call fail too
+}
+
+func (e *encryption) key(person string, value []byte) (Key, error) {
+	switch {
+	case e.keys == nil:
+		return Key{}, errNoKeys
+	case e.erased != nil:
+		return Key{}, e.erased
+	case e.byPerson == nil:
+		e.byPerson, e.stored = make(map[string]Key), make(map[erasure.KeyID]bool)
+	}
+	k, err := e.choose(e.base(), person, value)
+	if errors.Is(err, ErrErased) {
+		e.erased = erasedError{err}
+		return Key{}, e.erased
+	}
+	return k, err
+}
+
+// choose creates a key only after all checks. If data of the person were read, it returns the key that it has compared with
+// theirs. So an erasure at any later moment also covers the new event.
+func (e *encryption) choose(ctx context.Context, person string, value []byte) (k Key, err error) {
+	trace := erasure.From(ctx)
+	cached, _ := e.keys.(*cachedKeys)
+	origin, isCopy := keyID{}, false
+	if cached != nil && trace != nil {
+		origin, isCopy = cached.originOf(person, value)
+	}
+	k, found := e.byPerson[person]
+	if !found {
+		if isCopy || trace.Has(person) {
+			if k, found, err = e.existing(ctx, person); err != nil {
+				return k, err
+			}
+		}
+		if err := trace.Check(ctx, person, e.stored); err != nil {
+			return k, err
+		}
+	}
+	if isCopy && (!found || k.id() != origin) {
+		cached.forget(person)
+		return k, &erasure.Error{Person: person}
+	}
+	if !found {
+		if k, err = e.create(ctx, person); err != nil {
+			return k, err
+		}
+	}
+	e.byPerson[person] = k
+	return k, nil
+}
+
+// existing returns the key that the store has for a person now.
+func (e *encryption) existing(ctx context.Context, person string) (Key, bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	defer cancel()
+	k, found, err := e.keys.Find(ctx, person)
+	if err != nil {
+		return k, false, keysError(person, err)
+	}
+	if found {
+		e.stored[k.id()] = true
+	}
+	return k, found, nil
+}
+
+// create returns the key of a person, which may be a new one.
+func (e *encryption) create(ctx context.Context, person string) (Key, error) {
+	ctx, cancel := context.WithTimeout(ctx, keysTime)
+	defer cancel()
+	k, err := e.keys.Key(ctx, person)
+	if err != nil {
+		return k, keysError(person, err)
+	}
+	return k, nil
+}
