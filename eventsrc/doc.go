@@ -22,6 +22,8 @@
 // Any number of processes can do this at the same time, without locks. If the stream has newer events, Update calls the
 // function again with the new value.
 //
+// Transact makes one such decision about several keys, such as a transfer between two accounts.
+//
 // Values is for streams that hold one value, which programs insert, update and delete.
 //
 // # Event numbers

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -41,13 +42,8 @@ func (m *memory) stream(name string) *memoryStream {
 func (m *memory) Append(
 	ctx context.Context, name string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
 ) (eventstore.WriteResult, error) {
-	if err := ctx.Err(); err != nil {
-		return eventstore.WriteResult{}, pause.ContextError(ctx, nil)
-	}
-	for i := range events {
-		if err := events[i].Err(); err != nil {
-			return eventstore.WriteResult{}, err
-		}
+	if err := checkAppend(ctx, events); err != nil {
+		return eventstore.WriteResult{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -59,15 +55,52 @@ func (m *memory) Append(
 		}
 		return eventstore.WriteResult{}, &eventstore.WrongExpectedVersionError{Stream: name, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
 	}
-	now := time.Now().UTC()
+	return s.add(name, events), nil
+}
+
+func (m *memory) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error) {
+	for _, a := range appends {
+		if err := checkAppend(ctx, a.Events); err != nil {
+			return nil, err
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	results, err := engine.CheckVersions(appends, func(name string) int64 { return m.page(name, 0, 0).Last })
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range appends {
+		if len(a.Events) > 0 {
+			m.stream(a.Stream).add(a.Stream, a.Events)
+		}
+	}
+	return results, nil
+}
+
+func checkAppend(ctx context.Context, events []eventstore.EventData) error {
+	if ctx.Err() != nil {
+		return pause.ContextError(ctx, nil)
+	}
+	for i := range events {
+		if err := events[i].Err(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add stores events after the last one.
+func (s *memoryStream) add(name string, events []eventstore.EventData) eventstore.WriteResult {
+	first, now := s.last()+1, time.Now().UTC()
 	for i, e := range events {
-		s.events = append(s.events, newEvent(name, last+1+int64(i), e, now))
+		s.events = append(s.events, newEvent(name, first+int64(i), e, now))
 	}
 	if s.changed != nil {
 		close(s.changed)
 		s.changed = nil
 	}
-	return written(last+1, len(events)), nil
+	return written(first, len(events))
 }
 
 // newEvent returns an event as it is stored.

@@ -176,24 +176,34 @@ func (s *Stream[E]) save(ctx context.Context, key string, operations []Operation
 }
 
 // check checks the arguments, and completes the request.
-func (a *attempt[E]) check() error {
+func (a *attempt[E]) check() (err error) {
 	for _, o := range a.operations {
 		if o.decide == nil {
 			return fmt.Errorf("%w: an Operation is empty: use Insert, IfSequence, If or Decide", eventstore.ErrArgument)
 		}
-		for _, id := range o.ids {
-			if err := engine.CheckRequestID(id); err != nil {
-				return err
-			}
-			if a.request.ID != "" && a.request.ID != id {
-				return fmt.Errorf("%w: a call can have one RequestID, got %q and %q", eventstore.ErrArgument, a.request.ID, id)
-			}
-			a.request.ID = id
+		if a.request.ID, err = onlyID(a.request.ID, o.ids); err != nil {
+			return err
+		}
+		if len(o.ids) > 0 {
 			a.stream.usesIDs.Store(true)
 		}
 		a.request.Blind = a.request.Blind && o.isBlind && len(o.ids) == 0
 	}
 	return checkKey(a.key)
+}
+
+// onlyID returns the RequestID of a call that has id, which may be empty, and further ones.
+func onlyID(id string, further []string) (string, error) {
+	for _, next := range further {
+		if err := engine.CheckRequestID(next); err != nil {
+			return "", err
+		}
+		if id != "" && id != next {
+			return "", fmt.Errorf("%w: a call can have one RequestID, got %q and %q", eventstore.ErrArgument, id, next)
+		}
+		id = next
+	}
+	return id, nil
 }
 
 // decide lets all operations add their events. It returns none if a condition is not met.
@@ -230,11 +240,16 @@ func (a *attempt[E]) decide(caller context.Context, t *engine.Turn[round[E]]) (_
 	if len(a.reasons) > 0 {
 		return nil, nil
 	}
+	return a.finish(), nil
+}
+
+// finish passes the state after the new events on to the turn, and returns these events.
+func (a *attempt[E]) finish() []eventstore.EventData {
 	for i, v := range a.views {
 		a.views[i] = v.with(a.numbered(), a.expiry)
 	}
-	t.State = round[E]{a.numbered(), a.expiry, a.views}
-	return a.data, nil
+	a.turn.State = round[E]{a.numbered(), a.expiry, a.views}
+	return a.data
 }
 
 // add encodes new events. It checks the keys of ctx before that, and those of unchecked afterwards. unchecked may be nil.

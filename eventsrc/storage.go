@@ -2,6 +2,8 @@ package eventsrc
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"iter"
 
 	"github.com/goeventstore/eventstore"
@@ -32,6 +34,22 @@ type Storage interface {
 	TruncateBefore(ctx context.Context, stream string, number int64) error
 }
 
+// MultiAppender is a Storage that can change several streams atomically, which Transact needs. The results of On and Memory
+// are one, and so are the storages of packages boltstorage and sqlstorage.
+type MultiAppender interface {
+	Storage
+	// AppendStreams is Append for several streams: it stores all events or none, and only if each stream has its expected
+	// version. A stream without events is only checked, and First and Last of its result are its expected version. The
+	// caller names each stream once, does not use eventstore.Any, and gives at least one stream an event.
+	//
+	// If a stream has another last event, the error wraps a *eventstore.WrongExpectedVersionError with its name. The results
+	// are in the order of the appends. Transact never repeats a call, so a storage need not recognize one.
+	//
+	// Without appends, AppendStreams changes nothing. Its error then matches errors.ErrUnsupported if the database behind the
+	// storage cannot do this, and is nil otherwise.
+	AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error)
+}
+
 // On returns a storage on an EventStore server or cluster. The options are used for each request. Reads always go to the
 // leader, because a follower can miss the last events.
 func On(client *eventstore.Client, opts ...eventstore.CallOption) Storage {
@@ -42,6 +60,18 @@ func On(client *eventstore.Client, opts ...eventstore.CallOption) Storage {
 }
 
 type clientStorage struct{ engine.Server }
+
+func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error) {
+	switch session := s.Client.Transport(); {
+	case len(appends) > 0:
+		return s.Client.AppendStreams(ctx, appends, s.Calls)
+	case !session.GRPC():
+		return nil, fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 26.1 on", errors.ErrUnsupported)
+	case !session.AppendsToStreams():
+		return nil, fmt.Errorf("%w on servers before 26.1: update the server", errors.ErrUnsupported)
+	}
+	return nil, nil
+}
 
 func (s clientStorage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {

@@ -143,3 +143,26 @@ func TestTheViewsOfTheManual(t *testing.T) {
 		require.EqualValues(t, 396, after.Value.Cents)
 	}
 }
+
+func TestSeveralValuesAtOnce(t *testing.T) {
+	ctx, storage, cents := t.Context(), eventsrc.Memory(), int64(100)
+	accounts := eventsrc.NewView(eventsrc.NewStream(storage, "account", accountEvents), eventsrc.ViewConfig[AccountEvent, Account]{
+		Evolve: func(Account, typed.Event[AccountEvent]) Account { return Account{Cents: cents} },
+	})
+	_, err := accounts.Update(ctx, "7", func(Account) ([]AccountEvent, error) { return []AccountEvent{Deposited{Cents: cents}}, nil })
+	require.NoError(t, err)
+	result, err := eventsrc.Transact(ctx, storage, func(tx *eventsrc.Tx) error {
+		from, err := accounts.Read(tx, "7")
+		if err != nil {
+			return err
+		}
+		if from.Value.Cents < cents {
+			return errFunds
+		}
+		accounts.Emit(tx, "7", Withdrawn{Cents: cents})
+		accounts.Emit(tx, "8", Deposited{Cents: cents})
+		return nil
+	}, eventsrc.RequestID("transfer-4711"))
+	require.NoError(t, err)
+	require.Equal(t, []eventsrc.Token{{Stream: "account-7", Sequence: 1}, {Stream: "account-8", Sequence: 0}}, result.Tokens)
+}

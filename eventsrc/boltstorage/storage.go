@@ -24,10 +24,11 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/internal/dbstorage"
+	"github.com/goeventstore/eventstore/internal/engine"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
-// Storage is an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use. While another
+// Storage is an eventsrc.MultiAppender, an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use. While another
 // transaction writes to the database, methods that write wait for it until their context ends. Do not call them inside
 // of a transaction of the same database, because they would wait for themselves. A commit that has begun is not interrupted.
 //
@@ -44,6 +45,7 @@ type Storage struct {
 }
 
 var (
+	_ eventsrc.MultiAppender   = (*Storage)(nil)
 	_ eventsrc.Rewriter        = (*Storage)(nil)
 	_ eventsrc.Lister          = (*Storage)(nil)
 	_ eventsrc.SnapshotStorage = (*Storage)(nil)
@@ -94,30 +96,62 @@ func (s *Storage) Append(
 			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(first - 1)}
 		}
 		written = dbstorage.Written(first, events)
-		if b == nil {
-			if b, err = streams.CreateBucket([]byte(stream)); err != nil {
-				return err
-			}
-		}
-		b.FillPercent = 0.9 // the keys only grow, so pages need no free space
-		now := time.Now()
-		for i, e := range events {
-			if err := b.Put(key(first+int64(i)), encode(e, now)); err != nil {
-				return err
-			}
-		}
-		return b.SetSequence(uint64(first) + uint64(len(events)))
+		return put(streams, stream, events)
 	})
 	if err != nil {
 		return eventstore.WriteResult{}, err
 	}
+	s.notify(stream)
+	return written, nil
+}
+
+// AppendStreams implements eventsrc.MultiAppender.
+func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
+	if appends, err = dbstorage.PrepareStreams(appends, dbstorage.Prepare); err != nil || len(appends) == 0 {
+		return nil, err
+	}
+	err = s.update(ctx, appends[0].Stream, func(streams, _ *bbolt.Bucket) (err error) {
+		results, err = engine.CheckVersions(appends, func(stream string) int64 { return nextNumber(streams.Bucket([]byte(stream))) - 1 })
+		for _, a := range appends {
+			if err == nil && len(a.Events) > 0 {
+				err = put(streams, a.Stream, a.Events)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range appends {
+		s.notify(a.Stream)
+	}
+	return results, nil
+}
+
+// put stores events after the last one of a stream.
+func put(streams *bbolt.Bucket, stream string, events []eventstore.EventData) error {
+	b, err := streams.CreateBucketIfNotExists([]byte(stream))
+	if err != nil {
+		return err
+	}
+	b.FillPercent = 0.9 // the keys only grow, so pages need no free space
+	first, now := nextNumber(b), time.Now()
+	for i, e := range events {
+		if err := b.Put(key(first+int64(i)), encode(e, now)); err != nil {
+			return err
+		}
+	}
+	return b.SetSequence(uint64(first) + uint64(len(events)))
+}
+
+// notify wakes up the calls of Follow for a stream.
+func (s *Storage) notify(stream string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if changed := s.changed[stream]; changed != nil {
 		close(changed)
 		delete(s.changed, stream)
 	}
-	return written, nil
 }
 
 // has reports whether a stream has these events, of which the first has the number first.

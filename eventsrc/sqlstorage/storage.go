@@ -55,7 +55,7 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// Storage is an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use.
+// Storage is an eventsrc.MultiAppender, an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use.
 type Storage struct {
 	db           sqltx.DB
 	sql          statements
@@ -63,6 +63,7 @@ type Storage struct {
 }
 
 var (
+	_ eventsrc.MultiAppender   = (*Storage)(nil)
 	_ eventsrc.Rewriter        = (*Storage)(nil)
 	_ eventsrc.Lister          = (*Storage)(nil)
 	_ eventsrc.SnapshotStorage = (*Storage)(nil)
@@ -114,124 +115,6 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, name string, opts 
 		return nil, fmt.Errorf("sqlstorage: create the tables of %s; the dialect is %v, check whether the database is too: %w", name, d, err)
 	}
 	return s, nil
-}
-
-// Append implements eventsrc.Storage. If the connection is lost during the COMMIT, Append waits until the database can say
-// whether the events are stored, for a minute at most. Only after that, or when ctx ends, eventstore.MaybeApplied of the
-// error is true.
-func (s *Storage) Append(
-	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
-) (eventstore.WriteResult, error) {
-	events, err := prepare(events)
-	if err != nil {
-		return eventstore.WriteResult{}, err
-	}
-	var first int64
-	err = s.do(ctx, stream, func(tx *sql.Tx) error {
-		last, err := s.lock(ctx, tx, stream)
-		if err != nil {
-			return err
-		}
-		first = last + 1
-		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
-			first = after
-			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || areSame(ids, events) {
-				return err
-			}
-			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
-		}
-		now := time.Now().UnixMicro()
-		for i, e := range events {
-			_, err := tx.ExecContext(ctx, s.sql.insert, stream, first+int64(i), e.ID.String(), e.Type, e.JSON, now, e.Data, e.Metadata)
-			if err != nil {
-				return err
-			}
-		}
-		_, err = tx.ExecContext(ctx, s.sql.setLast, last+int64(len(events)), stream)
-		return err
-	})
-	if errors.Is(err, sqltx.ErrCommitLost) {
-		err = s.find(ctx, stream, first, events, err)
-	}
-	if err != nil {
-		return eventstore.WriteResult{}, err
-	}
-	return dbstorage.Written(first, events), nil
-}
-
-// findLimit is how long Append tries at most to find out whether events are stored.
-const findLimit = time.Minute
-
-// find returns nil if events are stored from the number first on, after lost was the error of their COMMIT.
-func (s *Storage) find(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
-	ctx, cancel := context.WithTimeout(ctx, findLimit)
-	defer cancel()
-	for waits := pause.Doubling(10*time.Millisecond, time.Second); ; {
-		var last int64
-		var ids []string
-		err := s.do(ctx, stream, func(tx *sql.Tx) (err error) {
-			// PostgreSQL may still execute the COMMIT. The transaction has locked the stream until then.
-			if last, err = s.lock(ctx, tx, stream); err == nil {
-				ids, err = s.ids(ctx, tx, stream, first, events)
-			}
-			return err
-		})
-		switch {
-		case err == nil && areSame(ids, events):
-			return nil
-		case err == nil && (last < first || len(ids) > 0): // there are no events, or other ones
-			return fmt.Errorf("nothing was stored: %w", lost)
-		case err == nil:
-			err = errors.New("the events with these numbers were deleted")
-		case pause.For(ctx, waits.NextBackOff()) == nil:
-			continue
-		}
-		return maybeApplied("append", stream, fmt.Errorf("%w (then: %w)", lost, err))
-	}
-}
-
-// maybeApplied returns err. If it is about a lost COMMIT, eventstore.MaybeApplied is true for the result.
-func maybeApplied(op, stream string, err error) error {
-	if errors.Is(err, sqltx.ErrCommitLost) {
-		return &eventstore.OpError{Op: op, Stream: stream, Unknown: true, Err: err}
-	}
-	return err
-}
-
-// lock locks a stream until the end of the transaction, and returns the number of its last event. It must be the first
-// statement: SQLite needs a write there.
-func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int64, err error) {
-	err = tx.QueryRowContext(ctx, s.sql.lock, stream).Scan(&last)
-	return last, err
-}
-
-// ids returns the ids of stored events that have the numbers of these events, of which the first has the number first.
-func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) (ids []string, err error) {
-	rows, err := tx.QueryContext(ctx, s.sql.ids, stream, first, first+int64(len(events))-1)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, rows.Close()) }()
-	for rows.Next() {
-		var id string
-		if err := rows.Scan(&id); err != nil {
-			return nil, err
-		}
-		ids = append(ids, id)
-	}
-	return ids, rows.Err()
-}
-
-func areSame(ids []string, events []eventstore.EventData) bool {
-	if len(ids) != len(events) || len(ids) == 0 {
-		return false
-	}
-	for i, id := range ids {
-		if id != events[i].ID.String() {
-			return false
-		}
-	}
-	return true
 }
 
 // ReadPage implements eventsrc.Storage.
@@ -350,14 +233,21 @@ func (s *Storage) inTx(ctx context.Context, stream string, limit time.Duration, 
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
-	if !isText(stream) {
-		return fmt.Errorf("%w: stream %q: the name must be valid UTF-8 without zero bytes", eventstore.ErrArgument, stream)
+	if err := checkName(stream); err != nil {
+		return err
 	}
 	err := s.db.Do(ctx, limit, f)
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return pause.ContextError(ctx, err) // some drivers return another error
 	}
 	return err
+}
+
+func checkName(stream string) error {
+	if !isText(stream) {
+		return fmt.Errorf("%w: stream %q: the name must be valid UTF-8 without zero bytes", eventstore.ErrArgument, stream)
+	}
+	return nil
 }
 
 // prepare returns the events of an append, each with an id and a type that the database can store.

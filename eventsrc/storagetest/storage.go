@@ -25,7 +25,7 @@ import (
 )
 
 // Run tests a storage. Each call of open returns a storage with the same events, as another process would open it. If the
-// storage is an [eventsrc.Rewriter] or an [eventsrc.Lister], Run tests that too.
+// storage is an [eventsrc.MultiAppender], an [eventsrc.Rewriter] or an [eventsrc.Lister], Run tests that too.
 func Run(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	for _, test := range []struct {
@@ -42,6 +42,8 @@ func Run(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		{"following", testFollow},
 		{"contexts that have ended", testContexts},
 		{"events that are not valid", testInvalidEvents},
+		{"several streams at once", testAppendStreams},
+		{"checks of other streams", testWriteSkew},
 		{"rewriting", testRewrite},
 		{"listing", testList},
 	} {

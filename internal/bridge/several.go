@@ -77,13 +77,16 @@ type leadership struct {
 	refusal atomic.Pointer[rpc.Status] // why it has not taken the last append, if the client has not been told yet
 }
 
+// AppendsToStreams reports whether the node has the method for AppendStreams.
+func (b *Bridge) AppendsToStreams() bool { return b.Since(26, 1, 0) }
+
 // appendStreams serves AppendStreams. A leader that resigns refuses appends that it may have stored. So such a refusal
 // becomes a timeout, and only the question before the next append gets NotHandled.
 func (r *request) appendStreams(ctx context.Context) error {
 	switch {
 	case !r.cfg.OwnClient:
 		return fmt.Errorf("%s%s", Unsupported, r.command)
-	case !r.Since(26, 1, 0):
+	case !r.AppendsToStreams():
 		return errors.New(Unsupported + "appends to several streams on servers before 26.1; update the server, or append to each stream")
 	}
 	if r.needsLeader = true; !r.leads.checked.Load() {

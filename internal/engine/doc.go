@@ -10,6 +10,8 @@
 //
 // A caller that is alone in its round also appends in its own goroutine, and needs no channel and no timer.
 //
+// A Transaction decides about several streams. It takes turns in their queues too, but shares no round.
+//
 // The packages keep states in a Cache. A Mark says from which events a state was computed, and on which connection the
 // stream was seen to have them. After a reconnect the server may have restored a backup, so the mark is checked again.
 package engine

@@ -29,6 +29,7 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 			t.mayCut.Store(true)
 		}
 		t.hasIndexes.Store(b.HasIndexes())
+		t.hasSeveral.Store(b.AppendsToStreams())
 		client, served := b.Pipe()
 		t.Workers.Go(func() { _ = b.Serve(served) }) //nolint:contextcheck // it outlives the dial; the client reads the error from its end of the pipe
 		return client, nil
@@ -37,6 +38,9 @@ func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
 
 // HasIndexes reports whether the version of the last node has secondary indexes, and the protocol can read them.
 func (t *Transport) HasIndexes() bool { return t.hasIndexes.Load() }
+
+// AppendsToStreams reports whether the last node can append to several streams atomically, with checks.
+func (t *Transport) AppendsToStreams() bool { return t.hasSeveral.Load() }
 
 // token calls Config.Token for a bridge. The function may call Close, which must not wait for the bridge then.
 func (t *Transport) token(ctx context.Context) (token string, err error) {

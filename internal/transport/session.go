@@ -47,6 +47,9 @@ func (s Session) Batches() bool { return s.t.batches.Load() }
 // KnowsFilters is Transport.KnowsFilters.
 func (s Session) KnowsFilters(ctx context.Context) (bool, error) { return s.t.KnowsFilters(ctx) }
 
+// AppendsToStreams is Transport.AppendsToStreams.
+func (s Session) AppendsToStreams() bool { return s.t.AppendsToStreams() }
+
 // GRPC reports whether the nodes speak gRPC.
 func (s Session) GRPC() bool { return s.t.GRPC }
 

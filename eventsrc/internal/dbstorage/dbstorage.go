@@ -32,6 +32,19 @@ func Prepare(events []eventstore.EventData) ([]eventstore.EventData, error) {
 	return events, nil
 }
 
+// PrepareStreams returns appends whose events are the results of prepare.
+func PrepareStreams(
+	appends []eventstore.StreamAppend, prepare func([]eventstore.EventData) ([]eventstore.EventData, error),
+) (_ []eventstore.StreamAppend, err error) {
+	appends = slices.Clone(appends)
+	for i := range appends {
+		if appends[i].Events, err = prepare(appends[i].Events); err != nil {
+			return nil, err
+		}
+	}
+	return appends, nil
+}
+
 // Written returns the result of an append.
 func Written(first int64, events []eventstore.EventData) eventstore.WriteResult {
 	return eventstore.WriteResult{First: eventstore.ExpectedVersion(first), Last: eventstore.ExpectedVersion(first + int64(len(events)) - 1)}

@@ -167,44 +167,64 @@ func (c cutting) Write(b []byte) (int, error) {
 	return n, err
 }
 
+// lossy opens connections to PostgreSQL that break at random while it is armed.
+type lossy struct {
+	cfg *pgx.ConnConfig
+
+	mu          sync.Mutex
+	armed       bool
+	lostReplies int // to a COMMIT
+}
+
+func newLossy(t *testing.T, d database, seed uint64) *lossy {
+	t.Helper()
+	cfg, err := pgx.ParseConfig(d.source)
+	require.NoError(t, err)
+	l, faults, dial := &lossy{cfg: cfg}, rand.New(rand.NewPCG(seed, 0)), cfg.DialFunc
+	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := dial(ctx, network, addr)
+		return cutting{c, func(commit bool) (before, after bool) {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			if l.armed && commit && faults.IntN(10) == 0 {
+				l.lostReplies++
+				return false, true
+			}
+			n := faults.IntN(100)
+			return l.armed && n == 0, l.armed && n == 1
+		}}, err
+	}
+	return l
+}
+
+func (l *lossy) open(t *testing.T) *sql.DB {
+	t.Helper()
+	db := stdlib.OpenDB(*l.cfg)
+	t.Cleanup(func() {
+		l.arm(false) // Close fails if its last message cuts the connection
+		require.NoError(t, db.Close())
+	})
+	return db
+}
+
+func (l *lossy) arm(on bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.armed = on
+}
+
 // Several writers change one stream while their connections break. No event is lost or stored twice, and each writer sees the
 // right state. After a lost reply to a COMMIT, the storage finds out whether the events are stored.
 func TestEventsWithLostConnections(t *testing.T) {
 	d, seed := postgres(t), kills.Make(t, 0).Seed
-	cfg, err := pgx.ParseConfig(d.source)
-	require.NoError(t, err)
-	var mu sync.Mutex
-	faults, lostReplies, armed := rand.New(rand.NewPCG(seed, 0)), 0, false
-	dial := cfg.DialFunc
-	cfg.DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		c, err := dial(ctx, network, addr)
-		return cutting{c, func(commit bool) (before, after bool) {
-			mu.Lock()
-			defer mu.Unlock()
-			if armed && commit && faults.IntN(10) == 0 {
-				lostReplies++
-				return false, true
-			}
-			n := faults.IntN(100)
-			return armed && n == 0, armed && n == 1
-		}}, err
-	}
-	writers := make([]*eventWriter, 4)
+	network, writers := newLossy(t, d, seed), make([]*eventWriter, 4)
 	for i := range writers {
-		db := stdlib.OpenDB(*cfg)
-		defer func() { require.NoError(t, db.Close()) }()
-		writers[i] = newEventWriter(t, db, d, i+1)
+		writers[i] = newEventWriter(t, network.open(t), d, i+1)
 	}
-	arm := func(on bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		armed = on
-	}
-	arm(true)
-	defer arm(false) // db.Close fails if its last message cuts the connection
+	network.arm(true)
 	updateAtOnce(t, writers, seed)
-	t.Log(checkWriters(t, d, writers), lostReplies, "lost replies")
-	require.Positive(t, lostReplies)
+	t.Log(checkWriters(t, d, writers), network.lostReplies, "lost replies")
+	require.Positive(t, network.lostReplies)
 }
 
 // PostgreSQL is stopped and started again, or crashes, while several writers change one stream. No event is lost or stored

@@ -1,0 +1,177 @@
+package sqlstorage
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc/internal/dbstorage"
+	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/sqltx"
+)
+
+// Append implements eventsrc.Storage. If the connection is lost during the COMMIT, Append waits until the database can say
+// whether the events are stored, for a minute at most. Only after that, or when ctx ends, eventstore.MaybeApplied of the
+// error is true.
+func (s *Storage) Append(
+	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
+) (eventstore.WriteResult, error) {
+	events, err := prepare(events)
+	if err != nil {
+		return eventstore.WriteResult{}, err
+	}
+	var first int64
+	err = s.do(ctx, stream, func(tx *sql.Tx) error {
+		last, err := s.lock(ctx, tx, stream)
+		if err != nil {
+			return err
+		}
+		first = last + 1
+		if after := int64(expected) + 1; expected != eventstore.Any && after != first {
+			first = after
+			if ids, err := s.ids(ctx, tx, stream, after, events); err != nil || areSame(ids, events) {
+				return err
+			}
+			return &eventstore.WrongExpectedVersionError{Stream: stream, Expected: expected, Actual: eventstore.ExpectedVersion(last)}
+		}
+		return s.insert(ctx, tx, stream, first, events)
+	})
+	if errors.Is(err, sqltx.ErrCommitLost) {
+		err = s.find(ctx, stream, first, events, err)
+	}
+	if err != nil {
+		return eventstore.WriteResult{}, err
+	}
+	return dbstorage.Written(first, events), nil
+}
+
+// AppendStreams implements eventsrc.MultiAppender. It treats a lost connection as Append does.
+func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
+	if appends, err = dbstorage.PrepareStreams(appends, prepare); err != nil || len(appends) == 0 {
+		return nil, err
+	}
+	names := make([]string, len(appends))
+	for i, a := range appends {
+		if err := checkName(a.Stream); err != nil {
+			return nil, err
+		}
+		names[i] = a.Stream
+	}
+	slices.Sort(names) // all transactions lock in this order, so they cannot deadlock
+	err = s.do(ctx, names[0], func(tx *sql.Tx) (err error) {
+		last := make(map[string]int64, len(names))
+		for _, name := range names {
+			if last[name], err = s.lock(ctx, tx, name); err != nil {
+				return err
+			}
+		}
+		results, err = engine.CheckVersions(appends, func(stream string) int64 { return last[stream] })
+		for _, a := range appends {
+			if err == nil && len(a.Events) > 0 {
+				err = s.insert(ctx, tx, a.Stream, last[a.Stream]+1, a.Events)
+			}
+		}
+		return err
+	})
+	// One stream shows what has become of the transaction.
+	if i := slices.IndexFunc(appends, func(a eventstore.StreamAppend) bool { return len(a.Events) > 0 }); i >= 0 && errors.Is(err, sqltx.ErrCommitLost) {
+		err = s.find(ctx, appends[i].Stream, int64(appends[i].Expected)+1, appends[i].Events, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// insert stores events in a locked stream, from the number first on.
+func (s *Storage) insert(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) error {
+	now := time.Now().UnixMicro()
+	for i, e := range events {
+		_, err := tx.ExecContext(ctx, s.sql.insert, stream, first+int64(i), e.ID.String(), e.Type, e.JSON, now, e.Data, e.Metadata)
+		if err != nil {
+			return err
+		}
+	}
+	_, err := tx.ExecContext(ctx, s.sql.setLast, first+int64(len(events))-1, stream)
+	return err
+}
+
+// findLimit is how long Append tries at most to find out whether events are stored.
+const findLimit = time.Minute
+
+// find returns nil if events are stored from the number first on, after lost was the error of their COMMIT.
+func (s *Storage) find(ctx context.Context, stream string, first int64, events []eventstore.EventData, lost error) error {
+	ctx, cancel := context.WithTimeout(ctx, findLimit)
+	defer cancel()
+	for waits := pause.Doubling(10*time.Millisecond, time.Second); ; {
+		var last int64
+		var ids []string
+		err := s.do(ctx, stream, func(tx *sql.Tx) (err error) {
+			// PostgreSQL may still execute the COMMIT. The transaction has locked the stream until then.
+			if last, err = s.lock(ctx, tx, stream); err == nil {
+				ids, err = s.ids(ctx, tx, stream, first, events)
+			}
+			return err
+		})
+		switch {
+		case err == nil && areSame(ids, events):
+			return nil
+		case err == nil && (last < first || len(ids) > 0): // there are no events, or other ones
+			return fmt.Errorf("nothing was stored: %w", lost)
+		case err == nil:
+			err = errors.New("the events with these numbers were deleted")
+		case pause.For(ctx, waits.NextBackOff()) == nil:
+			continue
+		}
+		return maybeApplied("append", stream, fmt.Errorf("%w (then: %w)", lost, err))
+	}
+}
+
+// maybeApplied returns err. If it is about a lost COMMIT, eventstore.MaybeApplied is true for the result.
+func maybeApplied(op, stream string, err error) error {
+	if errors.Is(err, sqltx.ErrCommitLost) {
+		return &eventstore.OpError{Op: op, Stream: stream, Unknown: true, Err: err}
+	}
+	return err
+}
+
+// lock locks a stream until the end of the transaction, and returns the number of its last event. It must be the first
+// statement: SQLite needs a write there.
+func (s *Storage) lock(ctx context.Context, tx *sql.Tx, stream string) (last int64, err error) {
+	err = tx.QueryRowContext(ctx, s.sql.lock, stream).Scan(&last)
+	return last, err
+}
+
+// ids returns the ids of stored events that have the numbers of these events, of which the first has the number first.
+func (s *Storage) ids(ctx context.Context, tx *sql.Tx, stream string, first int64, events []eventstore.EventData) (ids []string, err error) {
+	rows, err := tx.QueryContext(ctx, s.sql.ids, stream, first, first+int64(len(events))-1)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, rows.Close()) }()
+	for rows.Next() {
+		var id string
+		if err := rows.Scan(&id); err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	return ids, rows.Err()
+}
+
+func areSame(ids []string, events []eventstore.EventData) bool {
+	if len(ids) != len(events) || len(ids) == 0 {
+		return false
+	}
+	for i, id := range ids {
+		if id != events[i].ID.String() {
+			return false
+		}
+	}
+	return true
+}

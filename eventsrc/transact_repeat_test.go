@@ -1,0 +1,195 @@
+package eventsrc_test
+
+import (
+	"context"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/server"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func TestARepeatedTransactionHasTheFirstResult(t *testing.T) {
+	withTransactions(t, func(t *testing.T, storage eventsrc.Storage) {
+		first := funded(t, storage, 100)
+		_, stale := newAccounts(storage, accountConfig{})
+		_, err := eventsrc.Transact(t.Context(), storage, moveMoney(stale, "1", "2", 101), eventsrc.RequestID("pay"))
+		require.ErrorIs(t, err, errFunds, "a call that has stored nothing does not count")
+		pay := func(accounts accountView) (eventsrc.TxResult, int64) {
+			var left eventsrc.State[Account]
+			result, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) (err error) {
+				if err = moveMoney(accounts, "1", "2", 70)(tx); err == nil {
+					left, err = accounts.Read(tx, "1")
+				}
+				return err
+			}, eventsrc.RequestID("pay"))
+			require.NoError(t, err)
+			return result, left.Value.Cents
+		}
+		want, _ := pay(first)
+		require.False(t, want.Repeated)
+		_, err = first.Update(t.Context(), "1", withdraw(30))
+		require.NoError(t, err)
+
+		want.Repeated = true
+		_, fresh := newAccounts(storage, accountConfig{})
+		for _, accounts := range []accountView{first, stale, fresh} {
+			result, left := pay(accounts)
+			require.Equal(t, want, result)
+			require.Equal(t, int64(30), left)
+		}
+		after, err := fresh.Update(t.Context(), "2", withdraw(1), eventsrc.RequestID("pay"))
+		require.NoError(t, err)
+		require.True(t, after.Repeated, "Update knows the id too")
+		requireBalances(t, storage, 0, 70)
+	})
+}
+
+func TestARepeatWithANewKeyIsRecognizedByItsOtherKeys(t *testing.T) {
+	storage := eventsrc.Memory()
+	accounts := funded(t, storage, 100)
+	for i := range 2 {
+		key := uuid.NewString()
+		result, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+			accounts.Emit(tx, key, Opened{"Ann"})
+			return moveMoney(accounts, "1", key, 10)(tx)
+		}, eventsrc.RequestID("open"))
+		require.NoError(t, err)
+		require.Equal(t, i == 1, result.Repeated)
+		account, err := accounts.Get(t.Context(), key)
+		require.NoError(t, err)
+		require.Equal(t, i == 0, account.Exists())
+	}
+	requireBalances(t, storage, 90)
+}
+
+// severalSpy is a storage whose appends to several streams go through a function.
+type severalSpy struct {
+	eventsrc.MultiAppender
+	around func(store func() error) error
+}
+
+func (s *severalSpy) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
+	if len(appends) == 0 {
+		return s.MultiAppender.AppendStreams(ctx, nil)
+	}
+	err = s.around(func() (err error) {
+		results, err = s.MultiAppender.AppendStreams(ctx, appends)
+		return err
+	})
+	return results, err
+}
+
+func TestALostReplyNeverStoresATransactionTwice(t *testing.T) {
+	lost := &eventstore.OpError{Op: "append", Unknown: true, Err: eventstore.ErrTimeout}
+	for name, test := range map[string]struct {
+		isStored, isOvertaken bool
+		want                  []int64
+	}{
+		"it was stored":                      {true, false, []int64{90, 10}},
+		"it was stored before another event": {true, true, []int64{91, 10}},
+		"another event is in its place":      {false, true, []int64{91, 10}},
+		"it may still arrive":                {false, false, []int64{100, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			storage := &severalSpy{MultiAppender: eventsrc.Memory().(eventsrc.MultiAppender)}
+			storage.around = func(store func() error) error {
+				storage.around = func(store func() error) error { return store() }
+				if test.isStored {
+					require.NoError(t, store())
+				}
+				if test.isOvertaken {
+					funded(t, storage, 1)
+				}
+				return lost
+			}
+			result, err := eventsrc.Transact(t.Context(), storage, moveMoney(funded(t, storage, 100), "1", "2", 10))
+			if test.isStored || test.isOvertaken {
+				require.NoError(t, err)
+				require.Equal(t, eventsrc.Token{Stream: "account-2"}, result.Tokens[1])
+			} else {
+				require.True(t, eventstore.MaybeApplied(err), err)
+			}
+			requireBalances(t, storage, test.want...)
+		})
+	}
+}
+
+func TestATransactionNoticesARestoredBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var servers [2]*eventstoretest.Server
+		var direct [2]eventsrc.Storage
+		for i, cents := range []int64{100, 3} { // both have one event, so the expected version cannot tell them apart
+			servers[i] = eventstoretest.Run(t, inDialect(server.Dialect261())...)
+			direct[i] = eventsrc.On(dialGRPC(t, servers[i].GRPCURL(), servers[i].Dial))
+			funded(t, direct[i], cents)
+		}
+		var serving atomic.Int64
+		storage := eventsrc.On(dialGRPC(t, servers[0].GRPCURL(), func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return servers[serving.Load()].Dial(ctx, network, addr)
+		}))
+		_, accounts := newAccounts(storage, accountConfig{})
+		_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+			failed := moveMoney(accounts, "1", "2", 50)(tx)
+			if serving.Swap(1) == 0 {
+				servers[0].Cut()
+				time.Sleep(time.Second)
+			}
+			return failed
+		})
+		require.ErrorIs(t, err, errFunds)
+		requireBalances(t, direct[1], 3, 0)
+	})
+}
+
+func TestATransactionHasTheStoredNumbersAfterADeletion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := distantServer(t)()
+		storage := eventsrc.On(client)
+		_, accounts := newAccounts(storage, accountConfig{AllowTruncated: true})
+		_, err := accounts.Get(t.Context(), "1")
+		require.NoError(t, err)
+		funded(t, storage, 5)
+		_, err = client.Delete(t.Context(), "account-1", eventstore.Any)
+		require.NoError(t, err)
+		for sequence := range int64(2) {
+			result, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+				accounts.Emit(tx, "1", Deposited{1})
+				return nil
+			})
+			require.NoError(t, err)
+			require.Equal(t, []eventsrc.Token{{Stream: "account-1", Sequence: sequence + 1}}, result.Tokens)
+		}
+	})
+}
+
+func TestATransactionStoresMetadataAndSnapshots(t *testing.T) {
+	withTransactions(t, func(t *testing.T, storage eventsrc.Storage) {
+		stream := eventsrc.NewStream(storage, "account", accountEvents.MetadataFromContext())
+		accounts := eventsrc.NewView(stream, accountConfig{Evolve: evolve, Snapshots: eventsrc.MemorySnapshots(), SnapshotEvery: 2})
+		_, err := eventsrc.Transact(typed.WithMetadata(t.Context(), "user", "ann"), storage, func(tx *eventsrc.Tx) error {
+			accounts.Emit(tx, "1", Deposited{1}, Deposited{2})
+			accounts.Emit(tx, "2", Deposited{1}, Deposited{2})
+			return nil
+		}, eventsrc.With("via", "test"))
+		require.NoError(t, err)
+		for _, key := range []string{"1", "2"} {
+			snapshot, err := accounts.Get(t.Context(), key, eventsrc.Stored())
+			require.NoError(t, err)
+			require.Equal(t, int64(3), snapshot.Value.Cents)
+			page, err := storage.ReadPage(t.Context(), "account-"+key, 1, 1)
+			require.NoError(t, err)
+			require.Regexp(t, `"user": ?"ann"`, string(page.Events[0].Event.Metadata))
+			require.Regexp(t, `"via": ?"test"`, string(page.Events[0].Event.Metadata))
+		}
+	})
+}
