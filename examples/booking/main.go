@@ -49,7 +49,7 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("booking", flag.ContinueOnError)
-	target := flags.String("connect", "", "target of a server with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	target := flags.String("connect", "", "connection string of a server from 26.1 on with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	data := flags.String("data", "", "folder for the calendar, and for the events of the embedded server (default: in memory)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason
@@ -63,12 +63,15 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 		}
 	}
 	if *target == "" {
-		srv, err := server.Start(server.Config{DB: events, Projections: true})
+		dialect := server.Dialect261() // rename needs an append to several streams
+		dialect.TLS = false
+		srv, err := server.Start(server.Config{DB: events, Dialect: dialect, Projections: true})
 		if err != nil {
 			return err
 		}
 		defer srv.Close()
-		*target = srv.AdminURL() // only administrators may create a group
+		// Only administrators may create a group.
+		*target = "kurrentdb://admin:changeit@" + strings.TrimPrefix(srv.HTTPURL(), "http://") + "?tls=false"
 	}
 	client, err := eventstore.Connect(ctx, *target)
 	if err != nil {

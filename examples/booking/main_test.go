@@ -25,7 +25,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func bubble(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		test(t, eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Projections()))
+		dialect := server.Dialect261()
+		dialect.TLS = false
+		test(t, eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: dialect, Projections: true}), eventstoretest.InMemory(), eventstoretest.NoAuth()))
 	})
 }
 
@@ -34,7 +36,8 @@ func start(t *testing.T, srv *eventstoretest.Server, source string, sendMail fun
 	t.Helper()
 	db, err := openDatabase(source)
 	require.NoError(t, err)
-	client := srv.Client(t)
+	client, err := eventstore.Connect(t.Context(), srv.GRPCURL(), eventstore.WithDialer(srv.Dial))
+	require.NoError(t, err)
 	h, err = newHotel(t.Context(), client, db, sendMail)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -153,7 +156,7 @@ func TestProgram(t *testing.T) {
 	current := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261(), Projections: true}), eventstoretest.NoAuth())
 	for _, args := range [][]string{nil, {"-connect", current.GRPCURL()}} {
 		var out strings.Builder
-		require.NoError(t, run(t.Context(), args, strings.NewReader("add blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out), args)
-		require.Equal(t, usage+"\nadded\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String(), args)
+		require.NoError(t, run(t.Context(), args, strings.NewReader("add red\nrename red blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out), args)
+		require.Equal(t, usage+"\nadded\nrenamed\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String(), args)
 	}
 }

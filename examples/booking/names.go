@@ -10,37 +10,20 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Named says that a room has a new name. From is empty for a new room.
-type Named struct{ Room, From, To string }
+// Assigned says which room has a name now. Room is empty if the name is free again.
+type Assigned struct{ Room string }
 
-var nameEvents = typed.NewRegistry[Named](typed.JSON[Named]("room-named")).MetadataFromContext()
+var nameEvents = typed.NewRegistry[Assigned](typed.JSON[Assigned]("name-assigned")).MetadataFromContext()
 
-// namesKey is the key of the one stream that has all names. An event is stored only after the last one that the program has
-// seen. So two processes cannot give the same name to two rooms.
-const namesKey = "rooms"
-
-// names gives unique names to rooms.
+// names gives unique names to rooms. Each name has a stream, so two processes cannot give it to two rooms.
 type names struct {
-	stream *eventsrc.Stream[Named]
-	rooms  *eventsrc.View[Named, string] // the id of the room with each name
+	storage eventsrc.Storage
+	rooms   *eventsrc.View[Assigned, string] // the id of the room with each name
 }
 
 func newNames(storage eventsrc.Storage) *names {
-	stream := eventsrc.NewStream(storage, "names", nameEvents)
-	return &names{stream: stream, rooms: eventsrc.NewView(stream, eventsrc.ViewConfig[Named, string]{
-		StreamKey: func(string) string { return namesKey },
-		Keys: func(e typed.Event[Named]) []string {
-			if e.Value.From == "" {
-				return []string{e.Value.To}
-			}
-			return []string{e.Value.From, e.Value.To}
-		},
-		EvolveState: func(name string, s eventsrc.State[string], e typed.Event[Named]) eventsrc.State[string] {
-			if name == e.Value.To {
-				return s.With(e.Value.Room)
-			}
-			return s.Delete()
-		},
+	return &names{storage: storage, rooms: eventsrc.NewView(eventsrc.NewStream(storage, "name", nameEvents), eventsrc.ViewConfig[Assigned, string]{
+		Evolve: func(_ string, e typed.Event[Assigned]) string { return e.Value.Room },
 	})}
 }
 
@@ -49,36 +32,42 @@ var (
 	errUnknown = errors.New("no room has this name")
 )
 
-func isFree(room string) error {
-	if room != "" {
-		return errTaken
-	}
-	return nil
-}
-
 func (n *names) add(ctx context.Context, request, name string) error {
-	added := Named{Room: uuid.NewString(), To: name}
-	_, err := n.stream.Save(ctx, namesKey, n.rooms.If(name, isFree, added).With(eventsrc.RequestID(request)))
+	_, err := n.rooms.Update(ctx, name, func(room string) ([]Assigned, error) {
+		if room != "" {
+			return nil, errTaken
+		}
+		return []Assigned{{Room: uuid.NewString()}}, nil
+	}, eventsrc.RequestID(request))
 	return err
 }
 
+// rename frees one name and takes another atomically, so the room always has exactly one.
 func (n *names) rename(ctx context.Context, request, from, to string) error {
-	_, err := n.stream.Save(ctx, namesKey,
-		n.rooms.If(to, isFree),
-		n.rooms.Decide(from, func(room eventsrc.State[string]) ([]Named, error) {
-			if !room.Exists() {
-				return nil, errUnknown
-			}
-			return []Named{{Room: room.Value, From: from, To: to}}, nil
-		}).With(eventsrc.RequestID(request)),
-	)
+	_, err := eventsrc.Transact(ctx, n.storage, func(tx *eventsrc.Tx) error {
+		room, err := n.rooms.Read(tx, from)
+		if err != nil {
+			return err
+		}
+		switch other, err := n.rooms.Read(tx, to); {
+		case err != nil:
+			return err
+		case room.Value == "":
+			return errUnknown
+		case other.Value != "":
+			return errTaken
+		}
+		n.rooms.Emit(tx, from, Assigned{})
+		n.rooms.Emit(tx, to, Assigned{Room: room.Value})
+		return nil
+	}, eventsrc.RequestID(request))
 	return err
 }
 
 // find returns the id of a room.
 func (n *names) find(ctx context.Context, name string) (string, error) {
 	room, err := n.rooms.Get(ctx, name)
-	if err == nil && !room.Exists() {
+	if err == nil && room.Value == "" {
 		err = errUnknown
 	}
 	return room.Value, err
