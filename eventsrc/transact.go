@@ -8,12 +8,14 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/erasure"
 )
 
 // Tx is one run of the function of Transact. Pass it to View.Read and View.Emit. It is not safe for concurrent use, and these
 // methods panic after the function has returned.
 type Tx struct {
-	ctx     context.Context //nolint:containedctx // of the call of Transact
+	ctx     context.Context //nolint:containedctx // of the call of Transact, with the trace
+	read    *erasure.Trace  // the keys of the personal data that this run has seen
 	storage Storage
 	id      string
 	options []WriteOption
@@ -61,6 +63,7 @@ type TxResult struct {
 func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, opts ...WriteOption) (TxResult, error) {
 	var done engine.Transacted
 	var result TxResult
+	var read *erasure.Trace
 	call := Operation[any]{}.With(opts...)
 	id, err := onlyID("", call.ids)
 	var several MultiAppender
@@ -69,11 +72,14 @@ func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, o
 	}
 	if err == nil {
 		done, err = engine.Transact(ctx, several, func(run *engine.Transaction) error {
-			tx := &Tx{ctx: ctx, storage: storage, id: id, options: call.options, run: run, streams: make(map[string]any)}
+			traced, trace := erasure.Attempt(ctx)
+			read = trace
+			tx := &Tx{ctx: traced, read: read, storage: storage, id: id, options: call.options, run: run, streams: make(map[string]any)}
 			defer func() { tx.run = nil }()
 			return decide(tx)
 		})
 	}
+	erasure.From(ctx).AddValue(read.Expiry()) // the caller may have kept the values of the last run
 	if result.Retries, result.Repeated = done.Retries, done.Repeated; err != nil {
 		return result, fmt.Errorf("transact: %w", err)
 	}
@@ -112,8 +118,8 @@ func (v *View[E, A]) Emit(tx *Tx, key string, events ...E) {
 	case len(tx.run.Earlier) > 0:
 		s.emitted += int64(len(events))
 	default:
-		if err := s.add(tx.ctx, events, tx.options); err != nil {
-			tx.run.Fail(s.request.Stream, fmt.Errorf("emit to %q: %w", s.request.Stream, err))
+		if err := s.add(tx.ctx, events, tx.options, nil); err != nil {
+			tx.run.Fail(s.request.Stream, fmt.Errorf("emit to %q: %w", s.request.Stream, engine.AgainIfErased(tx.read, err)))
 		}
 	}
 }
@@ -179,7 +185,7 @@ func (v *View[E, A]) begin(tx *Tx, key string) (s *txStream[E], err error) {
 	if tx.id != "" {
 		v.stream.usesIDs.Store(true)
 	}
-	s = &txStream[E]{attempt: attempt[E]{stream: v.stream, key: key}}
+	s = &txStream[E]{attempt: attempt[E]{stream: v.stream, key: key, read: tx.read}}
 	s.request = engine.Request[round[E]]{Stream: v.stream.name(key), ID: tx.id}
 	s.request.Decide = func(context.Context, *engine.Turn[round[E]]) ([]eventstore.EventData, error) { return s.finish(), nil }
 	s.turn, err = engine.Join(tx.run, &v.stream.engine, s.request, func() int64 {

@@ -193,3 +193,50 @@ func TestATransactionStoresMetadataAndSnapshots(t *testing.T) {
 		}
 	})
 }
+
+func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
+	for _, person := range []string{"7", "8"} {
+		for name, keep := range map[string]time.Duration{"with a cache": time.Minute, "without": 0} {
+			t.Run(person+" "+name, func(t *testing.T) {
+				storage, all := eventsrc.Memory(), typed.MemoryKeys()
+				keys := all
+				if keep > 0 {
+					keys = typed.CachedKeys(all, keep)
+				}
+				view := func(category string, keys typed.Keys) *eventsrc.View[any, string] {
+					return eventsrc.NewView(eventsrc.NewStream(storage, category, patientEvents.Personal(keys)), eventsrc.ViewConfig[any, string]{Evolve: nameOf})
+				}
+				patients, letters := view("patient", keys), view("letter", keys)
+				_, err := patients.Update(t.Context(), "7", func(string) ([]any, error) { return []any{ann}, nil })
+				require.NoError(t, err)
+				var seen []string
+				write := func(key, person string) {
+					_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+						patient, err := patients.Read(tx, "7")
+						if seen = append(seen, patient.Value); len(seen) == 2 {
+							require.NoError(t, all.Erase(t.Context(), "7"))
+						}
+						letters.Emit(tx, key, shout(person, patient.Value)...)
+						return err
+					})
+					require.NoError(t, err)
+				}
+				write("before", "7")
+				letter, err := view("letter", all).Get(t.Context(), "before")
+				require.NoError(t, err)
+				require.Equal(t, "ANN", letter.Value)
+				page, err := storage.ReadPage(t.Context(), "letter-before", 0, 1)
+				require.NoError(t, err)
+				require.NotContains(t, string(page.Events[0].Event.Data), "ANN")
+
+				write("after", person)
+				require.Equal(t, []string{"Ann", "Ann", ""}, seen)
+				for _, key := range []string{"before", "after"} {
+					letter, err = letters.Get(t.Context(), key)
+					require.NoError(t, err)
+					require.Empty(t, letter.Value, key)
+				}
+			})
+		}
+	}
+}
