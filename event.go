@@ -112,6 +112,23 @@ func (r ResolvedEvent) Checkpoint() Checkpoint {
 	return After(r.Original().Number)
 }
 
+// StreamKey returns what follows the category in the name of the event's stream: "7" for account-7, and "eu-7" for
+// account-eu-7. That is the key of package eventsrc. It is empty if the name has no hyphen. For a link it is the key of the
+// target, also if the target was deleted.
+//
+// The result shares memory with the other events of the page. Use strings.Clone if you keep it for long.
+func (r ResolvedEvent) StreamKey() string {
+	var stream string
+	switch {
+	case r.Event != nil:
+		stream = r.Event.Stream
+	case r.Link != nil:
+		_, stream, _ = strings.Cut(string(r.Link.Data), "@")
+	}
+	_, key, _ := strings.Cut(stream, "-")
+	return key
+}
+
 // Clone returns a copy that does not share memory with other events. Keep copies when you need few events of a page,
 // because each event keeps the memory of the whole page.
 func (r ResolvedEvent) Clone() ResolvedEvent {

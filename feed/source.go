@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -41,8 +40,8 @@ type Value[A any] struct {
 // Values sends the values that a view computes. After a batch of events, the index gets the current value of each key whose
 // events are in the batch, once. It never gets an older value after a newer one.
 //
-// keys returns the keys of the view whose values an event changes. If it is nil, the key is what follows the first "-" in
-// the name of the event's stream, as for all views without ViewConfig.Keys.
+// keys returns the keys of the view whose values an event changes. If it is nil, the key is the StreamKey of the
+// event, as for all views without ViewConfig.Keys.
 //
 // If streams can be soft-deleted, set ViewConfig.AllowTruncated. Otherwise the view returns ErrTruncated for them, and
 // Config.Listener.OnFailure applies. It also applies if the view panics: the error is then an *eventstore.PanicError.
@@ -106,7 +105,7 @@ func changedKeys(events []eventstore.ResolvedEvent, keys func(eventstore.Resolve
 }
 
 func streamKey(e eventstore.ResolvedEvent) []string {
-	if _, key, ok := strings.Cut(e.Event.Stream, "-"); ok {
+	if key := e.StreamKey(); key != "" {
 		return []string{key}
 	}
 	return nil

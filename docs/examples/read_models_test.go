@@ -51,7 +51,7 @@ func _(ctx context.Context, client *eventstore.Client, db *sql.DB) error {
 			if e.Event == nil {
 				return nil
 			}
-			_, err := tx.ExecContext(ctx, "UPDATE balances SET changes = changes + 1 WHERE account = $1", e.Event.Stream)
+			_, err := tx.ExecContext(ctx, "UPDATE balances SET changes = changes + 1 WHERE account = $1", e.StreamKey())
 			return err
 		})
 	if err != nil {
