@@ -19,6 +19,11 @@ type Token struct {
 // Token returns the token of a state that was returned without an error.
 func (s State[A]) Token() Token { return Token{Stream: s.stream, Sequence: s.Sequence} }
 
+// Token returns the token of a result that Save has returned for a key without an error.
+func (s *Stream[E]) Token(key string, result Result) Token {
+	return Token{Stream: s.name(key), Sequence: result.Sequence}
+}
+
 // String returns the text of the token, such as account-7.41. It has only letters, digits and the characters
 // - _ . ~ % $ & + = : @.
 func (t Token) String() string {

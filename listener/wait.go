@@ -24,7 +24,7 @@ var (
 
 // WaitFor waits until the listener has handled the events of a stream up to the event with this number. The handler has
 // then returned, and with NewTx its transaction is committed. number is the last event of a write, such as
-// WriteResult.Last or the Sequence of a state of package eventsrc. For -1, WaitFor returns at once.
+// WriteResult.Last. For -1, WaitFor returns at once. For a write of package eventsrc, use eventsrc.WaitFor.
 //
 // The listener must follow this stream, its category, the type of the event, or eventstore.AllStreams. Otherwise the
 // error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
@@ -114,4 +115,8 @@ func _(ctx context.Context, client *eventstore.Client, l *listener.Listener, eve
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	return l.WaitFor(ctx, "account-7", int64(written.Last))
+}
+
+func _(ctx context.Context, l *listener.Listener, after eventsrc.State[Account]) error {
+	return eventsrc.WaitFor(ctx, l, after.Token())
 }
