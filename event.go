@@ -28,11 +28,11 @@ type EventData struct {
 }
 
 // JSONEvent returns an event with a new id and with v, encoded as JSON, as its data. If v cannot be encoded, the append
-// of the event returns the error.
+// of the event returns the error, which matches ErrArgument.
 func JSONEvent(eventType string, v any) EventData {
 	data, err := json.Marshal(v)
 	if err != nil {
-		err = fmt.Errorf("encode event %q as JSON: %w", eventType, err)
+		err = argument("encode event %q as JSON: %w", eventType, err)
 	}
 	return EventData{Type: eventType, JSON: true, Data: data, err: err}.WithNewID()
 }
@@ -42,7 +42,7 @@ func JSONEvent(eventType string, v any) EventData {
 func (e EventData) WithMetadata(v any) EventData {
 	metadata, err := json.Marshal(v)
 	if err != nil && e.err == nil {
-		e.err = fmt.Errorf("encode the metadata of event %q as JSON: %w", e.Type, err)
+		e.err = argument("encode the metadata of event %q as JSON: %w", e.Type, err)
 	}
 	e.Metadata = metadata
 	return e

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/jsonshape"
 )
 
@@ -105,7 +106,7 @@ func (o ValueOperation[V]) IfEqual(expected V) ValueOperation[V] {
 			return back, err
 		})
 		if err != nil {
-			return fmt.Errorf("encode the argument of IfEqual: %w", err)
+			return fmt.Errorf("%w: encode the argument of IfEqual: %w", eventstore.ErrArgument, err)
 		}
 		if have, err := json.Marshal(&now.Value); err != nil || now.Status != StatusValue || !bytes.Equal(have, want) {
 			return ErrNotEqual

@@ -89,7 +89,7 @@ func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewE
 	}
 	for i := range events {
 		if values.err != nil {
-			events[i] = events[i].WithError(values.err)
+			events[i] = events[i].WithError(invalid(values.err))
 		} else if len(metadata) > 0 {
 			events[i] = events[i].WithMetadata(metadata)
 		}
@@ -102,7 +102,7 @@ func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewE
 	}
 	for i := range events {
 		added, err := metadataOf(events[i].Metadata)
-		events[i] = events[i].WithError(err)
+		events[i] = events[i].WithError(invalid(err))
 		for key := range added {
 			events[i] = events[i].WithError(checkNoRequestKey(key))
 		}

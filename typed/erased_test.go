@@ -143,3 +143,16 @@ func TestAListenerHandlesAnEventAgainWithoutTheErasedName(t *testing.T) {
 		require.Equal(t, []any{registered{Customer: 7}}, copies)
 	})
 }
+
+func TestAnOutageDuringTheCheckIsNoErasure(t *testing.T) {
+	keys := &failingKeys{Keys: typed.MemoryKeys()}
+	events := customerEvents.Personal(typed.CachedKeys(keys, time.Hour))
+	ctx := afterReading(t, events, 1)
+	keys.set(eventstore.ErrConnectionLost)
+	for _, customer := range []int{1, 2} {
+		err := events.EncodeContext(ctx, registered{Customer: customer, Name: "Ann"})[0].Err()
+		require.ErrorAs(t, err, new(*typed.KeysError))
+		require.NotErrorIs(t, err, typed.ErrErased)
+		require.NotErrorIs(t, err, eventstore.ErrArgument)
+	}
+}

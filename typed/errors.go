@@ -17,6 +17,21 @@ var ErrKeyMissing = errors.New("the key is missing and was not erased")
 // errNoTarget says that there is only a link, and no event to decode.
 var errNoTarget = errors.New("the event that the link points to does not exist any more")
 
+// invalid makes an error of encoding match eventstore.ErrArgument, unless the value is not its cause.
+func invalid(err error) error {
+	if err == nil || errors.Is(err, eventstore.ErrArgument) || errors.Is(err, ErrErased) || errors.As(err, new(*KeysError)) {
+		return err
+	}
+	return valueError{err}
+}
+
+// valueError matches eventstore.ErrArgument, and has the text of its cause.
+type valueError struct{ error }
+
+func (e valueError) Unwrap() error { return e.error }
+
+func (valueError) Is(target error) bool { return target == eventstore.ErrArgument }
+
 // DecodeError says which event could not be decoded, and why.
 type DecodeError struct {
 	Event *eventstore.Event

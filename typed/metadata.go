@@ -40,11 +40,11 @@ func encodeMetadata(value any) ([]byte, error) {
 
 func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err error) eventstore.EventData {
 	if err != nil {
-		return e.WithError(err)
+		return e.WithError(invalid(err))
 	}
 	metadata, err := metadataOf(e.Metadata)
 	if err != nil {
-		return e.WithError(err)
+		return e.WithError(invalid(err))
 	}
 	metadata[key] = value
 	return e.WithMetadata(metadata)

@@ -97,7 +97,8 @@ func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 }
 
 // Encode returns new events for an append, each with a new id. If a value cannot be encoded, or if its type is not
-// registered, the append returns the error and stores nothing.
+// registered, the append stores nothing, and returns an error that matches eventstore.ErrArgument. A *KeysError and ErrErased
+// do not match it.
 func (r *Registry[E]) Encode(values ...E) NewEvents { return r.encodeAll(r.keyring(), values) }
 
 // EncodeContext is Encode with a context for the keys of personal data, for TrackKeys and for MetadataFromContext. Encode and
@@ -128,13 +129,13 @@ func (r *Registry[E]) encode(keys encrypter, v E) eventstore.EventData {
 	}
 	t := r.byType[reflect.TypeOf(any(v))]
 	if t == nil {
-		return e.WithError(r.notRegistered(v))
+		return e.WithError(invalid(r.notRegistered(v)))
 	}
 	var err error
 	e.Type, e.JSON = t.name, t.isJSON
 	e.Data, err = t.dataOf(keys, v)
 	if err != nil {
-		return e.WithError(fmt.Errorf("encode the event %q: %w", t.name, err))
+		return e.WithError(invalid(fmt.Errorf("encode the event %q: %w", t.name, err)))
 	}
 	return e
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -62,8 +63,12 @@ func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], 
 	for i := range n.Data {
 		data := &n.Data[i]
 		event := &eventstore.Event{Stream: stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
-		if decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); err != nil {
-			return fmt.Errorf("the new event cannot be read back, correct its encoding: %w", err)
+		switch decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); {
+		case err == nil:
+		case errors.As(err, new(*typed.KeysError)):
+			return fmt.Errorf("read the new event back: %w", err)
+		default:
+			return fmt.Errorf("%w: the new event cannot be read back, correct its encoding: %w", eventstore.ErrArgument, err)
 		}
 	}
 	n.decoded, n.Expiry, n.isAdded = decoded, trace.Expiry(), false

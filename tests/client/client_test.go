@@ -285,7 +285,7 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 				eventstore.EventData{Type: "t", Data: big[:15<<20]}, eventstore.EventData{Type: "t", Data: big[:15<<20]}, eventstore.EventData{Type: "t", Data: big[:15<<20]}),
 			eventstore.ErrTooLarge, "at most 67108864",
 		},
-		{"JSON that cannot be", appendOf(eventstore.JSONEvent("bad", make(chan int))), nil, `encode event "bad" as JSON`},
+		{"JSON that cannot be", appendOf(eventstore.JSONEvent("bad", make(chan int))), eventstore.ErrArgument, `encode event "bad" as JSON`},
 		{"delete with StreamExists", func() error { _, err := c.Delete(ctx, "s", eventstore.StreamExists); return err }, eventstore.ErrArgument, "21.10"},
 		{"read of no stream", func() error { _, err := c.ReadEvent(ctx, "", eventstore.Start); return err }, eventstore.ErrArgument, "empty"},
 		{"read of a negative number", func() error { _, err := c.ReadEvent(ctx, "s", eventstore.At(-1)); return err }, eventstore.ErrArgument, "must not be negative"},
