@@ -129,8 +129,8 @@ func (r *ReadSides) move(ctx context.Context, id string, number int, change func
 }
 
 // Skip skips the event for which the handler fails, in one shard or in all with AllShards. It returns when that is done, or
-// ErrNothingFails if there is no such event. The event is kept, see Replay. The handler gets it once more: if it succeeds this
-// time, nothing needs to be skipped.
+// ErrNothingFails if there is no such event. It only moves the checkpoint and does not call the handler. A paused shard stays
+// paused. The event is kept, see Replay.
 func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	shards, err := r.shards(id, number)
 	if err != nil {

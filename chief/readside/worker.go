@@ -28,7 +28,7 @@ type jobKind int
 const (
 	idle    jobKind = iota
 	follow          // send the events to the handler
-	skip            // the same, but skip one event if the handler fails for it
+	skip            // move the checkpoint past one event, without a call of the handler
 	restart         // move the checkpoint to the start or the end
 )
 
@@ -202,38 +202,4 @@ func (w *worker) follow(ctx context.Context) error {
 		return w.agree(ctx, func(about *shardAgreement) { about.Stopped, about.Failure = true, w.failing })
 	}
 	return err
-}
-
-// skipOne sends the events to the handler up to the one that w.skipped names. If the handler fails for that one, it is
-// skipped.
-func (w *worker) skipOne(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	isDone, otherFailure := false, error(nil)
-	cfg := w.config(listener.RetryThenPark(1, w.skippedStream(w.side)))
-	cfg.OnCaughtUp = func(context.Context) { isDone = !w.hasReconnected(); cancel() }
-	reached := false
-	l, err := listener.New(w.client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		switch isSkipped := nameOf(e) == w.skipped; {
-		case reached && !isSkipped: // The one before was handled or skipped.
-			isDone = true
-		case isSkipped:
-			reached = true
-			return w.call(ctx, e)
-		default:
-			if otherFailure = w.call(ctx, e); otherFailure == nil {
-				return nil
-			}
-		}
-		cancel()
-		<-ctx.Done() // An error before that would count as a failure of the handler.
-		return ctx.Err()
-	})
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(l.Run(ctx), otherFailure); err != nil || !isDone {
-		return err
-	}
-	return w.agree(context.WithoutCancel(ctx), func(about *shardAgreement) { *about = shardAgreement{Paused: about.Paused} })
 }

@@ -33,7 +33,7 @@ type readSideCommands struct {
 	Offset  readSideOffset `cmd:"" help:"Show up to which position in the log of EventStore the events are handled."`
 	Pause   changeReadSide `cmd:"" help:"Send no events to the read handler until resume, also after a restart of chief serve."`
 	Resume  changeReadSide `cmd:"" help:"Continue after pause, or after the failure policy has stopped a shard."`
-	Skip    changeReadSide `cmd:"" help:"Skip the event for which the read handler fails, in each shard or in the one of --shard."`
+	Skip    changeReadSide `cmd:"" help:"Move the offset past the event that fails, in each shard or in the one of --shard. The read handler is not called."`
 	Restart changeReadSide `cmd:"" help:"Send all events to the read handler again, from the first one."`
 	ToEnd   moveToEnd      `cmd:"" help:"Continue with the events that are stored from now on. The read handler never gets the others."`
 	Skipped skippedEvents  `cmd:"" help:"Show the events that were skipped, oldest first."`
