@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ type checkpoints struct {
 	client    *eventstore.Client
 	prefix    string // of the streams
 	processes *processes
+	log       *slog.Logger // logs each message once a minute
 
 	mu   sync.Mutex
 	held map[string]string // the leases of this process, with the part of the program that has them
@@ -209,8 +211,12 @@ func (c *checkpoints) free(ctx context.Context, name string) error {
 // deadOwner is a process that has a lease and seems to be dead. It may also be new, so that this process has not heard of it.
 type deadOwner struct {
 	lease uuid.UUID
-	round int // of processes.refresh after which it is certain
+	round int       // of processes.refresh after which it is certain
+	since time.Time // when this process first saw the lease
 }
+
+// usualHandover is how long a wait for a lease is not worth a message. The owner looks for changes once in each poll.
+const usualHandover = 3 * poll
 
 // tryAcquire returns nil if another process has the lease.
 func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwner) (*lease, error) {
@@ -222,9 +228,13 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 	if r.Lease != uuid.Nil && r.Owner != self {
 		isAlive, isDead, round := c.processes.find(r.Owner)
 		if dead.lease != r.Lease {
-			*dead = deadOwner{r.Lease, round + 2} // a refresh that begins after the record was read
+			*dead = deadOwner{r.Lease, round + 2, time.Now()} // a refresh that begins after the record was read
 		}
 		if isAlive || !isDead && round < dead.round {
+			if time.Since(dead.since) > usualHandover {
+				c.log.LogAttrs(ctx, slog.LevelWarn, "a read side waits for a lease that another process holds",
+					slog.String("lease", name), slog.String("process", r.Owner))
+			}
 			return nil, nil //nolint:nilnil // see above
 		}
 	}

@@ -25,6 +25,7 @@
 // The entities are split into shards by their ids. Each shard of a read side handles one event after the other, and has its
 // own checkpoint. Start any number of processes with the same configuration: they share the shards of each read side. When
 // a process stops, the others continue its shards at once. When it crashes, they do so after Config.LeaseTTL.
+// A process that is certain to be the only one need not wait: see Config.Exclusive.
 //
 // The shards of a process share one subscription for new events, and the last 32 MiB of stored events that they have read. A
 // shard that is further behind reads its events itself, so that it holds up no other.

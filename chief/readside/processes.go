@@ -20,6 +20,8 @@ type processes struct {
 	ttl    time.Duration
 	self   process
 
+	isExclusive bool // all other processes are dead, see Config.Exclusive
+
 	// Only refresh and say use these fields:
 	next int64     // the number of the next event to read
 	said time.Time // the time before this process has appended its last event
@@ -40,7 +42,8 @@ type process struct {
 	Shards int      `json:"shards"`
 	Ended  bool     `json:"ended,omitempty"`
 
-	heard time.Time
+	heard    time.Time
+	isLogged bool // logWaits has named the process since then
 }
 
 // run calls refresh until ctx ends, and notify when processes have come or gone.
@@ -55,7 +58,36 @@ func (p *processes) run(ctx context.Context, notify func()) {
 		if changed {
 			notify()
 		}
+		if err == nil {
+			p.logWaits(ctx)
+		}
 		_ = sleep(ctx, min(poll, p.ttl/10))
+	}
+}
+
+// logWaits names the processes for whose leases this one may be waiting. At the start these are all others, because one that has just
+// crashed looks alive. Later they are those that have missed their turn to say that they are alive.
+func (p *processes) logWaits(ctx context.Context) {
+	var others []process
+	p.mu.Lock()
+	isFirst := p.rounds == 1
+	for name, other := range p.alive {
+		isLate := time.Since(other.heard) > p.ttl*2/3
+		if name != p.self.Name && !other.isLogged && (isFirst || isLate) {
+			other.isLogged = isLate
+			p.alive[name] = other
+			others = append(others, other)
+		}
+	}
+	p.mu.Unlock()
+	log := p.client.Transport().Logger()
+	for _, other := range others {
+		about := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.heard.Add(p.ttl)).Round(p.ttl/100).String())}
+		if other.isLogged {
+			log.LogAttrs(ctx, slog.LevelWarn, "a process has not renewed its lease: its shards of the read sides wait until the lease ends", about...)
+		} else {
+			log.LogAttrs(ctx, slog.LevelInfo, "another process has a lease for the read sides: if it has crashed, its shards wait until the lease ends", about...)
+		}
 	}
 }
 
@@ -91,6 +123,7 @@ func (p *processes) refresh(ctx context.Context) (changed bool, err error) {
 		var other process
 		if json.Unmarshal(e.Event.Data, &other) == nil && other.Name != "" { // somebody else may write to the stream
 			other.heard, newest = e.Event.Created, e.Event.Created
+			other.Ended = other.Ended || p.isExclusive && other.Name != p.self.Name
 			heard = append(heard, other)
 		}
 	}
@@ -151,7 +184,7 @@ func (p *processes) find(name string) (isAlive, isDead bool, round int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, isAlive = p.alive[name]
-	return isAlive, p.dead[name], p.rounds
+	return isAlive, p.dead[name] || p.isExclusive && name != p.self.Name, p.rounds
 }
 
 // workerOf returns the process that works on a shard, or "". Each process comes to the same result once it has heard of the

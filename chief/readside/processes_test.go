@@ -2,6 +2,7 @@ package readside_test
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"strings"
 	"sync"
@@ -11,9 +12,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/readside"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -210,4 +213,38 @@ func TestLostConnections(t *testing.T) {
 			}
 		}
 	})
+}
+
+// After a crash, the next process waits for the lease and says so, unless it is the only one.
+func TestAStartAfterACrash(t *testing.T) {
+	for _, exclusive := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			srv := run(t)
+			var got received
+			cfg := readside.Config{Process: "crashed", Shards: 2, LeaseTTL: 15 * time.Second, Sides: []readside.Side{{ID: "accounts", Handler: got.handle}}}
+			crashed := srv.Client(t)
+			start(t, crashed, cfg)
+			time.Sleep(time.Second)
+			require.NoError(t, crashed.Close())
+
+			var log locked.Text
+			client := srv.Client(t, eventstore.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			events(t, client, 1, "a", "b")
+			cfg.Process, cfg.Exclusive = "next", exclusive
+			began := time.Now()
+			start(t, client, cfg)
+			got.until(t, "a", 1)
+			got.until(t, "b", 1)
+			if exclusive {
+				require.Less(t, time.Since(began), 100*time.Millisecond)
+				require.NotContains(t, log.String(), "lease")
+				return
+			}
+			require.Greater(t, time.Since(began), 10*time.Second)
+			require.Contains(t, log.String(), `if it has crashed, its shards wait until the lease ends" process=crashed lease_ends_in=1`)
+			require.Contains(t, log.String(), `msg="a read side waits for a lease that another process holds" lease=accounts~0~1 process=crashed`)
+			require.Equal(t, 1, strings.Count(log.String(), "a process has not renewed its lease"))
+			require.NotContains(t, log.String(), "a listener")
+		})
+	}
 }

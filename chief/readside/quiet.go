@@ -10,7 +10,7 @@ import (
 
 // quiet passes on the warnings of listeners to the logger of the client. The many listeners of a process have the same problems
 // at the same time, so it logs each problem once a minute. It leaves out what workers log themselves: failures of handlers,
-// skipped events, and the error that ends a listener.
+// skipped events, waits for leases, and the error that ends a listener.
 type quiet struct {
 	slog.Handler
 	mu     sync.Mutex
@@ -32,7 +32,7 @@ func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
-	if isOfHandler || r.Message == "a listener has given up on an event" || r.Level >= slog.LevelError {
+	if isOfHandler || r.Message == "a listener has given up on an event" || r.Message == "a listener is waiting" || r.Level >= slog.LevelError {
 		return nil
 	}
 	q.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"regexp"
@@ -34,6 +35,10 @@ type Config struct {
 	Process string
 	// LeaseTTL is how long the other processes wait before they take over the shards of one that has crashed. Default: 15 s.
 	LeaseTTL time.Duration
+	// Exclusive says that no other process can run read sides of the service at the same time, for example because this one
+	// holds the only connection to an embedded server. After a crash, it then takes over all shards at once, without waiting
+	// for LeaseTTL. If another process does run, both send events to the handlers, which get them twice and out of order.
+	Exclusive bool
 }
 
 // Side is a read side. ID and Handler are required.
@@ -158,10 +163,10 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	}
 	r.processes = &processes{
 		client: client, stream: cfg.Service + "~readside~processes", ttl: cfg.LeaseTTL, alive: make(map[string]process), dead: make(map[string]bool),
-		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards},
+		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards}, isExclusive: cfg.Exclusive,
 	}
 	r.checkpoints = &checkpoints{
-		client: client, prefix: cfg.Service + "~readside~", processes: r.processes,
+		client: client, prefix: cfg.Service + "~readside~", processes: r.processes, log: slog.New(r.quiet),
 		held: make(map[string]string), owed: make(map[string]bool), had: make(map[string]int64),
 	}
 	return r, nil

@@ -79,7 +79,10 @@ func TestSkipWithACheckpointElsewhere(t *testing.T) {
 			var got received
 			var calls atomic.Int64
 			p := start(t, client, readside.Config{Shards: 1, Sides: []readside.Side{{
-				ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error { calls.Add(1); return got.handle(ctx, r) },
+				ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
+					calls.Add(1)
+					return got.handle(ctx, r)
+				},
 			}}})
 			require.NoError(t, p.Skip(t.Context(), "accounts", 0))
 			require.Zero(t, calls.Load())

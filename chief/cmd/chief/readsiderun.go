@@ -25,7 +25,8 @@ var readSidePolicies = map[string]readside.Policy{
 	"": readside.Retry, "STOP": readside.Stop, "SKIP": readside.Skip, "REPLAY_STOP": readside.ReplayStop, "REPLAY_SKIP": readside.ReplaySkip,
 }
 
-func newReadSides(client *eventstore.Client, cfg *settings, reports *telemetry) (*readSides, error) {
+// newReadSides returns the read sides. ownsServer says that the program runs the server, which no other process can reach.
+func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, reports *telemetry) (*readSides, error) {
 	if len(cfg.readSides.sides) == 0 {
 		return nil, nil //nolint:nilnil // see the type
 	}
@@ -44,7 +45,7 @@ func newReadSides(client *eventstore.Client, cfg *settings, reports *telemetry) 
 		}
 	}
 	var err error
-	r.ReadSides, err = readside.New(client, readside.Config{Service: cfg.service, Sides: sides, Shards: cfg.readSides.shards})
+	r.ReadSides, err = readside.New(client, readside.Config{Service: cfg.service, Sides: sides, Shards: cfg.readSides.shards, Exclusive: ownsServer})
 	if err != nil {
 		return nil, errors.Join(err, r.close())
 	}

@@ -16,10 +16,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
+	"github.com/goeventstore/eventstore/internal/testkit/kills"
 )
 
 // readHandler is a read handler of an application, over gRPC and HTTP.
@@ -84,4 +86,43 @@ func TestServeWithReadSides(t *testing.T) {
 	slices.Sort(got)
 	require.Equal(t, []string{"a second", "b second"}, got)
 	n.end()
+}
+
+// serveReadHandler starts a read handler, and returns the variables of a read side for it.
+func serveReadHandler(t *testing.T, h readHandler, id string) []string {
+	t.Helper()
+	_, port, err := net.SplitHostPort(serveGRPC(t, func(s *grpc.Server) { cospb.RegisterReadSideHandlerServiceServer(s, h) }))
+	require.NoError(t, err)
+	return []string{"COS_READ_SIDE_ENABLED=true", "COS_READ_SIDE_CONFIG__HOST__" + id + "=127.0.0.1", "COS_READ_SIDE_CONFIG__PORT__" + id + "=" + port}
+}
+
+// The killed process has the leases of all shards. The next one never counts it as alive, so it has nothing to wait for.
+func TestAFolderIsTakenOverAtOnceAfterAKill(t *testing.T) {
+	h, folder := readHandler{got: make(chan string, 10)}, t.TempDir()
+	environ := slices.Concat(serveHandler(t, &texts{}), serveReadHandler(t, h, "a"),
+		[]string{"COS_ADDRESS=127.0.0.1", "COS_PORT=0", "COS_COMMAND_HANDLER_TIMEOUT=60", "COS_NUM_SHARDS=2"})
+	for _, pair := range environ {
+		name, value, _ := strings.Cut(pair, "=")
+		t.Setenv(name, value)
+	}
+	killed := kills.Start(t, t.Context(), programVariable+"=1", "serve", "--db", folder, "--health", "off")
+	require.True(t, killed.Lines.Scan())
+	first := &node{t: t, ChiefOfStateServiceClient: cospb.NewChiefOfStateServiceClient(dial(t, killed.Lines.Text(), insecure.NewCredentials()))}
+	for _, id := range []string{"7", "8"} { // one in each shard
+		_, err := first.process(t.Context(), id, "before")
+		require.NoError(t, err)
+		require.Equal(t, "a before", <-h.got)
+	}
+	killed.Kill()
+	require.Error(t, killed.Wait())
+
+	n := start(t, environ, "--db", folder)
+	for _, id := range []string{"7", "8"} {
+		_, err := n.process(t.Context(), id, "after")
+		require.NoError(t, err)
+		for text := <-h.got; text != "a after"; text = <-h.got {
+			require.Equal(t, "a before", text)
+		}
+	}
+	require.NotContains(t, n.end(), "lease")
 }

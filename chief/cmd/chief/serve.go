@@ -109,7 +109,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	stopWatching := watch(ctx, client, state)
 	defer stopWatching()
 	clients := newAPI(service, state, &cfg, &reports, log) //nolint:contextcheck // each request has its own context
-	sides, err := newReadSides(client, &cfg, &reports)
+	sides, err := newReadSides(client, own != nil, &cfg, &reports)
 	if err != nil {
 		return err
 	}
