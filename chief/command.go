@@ -54,6 +54,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	}
 	ctx = withTraceHeaders(ctx, received)
 	var after entity
+	connection := s.client.Transport().Connection()
 	_, err = s.engine.Do(ctx, engine.Request[struct{}]{
 		Stream: s.stream(r.GetEntityId()),
 		Decide: func(ctx context.Context, t *engine.Turn[struct{}]) (events []eventstore.EventData, err error) {
@@ -63,6 +64,9 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 	})
 	switch {
 	case err == nil:
+		if s.compactor != nil {
+			s.compactor.Stored(s.stream(r.GetEntityId()), int64(after.meta.GetRevisionNumber())-1, connection)
+		}
 		return &chiefpb.ProcessCommandResponse{State: after.state, Meta: after.meta}, nil
 	case c.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil: // clients may repeat this one
 		return nil, failure(codes.Unavailable, ReasonMaybeStored, "the events of the command may have been stored: "+err.Error())
@@ -97,7 +101,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 	if events[len(events)-1].Metadata, err = s.remember(c.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
 		return after, nil, err
 	}
-	return after, events, s.limitEvents(ctx, before)
+	return after, events, nil
 }
 
 const (

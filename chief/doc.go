@@ -20,6 +20,8 @@
 // The HistoryService of package chiefpb has the earlier states, by revision or by time. In Go, use Service.At,
 // Service.AtTime and Service.History.
 //
+// Config.KeepEvents removes old events, as soon as all read sides have handled them.
+//
 // Clients without gRPC can use Service.HTTPHandler. Config.Subscriptions lets clients follow the events of one entity
 // or of all, and Service.Subscribe and Service.SubscribeAll do that in Go.
 //

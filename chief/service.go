@@ -18,6 +18,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/chief/internal/compaction"
 	"github.com/goeventstore/eventstore/chief/internal/unary"
 	"github.com/goeventstore/eventstore/internal/engine"
 )
@@ -52,10 +53,16 @@ type Config struct {
 	// while a client waits before it repeats one. Default: 100.
 	KeyWindow int
 
-	// KeepEvents is how many events of an entity are kept, counted from the last one. The state does not need the others, but
-	// they are missing in the history, and a command that is sent again gets ALREADY_EXISTS if its events are gone. The limit
-	// is written to the metadata of the stream when the entity gets its first event, and can be changed there later. The next
-	// scavenge of the server frees the space. Default: all.
+	// KeepEvents turns on compaction, and is how many events of an entity are kept, counted from the last one. The state does
+	// not need the others, but they are missing in the history, and a command that is sent again gets ALREADY_EXISTS if its
+	// events are gone. Default: all.
+	//
+	// The service truncates the streams in the background, every 5 s. The next scavenge of the server frees the space. No event is
+	// removed that a read side of package readside has not handled or has skipped. This holds for each read side that has ever
+	// run, in any process, until ReadSides.Forget. If there are read sides, the client needs the right to read $all.
+	//
+	// To give one entity another limit, set MaxCount in the metadata of its stream. If there are read sides, the service
+	// moves this limit to the key chiefKeepEvents, because the server would not wait for them.
 	KeepEvents int64
 
 	// PropagatedHeaders are the names of request headers that the writer gets with each command. RemoteWriter sends them as
@@ -86,6 +93,9 @@ type Service struct {
 	health     *health.Server
 	memory     *memory
 
+	compactor     *compaction.Compactor // nil without Config.KeepEvents
+	stopCompactor func()                // waits for its end
+
 	requests sync.WaitGroup
 
 	mu            sync.Mutex // guards what follows, and makes sure that requests.Add is not called after closed is set
@@ -93,8 +103,8 @@ type Service struct {
 	subscriptions map[string]map[*context.CancelCauseFunc]bool // by their ids. Each function ends one
 }
 
-// New returns a service that stores its events with the client. It sends no request. The caller closes the client after the
-// service.
+// New returns a service that stores its events with the client. It sends no request, but starts compaction if
+// Config.KeepEvents is set. The caller closes the service, and then the client.
 func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	invalid := func(format string, args ...any) (*Service, error) {
 		return nil, fmt.Errorf("%w: chief: %s", eventstore.ErrArgument, fmt.Sprintf(format, args...))
@@ -155,6 +165,13 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	for _, name := range names {
 		s.health.SetServingStatus(name, grpc_health_v1.HealthCheckResponse_SERVING)
 	}
+	if cfg.KeepEvents > 0 {
+		s.compactor = compaction.New(client, cfg.Service, cfg.KeepEvents)
+		ctx, cancel := context.WithCancel(context.Background())
+		var running sync.WaitGroup
+		running.Go(func() { s.compactor.Run(ctx) })
+		s.stopCompactor = func() { cancel(); running.Wait() }
+	}
 	return s, nil
 }
 
@@ -180,6 +197,9 @@ func (s *Service) Close() error {
 	}
 	s.mu.Unlock()
 	s.health.Shutdown()
+	if s.compactor != nil {
+		s.stopCompactor()
+	}
 	s.requests.Wait()
 	return nil
 }

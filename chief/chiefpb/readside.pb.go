@@ -1111,6 +1111,86 @@ func (x *ReplaySkippedResponse) GetFailed() uint32 {
 	return 0
 }
 
+type ForgetReadSideRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReadSideId    string                 `protobuf:"bytes,1,opt,name=read_side_id,json=readSideId,proto3" json:"read_side_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetReadSideRequest) Reset() {
+	*x = ForgetReadSideRequest{}
+	mi := &file_chief_chiefpb_readside_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetReadSideRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetReadSideRequest) ProtoMessage() {}
+
+func (x *ForgetReadSideRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_chiefpb_readside_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetReadSideRequest.ProtoReflect.Descriptor instead.
+func (*ForgetReadSideRequest) Descriptor() ([]byte, []int) {
+	return file_chief_chiefpb_readside_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ForgetReadSideRequest) GetReadSideId() string {
+	if x != nil {
+		return x.ReadSideId
+	}
+	return ""
+}
+
+type ForgetReadSideResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ForgetReadSideResponse) Reset() {
+	*x = ForgetReadSideResponse{}
+	mi := &file_chief_chiefpb_readside_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ForgetReadSideResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ForgetReadSideResponse) ProtoMessage() {}
+
+func (x *ForgetReadSideResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chief_chiefpb_readside_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ForgetReadSideResponse.ProtoReflect.Descriptor instead.
+func (*ForgetReadSideResponse) Descriptor() ([]byte, []int) {
+	return file_chief_chiefpb_readside_proto_rawDescGZIP(), []int{21}
+}
+
 var File_chief_chiefpb_readside_proto protoreflect.FileDescriptor
 
 const file_chief_chiefpb_readside_proto_rawDesc = "" +
@@ -1195,13 +1275,19 @@ const file_chief_chiefpb_readside_proto_rawDesc = "" +
 	"readSideId\"I\n" +
 	"\x15ReplaySkippedResponse\x12\x18\n" +
 	"\ahandled\x18\x01 \x01(\rR\ahandled\x12\x16\n" +
-	"\x06failed\x18\x02 \x01(\rR\x06failed2\xa6\x03\n" +
+	"\x06failed\x18\x02 \x01(\rR\x06failed\"9\n" +
+	"\x15ForgetReadSideRequest\x12 \n" +
+	"\fread_side_id\x18\x01 \x01(\tR\n" +
+	"readSideId\"\x18\n" +
+	"\x16ForgetReadSideResponse2\xa6\x03\n" +
 	"\x0fReadSideService\x12a\n" +
 	"\n" +
 	"ListShards\x12(.goeventstore.chief.v1.ListShardsRequest\x1a).goeventstore.chief.v1.ListShardsResponse\x12^\n" +
 	"\tMoveToEnd\x12'.goeventstore.chief.v1.MoveToEndRequest\x1a(.goeventstore.chief.v1.MoveToEndResponse\x12d\n" +
 	"\vListSkipped\x12).goeventstore.chief.v1.ListSkippedRequest\x1a*.goeventstore.chief.v1.ListSkippedResponse\x12j\n" +
-	"\rReplaySkipped\x12+.goeventstore.chief.v1.ReplaySkippedRequest\x1a,.goeventstore.chief.v1.ReplaySkippedResponseB2Z0github.com/goeventstore/eventstore/chief/chiefpbb\x06proto3"
+	"\rReplaySkipped\x12+.goeventstore.chief.v1.ReplaySkippedRequest\x1a,.goeventstore.chief.v1.ReplaySkippedResponse2\x82\x01\n" +
+	"\x11CompactionService\x12m\n" +
+	"\x0eForgetReadSide\x12,.goeventstore.chief.v1.ForgetReadSideRequest\x1a-.goeventstore.chief.v1.ForgetReadSideResponseB2Z0github.com/goeventstore/eventstore/chief/chiefpbb\x06proto3"
 
 var (
 	file_chief_chiefpb_readside_proto_rawDescOnce sync.Once
@@ -1216,7 +1302,7 @@ func file_chief_chiefpb_readside_proto_rawDescGZIP() []byte {
 }
 
 var file_chief_chiefpb_readside_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chief_chiefpb_readside_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_chief_chiefpb_readside_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_chief_chiefpb_readside_proto_goTypes = []any{
 	(Shard_State)(0),                       // 0: goeventstore.chief.v1.Shard.State
 	(*HandleReadSideRequest)(nil),          // 1: goeventstore.chief.v1.HandleReadSideRequest
@@ -1239,30 +1325,34 @@ var file_chief_chiefpb_readside_proto_goTypes = []any{
 	(*SkippedEvent)(nil),                   // 18: goeventstore.chief.v1.SkippedEvent
 	(*ReplaySkippedRequest)(nil),           // 19: goeventstore.chief.v1.ReplaySkippedRequest
 	(*ReplaySkippedResponse)(nil),          // 20: goeventstore.chief.v1.ReplaySkippedResponse
-	(*anypb.Any)(nil),                      // 21: google.protobuf.Any
-	(*MetaData)(nil),                       // 22: goeventstore.chief.v1.MetaData
-	(*timestamppb.Timestamp)(nil),          // 23: google.protobuf.Timestamp
+	(*ForgetReadSideRequest)(nil),          // 21: goeventstore.chief.v1.ForgetReadSideRequest
+	(*ForgetReadSideResponse)(nil),         // 22: goeventstore.chief.v1.ForgetReadSideResponse
+	(*anypb.Any)(nil),                      // 23: google.protobuf.Any
+	(*MetaData)(nil),                       // 24: goeventstore.chief.v1.MetaData
+	(*timestamppb.Timestamp)(nil),          // 25: google.protobuf.Timestamp
 }
 var file_chief_chiefpb_readside_proto_depIdxs = []int32{
-	21, // 0: goeventstore.chief.v1.HandleReadSideRequest.event:type_name -> google.protobuf.Any
-	21, // 1: goeventstore.chief.v1.HandleReadSideRequest.state:type_name -> google.protobuf.Any
-	22, // 2: goeventstore.chief.v1.HandleReadSideRequest.meta:type_name -> goeventstore.chief.v1.MetaData
+	23, // 0: goeventstore.chief.v1.HandleReadSideRequest.event:type_name -> google.protobuf.Any
+	23, // 1: goeventstore.chief.v1.HandleReadSideRequest.state:type_name -> google.protobuf.Any
+	24, // 2: goeventstore.chief.v1.HandleReadSideRequest.meta:type_name -> goeventstore.chief.v1.MetaData
 	3,  // 3: goeventstore.chief.v1.GetLatestOffsetResponse.offsets:type_name -> goeventstore.chief.v1.ReadSideOffset
 	3,  // 4: goeventstore.chief.v1.GetLatestOffsetByShardResponse.offsets:type_name -> goeventstore.chief.v1.ReadSideOffset
 	13, // 5: goeventstore.chief.v1.ListShardsResponse.shards:type_name -> goeventstore.chief.v1.Shard
 	0,  // 6: goeventstore.chief.v1.Shard.state:type_name -> goeventstore.chief.v1.Shard.State
-	23, // 7: goeventstore.chief.v1.Shard.waiting_since:type_name -> google.protobuf.Timestamp
+	25, // 7: goeventstore.chief.v1.Shard.waiting_since:type_name -> google.protobuf.Timestamp
 	18, // 8: goeventstore.chief.v1.ListSkippedResponse.events:type_name -> goeventstore.chief.v1.SkippedEvent
 	11, // 9: goeventstore.chief.v1.ReadSideService.ListShards:input_type -> goeventstore.chief.v1.ListShardsRequest
 	14, // 10: goeventstore.chief.v1.ReadSideService.MoveToEnd:input_type -> goeventstore.chief.v1.MoveToEndRequest
 	16, // 11: goeventstore.chief.v1.ReadSideService.ListSkipped:input_type -> goeventstore.chief.v1.ListSkippedRequest
 	19, // 12: goeventstore.chief.v1.ReadSideService.ReplaySkipped:input_type -> goeventstore.chief.v1.ReplaySkippedRequest
-	12, // 13: goeventstore.chief.v1.ReadSideService.ListShards:output_type -> goeventstore.chief.v1.ListShardsResponse
-	15, // 14: goeventstore.chief.v1.ReadSideService.MoveToEnd:output_type -> goeventstore.chief.v1.MoveToEndResponse
-	17, // 15: goeventstore.chief.v1.ReadSideService.ListSkipped:output_type -> goeventstore.chief.v1.ListSkippedResponse
-	20, // 16: goeventstore.chief.v1.ReadSideService.ReplaySkipped:output_type -> goeventstore.chief.v1.ReplaySkippedResponse
-	13, // [13:17] is the sub-list for method output_type
-	9,  // [9:13] is the sub-list for method input_type
+	21, // 13: goeventstore.chief.v1.CompactionService.ForgetReadSide:input_type -> goeventstore.chief.v1.ForgetReadSideRequest
+	12, // 14: goeventstore.chief.v1.ReadSideService.ListShards:output_type -> goeventstore.chief.v1.ListShardsResponse
+	15, // 15: goeventstore.chief.v1.ReadSideService.MoveToEnd:output_type -> goeventstore.chief.v1.MoveToEndResponse
+	17, // 16: goeventstore.chief.v1.ReadSideService.ListSkipped:output_type -> goeventstore.chief.v1.ListSkippedResponse
+	20, // 17: goeventstore.chief.v1.ReadSideService.ReplaySkipped:output_type -> goeventstore.chief.v1.ReplaySkippedResponse
+	22, // 18: goeventstore.chief.v1.CompactionService.ForgetReadSide:output_type -> goeventstore.chief.v1.ForgetReadSideResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name
 	9,  // [9:9] is the sub-list for extension extendee
 	0,  // [0:9] is the sub-list for field type_name
@@ -1280,9 +1370,9 @@ func file_chief_chiefpb_readside_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chief_chiefpb_readside_proto_rawDesc), len(file_chief_chiefpb_readside_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_chief_chiefpb_readside_proto_goTypes,
 		DependencyIndexes: file_chief_chiefpb_readside_proto_depIdxs,

@@ -247,3 +247,111 @@ var ReadSideService_ServiceDesc = grpc.ServiceDesc{
 	Streams:  []grpc.StreamDesc{},
 	Metadata: "chief/chiefpb/readside.proto",
 }
+
+const (
+	CompactionService_ForgetReadSide_FullMethodName = "/goeventstore.chief.v1.CompactionService/ForgetReadSide"
+)
+
+// CompactionServiceClient is the client API for CompactionService service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// CompactionService controls what compaction waits for.
+type CompactionServiceClient interface {
+	// ForgetReadSide removes a read side that no process has any more, so that its events can be removed.
+	ForgetReadSide(ctx context.Context, in *ForgetReadSideRequest, opts ...grpc.CallOption) (*ForgetReadSideResponse, error)
+}
+
+type compactionServiceClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewCompactionServiceClient(cc grpc.ClientConnInterface) CompactionServiceClient {
+	return &compactionServiceClient{cc}
+}
+
+func (c *compactionServiceClient) ForgetReadSide(ctx context.Context, in *ForgetReadSideRequest, opts ...grpc.CallOption) (*ForgetReadSideResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ForgetReadSideResponse)
+	err := c.cc.Invoke(ctx, CompactionService_ForgetReadSide_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// CompactionServiceServer is the server API for CompactionService service.
+// All implementations must embed UnimplementedCompactionServiceServer
+// for forward compatibility.
+//
+// CompactionService controls what compaction waits for.
+type CompactionServiceServer interface {
+	// ForgetReadSide removes a read side that no process has any more, so that its events can be removed.
+	ForgetReadSide(context.Context, *ForgetReadSideRequest) (*ForgetReadSideResponse, error)
+	mustEmbedUnimplementedCompactionServiceServer()
+}
+
+// UnimplementedCompactionServiceServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedCompactionServiceServer struct{}
+
+func (UnimplementedCompactionServiceServer) ForgetReadSide(context.Context, *ForgetReadSideRequest) (*ForgetReadSideResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ForgetReadSide not implemented")
+}
+func (UnimplementedCompactionServiceServer) mustEmbedUnimplementedCompactionServiceServer() {}
+func (UnimplementedCompactionServiceServer) testEmbeddedByValue()                           {}
+
+// UnsafeCompactionServiceServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to CompactionServiceServer will
+// result in compilation errors.
+type UnsafeCompactionServiceServer interface {
+	mustEmbedUnimplementedCompactionServiceServer()
+}
+
+func RegisterCompactionServiceServer(s grpc.ServiceRegistrar, srv CompactionServiceServer) {
+	// If the following call panics, it indicates UnimplementedCompactionServiceServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&CompactionService_ServiceDesc, srv)
+}
+
+func _CompactionService_ForgetReadSide_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ForgetReadSideRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CompactionServiceServer).ForgetReadSide(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CompactionService_ForgetReadSide_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CompactionServiceServer).ForgetReadSide(ctx, req.(*ForgetReadSideRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// CompactionService_ServiceDesc is the grpc.ServiceDesc for CompactionService service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var CompactionService_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "goeventstore.chief.v1.CompactionService",
+	HandlerType: (*CompactionServiceServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "ForgetReadSide",
+			Handler:    _CompactionService_ForgetReadSide_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "chief/chiefpb/readside.proto",
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -48,7 +49,7 @@ type record struct {
 }
 
 func (c *checkpoints) read(ctx context.Context, name string) (r record, err error) {
-	r.version, err = lastStored(ctx, c.client, c.prefix+name, &r)
+	r.version, err = layout.LastStored(ctx, c.client, c.prefix+name, &r)
 	return r, err
 }
 
@@ -79,6 +80,15 @@ func (c *checkpoints) Save(ctx context.Context, name string, at eventstore.Check
 	}
 	r.At, r.ID = &at, listener.CheckpointID(ctx)
 	return c.replace(ctx, name, &r)
+}
+
+// clear removes a checkpoint and its lease.
+func (c *checkpoints) clear(ctx context.Context, name string) error {
+	r, err := c.read(ctx, name)
+	if err != nil || r.version == eventstore.NoStream {
+		return err
+	}
+	return c.replace(ctx, name, &record{version: r.version})
 }
 
 // Acquire waits until no other process that is alive has the lease, and no other part of this process. owner is the part. It

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 )
 
 // control reads and changes what all processes agree on. It is the last event of a stream.
@@ -18,7 +19,7 @@ type control struct {
 
 // agreement is the data of the event.
 type agreement struct {
-	Format int `json:"format"` // controlFormat
+	Format int `json:"format"` // layout.ControlFormat
 	Shards int `json:"shards"`
 	// Generation counts the changes of Shards. It is a part of the names of the checkpoints, because the shards of two
 	// generations have different entities.
@@ -28,13 +29,14 @@ type agreement struct {
 	version eventstore.ExpectedVersion
 }
 
-const controlFormat = 1
-
 type sideAgreement struct {
 	// From is where the shards without a checkpoint begin.
 	From eventstore.Checkpoint `json:"from"`
 	// Resumes grows with each call of Resume, which makes the workers try again at once.
 	Resumes int `json:"resumes,omitempty"`
+	// Restarting is set from before the skipped events are forgotten until the shards have their flags Restart. In between,
+	// nothing else tells compaction that these events are needed.
+	Restarting bool `json:"restarting,omitempty"`
 	// Shards has only those about which there is something to say.
 	Shards map[int]*shardAgreement `json:"shards,omitempty"`
 }
@@ -78,13 +80,13 @@ func (a *agreement) set(s shard, to shardAgreement) {
 }
 
 func (c *control) read(ctx context.Context) (*agreement, error) {
-	a := &agreement{Format: controlFormat, Sides: make(map[string]*sideAgreement)}
+	a := &agreement{Format: layout.ControlFormat, Sides: make(map[string]*sideAgreement)}
 	var err error
-	if a.version, err = lastStored(ctx, c.client, c.stream, a); err != nil {
+	if a.version, err = layout.LastStored(ctx, c.client, c.stream, a); err != nil {
 		return nil, err
 	}
-	if a.Format != controlFormat {
-		return nil, fmt.Errorf("decode %d@%s: it has the format %d, and this program knows only %d", a.version, c.stream, a.Format, controlFormat)
+	if a.Format != layout.ControlFormat {
+		return nil, fmt.Errorf("decode %d@%s: it has the format %d, and this program knows only %d", a.version, c.stream, a.Format, layout.ControlFormat)
 	}
 	return a, nil
 }

@@ -1,6 +1,7 @@
 package readside
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -100,28 +102,32 @@ func (r *ReadSides) hasStarted(a *agreement, id string) bool {
 }
 
 // join adds the read sides of this process to the agreement. It also changes the number of shards, but not before the last
-// process with the old number has ended.
+// process with the old number has ended. New read sides are added in any case, so that compaction waits for them.
 func (c *coordinator) join(ctx context.Context) (*agreement, error) {
-	return c.control.update(ctx, func(a *agreement) (bool, error) {
-		if a.Shards != 0 && a.Shards != c.cfg.Shards {
-			if other := c.processes.withShards(a.Shards); other != "" {
-				return false, fmt.Errorf("the process %q has %d shards, and this one has %d: the read sides wait until that process has ended", other, a.Shards, c.cfg.Shards)
+	var mustWait error
+	a, err := c.control.update(ctx, func(a *agreement) (isChanged bool, _ error) {
+		mustWait = nil
+		if other := c.processes.withShards(a.Shards); a.Shards != 0 && a.Shards != c.cfg.Shards && other != "" {
+			mustWait = fmt.Errorf("the process %q has %d shards, and this one has %d: the read sides wait until that process has ended", other, a.Shards, c.cfg.Shards)
+		} else if a.Shards != c.cfg.Shards {
+			if a.Shards != 0 {
+				if err := c.leaveGeneration(ctx, a); err != nil {
+					return false, err
+				}
 			}
-			if err := c.leaveGeneration(ctx, a); err != nil {
-				return false, err
-			}
+			a.Shards, isChanged = c.cfg.Shards, true
 		}
-		a.Shards = c.cfg.Shards
 		for id, side := range c.sides {
 			if a.Sides[id] == nil {
-				a.Sides[id] = new(sideAgreement)
+				a.Sides[id], isChanged = new(sideAgreement), true
 				for number := 0; side.StartPaused && number < a.Shards; number++ {
 					a.set(shard{id, number}, shardAgreement{Paused: true})
 				}
 			}
 		}
-		return true, nil
+		return isChanged, nil
 	})
+	return a, cmp.Or(err, mustWait)
 }
 
 // notStarted returns the error for a read side for which hasStarted is false.
@@ -143,6 +149,9 @@ func (c *coordinator) leaveGeneration(ctx context.Context, a *agreement) error {
 			at, err := c.savedCheckpoint(ctx, a, s)
 			if err != nil {
 				return err
+			}
+			if a.of(s).Restart { // it has not happened yet, and the flag ends with this generation
+				at = eventstore.Start
 			}
 			slowest = earlier(slowest, at)
 		}
@@ -210,5 +219,5 @@ func (r *ReadSides) savedCheckpoint(ctx context.Context, a *agreement, s shard) 
 
 // checkpointName returns the name of the checkpoint and the lease of a shard.
 func checkpointName(a *agreement, s shard) string {
-	return fmt.Sprintf("%s~%d~%d", s.side, a.Generation, s.number)
+	return layout.CheckpointName(s.side, a.Generation, s.number)
 }

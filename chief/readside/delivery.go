@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -162,7 +163,7 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 		w.noteSuccess(ctx)
 		return
 	}
-	f := &failure{Entity: entityOf(e.Event.Stream), Revision: uint32(e.Event.Number + 1), Error: errorText(err)}
+	f := &failure{Entity: layout.EntityOf(e.Event.Stream), Revision: uint32(e.Event.Number + 1), Error: errorText(err)}
 	if w.failing == nil || w.failing.Entity != f.Entity || w.failing.Revision != f.Revision {
 		w.attempts = 0
 	}

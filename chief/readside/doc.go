@@ -54,6 +54,11 @@
 // All processes read the same list of paused and stopped shards every second. It is the last event of the stream
 // <service>~readsides. The other streams that the package writes begin with <service>~readside as well.
 //
+// # Compaction
+//
+// A read side is in that list from its first Run until Forget. For this time, chief.Config.KeepEvents removes no event that the read
+// side has not handled, whether or not a process runs it.
+//
 // # Rights
 //
 // The client needs the right to read $all. By default, only administrators have it.

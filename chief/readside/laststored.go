@@ -2,29 +2,10 @@ package readside
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 )
-
-// lastStored reads the value in the last event of a stream from the leader, because a follower can have an old one. Without the
-// stream, it returns NoStream and leaves value as it is.
-func lastStored(ctx context.Context, c *eventstore.Client, stream string, value any) (eventstore.ExpectedVersion, error) {
-	e, err := c.ReadEvent(ctx, stream, eventstore.End, eventstore.RawLinks(), eventstore.RequireLeader(true))
-	if errors.Is(err, eventstore.ErrStreamNotFound) {
-		return eventstore.NoStream, nil
-	}
-	if err != nil {
-		return 0, err
-	}
-	if err := json.Unmarshal(e.Event.Data, value); err != nil {
-		return 0, fmt.Errorf("decode %d@%s: %w", e.Event.Number, stream, err)
-	}
-	return eventstore.ExpectedVersion(e.Event.Number), nil
-}
 
 // replaceStored appends a value to a stream in place of the one that has the version, and returns its version.
 func replaceStored(

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -98,17 +99,17 @@ func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 
 // Restart lets a shard begin again with its first event, or all with AllShards. It returns when that is certain. A paused shard
 // stays paused. With AllShards, the events that the read side has skipped are forgotten, because they come again.
+// Events that compaction has removed do not come again.
 func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 	if r.sides[id] != nil && number == AllShards {
-		last, err := r.client.LastEvent(ctx, r.skippedStream(id), eventstore.RawLinks())
-		if err == nil {
-			err = r.client.TruncateBefore(ctx, r.skippedStream(id), last.Original().Number+1)
-		}
-		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) && !errors.Is(err, eventstore.ErrEventNotFound) {
-			return fmt.Errorf("forget the skipped events of %q: %w", id, err)
+		if err := r.dropSkipped(ctx, id); err != nil {
+			return err
 		}
 	}
-	return r.move(ctx, id, number, func(_ *sideAgreement, about *shardAgreement) { about.Restart, about.End = true, false })
+	return r.move(ctx, id, number, func(side *sideAgreement, about *shardAgreement) {
+		about.Restart, about.End = true, false
+		side.Restarting = side.Restarting && number != AllShards
+	})
 }
 
 // MoveToEnd lets a shard continue with the events that are stored from now on, or all with AllShards. The handler never gets
@@ -213,7 +214,7 @@ func (r *ReadSides) Skipped(ctx context.Context, id string, limit int) ([]*chief
 			break
 		}
 		skipped = append(skipped, &chiefpb.SkippedEvent{
-			EntityId: entityOf(f.Stream), RevisionNumber: uint32(f.Number + 1), Attempts: uint32(f.Attempts), Error: f.Error,
+			EntityId: layout.EntityOf(f.Stream), RevisionNumber: uint32(f.Number + 1), Attempts: uint32(f.Attempts), Error: f.Error,
 		})
 	}
 	return skipped, nil

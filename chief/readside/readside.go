@@ -17,6 +17,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
@@ -130,7 +131,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	r := &ReadSides{
 		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
 		pages:   newPages(client, eventstore.StreamPrefix(cfg.Service+"-")),
-		control: &control{client: client, stream: cfg.Service + "~readsides"},
+		control: &control{client: client, stream: layout.ControlStream(cfg.Service)},
 		quiet:   &quiet{Handler: client.Transport().Logger().Handler(), logged: make(map[string]time.Time)},
 	}
 	var err error
@@ -166,14 +167,14 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		self: process{Name: cfg.Process, Sides: slices.Sorted(maps.Keys(r.sides)), Shards: cfg.Shards}, isExclusive: cfg.Exclusive,
 	}
 	r.checkpoints = &checkpoints{
-		client: client, prefix: cfg.Service + "~readside~", processes: r.processes, log: slog.New(r.quiet),
+		client: client, prefix: layout.CheckpointPrefix(cfg.Service), processes: r.processes, log: slog.New(r.quiet),
 		held: make(map[string]string), owed: make(map[string]bool), had: make(map[string]int64),
 	}
 	return r, nil
 }
 
 // skippedStream returns the stream with links to the events that a read side has skipped.
-func (r *ReadSides) skippedStream(id string) string { return r.cfg.Service + "~readside~skipped~" + id }
+func (r *ReadSides) skippedStream(id string) string { return layout.SkippedStream(r.cfg.Service, id) }
 
 // poll is how often each process looks for changes by others.
 const poll = time.Second

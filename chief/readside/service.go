@@ -15,8 +15,8 @@ import (
 
 const managerName = "chief_of_state.v1.ReadSideManagerService"
 
-// Register adds the ReadSideManagerService of Chief of State to a gRPC server, and the ReadSideService of package chiefpb. Any
-// process can manage the shards of all. Everybody who can reach the server can call them.
+// Register adds the ReadSideManagerService of Chief of State to a gRPC server, and the ReadSideService and the
+// CompactionService of package chiefpb. Any process can manage the shards of all. Everybody who can reach the server can call them.
 func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: managerName, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
 		method("GetLatestOffset", func(ctx context.Context, q *chiefpb.GetLatestOffsetRequest) (*chiefpb.GetLatestOffsetResponse, error) {
@@ -36,6 +36,7 @@ func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 		all("SkipOffset", r.Skip), one("SkipOffsetByShard", r.Skip),
 	}}, r)
 	chiefpb.RegisterReadSideServiceServer(server, &readSideServer{sides: r})
+	chiefpb.RegisterCompactionServiceServer(server, &compactionServer{sides: r})
 }
 
 // all describes a method for all shards of a read side.
@@ -118,6 +119,16 @@ func (s *readSideServer) ReplaySkipped(ctx context.Context, q *chiefpb.ReplaySki
 	return &chiefpb.ReplaySkippedResponse{Handled: uint32(handled), Failed: uint32(failed)}, statusError(err)
 }
 
+// compactionServer is the CompactionService.
+type compactionServer struct {
+	chiefpb.UnimplementedCompactionServiceServer
+	sides *ReadSides
+}
+
+func (s *compactionServer) ForgetReadSide(ctx context.Context, q *chiefpb.ForgetReadSideRequest) (*chiefpb.ForgetReadSideResponse, error) {
+	return &chiefpb.ForgetReadSideResponse{}, statusError(s.sides.Forget(ctx, q.GetReadSideId()))
+}
+
 func statusError(err error) error {
 	if err == nil {
 		return nil
@@ -128,7 +139,7 @@ func statusError(err error) error {
 		code = codes.NotFound
 	case errors.Is(err, ErrUnknownShard):
 		code = codes.InvalidArgument
-	case errors.Is(err, ErrNothingFails), errors.Is(err, errNotStarted):
+	case errors.Is(err, ErrNothingFails), errors.Is(err, ErrInUse), errors.Is(err, errNotStarted):
 		code = codes.FailedPrecondition
 	case errors.Is(err, errNoReply), errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded

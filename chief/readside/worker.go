@@ -179,6 +179,9 @@ func release(ctx context.Context, lease listener.Lease) {
 // agree changes what all processes know about the shard.
 func (w *worker) agree(ctx context.Context, change func(*shardAgreement)) error {
 	_, err := w.control.update(ctx, func(a *agreement) (bool, error) {
+		if a.Sides[w.side] == nil {
+			return false, nil // it was forgotten while this process seemed dead. The coordinator adds it again
+		}
 		before := a.of(w.shard)
 		about := before
 		change(&about)

@@ -20,7 +20,7 @@
 //
 // # readside
 //
-//	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay
+//	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay | forget
 //
 // readside shows and controls the read sides of a running chief serve. The variable CHIEF_ADDRESS can have the address. The
 // page docs/chief/read-sides.md explains the commands.

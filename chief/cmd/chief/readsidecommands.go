@@ -34,10 +34,11 @@ type readSideCommands struct {
 	Pause   changeReadSide `cmd:"" help:"Send no events to the read handler until resume, also after a restart of chief serve."`
 	Resume  changeReadSide `cmd:"" help:"Continue after pause, or after the failure policy has stopped a shard."`
 	Skip    changeReadSide `cmd:"" help:"Move the offset past the event that fails, in each shard or in the one of --shard. The read handler is not called."`
-	Restart changeReadSide `cmd:"" help:"Send all events to the read handler again, from the first one."`
+	Restart changeReadSide `cmd:"" help:"Send all events to the read handler again, from the first one that CHIEF_KEEP_EVENTS has not removed."`
 	ToEnd   moveToEnd      `cmd:"" help:"Continue with the events that are stored from now on. The read handler never gets the others."`
 	Skipped skippedEvents  `cmd:"" help:"Show the events that were skipped, oldest first."`
 	Replay  replaySkipped  `cmd:"" help:"Send the skipped events to the read handler again."`
+	Forget  forgetReadSide `cmd:"" help:"Remove the progress of a read side that no process has any more, so that CHIEF_KEEP_EVENTS does not wait for it."`
 }
 
 // chosenShards are the shards that a command is for.
@@ -135,6 +136,19 @@ type moveToEnd struct {
 func (m *moveToEnd) Run(ctx context.Context, p process, c *readSideCommands) error {
 	var response chiefpb.MoveToEndResponse
 	if err := c.call(ctx, chiefpb.ReadSideService_MoveToEnd_FullMethodName, &chiefpb.MoveToEndRequest{ReadSideId: m.ID}, &response); err != nil {
+		return err
+	}
+	return c.print(p.out, &response, nil)
+}
+
+type forgetReadSide struct {
+	ID string `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
+}
+
+// Run removes a read side from the store.
+func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands) error {
+	var response chiefpb.ForgetReadSideResponse
+	if err := c.call(ctx, chiefpb.CompactionService_ForgetReadSide_FullMethodName, &chiefpb.ForgetReadSideRequest{ReadSideId: f.ID}, &response); err != nil {
 		return err
 	}
 	return c.print(p.out, &response, nil)

@@ -14,10 +14,11 @@ import (
 	"github.com/goeventstore/eventstore/chief/readside"
 )
 
-// readSides are the running read sides. Without any, the value is nil.
+// readSides are the running read sides. Without any, the value is nil, unless compaction needs the command forget.
 type readSides struct {
 	*readside.ReadSides
 	closers []func() error
+	isEmpty bool // there is nothing to run
 }
 
 // readSidePolicies are the values of failurePolicy.
@@ -27,10 +28,11 @@ var readSidePolicies = map[string]readside.Policy{
 
 // newReadSides returns the read sides. ownsServer says that the program runs the server, which no other process can reach.
 func newReadSides(client *eventstore.Client, ownsServer bool, cfg *settings, reports *telemetry) (*readSides, error) {
-	if len(cfg.readSides.sides) == 0 {
+	isEmpty := len(cfg.readSides.sides) == 0
+	if isEmpty && cfg.keepEvents == 0 {
 		return nil, nil //nolint:nilnil // see the type
 	}
-	r := new(readSides)
+	r := &readSides{isEmpty: isEmpty}
 	sides := make([]readside.Side, len(cfg.readSides.sides))
 	for i, s := range cfg.readSides.sides {
 		handler, err := r.connect(s, cfg.handler.keepalive, reports)
@@ -74,7 +76,7 @@ func (r *readSides) connect(s readSideSettings, pings keepaliveSettings, reports
 
 // start runs the read sides until stop is called. If they end before, failed gets the reason.
 func (r *readSides) start(ctx context.Context, failed chan<- error) (stop func() error) {
-	if r == nil {
+	if r == nil || r.isEmpty {
 		return func() error { return nil }
 	}
 	ctx, cancel := context.WithCancel(ctx)

@@ -31,6 +31,7 @@ type serve struct {
 func (*serve) Help() string {
 	return "All other settings are environment variables with the names that they have in Chief of State. COS_WRITE_SIDE_HOST " +
 		"and COS_WRITE_SIDE_PORT are required: they say where your write handler is. The page docs/chief/README.md lists the variables. " +
+		"CHIEF_KEEP_EVENTS=100 removes all but the last 100 events of each entity, as soon as all read sides have handled them. " +
 		"The program prints its addresses when it accepts requests."
 }
 
@@ -102,9 +103,14 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeWriter()) }()
-	service, err := newService(client, writer, &cfg)
+	service, err := newService(client, writer, &cfg) //nolint:contextcheck // compaction runs until Close
 	if err != nil {
 		return err
+	}
+	defer func() { _ = service.Close() }() // always nil
+	if own != nil && cfg.autoScavenge {
+		automatic := scavenger{client: client, stream: cfg.service + "~scavenges", folder: s.DB, leastGrowth: leastGrowth, log: log}
+		defer automatic.start(ctx)()
 	}
 	stopWatching := watch(ctx, client, state)
 	defer stopWatching()
@@ -147,6 +153,6 @@ func newService(client *eventstore.Client, writer chief.Writer, cfg *settings) (
 		Service: cfg.service, Writer: writer, Timeout: cfg.timeout, Subscriptions: cfg.subscriptions,
 		PropagatedHeaders: cfg.propagated, PersistedHeaders: cfg.persisted,
 		CheckTypes: cfg.checkTypes, EventTypes: cfg.events, StateTypes: cfg.states,
-		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting,
+		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting, KeepEvents: int64(cfg.keepEvents),
 	})
 }

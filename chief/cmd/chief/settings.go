@@ -30,6 +30,8 @@ type settings struct {
 	managerAddress        string // "" if the manager is on the port of the commands
 	tls                   tlsSettings
 	maxState, maxWaiting  int // bytes, or 0 for the default of package chief
+	keepEvents            int // 0: all
+	autoScavenge          bool
 	subscriptions         bool
 	readSides             readSidesSettings
 	timeout               time.Duration // of a request
@@ -113,6 +115,9 @@ func readSettings(e *environment) (settings, error) {
 	s.maxState = e.number("CHIEF_MAX_STATE_BYTES", 0, 0, maxResponse)
 	s.maxWaiting = e.number("CHIEF_MAX_WAITING_BYTES", 0, 0, math.MaxInt32)
 	s.handler.maxState = s.maxState
+	if s.keepEvents = e.number("CHIEF_KEEP_EVENTS", 0, 0, math.MaxInt32); s.keepEvents > 0 {
+		s.autoScavenge = e.yes("CHIEF_AUTO_SCAVENGE", true)
+	}
 	s.managerAddress = e.address("CHIEF_MANAGER_ADDRESS")
 	s.tls = readTLS(e, s.managerAddress != "")
 	if h := &s.handler; h.useBreaker {
@@ -182,10 +187,11 @@ var ignored = []struct {
 	names  []string
 }{
 	{"events are in EventStore, see --connect. Only chief import reads a database", []string{"COS_DB_", "COS_MIGRATIONS_", "COS_READ_SIDE_OFFSET_"}},
-	{"each event is stored with the state after it, so there are no snapshots", []string{
+	{"each event is stored with the state after it, so there are no snapshots. CHIEF_KEEP_EVENTS removes old events", []string{
 		"COS_SNAPSHOT_FREQUENCY", "COS_NUM_SNAPSHOTS_TO_RETAIN", "COS_DISABLE_SNAPSHOT", "COS_EVENTS_BATCH_THRESHOLD",
 	}},
-	{"all events are kept", []string{"COS_JOURNAL_LOGICAL_DELETION"}},
+	{"all events are kept, unless CHIEF_KEEP_EVENTS is set", []string{"COS_JOURNAL_LOGICAL_DELETION"}},
+	{"CHIEF_KEEP_EVENTS is not set", []string{"CHIEF_AUTO_SCAVENGE"}},
 	{"processes do not form a cluster, each one can serve all entities", []string{
 		"COS_REPLICA_COUNT", "COS_DEPLOYMENT_MODE", "COS_KUBERNETES_APP_LABEL",
 	}},
@@ -199,7 +205,7 @@ var ignored = []struct {
 	{"telemetry has the variables of OpenTelemetry", []string{"COS_TELEMETRY_", "COS_TRACE_", "COS_JAEGER_", "COS_PROMETHEUS_"}},
 	{"the program uses tracecontext and baggage", []string{"OTEL_PROPAGATORS"}},
 	{"Kubernetes sets it for a service that is called cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_PORT_"}},
-	{"the program does not know it", []string{"COS_", "CHIEF_MAX_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
+	{"the program does not know it", []string{"COS_", "CHIEF_MAX_", "CHIEF_KEEP_", "CHIEF_AUTO_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
 }
 
 // logIgnored names the variables that are set and have no effect. It does not log their values, which can be passwords.

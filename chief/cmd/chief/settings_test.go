@@ -206,7 +206,7 @@ func TestThePagesHaveTheVariables(t *testing.T) {
 		}
 	}
 	e := newEnvironment(append(handlerVariables, "COS_WRITE_SIDE_PROTO_VALIDATION=true", "COS_GRPC_KEEPALIVE_ENABLED=true", "COS_WRITE_SIDE_BREAKER_ENABLED=true",
-		"COS_SERVER_PROTOCOL=both", "COS_READ_SIDE_ENABLED=true", "COS_READ_SIDE_BREAKER_ENABLED=true"))
+		"COS_SERVER_PROTOCOL=both", "COS_READ_SIDE_ENABLED=true", "COS_READ_SIDE_BREAKER_ENABLED=true", "CHIEF_KEEP_EVENTS=1"))
 	_, err := readSettings(e)
 	require.NoError(t, err)
 	require.Equal(t, e.read, documented)

@@ -61,7 +61,7 @@ func serve(ctx context.Context, target string) error {
 	if err != nil {
 		return err
 	}
-	service, err := chief.New(client, chief.Config{Service: "ledger", Writer: ledger, KeyWindow: 1000})
+	service, err := chief.New(client, chief.Config{Service: "ledger", Writer: ledger, KeyWindow: 1000}) //nolint:contextcheck // it runs until Close
 	if err != nil {
 		return err
 	}

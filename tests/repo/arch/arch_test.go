@@ -248,9 +248,15 @@ var table = []row{
 	{pkg: "chief/chiefpb"},
 	{pkg: "chief/internal/subscribepb", imports: []string{"chief/chiefpb"}},
 	{pkg: "chief/internal/unary"},
+	{pkg: "chief/internal/layout", imports: []string{"."}},
+	{pkg: "chief/internal/compaction", imports: []string{
+		".", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause", "internal/streammeta", "chief/internal/layout",
+	}},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
-		pkg: "chief", imports: []string{".", "subscription", "chief/chiefpb", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine"},
+		pkg: "chief", imports: []string{
+			".", "subscription", "chief/chiefpb", "chief/internal/compaction", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine",
+		},
 		tests: []string{"chief/internal/cospb", "atomicstore", "eventsrc", "typed"},
 	},
 	{
@@ -264,7 +270,7 @@ var table = []row{
 	{
 		pkg: "chief/readside", imports: []string{
 			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history",
-			"chief", "chief/chiefpb", "chief/internal/unary",
+			"chief", "chief/chiefpb", "chief/internal/layout", "chief/internal/unary",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},

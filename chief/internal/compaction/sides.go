@@ -1,0 +1,168 @@
+package compaction
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/chief/internal/layout"
+	"github.com/goeventstore/eventstore/internal/history"
+)
+
+// agreement has the keys of the last event in layout.ControlStream that compaction needs. Package readside explains them.
+type agreement struct {
+	Format     int `json:"format"`
+	Shards     int `json:"shards"`
+	Generation int `json:"generation"`
+	Sides      map[string]struct {
+		From       eventstore.Checkpoint `json:"from"`
+		Restarting bool                  `json:"restarting"`
+		Shards     map[int]struct {
+			Paused  bool `json:"paused"`
+			Stopped bool `json:"stopped"`
+			Restart bool `json:"restart"`
+		} `json:"shards"`
+	} `json:"sides"`
+}
+
+func (c *Compactor) readAgreement(ctx context.Context) (*agreement, error) {
+	stream, a := layout.ControlStream(c.service), &agreement{Format: layout.ControlFormat}
+	if _, err := layout.LastStored(ctx, c.client, stream, a); err != nil {
+		return nil, fmt.Errorf("read the list of read sides: %w", err)
+	}
+	if a.Format != layout.ControlFormat || len(a.Sides) > 0 && a.Shards < 1 {
+		return nil, fmt.Errorf("decode %q: it has the format %d and %d shards, and this program knows only the format %d", stream, a.Format, a.Shards, layout.ControlFormat)
+	}
+	return a, nil
+}
+
+func (c *Compactor) readBasis(ctx context.Context) (basis, error) {
+	a, err := c.readAgreement(ctx)
+	if err != nil {
+		return basis{}, err
+	}
+	b := basis{Keep: c.keep, Sides: make(map[string]int64)}
+	for id := range a.Sides {
+		m, err := c.client.Metadata(ctx, layout.SkippedStream(c.service, id), leader)
+		if err != nil {
+			return basis{}, err
+		}
+		b.Sides[id] = m.TruncateBefore
+	}
+	return b, nil
+}
+
+// countHandled returns how many of the events, from the first one on, all read sides have handled or skipped.
+func (c *Compactor) countHandled(ctx context.Context, events []event) (int, error) {
+	a, err := c.readAgreement(ctx) // before the checkpoints: a restart moves the checkpoint first, and then clears its flag
+	if err != nil {
+		return 0, err
+	}
+	handled := len(events)
+	for _, id := range slices.Sorted(maps.Keys(a.Sides)) {
+		checkpoints := make(map[int]eventstore.Checkpoint)
+		for i, e := range events[:handled] {
+			shard := layout.ShardOf(layout.EntityOf(e.stream), a.Shards)
+			at, ok := checkpoints[shard]
+			if !ok {
+				if at, err = c.readCheckpoint(ctx, a, id, shard); err != nil {
+					return 0, err
+				}
+				checkpoints[shard] = at
+			}
+			if order, err := at.Compare(e.after.Checkpoint); err != nil || order < 0 {
+				if handled = i; i == 0 {
+					c.logWait(ctx, a, id, shard, e)
+				}
+				break
+			}
+		}
+	}
+	return handled, nil
+}
+
+// readCheckpoint returns the place after which a shard still needs its events.
+func (c *Compactor) readCheckpoint(ctx context.Context, a *agreement, id string, shard int) (eventstore.Checkpoint, error) {
+	side := a.Sides[id]
+	if side.Restarting || side.Shards[shard].Restart {
+		return eventstore.Start, nil
+	}
+	saved := place{At: side.From}
+	if _, err := layout.LastStored(ctx, c.client, layout.CheckpointPrefix(c.service)+layout.CheckpointName(id, a.Generation, shard), &saved); err != nil {
+		return eventstore.Start, err
+	}
+	if ok, err := c.isInHistory(ctx, history.Parse(saved.At, saved.ID)); !ok {
+		return eventstore.Start, err // the shard waits for a restart
+	}
+	return saved.At, nil
+}
+
+// logWait names a read side that has not handled the next event, unless it is likely to do so soon.
+func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard int, next event) {
+	var reason string
+	switch about := a.Sides[id].Shards[shard]; {
+	case about.Paused:
+		reason = "the shard is paused"
+	case about.Stopped:
+		reason = "the shard is stopped"
+	case time.Since(next.created) < patience:
+		return
+	case a.Sides[id].Restarting:
+		reason = "a restart was interrupted: repeat it"
+	default:
+		reason = "the shard fails or lags, or no process runs the read side"
+	}
+	if c.isDue("read side " + id) {
+		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction waits for a read side. If that is no longer used, remove it with: chief readside forget",
+			slog.String("read_side", id), slog.Int("shard", shard), slog.String("reason", reason), slog.Time("oldest_event", next.created))
+	}
+}
+
+// skipped has the events that the read sides keep for a replay. Links are only added while the basis stays the same.
+type skipped struct {
+	numbers map[string][]int64 // by stream
+	count   int                // of the numbers
+	next    map[string]int64   // the next link of each read side
+}
+
+const mostSkipped = 100_000
+
+func newSkipped() skipped {
+	return skipped{numbers: make(map[string][]int64), next: make(map[string]int64)}
+}
+
+// readSkipped reads the new links.
+func (c *Compactor) readSkipped(ctx context.Context) error {
+	s := &c.skipped
+	for id := range c.basis.Sides {
+		for link, err := range c.client.ReadStream(ctx, layout.SkippedStream(c.service, id), eventstore.At(s.next[id]), eventstore.RawLinks(), leader) {
+			if errors.Is(err, eventstore.ErrStreamNotFound) {
+				break
+			}
+			if err != nil {
+				return err
+			}
+			if s.count == mostSkipped {
+				return fmt.Errorf("the read sides have skipped more than %d events: replay those of %q", mostSkipped, id)
+			}
+			text, stream, _ := strings.Cut(string(link.Original().Data), "@")
+			if number, err := strconv.ParseInt(text, 10, 64); err == nil { // otherwise no replay finds the event
+				s.numbers[stream] = append(s.numbers[stream], number)
+				s.count++
+			}
+			s.next[id] = link.Original().Number + 1
+		}
+	}
+	if s.count > 0 && c.isDue("skipped") {
+		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction keeps skipped events and the later ones of their entities, until: chief readside replay",
+			slog.Int("entities", len(s.numbers)))
+	}
+	return nil
+}

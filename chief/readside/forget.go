@@ -1,0 +1,117 @@
+package readside
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// ErrInUse says that Forget was called for a read side that a process still has.
+var ErrInUse = errors.New("the read side is in use")
+
+// Forget removes a read side from the store, with its checkpoints, pauses and skipped events. Until then, compaction keeps the events
+// that it has not handled: see chief.Config.KeepEvents. If it is added again, it is a new read side.
+//
+// The error is ErrInUse while a process has the read side in its configuration. If one may have crashed, Forget waits for up to
+// Config.LeaseTTL. It does not need Run, and Config.Sides may be empty.
+func (r *ReadSides) Forget(ctx context.Context, id string) error {
+	if r.sides[id] != nil {
+		return fmt.Errorf("%w: remove %q from the configuration of this process first", ErrInUse, id)
+	}
+	var a *agreement
+	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
+		return err
+	}
+	if a.Sides[id] == nil {
+		return fmt.Errorf("%w: %q. The store has %q", ErrUnknownReadSide, id, slices.Sorted(maps.Keys(a.Sides)))
+	}
+	if err := r.waitUntilUnused(ctx, id); err != nil {
+		return err
+	}
+	// The read side leaves the agreement last, so that Forget can be repeated after an error.
+	if err := r.dropSkipped(ctx, id); err != nil {
+		return err
+	}
+	for number := range a.Shards {
+		if err := r.checkpoints.clear(ctx, checkpointName(a, shard{id, number})); err != nil {
+			return fmt.Errorf("remove the checkpoint of the read side %q, shard %d: %w", id, number, err)
+		}
+	}
+	_, err := r.update(ctx, func(a *agreement) (bool, error) {
+		delete(a.Sides, id)
+		return true, nil
+	})
+	return err
+}
+
+// waitUntilUnused returns nil when no process is alive that has a read side, and ErrInUse as soon as one says that it is.
+func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
+	if r.cfg.Exclusive {
+		return nil
+	}
+	users := make(map[string]time.Time) // when each has last said that it is alive, by the clock of the server
+	var newest time.Time
+	next, began := int64(0), time.Now()
+	for isFirst := true; ; isFirst = false {
+		isOver := time.Since(began) > r.cfg.LeaseTTL
+		for e, err := range r.client.ReadStream(ctx, r.processes.stream, eventstore.At(next), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
+			if errors.Is(err, eventstore.ErrStreamNotFound) {
+				break
+			}
+			if err != nil {
+				return err
+			}
+			next, newest = e.Event.Number+1, e.Event.Created
+			var p process
+			switch {
+			case json.Unmarshal(e.Event.Data, &p) != nil: // somebody else may write to the stream
+			case p.Ended || !slices.Contains(p.Sides, id):
+				delete(users, p.Name)
+			case isFirst:
+				users[p.Name] = e.Event.Created
+			default:
+				return fmt.Errorf("%w: remove %q from the configuration of the process %q first", ErrInUse, id, p.Name)
+			}
+		}
+		maps.DeleteFunc(users, func(_ string, said time.Time) bool { return newest.Sub(said) > r.cfg.LeaseTTL })
+		if len(users) == 0 || isOver {
+			return nil
+		}
+		if err := sleep(ctx, min(poll, r.cfg.LeaseTTL/10)); err != nil {
+			return fmt.Errorf("wait until no process has the read side %q: %w", id, err)
+		}
+	}
+}
+
+// dropSkipped forgets the events that a read side has skipped. Compaction then keeps all events, until the read side is restarted or
+// removed: see sideAgreement.Restarting.
+func (r *ReadSides) dropSkipped(ctx context.Context, id string) error {
+	last, err := r.client.LastEvent(ctx, r.skippedStream(id), eventstore.RawLinks(), eventstore.RequireLeader(true))
+	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
+		return nil
+	}
+	if err == nil {
+		_, err = r.update(ctx, func(a *agreement) (bool, error) {
+			if r.sides[id] != nil && !r.hasStarted(a, id) {
+				return false, r.notStarted(a, id)
+			}
+			if a.Sides[id] != nil {
+				a.Sides[id].Restarting = true
+			}
+			return true, nil
+		})
+	}
+	if err == nil {
+		err = r.client.TruncateBefore(ctx, r.skippedStream(id), last.Original().Number+1)
+	}
+	if err != nil {
+		return fmt.Errorf("forget the skipped events of %q: %w", id, err)
+	}
+	return nil
+}
