@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -38,7 +37,7 @@ func openCalendar(ctx context.Context, client *eventstore.Client, db *sql.DB) (*
 }
 
 func updateNights(ctx context.Context, tx *sql.Tx, e typed.Event[RoomEvent]) (err error) {
-	room := strings.TrimPrefix(e.Event.Stream, "room-")
+	room := e.StreamKey()
 	switch e := e.Value.(type) {
 	case Reserved:
 		_, err = tx.ExecContext(ctx, "INSERT INTO nights VALUES (?, ?, ?, ?)", room, e.Night, e.Guest, e.Until.UnixMilli())

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -75,7 +74,7 @@ func (h *hotel) change(ctx context.Context, request, name string, decide func(Ro
 	if err != nil {
 		return err
 	}
-	return h.calendar.listener.WaitFor(ctx, after.Token().Stream, after.Sequence)
+	return eventsrc.WaitFor(ctx, h.calendar.listener, after.Token())
 }
 
 // releaseInterval is how often runReleases looks into the calendar.
@@ -127,7 +126,7 @@ func (h *hotel) notify(ctx context.Context, e typed.Event[RoomEvent]) error {
 	if !ok {
 		return nil
 	}
-	id := strings.TrimPrefix(e.Event.Stream, "room-")
+	id := e.StreamKey()
 	room, err := h.rooms.Get(ctx, id)
 	if err != nil || room.Value[confirmed.Night].IsNotified {
 		return err
