@@ -136,6 +136,7 @@ func (l *Listener) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	if r.point = trail.Point; from.Checkpoint.IsEnd() {
 		r.point = trail.Identify(deliveryCtx)
 	}
+	l.recent.forgetFrom(r.point.Checkpoint)
 	l.update(func(s *Status) {
 		s.State, l.origin, l.hasCheckpoint, l.hasSubscribed = StateFollowing, began, true, true
 		r.showPoint()

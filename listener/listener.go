@@ -142,6 +142,7 @@ type Listener struct {
 	emptyErr      error                   // why the stream has no events
 	leaseOwner    leaseOwner              // the instance that has the lease, while this one waits for it
 
+	recent       recent        // for WaitFor
 	problems     atomic.Uint32 // a bit for each problem that exists
 	hasLoggedIDs atomic.Bool   // that the store does not keep them
 	calls        calls         // of the handler

@@ -249,6 +249,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 		return
 	}
 	f.done = true
+	p.recent.add(&f.step)
 	p.unhandled--
 	if f.step.attempts > 0 {
 		p.failing--

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/consumer"
 	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
@@ -61,7 +62,7 @@ func (l *Listener) replay(ctx context.Context) (handled int, err error) {
 	if err := l.checkStored(ctx, stream, name, from); err != nil {
 		return 0, err
 	}
-	r := failureReplay{Listener: l, sink: to, stream: stream, point: from}
+	r := failureReplay{Listener: l, sink: to, stream: stream, point: from, next: consumer.NextNumber(from.Checkpoint)}
 	for f, err := range Failures(ctx, l.client, stream, l.readOptions()...) {
 		if err == nil && f.Event.Link.Number > last.Original().Number {
 			break
@@ -82,6 +83,7 @@ type failureReplay struct {
 	sink           sink
 	stream         string
 	point          history.Point // after the last replayed event
+	next           int64         // the number of the record that is expected next
 	handled        int
 	unsaved        int   // events replayed since point was saved
 	truncateBefore int64 // events with lower numbers can be removed; 0 if there are none
@@ -92,6 +94,12 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
+	if f.Event.Link.Number > r.next {
+		if err := r.noteLostRecords(ctx, f.Event.Link); err != nil {
+			return err
+		}
+	}
+	r.next = max(r.next, f.Event.Link.Number+1)
 	if f.Listener != r.cfg.Name {
 		r.hasForeign = true
 		return nil
@@ -102,6 +110,9 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 		s := step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
 		if err := s.do(ctx, ctx); err != nil {
 			return err
+		}
+		if s.result.handled > 0 {
+			r.noteReplayed(&f)
 		}
 		r.point = s.result.point
 		r.handled += s.result.handled

@@ -165,7 +165,7 @@ func (r *run) handleBatch(ctx context.Context) error {
 	failure := all.attempt(ctx, r.deliveryCtx)
 	if failure == nil {
 		r.solved(handlerFails)
-		r.advance(all.result, len(r.batch))
+		r.advance(&all)
 		return nil
 	}
 	if err := interruption(ctx, r.deliveryCtx, failure); err != nil {
@@ -181,7 +181,7 @@ func (r *run) handleBatch(ctx context.Context) error {
 		if err := one.retry(ctx, r.deliveryCtx, first); err != nil {
 			return err
 		}
-		r.advance(one.result, 1)
+		r.advance(&one)
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
@@ -193,8 +193,10 @@ func (r *run) newStep(events []eventstore.ResolvedEvent) step {
 	return step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: events}
 }
 
-// advance moves the checkpoint after the sink has handled or skipped a number of events.
-func (r *run) advance(p progress, events int) {
+// advance moves the checkpoint after the sink has handled or skipped the events of a step.
+func (r *run) advance(done *step) {
+	p, events := done.result, len(done.events)
+	r.recent.add(done)
 	r.solved(streamEmpty)
 	r.point = p.point
 	r.update(func(s *Status) {

@@ -59,6 +59,7 @@ type search struct {
 	at   eventstore.Checkpoint // of the listener
 	end  eventstore.Checkpoint // after the first event that was read
 	read int
+	last *eventstore.ResolvedEvent // the oldest event that was read
 
 	missing map[eventName][]*waiter // their events were not read yet
 	// The events of these waiters were read, or later ones. They wait for the next event that is read and that the handler
@@ -103,7 +104,7 @@ func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOptio
 		}
 		page, err := s.client.ReadPage(ctx, s.cfg.Stream, from, size, opts...)
 		if errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams {
-			return nil // the first link is not written yet
+			page.End, err = true, nil // the first link is not written yet, or the stream was deleted
 		}
 		if err != nil {
 			return err
@@ -114,12 +115,7 @@ func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOptio
 			}
 		}
 		if page.End {
-			s.foundAt(eventstore.Start)
-			for _, list := range s.missing {
-				for _, w := range list {
-					w.place = s.end
-				}
-			}
+			s.finish(page.Last)
 			return nil
 		}
 		from, size = page.Next, max(1, min(4*size, 512, page.NextCount))
@@ -127,14 +123,38 @@ func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOptio
 	return nil
 }
 
+// finish is called at the beginning of the stream. lastNumber is that of its last event, even if that was removed.
+func (s *search) finish(lastNumber int64) {
+	s.foundAt(eventstore.Start)
+	first := lastNumber + 1
+	if s.last != nil {
+		first = s.last.Original().Number
+	}
+	for _, list := range s.missing {
+		for _, w := range list {
+			// The link can be among those that were removed before a search has read them.
+			if s.cfg.Stream != eventstore.AllStreams && first > consumer.NextNumber(w.place) {
+				if w.doubt(doubtTimeout); s.last != nil && !w.created.IsZero() && w.isBefore(s.last) {
+					w.found(placeOf(s.last), s.end)
+					continue
+				}
+			}
+			if s.last != nil {
+				w.place = s.end
+			}
+		}
+	}
+}
+
 // take looks at the next older event.
 func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	if s.read++; s.read == 1 {
 		s.end = e.Checkpoint()
 	}
-	s.see(eventName{e.Original().Stream, e.Original().Number})
+	s.last = e
+	s.see(eventName{e.Original().Stream, e.Original().Number}, e)
 	if !e.All { // $all has the event itself, and links to it only later
-		s.see(targetOf(e))
+		s.see(targetOf(e), e)
 	}
 	isPassed := isAfter(s.at, placeOf(e))
 	if endsPage {
@@ -156,7 +176,16 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	return nil
 }
 
-func (s *search) see(name eventName) {
+// see notes that e is the event with this name, or the link to it.
+func (s *search) see(name eventName, e *eventstore.ResolvedEvent) {
+	for _, w := range s.missing[name] {
+		switch {
+		case w.removed == nil:
+			w.record, w.doubtUntil = placeOf(e), time.Time{}
+		case e.All && consumer.Matches(s.filter, e): // the log has it until a scavenge
+			w.record, w.doubtUntil, w.created = placeOf(e), time.Time{}, e.Original().Created
+		}
+	}
 	s.seen = append(s.seen, s.missing[name]...)
 	delete(s.missing, name)
 }
@@ -182,6 +211,11 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 				age = original.Created.Sub(w.created)
 			}
 			switch {
+			case w.created.IsZero(): // the event was removed
+				if s.read < maxSearch && isAfter(placeOf(e), w.place) {
+					return false
+				}
+				w.place = s.end
 			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
 				s.seen = append(s.seen, w)
 			case written.Before(w.created), !isAfter(placeOf(e), w.place):

@@ -20,6 +20,9 @@ var (
 	ErrNotFollowed = errors.New("the listener does not follow this event")
 	// ErrGivenUp says that the listener has skipped or parked an event, so that its result is missing.
 	ErrGivenUp = errors.New("the listener has given up on an event")
+	// ErrUnconfirmed says that the listener may or may not have handled an event, because the server has removed the
+	// event, its link, or records of skipped and parked events. Waiting longer does not help as a rule.
+	ErrUnconfirmed = errors.New("cannot tell whether the listener has handled the event")
 )
 
 // WaitFor waits until the listener has handled the events of a stream up to the event with this number. The handler has
@@ -38,8 +41,13 @@ var (
 //
 // If the listener has skipped or parked the event, or an earlier event of its stream since the write, the error is
 // ErrGivenUp, until ReplayFailed has handled that event. A client that reads from a follower that lags can miss this,
-// and WaitFor then returns nil. If the event does not appear within 10 s, or was deleted together with all later events,
-// the error is eventstore.ErrEventNotFound.
+// and WaitFor then returns nil. If the event does not appear within 10 s, the error is eventstore.ErrEventNotFound.
+//
+// A truncation, $maxCount, $maxAge, a deletion or a scavenge can remove the event, its link, or the record of its failure.
+// A listener remembers the last 4,096 events that it has handled or given up on, and WaitFor has the right answer for
+// these. For other events the error is then ErrUnconfirmed, after up to 16 s. It also matches eventstore.ErrEventNotFound or
+// eventstore.ErrStreamDeleted if the event itself is gone. WaitFor does not notice that an earlier event of the write was
+// removed, or that an event was hidden while the listener passed it and was restored since.
 //
 // While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
 // another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
@@ -47,11 +55,11 @@ var (
 // has no leases, it returns the error of Run. A checkpoint from before the restore of a backup does not count: WaitFor
 // keeps waiting, and its error also matches ErrBeyondEnd or eventstore.ErrHistoryChanged.
 //
-// Each call reads its event, and searches the followed stream for it, backward from the end. Calls that wait at the same
-// time share this search and the reads of the checkpoint. If the event is not among the last 4,096, WaitFor waits for a
-// later event instead. It tells by the times of the events which is later, so the clocks of a cluster must agree. If the
-// listener leaves out thousands of events in a row, the wait can take 30 s, because its checkpoint passes them only so
-// often.
+// Each call reads its event, and searches the followed stream for it, backward from the end. It reads the event again
+// every 5 s, and at the end unless the listener remembers it. Calls that wait at the same time share the search and the
+// reads of the checkpoint. If the event is not among the last 4,096, WaitFor waits for a later event instead. It tells by
+// the times of the events which is later, so the clocks of a cluster must agree. If the listener leaves out thousands of
+// events in a row, the wait can take 30 s, because its checkpoint passes them only so often.
 //
 // The handler must not call WaitFor of its own listener.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
@@ -73,25 +81,66 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	if err := l.checkFollows(stream); err != nil || number == -1 {
 		return err
 	}
-	event, err := l.readWritten(ctx, stream, number)
-	if err != nil {
-		return err
+	for {
+		w, err := l.newWaiter(ctx, eventName{stream, number})
+		if err != nil {
+			return err
+		}
+		switch err := l.await(ctx, w); {
+		case err == nil:
+			return l.confirm(ctx, w)
+		case errors.Is(err, errDoubtful):
+			if err := l.checkNotGivenUp(ctx, w, false); errors.Is(err, ErrGivenUp) {
+				return err
+			}
+			return l.unconfirmed(w.removed)
+		case !errors.Is(err, errRemoved):
+			return err
+		}
 	}
-	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && stream != l.cfg.Stream && event.Type != wanted {
-		return fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
+}
+
+// newWaiter reads an event, and checks that the listener gets it.
+func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, error) {
+	w := &waiter{event: name, done: make(chan error, 1)}
+	if name.stream == l.cfg.Stream && !l.picks() {
+		w.record = eventstore.At(name.number)
+		w.found(w.record, eventstore.After(name.number))
+	}
+	event, err := l.readWritten(ctx, name)
+	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if w.removed, w.doubtUntil = err, time.Now(); l.sub != nil { // the listener may have received it before
+			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
+		}
+		return w, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && name.stream != l.cfg.Stream && event.Type != wanted {
+		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
 	}
 	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && consumer.CategoryOf(l.filter) != ""
-	if likeIndex && event.Number == number && !l.filter.Match(event) { // in place of a deleted event, the type can differ
-		return fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
+	if likeIndex && !l.filter.Match(event) {
+		return nil, fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
 	}
-	w := &waiter{event: eventName{stream, event.Number}, created: event.Created, done: make(chan error, 1)}
-	if stream == l.cfg.Stream && !l.picks() {
-		w.found(eventstore.At(event.Number), eventstore.After(event.Number))
+	w.created = event.Created
+	return w, nil
+}
+
+// confirm returns nil if the listener has handled an event that its checkpoint has passed.
+func (l *Listener) confirm(ctx context.Context, w *waiter) error {
+	e, isKnown := l.recall(w)
+	if isKnown && w.created.IsZero() {
+		w.created = time.Unix(0, e.created)
 	}
-	if err := l.await(ctx, w); err != nil {
+	isHandled := isKnown && e.givenUpAt == 0
+	if err := l.checkNotGivenUp(ctx, w, isHandled); err != nil || isHandled {
 		return err
 	}
-	return l.checkNotGivenUp(ctx, w)
+	return l.checkNotRemoved(ctx, w)
 }
 
 // checkFollows returns ErrNotFollowed if the name of a stream shows that the listener gets none of its events.
@@ -117,23 +166,23 @@ func (l *Listener) checkFollows(stream string) error {
 	return err
 }
 
-// readWritten reads an event that was written. If it was deleted since, it returns the last event of the stream, which
-// the listener handles later. A follower of a cluster may not have the event yet, so it reads again for a while.
-func (l *Listener) readWritten(ctx context.Context, stream string, number int64) (*eventstore.Event, error) {
+// readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
+// may not have the event yet, so it reads again for a while.
+func (l *Listener) readWritten(ctx context.Context, name eventName) (*eventstore.Event, error) {
 	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward()}
 	waits := pause.Doubling(firstPoll, lastPoll)
-	for from, began := eventstore.At(number), time.Now(); ; {
-		page, err := l.client.ReadPage(ctx, stream, from, 1, opts...)
+	for began := time.Now(); ; {
+		page, err := l.client.ReadPage(ctx, name.stream, eventstore.At(name.number), 1, opts...)
 		switch {
 		case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
 			return nil, err
-		case page.Last >= number && len(page.Events) > 0:
+		case len(page.Events) > 0 && page.Events[0].Original().Number == name.number:
 			return page.Events[0].Original(), nil
-		case page.Last >= number && !from.IsEnd():
-			from = eventstore.End
-			continue
-		case page.Last >= number:
-			return nil, fmt.Errorf("%w: it was deleted", eventstore.ErrEventNotFound)
+		case page.Last >= name.number:
+			// After an append to a deleted stream, the server needs a moment to restore the stream.
+			if _, isKnown := l.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
+				return nil, errDeleted
+			}
 		case time.Since(began) >= pastEndTimeout:
 			return nil, fmt.Errorf("%w: after %v the stream still has only %s", eventstore.ErrEventNotFound, pastEndTimeout, count(page.Last+1, "event"))
 		}
@@ -141,45 +190,4 @@ func (l *Listener) readWritten(ctx context.Context, stream string, number int64)
 			return nil, fmt.Errorf("the server does not have the event: %w", err)
 		}
 	}
-}
-
-// checkNotGivenUp returns ErrGivenUp if the listener has given up on the event since it was written, or on an earlier one
-// of its stream, which may be a part of the same write.
-func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter) error {
-	stream := l.cfg.failureStream()
-	if stream == "" {
-		return nil
-	}
-	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...), eventstore.Backward(), eventstore.PageSize(firstSearch)}
-	for e, err := range l.client.ReadStream(ctx, stream, eventstore.End, opts...) {
-		switch {
-		case errors.Is(err, eventstore.ErrStreamNotFound):
-			return nil
-		case err != nil:
-			return err
-		case e.Original().Created.Before(w.created):
-			return nil
-		}
-		f, ok := parseFailure(e)
-		if !ok || f.Listener != l.cfg.Name {
-			continue
-		}
-		failed := targetOf(&e)
-		if f.Stream == w.event.stream { // the written event can be a link itself
-			failed = eventName{f.Stream, f.Number}
-		}
-		if failed.stream == w.event.stream && failed.number <= w.event.number {
-			// ReplayFailed cannot always remove the records that it has passed.
-			replayed, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
-			switch {
-			case err != nil && !errors.Is(err, ErrNoCheckpoint):
-				return fmt.Errorf("load the checkpoint of ReplayFailed: %w", err)
-			case err == nil && isAfter(replayed, placeOf(&e)):
-				return nil
-			}
-			return fmt.Errorf("%w: %d@%s is recorded in %q; repair the cause and call ReplayFailed: %s",
-				ErrGivenUp, failed.number, failed.stream, stream, f.Error)
-		}
-	}
-	return nil
 }

@@ -207,10 +207,13 @@ func TestWaitForEventsThatNeverCome(t *testing.T) {
 		require.ErrorIs(t, waitBriefly(t, l, "order-1", 2), eventstore.ErrEventNotFound)
 		require.NoError(t, c.TruncateBefore(t.Context(), "order-1", 1))
 		stop := start(t, l)
-		require.NoError(t, errors.Join(waitBriefly(t, l, "order-1", 0), stop()), "a later event is handled")
+		require.ErrorIs(t, waitBriefly(t, l, "order-1", 0), listener.ErrUnconfirmed, "only a later event is handled")
+		require.NoError(t, stop())
 		_, err := c.Delete(t.Context(), "order-1", eventstore.Any)
 		require.NoError(t, err)
-		require.ErrorContains(t, waitBriefly(t, l, "order-1", 1), "it was deleted")
+		err = waitBriefly(t, stuckAt(t, c, listener.Config{Stream: "order-1"}, nil), "order-1", 1)
+		require.ErrorIs(t, err, eventstore.ErrEventNotFound)
+		require.ErrorContains(t, err, "it was deleted")
 
 		write(t, c, 0, 1)
 		l, err = listener.New(c, listener.Config{Stream: "s", OnFailure: listener.RetryThenStop(1)},

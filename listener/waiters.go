@@ -25,13 +25,18 @@ const (
 // waiter is a call of WaitFor. After await has added it, only the goroutine of the waiters changes it.
 type waiter struct {
 	event   eventName
-	created time.Time  // of the event
+	created time.Time  // of the event; zero if it was removed, until the search or the listener knows it
+	removed error      // why the event could not be read; nil if it was read
 	done    chan error // the goroutine of the waiters sends the result, once and without waiting
 
 	// If isFound, the wait is over when the checkpoint is after place. Otherwise the event is not before place.
 	place   eventstore.Checkpoint
 	isFound bool
 	isOld   bool // the event is too far back in the log, so it is searched in the index that the listener follows
+
+	record     eventstore.Checkpoint // at the event or its link in the followed stream; Start if the search has not read it
+	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
+	awaited    recordRef             // for the goroutine of the call; Listener.mu guards it
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	mark     history.Mark          // of passedBy; zero if it needs no check
@@ -76,14 +81,22 @@ func isAfter(a, b eventstore.Checkpoint) bool {
 	return err == nil && c > 0
 }
 
-// await waits until the checkpoint has passed the event of w.
+// await waits until the checkpoint has passed the event of w. It returns errRemoved or errDoubtful if that may never happen.
 func (l *Listener) await(ctx context.Context, w *waiter) error {
 	ws := l.addWaiter(ctx, w)
 	defer l.removeWaiter(ws, w)
-	select {
-	case err := <-w.done:
-		return err
-	case <-ctx.Done():
+	recheck := time.NewTicker(recheckEvery)
+	defer recheck.Stop()
+	for ctx.Err() == nil {
+		select {
+		case err := <-w.done:
+			return err
+		case <-recheck.C:
+			if l.isAwaitedRemoved(ctx, w) && len(w.done) == 0 {
+				return errRemoved
+			}
+		case <-ctx.Done():
+		}
 	}
 	s := l.Status()
 	l.mu.Lock()
@@ -193,6 +206,7 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q is not one of the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
 	}
 	searchErr := l.search(ctx, list, at)
+	l.recallDoubtful(list)
 	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at, mark))
 }
 
@@ -215,12 +229,15 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventst
 		}
 	}
 	for _, w := range list {
-		switch {
+		switch w.awaited = l.awaitedBy(w); {
 		case w.isOver(at):
 			w.done <- nil
 			delete(ws.pending, w)
 		case final != nil:
 			w.done <- final
+			delete(ws.pending, w)
+		case !w.doubtUntil.IsZero() && !time.Now().Before(w.doubtUntil):
+			w.done <- errDoubtful
 			delete(ws.pending, w)
 		case isAfter(ws.wakeAfter, w.place):
 			ws.wakeAfter = w.place

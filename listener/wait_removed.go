@@ -1,0 +1,180 @@
+package listener
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/bookkeeping"
+)
+
+// A checkpoint also passes events that were removed before the listener read them. So WaitFor returns nil only if the
+// listener remembers the event, or if the event and its link still exist after the checkpoint has passed them.
+
+const (
+	// doubtTimeout is how long WaitFor waits for an event or a link that seems to be removed. The listener may have
+	// received it before, or the projection may not have written the link yet.
+	doubtTimeout = 10 * time.Second
+	// restoreTimeout is how long WaitFor waits for the server to restore a deleted stream that has the event.
+	restoreTimeout = time.Second
+	// recheckEvery is how often a call that is waiting checks that what it waits for still exists.
+	recheckEvery = 5 * time.Second
+)
+
+var (
+	// errRemoved says that WaitFor must look for its event again, because what it has waited for was removed.
+	errRemoved = errors.New("removed during the wait")
+	// errDoubtful ends the wait for an event or a link that has not turned up.
+	errDoubtful = errors.New("not found")
+	// errDeleted is the reason why an event that was written cannot be read.
+	errDeleted = fmt.Errorf("%w: it was deleted or truncated, or has expired", eventstore.ErrEventNotFound)
+)
+
+// doubt limits the wait, unless the event turns up.
+func (w *waiter) doubt(d time.Duration) {
+	if w.doubtUntil.IsZero() {
+		w.doubtUntil = time.Now().Add(d)
+	}
+}
+
+// recallDoubtful gives their places to the waiters in doubt whose events the listener remembers.
+func (l *Listener) recallDoubtful(list []*waiter) {
+	for _, w := range list {
+		if w.doubtUntil.IsZero() {
+			continue
+		}
+		if e, ok := l.recall(w); ok {
+			w.found(e.place, e.place)
+			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
+			if w.created.IsZero() {
+				w.created = time.Unix(0, e.created)
+			}
+		}
+	}
+}
+
+// recordRef refers to a record of a stream or of $all.
+type recordRef struct {
+	stream      string
+	at          eventstore.Checkpoint
+	needsTarget bool // the record is a link, and counts only if its target exists too
+}
+
+// ownRecord returns the event of the waiter in its own stream.
+func (w *waiter) ownRecord() recordRef {
+	return recordRef{stream: w.event.stream, at: eventstore.At(w.event.number)}
+}
+
+// awaitedBy returns the record that a call waits for. It is zero if the wait is in doubt, and so ends by itself.
+func (l *Listener) awaitedBy(w *waiter) recordRef {
+	switch {
+	case !w.doubtUntil.IsZero():
+		return recordRef{}
+	case w.isFound:
+		return recordRef{l.cfg.Stream, w.place, w.place == w.record && l.followsLinks(w)}
+	}
+	return w.ownRecord()
+}
+
+// isAwaitedRemoved reports whether the record that a call waits for was removed, so that the checkpoint may never pass it.
+// It returns false if the server cannot be asked.
+func (l *Listener) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
+	l.mu.Lock()
+	r := w.awaited
+	l.mu.Unlock()
+	if r.stream == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(bookkeeping.Mark(ctx), recheckEvery)
+	defer cancel()
+	hasRecord, hasTarget, err := l.exists(ctx, r)
+	return err == nil && (!hasRecord || !hasTarget)
+}
+
+// exists reads a record. hasTarget is the same as hasRecord, unless the record needs its target.
+func (l *Listener) exists(ctx context.Context, r recordRef) (hasRecord, hasTarget bool, err error) {
+	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...)}
+	if !r.needsTarget {
+		opts = append(opts, eventstore.RawLinks())
+	}
+	e, err := l.client.ReadEvent(ctx, r.stream, r.at, opts...)
+	if isMissing(err) {
+		return false, false, nil
+	}
+	return err == nil, err == nil && (!r.needsTarget || e.Event != nil), err
+}
+
+func isMissing(err error) bool {
+	return errors.Is(err, eventstore.ErrEventNotFound) || errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrStreamDeleted)
+}
+
+// followsLinks reports whether the listener gets the event of a waiter through a link.
+func (l *Listener) followsLinks(w *waiter) bool {
+	return l.cfg.Stream != eventstore.AllStreams && l.cfg.Stream != w.event.stream
+}
+
+// checkNotRemoved returns ErrUnconfirmed unless the event of a waiter and its link still exist.
+func (l *Listener) checkNotRemoved(ctx context.Context, w *waiter) error {
+	r := recordRef{l.cfg.Stream, w.record, l.followsLinks(w)}
+	if w.record.IsStart() { // the search has not read as far as the event
+		r = w.ownRecord()
+	} else if l.cfg.Stream == eventstore.AllStreams && l.cfg.failureStream() != "" {
+		// The log keeps a deleted event, but ReplayFailed may have passed its record to the handler without it.
+		replayed, err := l.loadReplayed(ctx)
+		if err != nil {
+			return err
+		}
+		if !replayed.IsStart() {
+			r = w.ownRecord()
+		}
+	}
+	switch hasRecord, hasTarget, err := l.exists(ctx, r); {
+	case err != nil:
+		return err
+	case !hasRecord && r.needsTarget:
+		return l.unconfirmed(w.removed)
+	case !hasTarget:
+		return l.unconfirmed(cmp.Or(w.removed, errDeleted))
+	case r.needsTarget || !l.followsLinks(w):
+		return nil
+	}
+	// Streams lose their oldest events. So the link exists if an older one does.
+	for first, err := range l.client.ReadStream(ctx, l.cfg.Stream, eventstore.Start, eventstore.Options(l.cfg.CallOptions...), eventstore.Limit(1)) {
+		if err != nil && !isMissing(err) {
+			return err
+		}
+		if err == nil && (first.Original().Number == 0 || w.isNotBefore(&first)) {
+			return nil
+		}
+	}
+	return l.unconfirmed(nil)
+}
+
+// isNotBefore reports whether the event of the waiter is known to be the target of a link, or later in the log.
+func (w *waiter) isNotBefore(link *eventstore.ResolvedEvent) bool {
+	if target := targetOf(link); target.stream == w.event.stream {
+		return target.number <= w.event.number
+	}
+	return link.Original().Created.Before(w.created) || link.Event != nil && link.Event.Created.Before(w.created)
+}
+
+// isBefore reports whether the event of the waiter is known to be earlier in the log than the target of a link.
+func (w *waiter) isBefore(link *eventstore.ResolvedEvent) bool {
+	if target := targetOf(link); target.stream == w.event.stream {
+		return target.number > w.event.number
+	}
+	return link.Event != nil && link.Event.Created.After(w.created)
+}
+
+// unconfirmed returns ErrUnconfirmed. removed says why the event cannot be read, and is nil if only its link is missing.
+func (l *Listener) unconfirmed(removed error) error {
+	const advice = "query the read model to find out"
+	if removed != nil {
+		return fmt.Errorf("%w: %w; %s", ErrUnconfirmed, removed, advice)
+	}
+	return fmt.Errorf("%w: %q has lost links by truncation, expiry or deletion, and the link to this event was not found; %s",
+		ErrUnconfirmed, l.cfg.Stream, advice)
+}
