@@ -98,7 +98,7 @@ func (w *writer) unlockCluster() {
 	w.flush()
 	r.member.cluster.Unlock()
 	var due time.Time
-	if i := slices.IndexFunc(r.proposals, func(p proposal) bool { return len(p.requests) > 0 }); i >= 0 {
+	if i := slices.IndexFunc(r.proposals, func(p proposal) bool { return slices.ContainsFunc(p.requests, (*Request).canTimeOut) }); i >= 0 {
 		due = r.proposals[i].due
 	}
 	if len(r.forwarded) > 0 && (due.IsZero() || r.forwarded[0].due.Before(due)) {
@@ -110,6 +110,10 @@ func (w *writer) unlockCluster() {
 	}
 	r.timer.Reset(time.Until(due))
 }
+
+// canTimeOut reports whether a proposed request gets a reply at its deadline. Links wait until they are committed or the node
+// no longer leads, so that the projections do not write them twice.
+func (r *Request) canTimeOut() bool { return r.links == nil }
 
 // applyLog stages the entries of the cluster's log that this node does not have yet, and publishes the committed ones.
 // The leader takes all entries, the other nodes only committed ones.
@@ -267,6 +271,7 @@ func (w *writer) replyToOverdue() {
 	r := w.replication
 	if !w.lockCluster() {
 		w.unlockCluster()
+		r.timer.Stop() // the requests are still overdue, so it would fire again at once
 		return
 	}
 	now := time.Now()
@@ -276,7 +281,7 @@ func (w *writer) replyToOverdue() {
 			break
 		}
 		p.requests = slices.DeleteFunc(p.requests, func(request *Request) bool {
-			if request.links != nil {
+			if !request.canTimeOut() {
 				return false
 			}
 			request.Answer = RefusedWrite(messages.CommitTimeout, -1)
