@@ -61,10 +61,18 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 		}
 		switch m := m.GetMessage().(type) {
 		case *atomicpb.AtomicStoreMessageProto_ValidationResponse:
+			if m.ValidationResponse.GetValidationToken() == "" {
+				return status.Error(codes.InvalidArgument, "validation_response has no validation_token: copy it from the validation_request")
+			}
 			c.answer(m.ValidationResponse)
 		case *atomicpb.AtomicStoreMessageProto_StoreIfValid:
 			r := m.StoreIfValid
 			result := &atomicpb.ResultProto{WasAccepted: proto.Bool(false), ProspectiveEvent: r.GetEvent(), ScopeId: r.ScopeId, RequestId: r.RequestId}
+			if r.GetEventType() == "" {
+				c.inProgress.Add(1)
+				c.finish(result, errNoType) // each request gets a result
+				return status.Error(codes.InvalidArgument, errNoType.Error())
+			}
 			c.start(result, func() error { return c.storeIfValid(ctx, r, result) })
 		case *atomicpb.AtomicStoreMessageProto_QueryEvent:
 			result := &atomicpb.ResultProto{ScopeId: m.QueryEvent.ScopeId, RequestId: m.QueryEvent.RequestId}
@@ -142,6 +150,7 @@ type rejection struct{ reason string }
 func (r rejection) Error() string { return r.reason }
 
 var (
+	errNoType     = errors.New("store_if_valid has no event_type: set it to the type of the event, such as \"bid-placed\"")
 	errHalfClosed = errors.New("the client has closed its side of the stream, and cannot validate the event: close it after the result")
 	errPanic      = errors.New("a function of the service has panicked: see the log of its gRPC server")
 )

@@ -209,7 +209,7 @@ type StoreIfValidProto struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Event     []byte                 `protobuf:"bytes,7,opt,name=event" json:"event,omitempty"`
 	ScopeId   *string                `protobuf:"bytes,100,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
-	EventType *string                `protobuf:"bytes,101,opt,name=event_type,json=eventType" json:"event_type,omitempty"`
+	EventType *string                `protobuf:"bytes,101,opt,name=event_type,json=eventType" json:"event_type,omitempty"` // required
 	// request_id comes back in the validation requests and the result. A request whose id was accepted before gets the
 	// first result again, with was_repeated, and stores nothing.
 	RequestId     *string `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
@@ -374,8 +374,8 @@ type ValidationResponseProto struct {
 	ValidationDidPass *bool                  `protobuf:"varint,10,opt,name=validation_did_pass,json=validationDidPass" json:"validation_did_pass,omitempty"`
 	Event             []byte                 `protobuf:"bytes,11,opt,name=event" json:"event,omitempty"` // not used, because the token says which request is meant
 	Reason            *string                `protobuf:"bytes,12,opt,name=reason" json:"reason,omitempty"`
-	Meta              *MetaProto             `protobuf:"bytes,13,opt,name=meta" json:"meta,omitempty"` // comes back in the result
-	ValidationToken   *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"`
+	Meta              *MetaProto             `protobuf:"bytes,13,opt,name=meta" json:"meta,omitempty"`                                               // comes back in the result
+	ValidationToken   *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"` // required: that of the validation request
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
