@@ -107,7 +107,8 @@ func New[E any](client *eventstore.Client, cfg Config[E]) (*Store[E], error) {
 //
 // Requests of one store for the same scope are validated one after the other, in the order of the calls. Those that have
 // waited share an append, so the past can end with events of earlier requests that are not stored yet. No request returns
-// before these are stored. If ctx ends, the request leaves the queue.
+// before these are stored. If ctx ends, the request leaves the queue. A request with a slow validation goes to the end of the
+// queue from its third conflict on.
 //
 // If eventstore.MaybeApplied(err) is true, the event may have been stored. To find out, repeat the request with the
 // same RequestID.

@@ -6,7 +6,8 @@
 //  1. The callers that wait have the turn, one after the other. Each decides in its own goroutine, on the state that the
 //     earlier ones leave.
 //  2. One append stores all their events. Without events, a read shows whether the state was the newest one.
-//  3. Then each caller gets its result. After a conflict they return to the front of the queue.
+//  3. Then each caller gets its result. After a conflict they return to the front of the queue. conflict.go says
+//     which conflicts count as attempts, and how a slow caller is kept from holding up the others.
 //
 // A caller that is alone in its round also appends in its own goroutine, and needs no channel and no timer.
 //

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,11 +23,11 @@ type Engine[S any] struct {
 	// MaxWaiting is how many callers may wait for one stream. Further ones get the error of Full. 0: no limit.
 	MaxWaiting int
 	Full       func(waiting int) error
-	// Patience is how long other callers wait for Turn.Call. Then they go on, and one of the appends gets a conflict. 0: no
-	// limit.
+	// Patience is how long other callers wait for Turn.Call. Then they go on, and one of the appends gets a conflict. With 0 there is
+	// no limit, and two callers for a stream never decide at the same time, except after Turn.Abandon.
 	Patience time.Duration
 	// Backoff returns the pauses after conflicts. After the last one, the error is ErrTooManyConflicts. With nil there is no
-	// limit.
+	// limit. See setbacks for the conflicts that do not count.
 	Backoff func() backoff.BackOff
 	// Requests is needed for Request.ID.
 	Requests *Requests
@@ -110,7 +109,7 @@ func (e *Engine[S]) serveCaller(ctx context.Context, c *caller[S]) (Result, erro
 			if c.tidy != nil {
 				c.tidy(ctx)
 			}
-			return Result{c.last, retry.count + c.conflicts}, c.err
+			return Result{c.last, retry.count + c.shared}, c.err
 		case ctx.Err() != nil:
 			err = pause.ContextError(ctx, nil)
 		case t.conflict != nil:
@@ -130,12 +129,20 @@ func (e *Engine[S]) decide(ctx context.Context, c *caller[S], t *Turn[S]) error 
 	if t.isFirst {
 		t.began = time.Now()
 	}
+	if isSparedEnough(e.Backoff, t.spared) {
+		t.isAlone, t.fresh = true, true
+	}
 	var events []eventstore.EventData
 	var err error
-	if t.late != nil { // the events on which it has decided are stored now
+	switch {
+	case t.isAlone && !t.isFirst: // accept gives it a round of its own
+		err = errOutdated
+	case t.late != nil && !t.fresh: // the events on which it has decided are stored now
 		t.State, t.base, t.isAlone, events = t.late.state, *t.late.round.end, true, t.late.events
-	} else if events, err = c.Decide(ctx, t); err != nil && !errors.Is(err, errOutdated) {
-		return err
+	default:
+		if events, err = c.Decide(ctx, t); err != nil && !errors.Is(err, errOutdated) {
+			return err
+		}
 	}
 	if e.accept(c, t, events, err) {
 		e.send(ctx, t.round, false)
@@ -148,43 +155,6 @@ type late[S any] struct {
 	round  *round[S]
 	state  S
 	events []eventstore.EventData
-}
-
-// conflict is a refusal of an append that came after a read.
-type conflict struct {
-	err      error
-	expected int64
-}
-
-// retries counts the conflicts of a caller.
-type retries struct {
-	count  int
-	waits  backoff.BackOff
-	before int64 // the expected version of the last conflict
-}
-
-// conflictPause is the pause without Engine.Backoff when the storage refuses an append twice, and shows no new event. The
-// leader of the cluster may have just changed.
-const conflictPause = 100 * time.Millisecond
-
-func (r *retries) wait(ctx context.Context, waits func() backoff.BackOff, c *conflict) error {
-	var next time.Duration
-	switch {
-	case waits != nil:
-		if r.waits == nil {
-			r.waits = waits()
-		}
-		if next = r.waits.NextBackOff(); next == backoff.Stop {
-			return fmt.Errorf("%w at each of %d attempts: try again later, or change WithBackoff", ErrTooManyConflicts, r.count+1)
-		}
-	case r.count > 0 && c.expected == r.before:
-		next = conflictPause
-	}
-	r.count, r.before = r.count+1, c.expected
-	if pause.For(ctx, next) != nil {
-		return pause.ContextError(ctx, c.err)
-	}
-	return nil
 }
 
 // Unknown is the number of the last event while no caller has needed it. The events are then appended with Any.
@@ -201,6 +171,7 @@ type Turn[S any] struct {
 	isFirst  bool      // in the round
 	isAlone  bool      // the decision shares no append
 	late     *late[S]
+	spared   int // see setbacks
 	// WasUnseen says that no other caller has got the State of the last attempt, which has failed.
 	WasUnseen bool
 }
@@ -215,7 +186,8 @@ type progress[S any] struct {
 	checked  bool // base was read after all callers of the round had arrived
 	count    int  // of the events
 	requests []request
-	began    time.Time // when the base was known
+	began    time.Time     // when the base was known
+	elapsed  time.Duration // from then to the end of the last turn
 }
 
 // Last returns the number of the last event before those of the caller, or Unknown.

@@ -21,13 +21,16 @@ const (
 	cutTime = 100 * time.Millisecond
 )
 
-// queue has the callers of one stream. It exists while it has a round.
+// queue has the callers of one stream. It exists while it has a round or waits for a straggler.
 type queue[S any] struct {
 	stream  string
 	round   *round[S]
 	waiting list.List   // of *caller[S], the next one first
 	fresh   bool        // see progress
 	watch   *time.Timer // looks for slow callers; nil until a caller has been in waiting
+	// straggler still decides for a round that has gone on without it. No round begins until it has finished. It is nil if
+	// Engine.Patience lets callers decide at the same time.
+	straggler *caller[S]
 }
 
 // round has the callers that share an append.
@@ -50,6 +53,7 @@ type round[S any] struct {
 type member[S any] struct {
 	*caller[S]
 	from, to int
+	took     time.Duration // its turn
 }
 
 // phase says where a caller is:
@@ -72,16 +76,15 @@ const (
 
 // place is the part of a caller that Engine.mu guards.
 type place[S any] struct {
+	setbacks
 	phase     phase
 	arrival   uint64
 	element   *list.Element // in the queue, while waiting
 	round     *round[S]     // while deciding, decided or tidying
 	hasEvents bool          // in that round
-	alone     bool          // it shares no round
 	conflict  *conflict     // for its next turn, like the next two
 	late      *late[S]
 	wasUnseen bool
-	conflicts int           // of rounds in which it was not the first. They do not count for Engine.Backoff
 	isUnused  bool          // no other caller uses its own queue
 	wake      chan struct{} // gets a value when the phase changes; nil until the caller has waited
 }
@@ -120,13 +123,16 @@ func (e *Engine[S]) addQueue(q *queue[S], stream string) *queue[S] {
 	return q
 }
 
-// putBack makes a caller the next one of its queue.
+// putBack makes a caller the next one of its queue, or the last one if it has held up the others for long enough.
 func (e *Engine[S]) putBack(c *caller[S]) {
 	q := e.queues[c.Stream]
 	if q == nil {
 		q = e.addQueue(new(queue[S]), c.Stream)
 	}
 	c.phase, c.element = waiting, q.waiting.PushFront(c)
+	if c.letsOthersPass() {
+		q.waiting.MoveToBack(c.element)
+	}
 	e.beginWatch(q)
 }
 
@@ -152,6 +158,10 @@ func (e *Engine[S]) release(r *round[S]) {
 
 // serve begins the next round of a queue, or removes the queue.
 func (e *Engine[S]) serve(q *queue[S]) {
+	if q.straggler != nil {
+		q.round = nil
+		return
+	}
 	if first := q.waiting.Front(); first != nil {
 		e.begin(q, new(round[S]), q.waiting.Remove(first).(*caller[S]))
 		return
@@ -160,6 +170,15 @@ func (e *Engine[S]) serve(q *queue[S]) {
 		q.watch.Stop()
 	}
 	delete(e.queues, q.stream)
+}
+
+// resume lets a queue go on if it has waited for this caller.
+func (e *Engine[S]) resume(q *queue[S], c *caller[S]) {
+	if q != nil && q.straggler == c {
+		if q.straggler = nil; q.round == nil {
+			e.serve(q)
+		}
+	}
 }
 
 // await waits until the caller has the turn. It returns nil when the caller has its result.
@@ -194,8 +213,9 @@ func (e *Engine[S]) await(ctx context.Context, c *caller[S]) (*Turn[S], error) {
 	}
 	c.turn = Turn[S]{
 		progress: r.progress, engine: e, caller: c, round: r, isFirst: len(r.members) == 0,
-		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen,
+		conflict: c.conflict, late: c.late, WasUnseen: c.wasUnseen, spared: c.spared,
 	}
+	c.turn.fresh = r.fresh || c.mustRead
 	c.conflict, c.late, c.wasUnseen = nil, nil, false
 	return &c.turn, nil
 }
@@ -209,16 +229,19 @@ func (e *Engine[S]) accept(c *caller[S], t *Turn[S], events []eventstore.EventDa
 		e.cut(r)
 	}
 	if r.deciding != c {
-		if outdated == nil {
+		if c.spared++; outdated == nil {
 			c.late = &late[S]{r, t.State, events}
 		}
+		e.resume(e.queues[c.Stream], c)
 		return false
 	}
+	elapsed := time.Since(t.began)
 	r.progress, r.deciding = t.progress, nil
+	r.elapsed = elapsed
 	if c.ID != "" && len(events) > 0 {
 		r.requests = append(r.requests, request{c.ID, Earlier{t.Last() + 1, t.Last() + int64(len(events))}})
 	}
-	r.members = append(r.members, member[S]{c, r.count, r.count + len(events)})
+	r.members = append(r.members, member[S]{c, r.count, r.count + len(events), elapsed - t.elapsed})
 	if r.events == nil {
 		r.events = slices.Clip(events)
 	} else {
@@ -247,7 +270,7 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	}
 	c := r.queue.waiting.Front().Value.(*caller[S])
 	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
-		len(r.members) >= mostCallers || r.bytes >= mostBytes || time.Since(r.began) >= mostTime {
+		len(r.members) >= mostCallers || r.bytes >= mostBytes || r.elapsed >= mostTime {
 		return nil
 	}
 	return c
@@ -291,14 +314,17 @@ func (e *Engine[S]) watch(q *queue[S]) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := q.round
-	if r == nil {
+	if r == nil && q.straggler == nil {
 		return
 	}
 	q.watch.Reset(cutTime / 2)
 	switch {
-	case r.deciding == nil:
+	case r == nil || r.deciding == nil:
 	case len(r.members) > 0:
 		if time.Since(r.began) >= cutTime {
+			if r.deciding.alone = true; e.Patience == 0 {
+				q.straggler = r.deciding
+			}
 			e.cut(r)
 		}
 	case e.Patience > 0 && q.waiting.Len() > 0:
@@ -311,10 +337,8 @@ func (e *Engine[S]) watch(q *queue[S]) {
 // settle gives the callers of a round their results, or puts them back into the queue.
 func (e *Engine[S]) settle(r *round[S], o outcome) {
 	isConflict := errors.Is(o.err, errOutdated) || IsConflict(o.err)
-	isCounted := isConflict && (r.checked || r.base.Last == Unknown) // otherwise no other writer has been faster
 	r.end = o.end
-	var first *caller[S] // of those that decide again
-	for _, m := range slices.Backward(r.members) {
+	for i, m := range slices.Backward(r.members) {
 		isUnknown := m.from < m.to && (m.from < o.stored || o.stored == 0 && eventstore.MaybeApplied(o.err))
 		switch {
 		case m.phase == done:
@@ -329,17 +353,15 @@ func (e *Engine[S]) settle(r *round[S], o outcome) {
 			m.err, m.panicked = o.err, o.panicked
 			m.set(done)
 		default:
-			// Another caller can be the cause of a refusal, such as of an append that is too large.
-			m.alone = m.alone || !isConflict && (!eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped))
-			if first != nil && isCounted {
-				first.conflicts++
+			if isConflict {
+				r.noteConflict(i, o.err)
+			} else { // another caller can be the cause of a refusal, such as of an append that is too large
+				m.alone = m.alone || !eventstore.MaybeApplied(o.err) || errors.Is(o.err, errStopped)
+				m.spared++
 			}
-			first, m.wasUnseen = m.caller, !r.isSeen
-			e.putBack(first)
+			m.wasUnseen = !r.isSeen
+			e.putBack(m.caller)
 		}
-	}
-	if first != nil && isCounted {
-		first.conflict = &conflict{o.err, r.base.Last}
 	}
 	q := e.queues[r.stream]
 	if q != nil {
@@ -365,8 +387,11 @@ func (e *Engine[S]) remove(c *caller[S]) {
 	was := c.phase
 	switch c.phase = done; was {
 	case waiting:
-		e.queues[c.Stream].waiting.Remove(c.element)
+		q := e.queues[c.Stream]
+		q.waiting.Remove(c.element)
+		e.resume(q, c)
 	case deciding:
+		c.round.elapsed = time.Since(c.round.began)
 		e.proceed(c.round)
 	case decided:
 		if c.round.present--; c.round.present == 0 && c.round.cancel != nil {
