@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"unicode/utf8"
 
@@ -73,6 +74,12 @@ func NewRequests(key string, window int64, cacheBytes int) *Requests {
 	return r
 }
 
+// indexBytes is the memory of an index without ids: its structs, the first group of its map, and its place in the cache.
+const indexBytes = 800
+
+// idBytes returns the memory of an id when the map and the slice that have it have just grown. The allocator rounds its text up.
+func idBytes(id string) int { return 170 + len(id) + len(id)/8 }
+
 // index has the requests of a stream up to a mark.
 type index struct {
 	Entry
@@ -92,7 +99,6 @@ type ids struct {
 
 // add adds events of a request. Those that it has already are ignored.
 func (s *ids) add(r request, window int64) {
-	const overhead = 100
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.Last <= s.last {
@@ -102,10 +108,11 @@ func (s *ids) add(r request, window int64) {
 	if known, ok := s.byID[r.id]; ok && known.Last+1 == r.First {
 		r.First = known.First
 	}
-	s.byID[r.id], s.order, s.bytes = r.Earlier, append(s.order, r), s.bytes+len(r.id)+overhead
+	s.byID[r.id], s.order, s.bytes = r.Earlier, append(s.order, r), s.bytes+idBytes(r.id)
 	for ; window > 0 && s.order[0].Last < r.Last-window; s.order = s.order[1:] {
 		old := s.order[0]
-		if s.bytes -= len(old.id) + overhead; s.byID[old.id].Last == old.Last {
+		s.order[0] = request{} // the array stays in use
+		if s.bytes -= idBytes(old.id); s.byID[old.id].Last == old.Last {
 			delete(s.byID, old.id)
 		}
 	}
@@ -122,7 +129,7 @@ func (s *ids) find(id string) (e Earlier, found bool) {
 func (in *index) after(m Mark) *index {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return &index{Entry: Entry{Mark: m}, size: 400 + in.ids.bytes, ids: in.ids}
+	return &index{Entry: Entry{Mark: m}, size: indexBytes + in.ids.bytes, ids: in.ids}
 }
 
 // Repeated returns the events of an earlier request with the id of the caller. They can also be those of this round.
@@ -209,6 +216,7 @@ func (r *Requests) commit(stream string, base, end Mark, requests []request) {
 		return // the next request with an id reads them
 	}
 	for _, stored := range requests {
+		stored.id = strings.Clone(stored.id) // it may be a part of a large text
 		in.add(stored, r.window)
 	}
 	r.cache.Replace(stream, in, in.after(end))

@@ -1,0 +1,51 @@
+package engine
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+func heapBytes() int {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapAlloc)
+}
+
+// Each case stores more ids than the limit holds. The full lane has the default limit, and 600,000 keys with one id.
+func TestRequestIDsStayWithinTheirMemory(t *testing.T) {
+	limit := testenv.ByLane(2<<20, DefaultCacheBytes)
+	for _, c := range []struct{ ids, length, window int }{
+		{1, 36, RequestWindow},
+		{1, 1, 0},
+		{9, 33, RequestWindow},
+		{15, 36, 0},
+		{57, 1, RequestWindow},
+		{900, 36, 0},
+		{300, 241, 100},
+		{3000, 36, RequestWindow},
+	} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			before := heapBytes()
+			r := NewRequests("id", int64(c.window), limit)
+			keys := limit / 110 / c.ids * max(1, c.ids/max(c.window, 900))
+			for key := range keys {
+				stream := fmt.Sprint("account-", key)
+				r.cache.Replace(stream, nil, newIndex().after(Mark{Last: -1}))
+				for i := range int64(c.ids) {
+					r.commit(stream, Mark{Last: i - 1}, Mark{Last: i}, []request{{fmt.Sprintf("%0*d", c.length, i), Earlier{i, i}}})
+				}
+			}
+			used := heapBytes() - before
+			t.Logf("%d keys: %.1f MiB for %d of them", keys, float64(used)/(1<<20), len(r.cache.items))
+			require.Less(t, len(r.cache.items), keys)
+			require.LessOrEqual(t, used, limit)
+			require.Greater(t, used, limit/3, "the estimate wastes the limit")
+		})
+	}
+}
