@@ -82,11 +82,15 @@ func (s *scopes[E, S]) store(
 		if r.events, err = engine.Encode(ctx, &s.engine, &call, s.cfg.Events, values, o.change); err != nil {
 			return err
 		}
-		if _, err = s.engine.Do(ctx, call); err == nil {
-			erasure.From(ctx).AddValue(r.after.Expiry)
+		done, err := s.engine.Do(ctx, call)
+		if err != nil {
+			return err
+		}
+		erasure.From(ctx).AddValue(r.after.Expiry)
+		if !r.renumber(done.Last) {
 			s.saveSnapshot(ctx, own, r.after)
 		}
-		return err
+		return nil
 	})
 	switch {
 	case err != nil && r.rejection != nil:
@@ -95,6 +99,23 @@ func (s *scopes[E, S]) store(
 		return nil, fmt.Errorf("store in %q: %w", call.Stream, err)
 	}
 	return r, r.rejection
+}
+
+// renumber corrects the result if the server has given the new events other numbers than expected, and reports whether it has.
+func (r *request[E, S]) renumber(last int64) bool {
+	if r.before == nil {
+		return false
+	}
+	stored := engine.Renumbered(r.stored, last)
+	if stored == nil {
+		return false
+	}
+	next := *r.before
+	for _, e := range stored {
+		r.add(&next, e)
+	}
+	r.stored, r.after = stored, &next
+	return true
 }
 
 // scopeOf returns the scope of a request.
@@ -119,7 +140,7 @@ func (r *request[E, S]) decide(ctx context.Context, t *engine.Turn[round[S]]) (d
 	}
 	if r.before = nil; t.State.now == nil {
 		p := r.cache.Get(r.stream(r.scope))
-		isOld := p == nil || t.IsOld(p.Mark)
+		isOld := p == nil || p.Last < 0 || t.IsOld(p.Mark) // an append does not show that an empty scope was written and deleted
 		if isOld {
 			p, err = r.latest(ctx, r.scope)
 		}

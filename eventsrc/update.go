@@ -61,7 +61,13 @@ func (v *View[E, A]) update(ctx context.Context, key string, decide func(State[A
 	case len(a.reasons) > 0:
 		u.after, u.reason = u.before, a.reasons[0]
 	default:
-		now := a.views[v.indexIn(a)].(*viewUse[E, A]).now
+		used := a.views[v.indexIn(a)].(*viewUse[E, A])
+		now := used.now
+		if len(a.data) > 0 {
+			if events := engine.Renumbered(a.events, a.result.Sequence); events != nil { // Evolve may use the numbers
+				now = (&viewUse[E, A]{v, used.key, used.stored, used.stored}).with(events, a.expiry).(*viewUse[E, A]).now
+			}
+		}
 		u.after = v.state(now, key)
 		erasure.From(ctx).AddValue(now.Expiry)
 	}

@@ -268,6 +268,9 @@ func (e *Engine[S]) next(r *round[S]) *caller[S] {
 	if r.queue == nil || r.queue.waiting.Len() == 0 || e.Alone || r.members[0].alone {
 		return nil
 	}
+	if r.base.Last == -1 && r.count > 0 { // see Renumbered
+		return nil
+	}
 	c := r.queue.waiting.Front().Value.(*caller[S])
 	if c.alone || c.arrival > r.admits || r.base.Last == Unknown && !c.Blind || !e.Streams.batches() ||
 		len(r.members) >= mostCallers || r.bytes >= mostBytes || r.elapsed >= mostTime {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/typed"
 )
 
 // outcome says what has become of the events of a round.
@@ -67,6 +69,21 @@ func (e *Engine[S]) send(ctx context.Context, r *round[S], isShared bool) {
 	if e.Commit != nil {
 		o.tidy = e.Commit(r.stream, r.State)
 	}
+}
+
+// Renumbered returns copies of new events whose last one has the higher number last, or nil if that is not higher. A stream that
+// had no events may have been written and deleted since. The server then still accepts NoStream, and continues the old numbers.
+// So no caller decides after the first events of a stream before they are stored, and Engine.Commit gets no such state.
+func Renumbered[E any](events []typed.Event[E], last int64) []typed.Event[E] {
+	if len(events) == 0 || events[len(events)-1].Event.Number >= last {
+		return nil
+	}
+	events = slices.Clone(events)
+	for i := range events {
+		event := *events[i].Event
+		event.Number, events[i].Event = last-int64(len(events)-1-i), &event
+	}
+	return events
 }
 
 // confirm appends events after base. Without events it makes sure that base is the last event, unless that was checked.
@@ -129,6 +146,9 @@ func (s *Streams) find(ctx context.Context, stream string, last int64, events []
 			if o.first = stored.Number; stored.ID != events[0].ID {
 				continue
 			}
+		}
+		if last == -1 && stored.ID == events[0].ID { // see Renumbered
+			o.first = stored.Number
 		}
 		switch i := stored.Number - o.first; {
 		case i < int64(len(events)) && stored.ID == events[i].ID:
