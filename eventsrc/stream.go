@@ -44,6 +44,9 @@ type streamOptions struct {
 // WithBackoff sets the pauses between the attempts to store events while other writers store events in the same stream.
 // When the function returns backoff.Stop, the call fails with ErrTooManyConflicts. Default: FullJitter(20,
 // 5*time.Millisecond, 2), which is at most 14.35 s in all.
+//
+// A conflict of an append that the call has shared with other calls does not count as an attempt, and neither does the first one
+// with a value from memory. After as many of those as there are attempts, the call shares no more appends.
 func WithBackoff(f func() backoff.BackOff) StreamOption {
 	return func(o *streamOptions) { o.backoff = f }
 }
