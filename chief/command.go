@@ -101,7 +101,7 @@ func (s *Service) decide(ctx context.Context, t *engine.Turn[struct{}], c *comma
 	if events[len(events)-1].Metadata, err = s.remember(c.key, after.meta.GetRevisionNumber(), before.keys); err != nil {
 		return after, nil, err
 	}
-	return after, events, nil
+	return after, events, s.limitEvents(ctx, before)
 }
 
 const (

@@ -17,12 +17,12 @@ import (
 // compactionTime is enough for a round of compaction. Package readside has the tests with read sides.
 const compactionTime = 6 * time.Second
 
-func TestKeepEvents(t *testing.T) {
+func TestCompactExisting(t *testing.T) {
 	for name, opts := range map[string][]eventstore.Option{"administrator": nil, "without the right to read $all": {eventstore.WithCredentials("", "")}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				es := run(t, eventstoretest.InMemory()).Client(t, opts...)
-				n := start(t, es, chief.Config{KeepEvents: 3})
+				n := start(t, es, chief.Config{KeepEvents: 3, CompactExisting: true})
 				for _, remove := range []bool{false, true} {
 					if remove {
 						_, err := es.Delete(t.Context(), "bank-7", eventstore.Any)
@@ -65,7 +65,7 @@ func TestCompactionOfIdleEntities(t *testing.T) {
 		_, err = es.SetMetadata(t.Context(), "bank-idle", eventstore.Any, eventstore.StreamMetadata{CacheControl: time.Minute})
 		require.NoError(t, err)
 		for _, keep := range []int{4, 1} {
-			n = start(t, es, chief.Config{KeepEvents: int64(keep)})
+			n = start(t, es, chief.Config{KeepEvents: int64(keep), CompactExisting: true})
 			time.Sleep(compactionTime)
 			require.Len(t, storedEvents(t, es, "bank-idle"), keep)
 			require.NoError(t, n.service.Close())
@@ -80,9 +80,46 @@ func TestCompactionOfIdleEntities(t *testing.T) {
 	})
 }
 
+// A program that has set KeepEvents after some entities were created must not lose their history.
+func TestKeepEventsAloneLeavesExistingEntities(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		es := run(t, eventstoretest.InMemory()).Client(t)
+		start(t, es, chief.Config{}).ok("old", "1 1 1")
+		n := start(t, es, chief.Config{KeepEvents: 1})
+		n.ok("old", "1")
+		n.ok("new", "1 1 1")
+		time.Sleep(compactionTime)
+		require.Len(t, storedEvents(t, es, "bank-old"), 4)
+		require.Len(t, storedEvents(t, es, "bank-new"), 1)
+	})
+}
+
+func TestKeepEventsAloneWaitsForReadSides(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		es := run(t, eventstoretest.InMemory()).Client(t)
+		setSides := func(sides string) {
+			_, err := es.AppendOne(t.Context(), "bank~readsides", eventstore.Any, eventstore.EventData{
+				Type: "readsides", JSON: true, Data: []byte(`{"format":1,"shards":1,"sides":` + sides + `}`),
+			})
+			require.NoError(t, err)
+		}
+		n := start(t, es, chief.Config{KeepEvents: 1})
+		n.ok("before", "1 1 1")
+		setSides(`{"accounts":{"from":"start"}}`)
+		n.ok("after", "1 1 1")
+		require.Len(t, storedEvents(t, es, "bank-after"), 3, "it has no $maxCount even for a moment")
+		for _, want := range []int{3, 1} {
+			time.Sleep(compactionTime)
+			require.Len(t, storedEvents(t, es, "bank-before"), want)
+			require.Len(t, storedEvents(t, es, "bank-after"), want)
+			setSides(`{}`)
+		}
+	})
+}
+
 func TestCompactionKeepsIdempotencyKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := start(t, run(t, eventstoretest.InMemory()).Client(t), chief.Config{KeepEvents: 1})
+		n := start(t, run(t, eventstoretest.InMemory()).Client(t), chief.Config{KeepEvents: 1, CompactExisting: true})
 		send := func(key string) (int64, error) {
 			r, err := n.process(metadata.AppendToOutgoingContext(t.Context(), chief.IdempotencyKeyHeader, key), "7", "1")
 			return balanceOf(r.GetState()), err
@@ -110,10 +147,10 @@ func TestTheProgressOfCompaction(t *testing.T) {
 		require.NoError(t, err)
 		n.ok("after", "1 1 1")
 		_, err = es.AppendOne(t.Context(), "bank~compaction", eventstore.NoStream, eventstore.EventData{
-			Type: "compaction", JSON: true, Data: []byte(`{"keep":1,"events":{"at":"` + last.Checkpoint().String() + `"},"limits":{"at":"start"}}`),
+			Type: "compaction", JSON: true, Data: []byte(`{"keep":1,"existing":true,"events":{"at":"` + last.Checkpoint().String() + `"},"limits":{"at":"start"}}`),
 		})
 		require.NoError(t, err)
-		start(t, es, chief.Config{KeepEvents: 1})
+		start(t, es, chief.Config{KeepEvents: 1, CompactExisting: true})
 		time.Sleep(10 * compactionTime)
 		require.Len(t, storedEvents(t, es, "bank-before"), 3)
 		require.Len(t, storedEvents(t, es, "bank-after"), 1)

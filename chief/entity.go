@@ -7,11 +7,14 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/engine"
 )
 
 // entity is an entity after an event.
@@ -69,6 +72,29 @@ func (s *Service) readPage(
 		return bytes, err
 	})
 	return page, err
+}
+
+// limitEvents writes Config.KeepEvents to the metadata of the stream, if the entity has no state.
+func (s *Service) limitEvents(ctx context.Context, e entity) error {
+	if s.cfg.KeepEvents == 0 || s.cfg.CompactExisting || e.meta.GetRevisionNumber() > 0 {
+		return nil
+	}
+	m := eventstore.StreamMetadata{Version: eventstore.NoStream}
+	var err error
+	if e.last >= 0 { // The stream was deleted, which has also removed the limit.
+		m, err = s.client.Metadata(ctx, s.stream(e.meta.GetEntityId()), eventstore.RequireLeader(true))
+	}
+	if err == nil && s.compactor.AddLimit(ctx, &m) {
+		_, err = s.client.SetMetadata(ctx, s.stream(e.meta.GetEntityId()), m.Version, m, eventstore.RequireLeader(true))
+	}
+	if err == nil || engine.IsConflict(err) {
+		return nil // After a conflict, the stream has the metadata of somebody else.
+	}
+	code := status.Code(statusError(err))
+	if code == codes.Unknown { // The metadata may have been stored, but no event.
+		code = codes.Unavailable
+	}
+	return failure(code, ReasonNotStored, "limit the events of the entity: "+err.Error())
 }
 
 // format is the version of chiefpb.StoredEvent.

@@ -53,17 +53,18 @@ type Config struct {
 	// while a client waits before it repeats one. Default: 100.
 	KeyWindow int
 
-	// KeepEvents turns on compaction, and is how many events of an entity are kept, counted from the last one. The state does
-	// not need the others, but they are missing in the history, and a command that is sent again gets ALREADY_EXISTS if its
-	// events are gone. Default: all.
+	// KeepEvents is how many events of an entity are kept, counted from the last one. The state does not need the others, but
+	// they are missing in the history, and a command that is sent again gets ALREADY_EXISTS if its events are gone. The limit
+	// is written to the metadata of the stream when the entity gets its first event, and can be changed there later by setting
+	// MaxCount. The next scavenge of the server frees the space. Default: all.
 	//
-	// The service truncates the streams in the background, every 5 s. The next scavenge of the server frees the space. No event is
-	// removed that a read side of package readside has not handled or has skipped. This holds for each read side that has ever
-	// run, in any process, until ReadSides.Forget. If there are read sides, the client needs the right to read $all.
-	//
-	// To give one entity another limit, set MaxCount in the metadata of its stream. If there are read sides, the service
-	// moves this limit to the key chiefKeepEvents, because the server would not wait for them.
+	// No event is removed that a read side of package readside has not handled or has skipped. This holds for each read side that
+	// has ever run, in any process, until ReadSides.Forget. If there are read sides, the limit is in the key chiefKeepEvents
+	// instead of $maxCount, the service truncates the streams every 5 s, and the client needs the permission to read $all.
 	KeepEvents int64
+	// CompactExisting applies KeepEvents to each entity without a limit of its own, also to those that were created without
+	// KeepEvents. The service then writes no limit for a new entity, so a change of KeepEvents applies to all of them.
+	CompactExisting bool
 
 	// PropagatedHeaders are the names of request headers that the writer gets with each command. RemoteWriter sends them as
 	// headers. The writer always gets traceparent, tracestate and baggage, also with events.
@@ -166,7 +167,7 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 		s.health.SetServingStatus(name, grpc_health_v1.HealthCheckResponse_SERVING)
 	}
 	if cfg.KeepEvents > 0 {
-		s.compactor = compaction.New(client, cfg.Service, cfg.KeepEvents)
+		s.compactor = compaction.New(client, cfg.Service, cfg.KeepEvents, cfg.CompactExisting)
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
 		running.Go(func() { s.compactor.Run(ctx) })

@@ -131,6 +131,38 @@ func TestAStreamThatKeepsOneEvent(t *testing.T) {
 	require.Len(t, storedEvents(t, es, "bank-7"), 1)
 }
 
+func TestKeepEvents(t *testing.T) {
+	srv := run(t)
+	es := srv.Client(t)
+	n := start(t, es, chief.Config{KeepEvents: 3})
+	for _, remove := range []bool{false, true} {
+		if remove {
+			_, err := es.Delete(t.Context(), "bank-7", eventstore.Any)
+			require.NoError(t, err)
+			_, err = n.state("7")
+			requireStatus(t, err, codes.NotFound, "")
+		}
+		require.Equal(t, int64(4), balanceOf(n.ok("7", "1 1 1 1").GetState()))
+		require.Equal(t, int64(5), balanceOf(n.ok("7", "1").GetState()))
+		require.Len(t, storedEvents(t, es, "bank-7"), 3)
+	}
+	_, err := es.SetMetadata(t.Context(), "bank-8", eventstore.NoStream, eventstore.StreamMetadata{MaxCount: 2})
+	require.NoError(t, err)
+	n.ok("8", "1 1 1 1")
+	require.Len(t, storedEvents(t, es, "bank-8"), 2, "somebody else has set a limit")
+
+	defer srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if f.Command == messages.WriteEventsCompleted {
+			return eventstoretest.Cut
+		}
+		return eventstoretest.Pass
+	})()
+	_, err = start(t, srv.Client(t, eventstore.WithMaxAttempts(1)), chief.Config{KeepEvents: 3}).process(t.Context(), "9", "1")
+	requireStatus(t, err, codes.Unavailable, "limit the events of the entity")
+	requireReason(t, err, chief.ReasonNotStored)
+	require.Empty(t, storedEvents(t, es, "bank-9"))
+}
+
 // The service reads one event, also from a long stream.
 func TestLoadingReadsOneEvent(t *testing.T) {
 	srv := run(t)

@@ -26,7 +26,7 @@ const compactionTime = 7 * time.Second
 // compact runs a service that gets no commands and knows no read sides, until stop is called.
 func compact(t *testing.T, client *eventstore.Client, keep int64) (stop func()) {
 	t.Helper()
-	service, err := chief.New(client, chief.Config{Service: "bank", Writer: struct{ chief.Writer }{}, KeepEvents: keep})
+	service, err := chief.New(client, chief.Config{Service: "bank", Writer: struct{ chief.Writer }{}, KeepEvents: keep, CompactExisting: true})
 	require.NoError(t, err)
 	stop = func() { require.NoError(t, service.Close()) }
 	t.Cleanup(stop)

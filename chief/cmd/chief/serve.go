@@ -153,6 +153,7 @@ func newService(client *eventstore.Client, writer chief.Writer, cfg *settings) (
 		Service: cfg.service, Writer: writer, Timeout: cfg.timeout, Subscriptions: cfg.subscriptions,
 		PropagatedHeaders: cfg.propagated, PersistedHeaders: cfg.persisted,
 		CheckTypes: cfg.checkTypes, EventTypes: cfg.events, StateTypes: cfg.states,
-		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting, KeepEvents: int64(cfg.keepEvents),
+		MaxStateBytes: cfg.maxState, MaxWaitingBytes: cfg.maxWaiting,
+		KeepEvents: int64(cfg.keepEvents), CompactExisting: true,
 	})
 }

@@ -32,11 +32,13 @@ const (
 	mostStreams = 100_000          // in Compactor.stored
 )
 
-// Compactor compacts the streams of one service. Only Stored may be called while Run is running.
+// Compactor compacts the streams of one service. Only Stored and AddLimit may be called while Run is running.
 type Compactor struct {
 	client  *eventstore.Client
 	service string
 	keep    int64
+	// existing says that keep applies to each stream without a limit. Otherwise such a stream keeps all events.
+	existing bool
 
 	connection int64 // on which the scans have read their events
 	isLoaded   bool  // load has succeeded on this connection
@@ -52,9 +54,9 @@ type Compactor struct {
 }
 
 // New returns a Compactor that keeps the last keep events of each entity, which must be at least 1.
-func New(client *eventstore.Client, service string, keep int64) *Compactor {
+func New(client *eventstore.Client, service string, keep int64, existing bool) *Compactor {
 	return &Compactor{
-		client: client, service: service, keep: keep, connection: client.Transport().Connection(),
+		client: client, service: service, keep: keep, existing: existing, connection: client.Transport().Connection(),
 		events: &scan{client: client, prefix: service + "-"}, limits: &scan{client: client, prefix: metadataPrefix + service + "-"},
 		logged: make(map[string]time.Time), stored: make(map[string]int64),
 	}
@@ -164,7 +166,7 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 	for _, e := range c.limits.waiting {
 		if e.maxCount > 0 {
 			streams[e.stream[len(metadataPrefix):]] = noEvent
-			hasOwnLimit = hasOwnLimit || e.maxCount != c.keep
+			hasOwnLimit = hasOwnLimit || c.isOwn(e.maxCount)
 		}
 	}
 	if err := c.truncateAll(ctx, streams); err != nil {
@@ -215,13 +217,14 @@ func (c *Compactor) beginAgain(now basis) {
 
 // basis is what decides how far a stream is truncated after an event.
 type basis struct {
-	Keep int64 `json:"keep"`
+	Keep     int64 `json:"keep"`
+	Existing bool  `json:"existing,omitempty"`
 	// Sides has all read sides, each with the $tb of its skipped events.
 	Sides map[string]int64 `json:"sides,omitempty"`
 }
 
 func (b basis) equal(other basis) bool {
-	return b.Keep == other.Keep && maps.Equal(b.Sides, other.Sides)
+	return b.Keep == other.Keep && b.Existing == other.Existing && maps.Equal(b.Sides, other.Sides)
 }
 
 // progress is the data of the events in the progressStream. It only saves work: without it, the scans begin at the start.

@@ -48,7 +48,7 @@ func (c *Compactor) readBasis(ctx context.Context) (basis, error) {
 	if err != nil {
 		return basis{}, err
 	}
-	b := basis{Keep: c.keep, Sides: make(map[string]int64)}
+	b := basis{Keep: c.keep, Existing: c.existing, Sides: make(map[string]int64)}
 	for id := range a.Sides {
 		m, err := c.client.Metadata(ctx, layout.SkippedStream(c.service, id), leader)
 		if err != nil {

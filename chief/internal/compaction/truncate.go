@@ -87,12 +87,10 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 			return m // the server does the work
 		}
 		// The server would remove events that a read side has not handled.
-		custom := make(map[string]json.RawMessage)
-		maps.Copy(custom, m.Custom)
-		if delete(custom, limitKey); m.MaxCount != c.keep {
-			custom[limitKey] = strconv.AppendInt(nil, m.MaxCount, 10)
+		count := m.MaxCount
+		if m.MaxCount, m.Custom = 0, withLimit(m.Custom, count); !c.isOwn(count) {
+			delete(m.Custom, limitKey)
 		}
-		m.MaxCount, m.Custom = 0, custom
 	}
 	keep := c.keep
 	if text, ok := m.Custom[limitKey]; ok {
@@ -100,6 +98,8 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 		if keep, err = strconv.ParseInt(string(text), 10, 64); err != nil || keep < 1 {
 			return m // an unclear limit keeps all events
 		}
+	} else if !c.existing {
+		return m
 	}
 	first := handled + 1 - keep
 	for _, skipped := range c.skipped.numbers[stream] {
@@ -112,4 +112,29 @@ func (c *Compactor) compacted(m eventstore.StreamMetadata, stream string, handle
 	}
 	m.TruncateBefore = max(m.TruncateBefore, first)
 	return m
+}
+
+// isOwn reports whether a stream would have another limit without this $maxCount.
+func (c *Compactor) isOwn(maxCount int64) bool { return !c.existing || maxCount != c.keep }
+
+// withLimit returns a copy of custom metadata that has the limitKey.
+func withLimit(custom map[string]json.RawMessage, keep int64) map[string]json.RawMessage {
+	next := make(map[string]json.RawMessage)
+	maps.Copy(next, custom)
+	next[limitKey] = strconv.AppendInt(nil, keep, 10)
+	return next
+}
+
+// AddLimit adds the limit to the metadata of a new entity, and returns false if they have one. It leaves the work to the server
+// only if the service is known to have no read sides.
+func (c *Compactor) AddLimit(ctx context.Context, m *eventstore.StreamMetadata) bool {
+	if _, hasKey := m.Custom[limitKey]; hasKey || m.MaxCount > 0 {
+		return false
+	}
+	if a, err := c.readAgreement(ctx); err == nil && len(a.Sides) == 0 {
+		m.MaxCount = c.keep
+	} else {
+		m.Custom = withLimit(m.Custom, c.keep)
+	}
+	return true
 }
