@@ -111,16 +111,28 @@ func (s *Streams) confirm(ctx context.Context, stream string, base *Mark, checke
 	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
 		o = s.find(ctx, stream, base.Last, events, err)
 	}
-	if o.stored > 0 && base.ID != uuid.Nil && s.Connection() != connection { // the client may have sent it to a restored server
-		page, err := s.ReadPage(ctx, stream, base.Last, 1)
-		if err == nil && base.in(&page) == history.Changed {
-			err = errOtherPast
-		}
-		if err != nil {
-			return outcome{err: unknown(stream, fmt.Errorf("check the earlier events after a reconnect: %w", err))}
+	if o.stored > 0 {
+		if err := s.checkPast(ctx, stream, *base); err != nil {
+			return outcome{err: err}
 		}
 	}
 	return o
+}
+
+// checkPast is called after an append that has followed a mark. After a reconnect, the client may have sent it to a server that
+// was restored from a backup.
+func (s *Streams) checkPast(ctx context.Context, stream string, base Mark) error {
+	if base.ID == uuid.Nil || s.Connection() == base.Connection {
+		return nil
+	}
+	page, err := s.ReadPage(ctx, stream, base.Last, 1)
+	if err == nil && base.in(&page) == history.Changed {
+		err = errOtherPast
+	}
+	if err != nil {
+		return unknown(stream, fmt.Errorf("check the earlier events after a reconnect: %w", err))
+	}
+	return nil
 }
 
 // searched is how many events of other writers find looks through for an append with Any.

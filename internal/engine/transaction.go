@@ -7,10 +7,8 @@ import (
 	"slices"
 
 	"github.com/cenkalti/backoff/v4"
-	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/history"
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
@@ -339,20 +337,4 @@ func (tx *Transaction) find(ctx context.Context, cause error) ([]eventstore.Writ
 		results[i].Last = eventstore.ExpectedVersion(o.first + int64(o.stored) - 1)
 	}
 	return results, nil
-}
-
-// checkPast is called after an append that has followed a mark. After a reconnect, the client may have sent it to a server that
-// was restored from a backup.
-func (s *Streams) checkPast(ctx context.Context, stream string, base Mark) error {
-	if base.ID == uuid.Nil || s.Connection() == base.Connection {
-		return nil
-	}
-	page, err := s.ReadPage(ctx, stream, base.Last, 1)
-	if err == nil && base.in(&page) == history.Changed {
-		err = errOtherPast
-	}
-	if err != nil {
-		return unknown(stream, fmt.Errorf("check the earlier events after a reconnect: %w", err))
-	}
-	return nil
 }
