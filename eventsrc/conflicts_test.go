@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,17 +91,17 @@ func TestASlowCallerMakesNoOtherOneFail(t *testing.T) {
 
 func TestWaitingCallersPassASlowOneThatKeepsLosing(t *testing.T) {
 	withBusyKey(t, func(t *testing.T, b *busyKey) {
-		calls := 0
+		var calls atomic.Int64
 		b.start(func() {
 			err := b.update(slowly(60*time.Millisecond, func(Account) ([]AccountEvent, error) {
-				calls++
+				calls.Add(1)
 				b.otherWriter()
 				return []AccountEvent{Deposited{1}}, nil
 			}))
 			assert.ErrorIs(t, err, eventsrc.ErrTooManyConflicts)
 		})
 		require.NoError(t, b.update(store(Deposited{1})))
-		require.Equal(t, 3, calls)
+		require.EqualValues(t, 3, calls.Load())
 	})
 }
 
