@@ -68,12 +68,12 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 		case *atomicpb.AtomicStoreMessageProto_StoreIfValid:
 			r := m.StoreIfValid
 			result := &atomicpb.ResultProto{WasAccepted: proto.Bool(false), ProspectiveEvent: r.GetEvent(), ScopeId: r.ScopeId, RequestId: r.RequestId}
-			if r.GetEventType() == "" {
-				c.inProgress.Add(1)
-				c.finish(result, errNoType) // each request gets a result
-				return status.Error(codes.InvalidArgument, errNoType.Error())
-			}
-			c.start(result, func() error { return c.storeIfValid(ctx, r, result) })
+			c.start(result, func() error {
+				if r.GetEventType() == "" {
+					return errNoType
+				}
+				return c.storeIfValid(ctx, r, result)
+			})
 		case *atomicpb.AtomicStoreMessageProto_QueryEvent:
 			result := &atomicpb.ResultProto{ScopeId: m.QueryEvent.ScopeId, RequestId: m.QueryEvent.RequestId}
 			c.start(result, func() error {

@@ -193,24 +193,18 @@ func TestWrongMessages(t *testing.T) {
 func TestAMissingFieldIsRefusedAtOnce(t *testing.T) {
 	bubble(t, func(t *testing.T, es *eventstore.Client) {
 		open, began := serveOn(t, es, config{}), time.Now()
-		requireRefusal := func(c *client, text string) {
-			_, err := c.Recv()
-			require.Equal(t, codes.InvalidArgument, status.Code(err))
-			require.ErrorContains(t, err, text)
-			require.Zero(t, time.Since(began))
-		}
-
 		c := open()
 		m := &atomicpb.StoreIfValidProto{ScopeId: proto.String("1"), Event: []byte("a")}
 		require.NoError(t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_StoreIfValid{StoreIfValid: m}}))
 		require.False(t, c.failure("no event_type").GetMaybeStored())
-		requireRefusal(c, "no event_type")
 
-		c = open()
 		c.store("1", "", "a")
 		require.NotNil(t, c.next().GetValidationRequest())
 		c.decide(new(atomicpb.ValidationRequestProto), true, "", nil)
 		require.False(t, c.failure("canceled").GetMaybeStored())
-		requireRefusal(c, "no validation_token")
+		_, err := c.Recv()
+		require.Equal(t, codes.InvalidArgument, status.Code(err))
+		require.ErrorContains(t, err, "no validation_token")
+		require.Zero(t, time.Since(began))
 	})
 }
