@@ -31,6 +31,7 @@ import (
 	_ "modernc.org/sqlite" // the driver "sqlite"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -139,6 +140,14 @@ func (h *hotel) execute(ctx context.Context, request, line string) (answer strin
 
 func (h *hotel) show(ctx context.Context, name string) (string, error) {
 	id, err := h.names.find(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	// The calendar can be behind, such as while it is computed again.
+	room, err := h.rooms.Get(ctx, id)
+	if err == nil {
+		err = eventsrc.WaitFor(ctx, h.calendar.listener, room.Token())
+	}
 	if err != nil {
 		return "", err
 	}

@@ -89,6 +89,20 @@ func TestTwoProcessesShareNamesAndNights(t *testing.T) {
 	})
 }
 
+func TestShowWaitsForACalendarThatIsBehind(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		h, stop := start(t, srv, ":memory:", noMail)
+		defer stop()
+		do(t, h, "add blue", "reserve blue 2027-03-01 ann")
+		db, err := openDatabase(":memory:")
+		require.NoError(t, err)
+		defer func() { require.NoError(t, db.Close()) }()
+		behind, err := newHotel(t.Context(), h.client, db, noMail) // its listener does not run
+		require.NoError(t, err)
+		refused(t, behind, "show blue", context.DeadlineExceeded)
+	})
+}
+
 func TestARequestCanBeRepeated(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
 		h, stop := start(t, srv, ":memory:", noMail)
