@@ -36,6 +36,9 @@ type viewOfStream interface {
 // type of the value later, set ViewConfig.ConvertEpoch. Otherwise the view returns ErrTruncated too. Call Epoch only when
 // all processes run the new version of the program. Epoch returns an error if the value was computed from personal data,
 // or if JSON does not give it back exactly.
+//
+// Update and Save no longer recognize a RequestID whose events were deleted, so call Epoch only when no request for the key can
+// still be repeated.
 func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, err error) {
 	fail := func(err error) (int64, error) {
 		return 0, fmt.Errorf("store an epoch of the view %q of %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)

@@ -17,6 +17,8 @@ import (
 // The id is recognized if at most 1,000 events were stored in the stream since then, and its events were not deleted. It is
 // stored in their metadata, with the key eventsrcRequest. It must be UTF-8 and have 1 to 256 bytes. If the id is
 // recognized, but events that its result needs were deleted, the call fails, and eventstore.MaybeApplied is true.
+//
+// Transact takes a RequestID too, but stores it in its own way. It does not know the ids of Update and Save.
 func RequestID(id string) WriteOption { return requestID(id).option }
 
 // requestKey is the key of the RequestID in the metadata.

@@ -17,10 +17,9 @@ type Tx struct {
 	ctx     context.Context //nolint:containedctx // of the call of Transact, with the trace
 	read    *erasure.Trace  // the keys of the personal data that this run has seen
 	storage Storage
-	id      string
 	options []WriteOption
 	run     *engine.Transaction // nil after the function has returned
-	streams map[string]any      // of *txStream[E], by the name in the storage
+	streams map[string]any      // of *attempt[E], by the name in the storage
 }
 
 // TxResult says what Transact has done.
@@ -29,7 +28,8 @@ type TxResult struct {
 	Tokens []Token
 	// Retries is how often Transact tried again because other writers stored events at the same time.
 	Retries int
-	// Repeated is true if an earlier call with the same RequestID has stored the events. This call has stored nothing.
+	// Repeated is true if an earlier call with the same RequestID has stored the events. This call has stored nothing,
+	// and Tokens are those of the earlier call.
 	Repeated bool
 }
 
@@ -53,13 +53,14 @@ type TxResult struct {
 // that the function uses. So the function must not have side effects. It begins with the values in memory, which may be old
 // and need not fit together. If it returns an error or emits no events, Transact first checks that the values were the newest ones.
 //
-// The views must have been made with this storage, and it must be a MultiAppender. A server needs gRPC and version 26.1 or
-// later. Otherwise the error matches errors.ErrUnsupported, and the function is not called. The function can use up to 1,000
-// streams.
+// The storage must be a MultiAppender, and a server needs gRPC and version 26.1 or later. Otherwise the error matches
+// errors.ErrUnsupported, and the function is not called. The views must have been made with the same storage, so use a pointer
+// if its type is your own. The function can use up to 1,000 streams.
 //
 // The options apply to all events. If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat
-// the call with the same RequestID. The id is recognized when the function uses a key that got events the first time. The
-// function then sees those keys as it did the first time, and its events and its error are ignored.
+// the call with the same RequestID. The id must be unique among the transactions of the storage. It is stored with the tokens in
+// the stream eventsrc_transaction-<id>, and is recognized until that is deleted. A repeat calls the function too, but ignores its
+// events and its error, and returns the tokens of the first call.
 func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, opts ...WriteOption) (TxResult, error) {
 	var done engine.Transacted
 	var result TxResult
@@ -71,10 +72,10 @@ func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, o
 		several, err = multiAppender(ctx, storage)
 	}
 	if err == nil {
-		done, err = engine.Transact(ctx, several, func(run *engine.Transaction) error {
+		done, err = engine.Transact(ctx, several, id, func(run *engine.Transaction) error {
 			traced, trace := erasure.Attempt(ctx)
 			read = trace
-			tx := &Tx{ctx: traced, read: read, storage: storage, id: id, options: call.options, run: run, streams: make(map[string]any)}
+			tx := &Tx{ctx: traced, read: read, storage: storage, options: call.options, run: run, streams: make(map[string]any)}
 			defer func() { tx.run = nil }()
 			return decide(tx)
 		})
@@ -113,88 +114,60 @@ func (v *View[E, A]) Read(tx *Tx, key string) (State[A], error) {
 // Emit adds events for a key to a transaction. It reads the key first, as Read does. If that fails, or the events cannot be
 // encoded, Transact stores nothing and returns the error.
 func (v *View[E, A]) Emit(tx *Tx, key string, events ...E) {
-	switch s, _ := v.join(tx, key); {
-	case s == nil || len(events) == 0:
-	case len(tx.run.Earlier) > 0:
-		s.emitted += int64(len(events))
-	default:
-		if err := s.add(tx.ctx, events, tx.options, nil); err != nil {
-			tx.run.Fail(s.request.Stream, fmt.Errorf("emit to %q: %w", s.request.Stream, engine.AgainIfErased(tx.read, err)))
+	if a, _ := v.join(tx, key); a != nil && len(events) > 0 {
+		if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
+			tx.run.Fail(a.request.Stream, fmt.Errorf("emit to %q: %w", a.request.Stream, engine.AgainIfErased(tx.read, err)))
 		}
 	}
 }
 
-// txStream is the use of a stream in a run.
-type txStream[E any] struct {
-	attempt[E]
-	emitted int64 // in a repeated call: the number of events that were ignored
-}
-
 // join returns the stream of a key in a run, and the state of the key. The stream is nil if the run has failed.
-func (v *View[E, A]) join(tx *Tx, key string) (*txStream[E], State[A]) {
+func (v *View[E, A]) join(tx *Tx, key string) (*attempt[E], State[A]) {
 	if tx.run == nil {
 		panic("eventsrc: a Tx was used after the function of Transact had returned")
 	}
 	if tx.run.Err() == nil {
-		s, state, err := v.readIn(tx, key)
+		var state State[A]
+		a, err := v.attemptIn(tx, v.streamKey(key))
 		if err == nil {
-			return s, state
+			tx.run.Read(func() { state, err = v.use(tx.ctx, a, key) })
+		}
+		if err == nil {
+			return a, state
 		}
 		tx.run.Fail(v.stream.name(v.streamKey(key)), v.failed("read", key, err))
 	}
 	return nil, State[A]{Sequence: -1}
 }
 
-func (v *View[E, A]) readIn(tx *Tx, key string) (s *txStream[E], state State[A], err error) {
-	name := v.stream.name(v.streamKey(key))
-	known, isKnown := tx.streams[name]
-	if s, _ = known.(*txStream[E]); !isKnown {
-		if s, err = v.begin(tx, v.streamKey(key)); err != nil {
-			return nil, state, err
+// attemptIn returns the use of the stream with a key in a run. The first call adds it.
+func (v *View[E, A]) attemptIn(tx *Tx, key string) (a *attempt[E], err error) {
+	name := v.stream.name(key)
+	if known, ok := tx.streams[name]; ok {
+		if a, _ = known.(*attempt[E]); a == nil || a.stream != v.stream {
+			return nil, fmt.Errorf("%w: the transaction has used another Stream value for it: call NewStream once for a category", eventstore.ErrArgument)
 		}
-		tx.streams[name] = s
-	} else if s == nil || s.stream != v.stream {
-		return nil, state, fmt.Errorf("%w: the transaction has used another Stream value for it: call NewStream once for a category", eventstore.ErrArgument)
+		return a, nil
 	}
-	if state, err = v.use(tx.ctx, &s.attempt, key); err != nil {
-		return nil, state, err
-	}
-	if !isKnown {
-		earlier, isRepeated, err := s.turn.Repeated(tx.ctx)
-		if err == nil && isRepeated {
-			err = tx.run.Repeats(name, earlier)
-		}
-		if err != nil {
-			return nil, state, err
-		}
-	}
-	if earlier, ok := tx.run.Earlier[name]; ok {
-		state, err = v.At(tx.ctx, key, min(earlier.First-1+s.emitted, earlier.Last))
-	}
-	return s, state, err
-}
-
-// begin adds the stream with a key to a run.
-func (v *View[E, A]) begin(tx *Tx, key string) (s *txStream[E], err error) {
 	if err := checkKey(key); err != nil {
 		return nil, err
 	}
 	if !isSameStorage(tx.storage, v.stream.storage) {
 		return nil, fmt.Errorf("%w: its Stream has another storage than Transact: give both the same value, and a pointer if the type is your own", eventstore.ErrArgument)
 	}
-	if tx.id != "" {
-		v.stream.usesIDs.Store(true)
-	}
-	s = &txStream[E]{attempt: attempt[E]{stream: v.stream, key: key, read: tx.read}}
-	s.request = engine.Request[round[E]]{Stream: v.stream.name(key), ID: tx.id}
-	s.request.Decide = func(context.Context, *engine.Turn[round[E]]) ([]eventstore.EventData, error) { return s.finish(), nil }
-	s.turn, err = engine.Join(tx.run, &v.stream.engine, s.request, func() int64 {
+	a = &attempt[E]{stream: v.stream, key: key, read: tx.read}
+	a.request = engine.Request[round[E]]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round[E]]) ([]eventstore.EventData, error) {
+		// A person may have been erased since Emit.
+		return a.finish(), engine.AgainIfErased(tx.read, tx.read.CheckEncoded(ctx, a.expiry))
+	}}
+	tx.streams[name] = a
+	a.turn, err = engine.Join(tx.run, &v.stream.engine, a.request, func() int64 {
 		if en := v.cache.Get(key); en != nil {
 			return en.Last
 		}
 		return -1
 	})
-	return s, err
+	return a, err
 }
 
 // isSameStorage reports whether two storages are known to have the same events.

@@ -2,7 +2,9 @@ package eventsrc_test
 
 import (
 	"context"
+	"fmt"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,55 +22,68 @@ import (
 
 func TestARepeatedTransactionHasTheFirstResult(t *testing.T) {
 	withTransactions(t, func(t *testing.T, storage eventsrc.Storage) {
-		first := funded(t, storage, 100)
+		first, id := funded(t, storage, 100), eventsrc.RequestID("zahlung-ä")
 		_, stale := newAccounts(storage, accountConfig{})
-		_, err := eventsrc.Transact(t.Context(), storage, moveMoney(stale, "1", "2", 101), eventsrc.RequestID("pay"))
+		_, err := eventsrc.Transact(t.Context(), storage, moveMoney(stale, "1", "2", 101), id)
 		require.ErrorIs(t, err, errFunds, "a call that has stored nothing does not count")
-		pay := func(accounts accountView) (eventsrc.TxResult, int64) {
-			var left eventsrc.State[Account]
-			result, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) (err error) {
-				if err = moveMoney(accounts, "1", "2", 70)(tx); err == nil {
-					left, err = accounts.Read(tx, "1")
-				}
-				return err
-			}, eventsrc.RequestID("pay"))
-			require.NoError(t, err)
-			return result, left.Value.Cents
-		}
-		want, _ := pay(first)
-		require.False(t, want.Repeated)
-		_, err = first.Update(t.Context(), "1", withdraw(30))
+		want, err := eventsrc.Transact(t.Context(), storage, moveMoney(first, "1", "2", 70), id)
 		require.NoError(t, err)
+		require.False(t, want.Repeated)
 
 		want.Repeated = true
 		_, fresh := newAccounts(storage, accountConfig{})
-		for _, accounts := range []accountView{first, stale, fresh} {
-			result, left := pay(accounts)
-			require.Equal(t, want, result)
-			require.Equal(t, int64(30), left)
+		for name, repeat := range map[string]func(*eventsrc.Tx) error{
+			"in the same process":     moveMoney(first, "1", "2", 70),
+			"with old values":         moveMoney(stale, "1", "2", 70),
+			"in a new process":        moveMoney(fresh, "1", "2", 70),
+			"with enough money again": moveMoney(first, "1", "2", 1),
+			"with a new random key":   moveMoney(first, "1", uuid.NewString(), 1),
+			"that refuses at once":    func(*eventsrc.Tx) error { return errFunds },
+			"that emits nothing":      func(tx *eventsrc.Tx) error { _, err := first.Read(tx, "2"); return err },
+		} {
+			result, err := eventsrc.Transact(t.Context(), storage, repeat, id)
+			require.NoError(t, err, name)
+			require.Equal(t, want, result, name)
 		}
-		after, err := fresh.Update(t.Context(), "2", withdraw(1), eventsrc.RequestID("pay"))
-		require.NoError(t, err)
-		require.True(t, after.Repeated, "Update knows the id too")
-		requireBalances(t, storage, 0, 70)
+		_, err = eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error { first.Emit(tx, "3", Deposited{1}); return nil }, id)
+		require.ErrorIs(t, err, eventstore.ErrArgument, "another transaction has the same id")
+		require.False(t, eventstore.MaybeApplied(err))
+		requireBalances(t, storage, 30, 70, 0)
 	})
 }
 
-func TestARepeatWithANewKeyIsRecognizedByItsOtherKeys(t *testing.T) {
+// The texts of this test are a stored format, and never change.
+func TestTheReceiptOfATransaction(t *testing.T) {
+	const stream, text = "eventsrc_transaction-pay", `{"stored":[{"stream":"account-1","last":1},{"stream":"account-2","last":0}],"checked":["account-frozen"]}`
 	storage := eventsrc.Memory()
 	accounts := funded(t, storage, 100)
-	for i := range 2 {
-		key := uuid.NewString()
-		result, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
-			accounts.Emit(tx, key, Opened{"Ann"})
-			return moveMoney(accounts, "1", key, 10)(tx)
-		}, eventsrc.RequestID("open"))
-		require.NoError(t, err)
-		require.Equal(t, i == 1, result.Repeated)
-		account, err := accounts.Get(t.Context(), key)
-		require.NoError(t, err)
-		require.Equal(t, i == 0, account.Exists())
+	pay := func() (eventsrc.TxResult, error) {
+		return eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+			if frozen, err := accounts.Read(tx, "frozen"); err != nil || frozen.Exists() {
+				return errFunds
+			}
+			return moveMoney(accounts, "1", "2", 10)(tx)
+		}, eventsrc.RequestID("pay"))
 	}
+	want, err := pay()
+	require.NoError(t, err)
+	page, err := storage.ReadPage(t.Context(), stream, 0, 10)
+	require.NoError(t, err)
+	require.Len(t, page.Events, 1)
+	require.Equal(t, "$eventsrcTransaction", page.Events[0].Event.Type)
+	require.JSONEq(t, text, string(page.Events[0].Event.Data))
+
+	_, err = accounts.Update(t.Context(), "frozen", store(Opened{}))
+	require.NoError(t, err)
+	require.NoError(t, storage.TruncateBefore(t.Context(), "account-2", 1))
+	result, err := pay()
+	require.NoError(t, err, "the function has ended before it used a key that got events")
+	require.Equal(t, eventsrc.TxResult{Tokens: want.Tokens, Repeated: true}, result)
+
+	require.NoError(t, storage.TruncateBefore(t.Context(), stream, 1))
+	_, err = eventsrc.Transact(t.Context(), storage, moveMoney(accounts, "1", "3", 10), eventsrc.RequestID("pay"))
+	require.True(t, eventstore.MaybeApplied(err), err)
+	require.ErrorContains(t, err, "receipt")
 	requireBalances(t, storage, 90)
 }
 
@@ -195,9 +210,12 @@ func TestATransactionStoresMetadataAndSnapshots(t *testing.T) {
 }
 
 func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
-	for _, person := range []string{"7", "8"} {
+	for _, test := range []struct {
+		person      string
+		isAfterEmit bool
+	}{{"7", false}, {"8", false}, {"8", true}} {
 		for name, keep := range map[string]time.Duration{"with a cache": time.Minute, "without": 0} {
-			t.Run(person+" "+name, func(t *testing.T) {
+			t.Run(fmt.Sprint(test, name), func(t *testing.T) {
 				storage, all := eventsrc.Memory(), typed.MemoryKeys()
 				keys := all
 				if keep > 0 {
@@ -213,10 +231,14 @@ func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
 				write := func(key, person string) {
 					_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
 						patient, err := patients.Read(tx, "7")
+						emit := sync.OnceFunc(func() { letters.Emit(tx, key, shout(person, patient.Value)...) })
+						defer emit()
 						if seen = append(seen, patient.Value); len(seen) == 2 {
+							if test.isAfterEmit {
+								emit()
+							}
 							require.NoError(t, all.Erase(t.Context(), "7"))
 						}
-						letters.Emit(tx, key, shout(person, patient.Value)...)
 						return err
 					})
 					require.NoError(t, err)
@@ -229,7 +251,7 @@ func TestATransactionDoesNotStoreErasedDataAgain(t *testing.T) {
 				require.NoError(t, err)
 				require.NotContains(t, string(page.Events[0].Event.Data), "ANN")
 
-				write("after", person)
+				write("after", test.person)
 				require.Equal(t, []string{"Ann", "Ann", ""}, seen)
 				for _, key := range []string{"before", "after"} {
 					letter, err = letters.Get(t.Context(), key)

@@ -369,6 +369,48 @@ func TestTransactionsThatOnlyReadAKeyDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
+func TestARefusalIsConfirmedInOneRoundTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		storage := eventsrc.On(distantServer(t)())
+		accounts := funded(t, storage, 1)
+		var began time.Time
+		for _, reason := range []error{nil, errFunds} { // the first time fills the cache
+			began = time.Now()
+			_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+				for i := range 10 {
+					accounts.Emit(tx, strconv.Itoa(i), Deposited{1})
+				}
+				return reason
+			})
+			require.Equal(t, reason, err)
+		}
+		require.Equal(t, roundTrip, time.Since(began))
+	})
+}
+
+func TestTheReadsOfATransactionDoNotCostItItsTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		storage := eventsrc.On(distantServer(t)())
+		_, accounts := newAccounts(storage, accountConfig{CacheSize: 5})
+		busy, stop := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		writer.Go(func() {
+			for busy.Err() == nil {
+				_, _ = accounts.Update(busy, "0", store(Deposited{1}))
+			}
+		})
+		_, err := eventsrc.Transact(t.Context(), storage, func(tx *eventsrc.Tx) error {
+			for i := range 60 { // the reads take more than a second
+				accounts.Emit(tx, strconv.Itoa(i), Deposited{1})
+			}
+			return nil
+		})
+		stop()
+		writer.Wait()
+		require.NoError(t, err)
+	})
+}
+
 func TestASlowTransactionDelaysOthersForASecondAtMost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		storage := eventsrc.Memory()

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,13 +13,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/pause"
 )
 
-// MultiAppender has the method of eventsrc.MultiAppender that a transaction needs.
+// MultiAppender has the methods of eventsrc.MultiAppender that a transaction needs.
 type MultiAppender interface {
+	Storage
 	AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error)
 }
 
-// MostStreams is how many streams a transaction may use.
-const MostStreams = 1000
+// mostStreams is how many streams a transaction may use, including that of its receipt.
+const mostStreams = 1000
 
 // freeRuns is how often a transaction runs again without a pause, and without using up an attempt, because a state in memory
 // was out of date.
@@ -30,11 +32,8 @@ const freeRuns = 5
 // so that it causes no conflict for a round of this process, and sends one append. After a conflict, it also takes the turns
 // of the streams that have changed, and keeps all of them during the next run. So a busy stream cannot starve it.
 type Transaction struct {
-	// Earlier has the events that an earlier call with the same Request.ID has stored, by stream. Once there are some, the
-	// transaction stores nothing.
-	Earlier map[string]Earlier
-
 	storage MultiAppender
+	id      string            // of the request; may be empty
 	changed map[string]change // in any of the runs
 	turns   turns
 
@@ -71,38 +70,27 @@ type part struct {
 // Join adds a stream to the current run, and returns a turn that shares no round. Request.Decide is called at the end of the
 // run, and returns the events for the stream. newest returns the number of the last event that the process has in memory.
 func Join[S any](tx *Transaction, e *Engine[S], r Request[S], newest func() int64) (*Turn[S], error) {
-	if len(tx.parts) == MostStreams {
-		return nil, fmt.Errorf("%w: a transaction can use at most %d streams: split it", eventstore.ErrArgument, MostStreams)
+	if n := len(tx.parts); n == mostStreams || tx.id != "" && n == mostStreams-1 {
+		return nil, fmt.Errorf("%w: a transaction can use at most %d streams, and a RequestID needs one of them: split it", eventstore.ErrArgument, mostStreams)
 	}
 	t := &Turn[S]{engine: e, caller: &caller[S]{Request: r}, isFirst: true}
-	// After a repeat was found, each stream is read, because a state in memory may be from before the first call.
-	t.base.Last, t.fresh = Unknown, tx.changed[r.Stream] == byAnother || len(tx.Earlier) > 0
+	t.base.Last, t.fresh = Unknown, tx.changed[r.Stream] == byAnother
 	p := &part{stream: r.Stream, streams: e.Streams, backoff: e.Backoff, base: &t.base, wasRead: &t.checked, newest: newest}
 	p.decide = func(ctx context.Context) ([]eventstore.EventData, error) { return r.Decide(ctx, t) }
 	p.take = func(ctx context.Context) (heldTurn, error) { return e.takeTurn(ctx, r.Stream) }
 	p.commit = func(end Mark) func(context.Context) {
-		var requests []request
-		if r.ID != "" {
-			requests = []request{{r.ID, Earlier{t.base.Last + 1, end.Last}}}
-		}
-		e.Requests.commit(r.Stream, t.base, end, requests)
+		e.Requests.commit(r.Stream, t.base, end, nil)
 		return e.Commit(r.Stream, t.State)
 	}
 	tx.parts = append(tx.parts, p)
 	return t, nil
 }
 
-// errRepeated ends a run that has found out that the call is a repeat.
-var errRepeated = errors.New("the request is stored already")
-
-// Repeats notes that a stream has the events of an earlier call. For the first such stream it returns an error for Fail that
-// begins a new run, because this one may have used states from before that call.
-func (tx *Transaction) Repeats(stream string, e Earlier) error {
-	isFirst := len(tx.Earlier) == 0
-	if tx.Earlier[stream] = e; isFirst {
-		return errRepeated
-	}
-	return nil
+// Read calls f, which reads a stream for the current run. Engine.Patience does not apply to that time.
+func (tx *Transaction) Read(f func()) {
+	tx.turns.setCalling(false)
+	defer tx.turns.setCalling(true)
+	f()
 }
 
 // Fail notes that the run could not read a stream or encode its events. Then the run stores nothing.
@@ -127,8 +115,8 @@ func (tx *Transaction) blame(stream string, who change) {
 
 // Stored is the number of the last event that a transaction has stored in a stream.
 type Stored struct {
-	Stream string
-	Last   int64
+	Stream string `json:"stream"`
+	Last   int64  `json:"last"`
 }
 
 // Transacted is the result of Transact.
@@ -139,9 +127,25 @@ type Transacted struct {
 	Reason   error // of the last run, whose streams were still the same afterwards
 }
 
-// Transact calls run until its result is confirmed.
-func Transact(ctx context.Context, storage MultiAppender, run func(*Transaction) error) (result Transacted, err error) {
-	tx := &Transaction{storage: storage, Earlier: make(map[string]Earlier), changed: make(map[string]change)}
+// Transact calls run until its result is confirmed. id is that of the request, and may be empty.
+func Transact(ctx context.Context, storage MultiAppender, id string, run func(*Transaction) error) (Transacted, error) {
+	tx := &Transaction{storage: storage, id: id, changed: make(map[string]change)}
+	result, err := tx.decide(ctx, run)
+	if id == "" || len(result.Stored) > 0 || eventstore.MaybeApplied(err) {
+		return result, err
+	}
+	switch earlier, failed := tx.earlier(ctx); {
+	case earlier != nil:
+		return Transacted{Stored: earlier, Retries: result.Retries, Repeated: true}, nil
+	case errors.Is(err, errHasReceipt) && !errors.Is(failed, eventstore.ErrArgument):
+		err = NoResult(receiptPrefix+id, cmp.Or(failed, err))
+	case failed != nil && (err == nil || errors.Is(err, errHasReceipt)):
+		err = failed
+	}
+	return result, err
+}
+
+func (tx *Transaction) decide(ctx context.Context, run func(*Transaction) error) (result Transacted, err error) {
 	defer tx.turns.release()
 	var retry retries
 	for free := freeRuns; err == nil; {
@@ -150,11 +154,12 @@ func Transact(ctx context.Context, storage MultiAppender, run func(*Transaction)
 			break
 		}
 		tx.parts, tx.err = nil, nil
-		tx.turns.call(func() { result.Reason = run(tx) })
+		tx.turns.setCalling(true)
+		result.Reason = run(tx)
+		tx.turns.setCalling(false)
 		result.Stored, err = tx.confirm(ctx, result.Reason)
-		if errors.Is(err, errRepeated) {
-			err = nil
-			continue
+		if tx.id != "" && tx.changed[receiptPrefix+tx.id] != unchanged {
+			err = errHasReceipt
 		}
 		if !errors.Is(err, errOutdated) && !IsConflict(err) {
 			break
@@ -170,18 +175,7 @@ func Transact(ctx context.Context, storage MultiAppender, run func(*Transaction)
 			err = tx.takeTurns(ctx)
 		}
 	}
-	return tx.complete(result, retry.count, err)
-}
-
-// complete returns the results of Transact.
-func (tx *Transaction) complete(result Transacted, retries int, err error) (Transacted, error) {
-	result.Retries = retries
-	for stream := range tx.Earlier {
-		if err != nil {
-			return Transacted{Retries: retries}, NoResult(stream, err)
-		}
-		result.Repeated, result.Reason = true, nil
-	}
+	result.Retries = retry.count
 	return result, err
 }
 
@@ -197,8 +191,6 @@ func (tx *Transaction) confirm(ctx context.Context, reason error) (_ []Stored, e
 	switch {
 	case errors.Is(tx.err, errOutdated):
 		return nil, tx.err
-	case len(tx.Earlier) > 0:
-		return tx.repeated(), tx.err
 	case tx.err != nil: // a state that is out of date can be the cause, such as with the key of a deleted stream
 		if err := tx.check(ctx, false); errors.Is(err, errOutdated) {
 			return nil, err
@@ -234,107 +226,4 @@ func (tx *Transaction) confirm(ctx context.Context, reason error) (_ []Stored, e
 		return nil, err
 	}
 	return tx.store(ctx)
-}
-
-// repeated returns what the earlier call has stored, as far as the runs have found it.
-func (tx *Transaction) repeated() (stored []Stored) {
-	for _, p := range tx.parts {
-		if e, ok := tx.Earlier[p.stream]; ok {
-			stored = append(stored, Stored{p.stream, e.Last})
-		}
-	}
-	return stored
-}
-
-// check makes sure that the streams end with the events that the run has seen. All of them were read before any is checked, so
-// there was a moment at which they all did. With isChecked, only a new connection makes a check necessary.
-func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated error) {
-	for _, p := range tx.parts {
-		if p.base.Last == Unknown { // it could not be read
-			continue
-		}
-		switch err := p.streams.confirm(ctx, p.stream, p.base, isChecked, nil).err; {
-		case errors.Is(err, errOutdated):
-			tx.blame(p.stream, byAnother)
-			outdated = err
-		case err != nil:
-			return err
-		}
-	}
-	return outdated
-}
-
-// store sends the append, and updates the states in memory.
-func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
-	appends := make([]eventstore.StreamAppend, len(tx.parts))
-	for i, p := range tx.parts {
-		appends[i] = eventstore.StreamAppend{Stream: p.stream, Expected: eventstore.ExpectedVersion(p.base.Last), Events: p.events}
-	}
-	results, err := tx.storage.AppendStreams(ctx, appends)
-	if eventstore.MaybeApplied(err) && ctx.Err() == nil {
-		results, err = tx.find(ctx, err)
-	}
-	switch {
-	case IsConflict(err):
-		tx.blameConflict(err)
-		return nil, err
-	case err != nil:
-		return nil, err
-	case len(results) != len(appends):
-		return nil, unknown(appends[0].Stream, fmt.Errorf("the storage has returned %d results for %d streams", len(results), len(appends)))
-	}
-	for _, p := range tx.parts {
-		if err := p.streams.checkPast(ctx, p.stream, *p.base); err != nil {
-			return nil, err
-		}
-	}
-	var tidy []func(context.Context)
-	for i, p := range tx.parts {
-		n := len(p.events)
-		if n == 0 {
-			continue
-		}
-		end := Mark{int64(results[i].Last), p.events[n-1].ID, p.base.Connection}
-		stored = append(stored, Stored{p.stream, end.Last})
-		if end.Last != p.base.Last+int64(n) { // the stream was deleted, or the server has recognized the ids
-			continue
-		}
-		if f := p.commit(end); f != nil {
-			tidy = append(tidy, f)
-		}
-	}
-	for _, f := range tidy {
-		f(ctx)
-	}
-	return stored, nil
-}
-
-// blameConflict blames the streams that an error names, or all streams if it names none of them.
-func (tx *Transaction) blameConflict(err error) {
-	eachConflict(err, func(stream string) { tx.blame(stream, byAnother) })
-	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed != unchanged }) {
-		for _, p := range tx.parts {
-			tx.blame(p.stream, byAnother)
-		}
-	}
-}
-
-// find looks for the events of an append whose outcome is unknown. If a stream has another event in their place, they can never
-// be stored.
-func (tx *Transaction) find(ctx context.Context, cause error) ([]eventstore.WriteResult, error) {
-	results := make([]eventstore.WriteResult, len(tx.parts))
-	for i, p := range tx.parts {
-		if len(p.events) == 0 {
-			continue
-		}
-		o := p.streams.find(ctx, p.stream, p.base.Last, p.events, cause)
-		if errors.Is(o.err, errOutdated) {
-			tx.blame(p.stream, byAnother)
-		}
-		if o.err != nil {
-			return nil, o.err
-		}
-		results[i].Last = eventstore.ExpectedVersion(o.first + int64(o.stored) - 1)
-	}
-	return results, nil
 }

@@ -58,16 +58,15 @@ func (t *turns) take(ctx context.Context, parts []*part) error {
 	return nil
 }
 
-// call is Turn.Call for all turns.
-func (t *turns) call(f func()) {
-	since := func(n int64) {
-		for _, h := range *t {
-			h.calling.Store(n)
-		}
+// setCalling says whether a function of the program runs from now on, as in Turn.Call.
+func (t *turns) setCalling(isCalling bool) {
+	var since int64
+	if isCalling && len(*t) > 0 {
+		since = time.Now().UnixNano()
 	}
-	since(time.Now().UnixNano())
-	defer since(0)
-	f()
+	for _, h := range *t {
+		h.calling.Store(since)
+	}
 }
 
 func (t *turns) release() {
