@@ -62,26 +62,26 @@ type TxResult struct {
 // the stream eventsrc_transaction-<id>, and is recognized until that is deleted. A repeat calls the function too, but ignores its
 // events and its error, and returns the tokens of the first call.
 func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, opts ...WriteOption) (TxResult, error) {
-	var done engine.Transacted
-	var result TxResult
-	var read *erasure.Trace
 	call := Operation[any]{}.With(opts...)
 	id, err := onlyID("", call.ids)
-	var several MultiAppender
-	if err == nil {
-		several, err = multiAppender(ctx, storage)
+	if err != nil {
+		return TxResult{}, fmt.Errorf("transact: %w", err)
 	}
-	if err == nil {
-		done, err = engine.Transact(ctx, several, id, func(run *engine.Transaction) error {
-			traced, trace := erasure.Attempt(ctx)
-			read = trace
-			tx := &Tx{ctx: traced, read: read, storage: storage, options: call.options, run: run, streams: make(map[string]any)}
-			defer func() { tx.run = nil }()
-			return decide(tx)
-		})
+	several, err := multiAppender(ctx, storage)
+	if err != nil {
+		return TxResult{}, fmt.Errorf("transact: %w", err)
 	}
-	erasure.From(ctx).AddValue(read.Expiry()) // the caller may have kept the values of the last run
-	if result.Retries, result.Repeated = done.Retries, done.Repeated; err != nil {
+	var lastRead *erasure.Trace
+	done, err := engine.Transact(ctx, several, id, func(run *engine.Transaction) error {
+		tx := &Tx{storage: storage, options: call.options, run: run, streams: make(map[string]any)}
+		tx.ctx, tx.read = erasure.Attempt(ctx)
+		lastRead = tx.read
+		defer func() { tx.run = nil }()
+		return decide(tx)
+	})
+	erasure.From(ctx).AddValue(lastRead.Expiry()) // the caller may have kept the values of the last run
+	result := TxResult{Retries: done.Retries, Repeated: done.Repeated}
+	if err != nil {
 		return result, fmt.Errorf("transact: %w", err)
 	}
 	for _, s := range done.Stored {
@@ -103,7 +103,7 @@ func multiAppender(ctx context.Context, storage Storage) (MultiAppender, error) 
 }
 
 // Read returns the state of a key in a transaction, including the events that the transaction has emitted. The transaction is
-// stored only if the stream of the key gets no other event meanwhile.
+// stored only if nobody else appends to the key's stream in the meantime.
 //
 // If Read fails, this run stores nothing. Return the error. It can also mean that Transact must call the function again.
 func (v *View[E, A]) Read(tx *Tx, key string) (State[A], error) {

@@ -197,17 +197,14 @@ func (tx *Transaction) confirm(ctx context.Context, reason error) (_ []Stored, e
 		}
 		return nil, tx.err
 	}
-	hasEvents := false
-	for _, p := range tx.parts {
-		if reason != nil {
-			break
+	if reason == nil {
+		for _, p := range tx.parts {
+			if p.events, err = p.decide(ctx); err != nil {
+				return nil, err
+			}
 		}
-		if p.events, err = p.decide(ctx); err != nil {
-			return nil, err
-		}
-		hasEvents = hasEvents || len(p.events) > 0
 	}
-	if !hasEvents {
+	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
 		return nil, tx.check(ctx, len(tx.parts) == 1 && *tx.parts[0].wasRead)
 	}
 	if err := tx.takeTurns(ctx); err != nil {
