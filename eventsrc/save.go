@@ -143,7 +143,7 @@ type attempt[E any] struct {
 	result     Result
 
 	turn     *engine.Turn[round[E]]
-	read     *erasure.Trace  // the keys of the states that the operations have seen; nil if the registry has none
+	read     *erasure.Trace  // the encryption keys behind the states that were read; nil without Registry.Personal
 	round[E]                 // with the new events of the operations until now
 	data     typed.NewEvents // only these events
 	reasons  []error         // why they cannot be stored

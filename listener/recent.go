@@ -26,7 +26,7 @@ type recentEvent struct {
 	stream    uint64                // 0 for a link that was not resolved
 	number    int64
 	created   int64 // in Unix nanoseconds
-	givenUpAt int64 // likewise; 0 if the event was handled
+	givenUpAt int64 // in Unix nanoseconds; 0 if the event was handled
 }
 
 var streamSeed = maphash.MakeSeed()

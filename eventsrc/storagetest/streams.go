@@ -16,11 +16,11 @@ func openMulti(t *testing.T, open func(t *testing.T) eventsrc.Storage) eventsrc.
 	t.Helper()
 	storage, ok := open(t).(eventsrc.MultiAppender)
 	if !ok {
-		t.Skip("the storage is not an eventsrc.MultiAppender")
+		t.Skip("NOT TESTED: appends to several streams, because the storage is not an eventsrc.MultiAppender")
 	}
 	_, err := storage.AppendStreams(t.Context(), nil)
 	if errors.Is(err, errors.ErrUnsupported) {
-		t.Skip(err)
+		t.Skipf("NOT TESTED: appends to several streams, because the storage reports: %v", err)
 	}
 	require.NoError(t, err)
 	return storage

@@ -18,7 +18,7 @@ import (
 type readSides struct {
 	*readside.ReadSides
 	closers []func() error
-	isEmpty bool // there is nothing to run
+	isEmpty bool // no read side is configured
 }
 
 // readSidePolicies are the values of failurePolicy.
