@@ -283,7 +283,8 @@ func TestProgress(t *testing.T) {
 		var events, done, total atomic.Int64
 		passes(t)(p.verifier(verify.Options{}).Run(t.Context(), verify.Progress{Events: &events, Done: &done, Total: &total}))
 		require.EqualValues(t, 5, events.Load())
-		require.InDelta(t, 0.9, float64(done.Load())/float64(total.Load()), 0.1)
+		require.Positive(t, total.Load())
+		require.Equal(t, total.Load(), done.Load())
 	})
 }
 

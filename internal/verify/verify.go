@@ -151,6 +151,7 @@ func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
 		}
 		v.count(&r)
 	}
+	v.progress.Done.Store(endOfRound) // the last compared event is seldom the last one of the log
 	r.Events, r.Notes = v.events.Load(), v.notes.list()
 	return r, r.err()
 }
