@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/gate"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
@@ -270,7 +271,7 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	if err := log.Commit(); err != nil {
 		return err
 	}
-	n := &clusterNode{cluster: c, id: id, gate: core.NewGate(), done: make(chan struct{})}
+	n := &clusterNode{cluster: c, id: id, gate: gate.New(), done: make(chan struct{})}
 	n.Member = core.NewMember((*clusterHost)(c), id, log, status.Committed, n.gate)
 	cfg := p.cfg
 	cfg.node = n

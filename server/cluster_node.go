@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/goeventstore/eventstore/internal/gate"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -19,7 +20,7 @@ type clusterNode struct {
 	id      int
 	cluster *Cluster
 	server  *Server
-	gate    *core.Gate
+	gate    *gate.Gate
 	role    atomic.Pointer[nodeRole]
 
 	done      chan struct{}

@@ -3,6 +3,7 @@ package core
 import (
 	"sync/atomic"
 
+	"github.com/goeventstore/eventstore/internal/gate"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
@@ -23,7 +24,7 @@ type Member struct {
 	cluster       Cluster
 	id            int
 	store         *store.Memory
-	gate          *Gate
+	gate          *gate.Gate
 	stagedAtStart int // how many entries of the cluster's log the store had when the node started
 	// changed tells the writer that the state of the cluster has changed. Senders do not block, and nobody closes it.
 	changed   chan struct{}
@@ -36,7 +37,7 @@ type Member struct {
 }
 
 // NewMember returns the connection of a node whose store has the first taken entries of the cluster's log.
-func NewMember(c Cluster, id int, log *store.Memory, taken int, g *Gate) *Member {
+func NewMember(c Cluster, id int, log *store.Memory, taken int, g *gate.Gate) *Member {
 	return &Member{cluster: c, id: id, store: log, stagedAtStart: taken, gate: g, changed: make(chan struct{}, 1)}
 }
 

@@ -109,7 +109,7 @@ func (n *Node) InCluster() bool { return n.member != nil }
 func (n *Node) Leadership() uint64 { return n.member.leadership() }
 
 // Paused reports whether this node of a cluster is paused.
-func (n *Node) Paused() bool { return n.member != nil && n.member.gate.isClosed() }
+func (n *Node) Paused() bool { return n.member != nil && n.member.gate.IsClosed() }
 
 // IsShuttingDown reports whether the node refuses requests because it was told to shut down.
 func (n *Node) IsShuttingDown() bool { return n.shuttingDown.Load() }

@@ -64,11 +64,11 @@ func (w *writer) followCluster() {
 // node has ended.
 func (w *writer) lockCluster() bool {
 	r := w.replication
-	r.member.gate.wait(w.node.Stop)
+	r.member.gate.Wait(w.node.Stop)
 	world := r.member.cluster.Lock()
 	for world.Paused(r.member.id) && !r.member.ended {
 		r.member.cluster.Unlock()
-		r.member.gate.wait(w.node.Stop)
+		r.member.gate.Wait(w.node.Stop)
 		world = r.member.cluster.Lock()
 	}
 	if r.member.ended || !world.Up(r.member.id) {

@@ -36,6 +36,7 @@ type row struct {
 var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/pause"},
+	{pkg: "internal/gate"},
 	{pkg: "internal/appendqueue"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
@@ -149,7 +150,7 @@ var table = []row{
 	// servers and tools for tests
 	{
 		pkg: "server", imports: []string{
-			"messages", "internal/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
+			"messages", "internal/gate", "internal/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
 		},
@@ -194,7 +195,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/core", imports: []string{
-			"messages", "internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
+			"internal/gate", "messages", "internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
 			"internal/streammeta",
 		},
 	},

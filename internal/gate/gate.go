@@ -1,18 +1,19 @@
-package core
+// Package gate pauses the connections of a server.
+package gate
 
 import (
 	"net"
 	"sync"
 )
 
-// Gate pauses a node: while it is closed, the connections and the writer of the node wait.
+// Gate makes connections, and whoever calls Wait, wait while it is closed.
 type Gate struct {
 	mu     sync.Mutex
 	opened chan struct{} // nil while the gate is open, else closed by Open
 }
 
-// NewGate returns an open gate.
-func NewGate() *Gate { return new(Gate) }
+// New returns an open gate.
+func New() *Gate { return new(Gate) }
 
 // Close makes everybody who comes to the gate wait until Open.
 func (g *Gate) Close() {
@@ -33,15 +34,15 @@ func (g *Gate) Open() {
 	g.mu.Unlock()
 }
 
-// isClosed reports whether the gate is closed.
-func (g *Gate) isClosed() bool {
+// IsClosed reports whether the gate is closed.
+func (g *Gate) IsClosed() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.opened != nil
 }
 
-// wait waits until the gate is open or stop is closed.
-func (g *Gate) wait(stop <-chan struct{}) {
+// Wait waits until the gate is open or stop is closed.
+func (g *Gate) Wait(stop <-chan struct{}) {
 	for {
 		g.mu.Lock()
 		opened := g.opened
@@ -92,13 +93,13 @@ type gatedConn struct {
 // Read implements net.Conn. Bytes that arrive while the gate is closed are returned when it opens.
 func (c *gatedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	c.gate.wait(c.closed)
+	c.gate.Wait(c.closed)
 	return n, err
 }
 
 // Write implements net.Conn.
 func (c *gatedConn) Write(b []byte) (int, error) {
-	c.gate.wait(c.closed)
+	c.gate.Wait(c.closed)
 	return c.Conn.Write(b)
 }
 
