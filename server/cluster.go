@@ -283,11 +283,7 @@ func (c *Cluster) start(w *quorum.World, id int) error {
 	}
 	n.server = s
 	p.identity = s.http.NodeIdentity()
-	// The next start uses the same addresses.
-	p.cfg.TCP, p.cfg.HTTP = s.listener.Addr().String(), s.http.Addr()
-	if s.secure != nil {
-		p.cfg.Secure = s.secure.Addr().String()
-	}
+	s.pinAddresses(&p.cfg) // for the next start
 	p.node = n
 	w.Start(id, p.identity.Instance)
 	n.updateRole()

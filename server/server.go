@@ -81,6 +81,7 @@ const Off = "off"
 
 // Server is a running server. Its methods may be called from any goroutine.
 type Server struct {
+	cfg      *Config
 	log      *slog.Logger
 	url      string
 	listener net.Listener
@@ -145,7 +146,7 @@ func (cfg Config) withDefaults() (Config, func() time.Time) {
 
 // start starts a server with a store.
 func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err error) {
-	s := &Server{log: cfg.Logger, cluster: cfg.node, memory: held.New(held.Limit), stop: make(chan struct{})}
+	s := &Server{cfg: cfg, log: cfg.Logger, cluster: cfg.node, memory: held.New(held.Limit), stop: make(chan struct{})}
 	s.disk, _ = log.(*store.Disk)
 	var httpListener net.Listener
 	defer func() {
@@ -303,8 +304,8 @@ func (s *Server) SecureURL() string {
 // down over HTTP. Close waits for the end.
 func (s *Server) Done() <-chan struct{} { return s.stop }
 
-// Close ends the server and its connections, and waits for its goroutines. Without Config.DB all events are lost. Further
-// calls wait for the first one and return the same error.
+// Close ends the server and its connections, and waits for its goroutines. Without Config.DB all events are lost,
+// unless Restart follows. Further calls wait for the first one and return the same error.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		close(s.stop)

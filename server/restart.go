@@ -1,0 +1,43 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore/server/internal/core"
+)
+
+// Restart closes the server, if it still runs, and returns a new one with the same configuration, addresses and events.
+// This also works without Config.DB. As after the restart of a real server, clients have to reconnect, and groups
+// continue from their stored checkpoints. To test downtime, call Close first, and Restart later.
+func (s *Server) Restart() (*Server, error) {
+	if err := s.Close(); err != nil {
+		return nil, err
+	}
+	cfg := *s.cfg
+	s.pinAddresses(&cfg)
+	log := s.core.Store
+	if cfg.DB != "" {
+		var err error
+		if log, err = core.OpenStore(cfg.DB); err != nil {
+			return nil, fmt.Errorf("open the log: %w", err)
+		}
+		reportNew(cfg.Logger, log)
+	}
+	next, err := start(&cfg, log, s.core.Now)
+	if err != nil {
+		return nil, errors.Join(err, log.Close())
+	}
+	return next, nil
+}
+
+// pinAddresses replaces the addresses of a configuration, which may ask for any free port, by those of the server.
+func (s *Server) pinAddresses(cfg *Config) {
+	cfg.TCP = s.listener.Addr().String()
+	if s.http != nil {
+		cfg.HTTP = s.http.Addr()
+	}
+	if s.secure != nil {
+		cfg.Secure = s.secure.Addr().String()
+	}
+}
