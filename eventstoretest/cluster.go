@@ -24,7 +24,7 @@ type ClusterServer struct {
 	gossipTLS bool // also over HTTP
 }
 
-// readyTime is how long Ready and Leader wait.
+// readyTime is how long Ready, Leader and Elect wait.
 const readyTime = time.Minute
 
 // Cluster starts an embedded cluster, and returns when one node is the leader and the others follow it. This takes a
@@ -114,6 +114,15 @@ func (s *ClusterServer) Resume(id int) { s.reportError(s.Cluster.Resume(id)) }
 // Partition disconnects these nodes from the other nodes until Heal is called. Clients can still connect to all of
 // them.
 func (s *ClusterServer) Partition(ids ...int) { s.reportError(s.Cluster.Partition(ids...)) }
+
+// Elect makes a node the leader, and waits until the nodes that can reach it know that. The old leader becomes a
+// follower, and no confirmed write is lost. See server.Cluster.Elect.
+func (s *ClusterServer) Elect(id int) {
+	s.tb.Helper()
+	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTime)
+	defer cancel()
+	s.reportError(s.Cluster.Elect(ctx, id))
+}
 
 func (s *ClusterServer) reportError(err error) {
 	s.tb.Helper()

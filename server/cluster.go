@@ -29,11 +29,12 @@ type Cluster struct {
 	cfg Config
 	log *slog.Logger
 
-	wake    chan struct{} // wakes run when the next event of the simulation has changed
-	stop    chan struct{}
-	running sync.WaitGroup
-	closing sync.Once
-	err     error
+	wake     chan struct{} // wakes run when the next event of the simulation has changed
+	stop     chan struct{}
+	electing chan struct{} // has a value while Elect runs
+	running  sync.WaitGroup
+	closing  sync.Once
+	err      error
 
 	mu          sync.Mutex
 	world       *quorum.World
@@ -81,7 +82,7 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	cfg.Now = now
 	c := &Cluster{
 		cfg: cfg, log: cfg.Logger, wake: make(chan struct{}, 1), stop: make(chan struct{}),
-		toNotify: make(map[int]bool), changedCh: make(chan struct{}),
+		electing: make(chan struct{}, 1), toNotify: make(map[int]bool), changedCh: make(chan struct{}),
 	}
 	id := uuid.New()
 	seed := uint64(0)

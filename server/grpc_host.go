@@ -49,12 +49,10 @@ func (h *grpcHost) Members() []grpcapi.Member {
 }
 
 // SetPriority implements grpcapi.Host.
-func (h *grpcHost) SetPriority(priority int) error {
-	if h.cluster == nil {
-		return nil
-	}
-	return h.cluster.cluster.Prefer(h.cluster.id, priority)
-}
+func (h *grpcHost) SetPriority(priority int) { (*Server)(h).setPriority(priority) }
+
+// Resign implements grpcapi.Host.
+func (h *grpcHost) Resign() { (*Server)(h).resign() }
 
 // Statistics implements grpcapi.Host.
 func (h *grpcHost) Statistics() map[string]string { return h.http.Statistics() }

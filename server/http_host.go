@@ -64,3 +64,9 @@ func (h *httpHost) OnDisk() bool { return h.disk != nil }
 func (h *httpHost) Backup(ctx context.Context, to func(size int64) io.Writer) error {
 	return (*Server)(h).backup(ctx, to)
 }
+
+// SetPriority implements httpapi.Host.
+func (h *httpHost) SetPriority(priority int) { (*Server)(h).setPriority(priority) }
+
+// Resign implements httpapi.Host.
+func (h *httpHost) Resign() { (*Server)(h).resign() }

@@ -28,6 +28,7 @@ type replication struct {
 	timer *time.Timer
 
 	leads     bool
+	resigning bool
 	term      uint64
 	staged    int // how many entries of the log are in the store
 	published int // how many of these can be read
@@ -76,9 +77,9 @@ func (w *writer) lockCluster() bool {
 	}
 	s := world.Status(r.member.id)
 	if r.leads && (!s.Leads || s.Term != r.term) {
-		w.lostLeadership()
+		w.lostLeadership(&s)
 	}
-	r.leader = s.Leader
+	r.leader, r.resigning = s.Leader, s.Resigning
 	if err := w.applyLog(&s); err != nil {
 		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the log of the cluster could not be stored", slog.Any("err", err))
 		return false
@@ -132,13 +133,12 @@ func (w *writer) applyLog(s *quorum.Status) error {
 		}
 		r.proposals = append(r.proposals, proposal{entries: r.staged + 1, tip: r.member.store.Staged(), streams: slices.Clone(w.streams)})
 	}
-	w.publish(s.Committed, true)
+	w.publish(s.Committed)
 	return nil
 }
 
-// publish makes proposals readable up to an entry of the log, and sends the replies for them. If the entries are not
-// committed, refusals are replaced by NotReady, because they may depend on events that will be lost.
-func (w *writer) publish(entries int, committed bool) {
+// publish makes proposals readable up to an entry of the log, and sends the replies for them.
+func (w *writer) publish(entries int) {
 	r := w.replication
 	for len(r.proposals) > 0 && r.proposals[0].entries <= entries {
 		p := r.proposals[0]
@@ -149,28 +149,42 @@ func (w *writer) publish(entries int, committed bool) {
 		w.streams = append(w.streams[:0], p.streams...)
 		w.notifyFollowers()
 		for _, request := range p.requests {
-			switch {
-			case committed:
-			case request.GRPC: // versions with gRPC confirm nothing that is not committed
-				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
-			case request.links != nil || request.Answer.Result != messages.Success:
-				request.NotReady = true
-			}
 			w.reply(request)
 		}
 	}
 	r.member.published.Store(int64(r.published))
 }
 
-// lostLeadership is called when this node is no longer the leader. Like a real server, it publishes everything that it
-// has staged and reports it as written, although it may be lost. Writes over gRPC time out instead. The groups end
-// first, so that they do not see these events.
-func (w *writer) lostLeadership() {
+// lostLeadership is called when this node is no longer the leader. Proposals that are not committed stay staged: the
+// next leader either commits them, or this node has to start again without them. Their requests time out.
+//
+// The exception is a leader that exposes its log, like a real 4.1: it publishes these proposals, and confirms the
+// successful writes over TCP, although they may be lost. The groups end first, so that they do not see these events.
+func (w *writer) lostLeadership(s *quorum.Status) {
 	r := w.replication
 	r.leads = false
 	r.member.term.Store(0)
 	w.node.events.LostLeadership()
-	w.publish(r.staged, false)
+	w.publish(s.Committed)
+	for _, p := range r.proposals {
+		for _, request := range p.requests {
+			switch {
+			case request.links != nil:
+				request.NotReady = true
+			case request.GRPC || p.entries > s.Exposed:
+				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
+			case request.Answer.Result != messages.Success: // the refusal may depend on events that will be lost
+				request.NotReady = true
+			}
+		}
+	}
+	w.publish(s.Exposed)
+	for i := range r.proposals {
+		for _, request := range r.proposals[i].requests {
+			w.reply(request)
+		}
+		r.proposals[i].requests = nil
+	}
 }
 
 // becameLeader is called when this node has become the leader. Everything in its log is committed by then.
@@ -199,7 +213,7 @@ func (w *writer) propose(batch []*Request) {
 	switch {
 	case !alive: // the node has ended, and its connections are closed
 		return
-	case !r.leads || w.node.shuttingDown.Load():
+	case !r.leads || r.resigning || w.node.shuttingDown.Load():
 		for _, request := range batch {
 			w.redirect(request)
 		}
@@ -263,7 +277,7 @@ func (w *writer) proposeStaged(batch []*Request) {
 	if len(r.records) > 0 {
 		r.world.Propose(r.member.id, &quorum.Entry{Commit: p.tip.Commit, End: p.tip.End, Records: slices.Clone(r.records)})
 	}
-	w.publish(r.world.Status(r.member.id).Committed, true)
+	w.publish(r.world.Status(r.member.id).Committed)
 }
 
 // replyToOverdue replies to the requests that have waited too long for a majority or for the leader.

@@ -203,10 +203,23 @@ func TestAClusterRefusesWhatItCannotDo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := startNodes(t, server.Config{})
 		_, methods := nodes[0].supported()
-		require.False(t, slices.Contains(methods, "operations/resignnode") || slices.Contains(methods, "operations/startscavenge"))
-		nodes[0].expect(rpc.Unimplemented, operationsService+"ResignNode", nil, &rpcpb.Empty{})
+		require.False(t, slices.Contains(methods, "operations/startscavenge"))
 		nodes[0].expect(rpc.Unimplemented, operationsService+"StartScavenge", nil, &rpcpb.ScavengeRequest{Options: &rpcpb.ScavengeRequest_Options{}})
 		nodes[0].expect(rpc.OK, operationsService+"RestartPersistentSubscriptions", nil, &rpcpb.Empty{})
 		nodes[1].expect(rpc.NotFound, operationsService+"RestartPersistentSubscriptions", nil, &rpcpb.Empty{})
+	})
+}
+
+func TestALeaderResigns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, nodes := startNodes(t, server.Config{})
+		old, _ := cluster.Leader()
+		_, methods := nodes[0].supported()
+		require.Contains(t, methods, "operations/resignnode")
+		nodes[2].expect(rpc.OK, operationsService+"SetNodePriority", nil, &rpcpb.PriorityRequest{Priority: 1})
+		nodes[0].expect(rpc.OK, operationsService+"ResignNode", nil, &rpcpb.Empty{})
+		time.Sleep(time.Second)
+		leader, _ := cluster.Leader()
+		require.Equal(t, (old+2)%3, leader)
 	})
 }

@@ -22,9 +22,13 @@ func (s *Server) operationMethods() []method {
 			return nil
 		})),
 		of("MergeIndexes", true, plain(func(*call) error { return nil })), // the store has no index files to merge
-		of("ResignNode", alone, plain((*call).resign)),
+		of("ResignNode", true, plain(func(c *call) error {
+			c.Host.Resign()
+			return nil
+		})),
 		of("SetNodePriority", true, unary(func(c *call, m *rpcpb.PriorityRequest) (*rpcpb.Empty, error) {
-			return &rpcpb.Empty{}, c.Host.SetPriority(int(m.GetPriority()))
+			c.Host.SetPriority(int(m.GetPriority()))
+			return &rpcpb.Empty{}, nil
 		})),
 		of("RestartPersistentSubscriptions", true, plain(func(c *call) error {
 			if err := c.leaderOnly(); err != nil { // only the leader runs groups
@@ -61,12 +65,4 @@ func (c *call) stopScavenge(m *rpcpb.NamedRequest) (*rpcpb.ScavengeReply, error)
 		return nil, rpc.NewStatus(rpc.NotFound, "Scavenge id was invalid.", exception, "scavenge-not-found")
 	}
 	return nil, rpc.NewStatus(rpc.Unimplemented, "The embedded server cannot stop a scavenge. Wait for its end.")
-}
-
-// resign does nothing on a single node, which would elect itself again.
-func (c *call) resign() error {
-	if c.Host.InCluster() {
-		return rpc.NewStatus(rpc.Unimplemented, "The leader of an embedded cluster cannot resign. Shut it down to get another leader.")
-	}
-	return nil
 }

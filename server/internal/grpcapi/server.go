@@ -54,7 +54,9 @@ type Host interface {
 	// Members returns the nodes in the gossip of this node.
 	Members() []Member
 	// SetPriority sets the priority of this node in elections. A single node has none.
-	SetPriority(priority int) error
+	SetPriority(priority int)
+	// Resign makes this node resign if it is the leader of a cluster. It does not wait for the election.
+	Resign()
 	// Statistics returns the statistics of this node by their names.
 	Statistics() map[string]string
 }

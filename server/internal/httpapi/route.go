@@ -120,7 +120,8 @@ func newAPI(side *Server, cfg *Config) *api {
 	if a.since(core.Generation2110) {
 		a.null = json.RawMessage("null")
 	}
-	a.routes = slices.Concat([]route{backupRoute()}, a.nodeRoutes(), a.userRoutes(), a.groupRoutes(), a.projectionRoutes(), a.scavengeRoutes())
+	a.routes = slices.Concat([]route{backupRoute()}, a.nodeRoutes(), a.userRoutes(), a.groupRoutes(), a.projectionRoutes(), a.scavengeRoutes(),
+		a.electionRoutes())
 	if a.atomPub {
 		a.routes = append(a.routes, a.streamRoutes()...)
 	}

@@ -60,6 +60,7 @@ type Config struct {
 // Host gives access to what only the server around the HTTP side knows: the TCP side and the cluster.
 type Host interface {
 	BackupHost
+	ElectionHost
 	// State returns the role of the node.
 	State() quorum.State
 	// Serves reports whether the node leads or knows the leader.

@@ -35,6 +35,8 @@
 // If there is a leader already, it stays, and only the number of the epoch rises. This happens when a node joins. Such
 // a leader goes on during the election, while the other nodes take no more entries of the old epoch.
 //
+// A leader that resigns takes no more writes, steps down when its log is committed, and starts an election.
+//
 //	Unknown      knows no leader; also a leader that has not seen a majority for quorumGrace
 //	PreMaster    was elected, but the entries that it found in its log are not committed yet
 //	Master       leads and takes writes
@@ -45,7 +47,7 @@
 //
 //	Unknown -> PreMaster -> Master                       it was elected
 //	any -> PreReplica -> CatchingUp (-> Clone) -> Slave  another node was elected
-//	Master -> Unknown                                    no majority for quorumGrace, or there is a leader of a later epoch
+//	Master -> Unknown                                    no majority for quorumGrace, a leader of a later epoch, or it resigns
 //	Slave -> Unknown                                     the leader is gone, and there is no majority for quorumGrace
 //
 // A Slave whose leader is gone stays a Slave, and names this leader until the next election is over. A Slave may miss

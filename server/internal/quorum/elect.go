@@ -14,6 +14,7 @@ type promise struct {
 	ballot   int // of the last entry
 	entries  int
 	leads    bool
+	promoted bool
 	priority int
 	instance uuid.UUID
 }
@@ -21,7 +22,10 @@ type promise struct {
 // compare orders promises: the node with the highest one should lead.
 func (p *promise) compare(o *promise) int {
 	leads := func(p *promise) int {
-		if p.leads {
+		switch {
+		case p.leads:
+			return 2
+		case p.promoted:
 			return 1
 		}
 		return 0
@@ -32,7 +36,10 @@ func (p *promise) compare(o *promise) int {
 
 // promise returns the promise of this node.
 func (n *node) promise() promise {
-	p := promise{node: n.id, votes: n.votes, ballot: -1, entries: len(n.log), leads: n.leads, priority: n.priority, instance: n.instance}
+	p := promise{
+		node: n.id, votes: n.votes, ballot: -1, entries: len(n.log), leads: n.leads, promoted: n == n.world.promoted,
+		priority: n.priority, instance: n.instance,
+	}
 	if len(n.log) > 0 {
 		p.ballot = n.log[len(n.log)-1].Leader.Ballot
 	}
@@ -202,10 +209,15 @@ func (w *World) id() (id uuid.UUID) {
 
 // stepDown ends the time of a leader, or makes a replica give up its leader.
 func (n *node) stepDown() {
-	if n.leads { // its server publishes everything that it has, and reports it as written
+	if n.leads {
+		n.exposed = 0
+	}
+	if n.leads && !n.replaced { // its server publishes everything that it has, and reports it as written
+		n.exposed = len(n.log)
 		n.world.publishedAlone = append(n.world.publishedAlone, n.log[n.committed:]...)
 	}
 	n.leads, n.replicas, n.leader, n.leaderGone = false, nil, nobody, false
+	n.resigning, n.replaced = false, false
 	n.replicate++
 	n.become(Unknown)
 }

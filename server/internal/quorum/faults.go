@@ -19,6 +19,7 @@ func (w *World) Start(id int, instance uuid.UUID) {
 	n.applied, n.rounds, n.electionPending, n.round = n.committed, 0, false, -1
 	n.gossipOffset = w.random.IntN(len(w.nodes))
 	n.promises, n.noMajoritySince, n.leads, n.replicas = nil, time.Time{}, false, nil
+	n.resigning, n.replaced, n.exposed = false, false, 0
 	for i := range n.view {
 		n.view[i] = placeholder(i, w.now)
 	}

@@ -60,6 +60,9 @@ type node struct {
 	noMajoritySince time.Time // when it lost its majority
 	epoch           Epoch     // the epoch in which it leads
 	leads           bool
+	resigning       bool        // it leads, but takes no more writes
+	replaced        bool        // it was asked to make way, so it publishes only committed entries when it steps down
+	exposed         int         // how many entries its server publishes, committed or not, since it has stepped down
 	replicas        map[int]int // how many entries each replica has, by node
 	replicate       uint64      // changes with each leader that it subscribes to
 	slave           bool        // it was a slave before
@@ -113,6 +116,8 @@ func (n *node) become(s State) {
 type Status struct {
 	State     State
 	Leads     bool // it takes writes; a leader does so until it learns that there is another one
+	Resigning bool // it leads, but refuses new writes
+	Exposed   int  // how many entries a leader that has stepped down publishes, committed or not
 	Epoch     Epoch
 	Term      uint64   // changes with each leader, but not with each epoch
 	Leader    int      // the leader that it names, negative if there is none
@@ -127,7 +132,10 @@ func (w *World) Status(id int) Status {
 	if n.state == Unknown {
 		leader = nobody
 	}
-	return Status{State: n.state, Leads: n.state == Master, Epoch: n.epoch, Term: n.replicate, Leader: leader, Committed: n.committed, Log: n.log}
+	return Status{
+		State: n.state, Leads: n.state == Master, Resigning: n.resigning, Exposed: n.exposed, Epoch: n.epoch, Term: n.replicate,
+		Leader: leader, Committed: n.committed, Log: n.log,
+	}
 }
 
 // Settled reports whether the node stays in its state if nothing happens.

@@ -30,6 +30,7 @@ type World struct {
 	events         eventHeap
 	order          uint64
 	publishedAlone []*Entry // entries that were published without a majority
+	promoted       *node    // wins elections against nodes with the same log; see Promote
 	// latency returns how long a message between two nodes takes. It is linkDelay unless a test changes it.
 	latency func(from, to int) time.Duration
 }

@@ -1,0 +1,113 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/goeventstore/eventstore/server/internal/core"
+	"github.com/goeventstore/eventstore/server/internal/quorum"
+)
+
+// electStep is the interval in which Elect checks its progress.
+const electStep = 10 * time.Millisecond
+
+// Elect makes a node the leader, as a priority and a resignation do on a real cluster. The old leader refuses new
+// writes, completes those that it has, and becomes a follower. No confirmed write is lost in any dialect, and the
+// priorities stay as they are.
+//
+// Elect returns when the node leads and the running nodes that can reach it know that, usually within half a second. If
+// the node leads already, it returns at once. It fails if the node is down (ErrNoNode), is paused, is a clone or a
+// read-only replica, or cannot reach a majority. If ctx ends first, any node may become the leader. Concurrent calls
+// take turns.
+func (c *Cluster) Elect(ctx context.Context, id int) error {
+	if err := c.elect(ctx, id); err != nil {
+		return fmt.Errorf("elect node %d: %w", id, err)
+	}
+	return nil
+}
+
+func (c *Cluster) elect(ctx context.Context, id int) error {
+	select {
+	case c.electing <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	defer func() {
+		c.lock().EndPromotion()
+		c.unlock()
+		<-c.electing
+	}()
+	ticker := time.NewTicker(electStep)
+	defer ticker.Stop()
+	for first := true; ctx.Err() == nil; first = false {
+		if done, err := c.promote(id, first); done || err != nil {
+			return err
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// promote takes one step of Elect.
+func (c *Cluster) promote(id int, first bool) (done bool, err error) {
+	w := c.lock()
+	defer c.unlock()
+	if err := c.electable(w, id); err != nil || c.slots[id].restarting {
+		return false, err
+	}
+	serves := c.slots[id].node.server.groups.Running()
+	if first && serves && w.Leads(id) {
+		return true, nil
+	}
+	return w.Promote(id) && serves, nil
+}
+
+// electable returns why a node cannot become the leader. A node that restarts by itself counts as running.
+func (c *Cluster) electable(w *quorum.World, id int) error {
+	switch {
+	case c.closed:
+		return core.ErrClosed
+	case !c.exists(id):
+		return fmt.Errorf("%w: the cluster has nodes 0 to %d", ErrNoNode, len(c.slots)-1)
+	case !w.Up(id) && !c.slots[id].restarting:
+		return fmt.Errorf("%w: it is down; start it first", ErrNoNode)
+	case !w.Votes(id):
+		return errors.New("it is a clone or a read-only replica, which cannot lead; choose another node")
+	case w.Paused(id):
+		return errors.New("it is paused; resume it first")
+	}
+	voters, reached := 0, 0
+	for other, slot := range c.slots {
+		if w.Votes(other) {
+			voters++
+			if w.InTouch(id, other) || slot.restarting && w.Connected(id, other) {
+				reached++
+			}
+		}
+	}
+	if 2*reached <= voters {
+		return fmt.Errorf("it reaches %d of %d voting nodes, which is no majority; start or resume nodes, or heal the partition", reached, voters)
+	}
+	return nil
+}
+
+// resign makes this server resign if it is the leader of a cluster. A single server would elect itself again.
+func (s *Server) resign() {
+	if n := s.cluster; n != nil {
+		n.cluster.lock().Resign(n.id)
+		n.cluster.unlock()
+	}
+}
+
+// setPriority sets the priority of this server in the elections of its cluster.
+func (s *Server) setPriority(priority int) {
+	if n := s.cluster; n != nil {
+		n.cluster.lock().Prefer(n.id, priority)
+		n.cluster.unlock()
+	}
+}

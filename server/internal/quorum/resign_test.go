@@ -1,0 +1,60 @@
+package quorum
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+// canLead reports whether a node runs and is in touch with a majority.
+func (b *bench) canLead(id int) bool {
+	votes := 0
+	for other := range b.world.Nodes() {
+		if b.world.InTouch(id, other) {
+			votes++
+		}
+	}
+	return b.world.InTouch(id, id) && b.world.isMajority(votes)
+}
+
+// TestPromoteInAnyState promotes nodes after random faults, while leaders write. It always succeeds in a few seconds,
+// and no leader publishes an uncommitted entry meanwhile.
+func TestPromoteInAnyState(t *testing.T) {
+	for seed := range testenv.ByLane[uint64](60, 2000) {
+		random := rand.New(rand.NewPCG(seed, 9))
+		size := []int{1, 2, 3, 3, 3, 5}[random.IntN(6)]
+		b := newBench(t, size, seed)
+		var proposed []*Entry
+		for range 8 {
+			for range random.IntN(5) {
+				proposed = append(proposed, b.do(random.IntN(9), random.IntN(size))...)
+				b.run(time.Duration([]int{0, 1, 3, 50, 500, 3000, 12000}[random.IntN(7)]) * time.Millisecond)
+			}
+			id, began, published := random.IntN(size), b.now, len(b.world.publishedAlone)
+			for b.canLead(id) && !b.world.Promote(id) {
+				require.Less(t, b.now.Sub(began), 8*time.Second, "seed %d", seed)
+				for other := range size {
+					if !b.world.Status(other).Resigning {
+						proposed = append(proposed, b.propose(other))
+					}
+				}
+				b.run(10 * time.Millisecond)
+			}
+			b.world.EndPromotion()
+			if b.canLead(id) {
+				require.Equal(t, id, b.leader(), "seed %d", seed)
+				require.Len(t, b.world.publishedAlone, published, "seed %d", seed)
+				e := b.propose(id)
+				b.run(4 * time.Second)
+				require.Contains(t, b.history, e, "seed %d", seed)
+				require.True(t, b.world.Leads(id), "seed %d: it stays the leader", seed)
+			}
+		}
+		b.settle(slices.DeleteFunc(proposed, func(e *Entry) bool { return e == nil }))
+	}
+}
