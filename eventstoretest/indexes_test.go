@@ -3,6 +3,7 @@ package eventstoretest_test
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -33,5 +34,28 @@ func TestHoldIndexes(t *testing.T) {
 		check(t, srv.GRPCURL(), eventstore.WithDialer(srv.Dial), srv.HoldIndexes())
 		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), kurrent)
 		check(t, nodes.GRPCURL(), eventstore.WithDialer(nodes.Dial), nodes.HoldIndexes(nodes.Leader()))
+	})
+}
+
+func TestHoldProjections(t *testing.T) {
+	projections := eventstoretest.WithServer(server.Config{Projections: true})
+	check := func(t *testing.T, c *eventstore.Client, release func()) {
+		t.Helper()
+		links := func() int {
+			time.Sleep(3 * time.Second)
+			page, _ := c.ReadPage(t.Context(), "$ce-a", eventstore.Start, 9) // the stream is missing at first
+			return len(page.Events)
+		}
+		appendOne(t, c, "a-1", eventstore.NoStream)
+		require.Zero(t, links())
+		release()
+		require.Equal(t, 1, links())
+	}
+	synctest.Test(t, func(t *testing.T) {
+		srv := eventstoretest.Run(t, eventstoretest.InMemory(), projections)
+		check(t, srv.Client(t), srv.HoldProjections())
+		nodes := eventstoretest.Cluster(t, 3, eventstoretest.InMemory(), projections)
+		check(t, nodes.Client(t), nodes.HoldProjections(nodes.Leader()))
+		eventstoretest.Run(t, eventstoretest.InMemory()).HoldProjections()() // without projections it has no effect
 	})
 }

@@ -256,7 +256,7 @@ func closeListeners(all ...net.Listener) {
 }
 
 // WaitForProjections waits until the index streams have links to all events that are committed now. Without
-// Config.Projections it returns at once.
+// Config.Projections it returns at once. If HoldProjections holds one of these events back, it waits for the release.
 func (s *Server) WaitForProjections(ctx context.Context) error {
 	if s.projections == nil {
 		return nil

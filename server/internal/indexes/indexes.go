@@ -8,7 +8,6 @@ package indexes
 import (
 	"context"
 	"math"
-	"slices"
 	"strings"
 	"sync"
 
@@ -31,10 +30,10 @@ func Exists(name string) bool {
 
 // Set is the indexes of one log. Any goroutine may call its methods.
 type Set struct {
-	log store.Store // may lend its records
+	log   store.Store // may lend its records
+	holds store.Holds
 
 	mu          sync.Mutex
-	holds       []int64        // for each Hold, the last commit that may be indexed
 	next        store.Position // the records before it are examined
 	scavengedTo int64          // of the log, when the lists were begun
 	all         list
@@ -52,18 +51,7 @@ func New(log store.Store) *Set {
 
 // Hold keeps the events that are committed from now on out of the indexes, until release is called. Further calls of
 // release do nothing.
-func (s *Set) Hold() (release func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at := s.log.Tip().Commit
-	s.holds = append(s.holds, at)
-	return sync.OnceFunc(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		i := slices.Index(s.holds, at)
-		s.holds = slices.Delete(s.holds, i, i+1)
-	})
-}
+func (s *Set) Hold() (release func()) { return s.holds.Add(s.log) }
 
 // Last returns the commit position of the last event in any index, -1 if there is none.
 func (s *Set) Last(ctx context.Context) (commit int64, err error) {
@@ -125,9 +113,7 @@ func (s *Set) extend(at int64) (done bool, err error) {
 		s.scavengedTo, s.next, s.all = to, store.Position{}, list{}
 		s.categories, s.types = make(map[string]*list), make(map[string]*list)
 	}
-	if len(s.holds) > 0 {
-		at = min(at, slices.Min(s.holds))
-	}
+	at = min(at, s.holds.Limit())
 	if (store.Position{Commit: at, Prepare: at}).Before(s.next) {
 		return true, nil
 	}

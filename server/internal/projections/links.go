@@ -68,13 +68,17 @@ type source struct {
 	correlation string        // $correlationId in its metadata
 }
 
+// isIndexed reports whether a record may get links. Events of system streams get none. The metadata of user streams do.
+func isIndexed(r *store.Record) bool {
+	return r.Kind == store.Event && !strings.HasPrefix(strings.TrimPrefix(r.Stream, store.MetastreamPrefix), "$")
+}
+
 // index adds the links for a record to the batch.
 func (p *Projector) index(r *store.Record) error {
-	// Events of system streams are not indexed. The metadata of user streams are.
-	owner, isMeta := strings.CutPrefix(r.Stream, store.MetastreamPrefix)
-	if r.Kind != store.Event || strings.HasPrefix(owner, "$") {
+	if !isIndexed(r) {
 		return nil
 	}
+	owner, isMeta := strings.CutPrefix(r.Stream, store.MetastreamPrefix)
 	s := source{record: r, event: r, owner: owner}
 	if p.node.Dialect.IsLink(r) {
 		target, ok, err := p.follow(r)

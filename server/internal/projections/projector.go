@@ -27,6 +27,8 @@ type Projector struct {
 	names indexNames
 	seen  [projectionsCount]int64 // how many events each projection has seen in the current batch
 
+	holds store.Holds
+
 	// wake tells the projector that the log has new events. Senders do not block, and nobody closes it.
 	wake chan struct{}
 
@@ -77,6 +79,15 @@ func New(n *core.Node) *Projector {
 // Committed wakes the projector. It is called by the writer after each commit.
 func (p *Projector) Committed([]string) { core.Signal(p.wake) }
 
+// Hold keeps the events that are committed from now on without links, until release is called.
+func (p *Projector) Hold() (release func()) {
+	end := p.holds.Add(p.node.Store)
+	return func() {
+		end()
+		core.Signal(p.wake)
+	}
+}
+
 // Run writes links until the server is closed.
 func (p *Projector) Run() {
 	err := p.begin()
@@ -112,11 +123,13 @@ func (p *Projector) begin() error {
 	return p.resume()
 }
 
-// step writes the links for one batch of records, and reports whether there are more records.
+// step writes the links for one batch of records, and reports whether there are more records. A hold stops it only at
+// a record that would be indexed, so that Wait does not wait for the links of earlier events to be released.
 func (p *Projector) step() (more bool, err error) {
 	p.applySwitches()
 	from := p.next
 	at := p.node.Store.Tip().Commit
+	limit, held := p.holds.Limit(), false
 	p.seen = [projectionsCount]int64{}
 	p.batch.Links, p.batch.buf = p.batch.Links[:0], p.batch.buf[:0]
 	if cap(p.batch.buf) > 2*maxLinkBytes {
@@ -124,6 +137,10 @@ func (p *Projector) step() (more bool, err error) {
 	}
 	var failed error
 	err = p.node.View().LendingStore().Log(p.next, at, func(r *store.Record) bool {
+		if held = r.Commit > limit && isIndexed(r); held {
+			at = r.Commit - 1
+			return false
+		}
 		if more = len(p.batch.Links) >= p.limit || len(p.batch.buf) >= maxLinkBytes; more {
 			return false
 		}
@@ -140,7 +157,7 @@ func (p *Projector) step() (more bool, err error) {
 		}
 	}
 	if err == nil {
-		p.indexedTo(at, !more)
+		p.indexedTo(at, !more, held)
 	}
 	return more, err
 }
@@ -203,15 +220,16 @@ func (p *Projector) resume() error {
 	return err
 }
 
-// indexedTo records the progress. all says that the batch reached the end of the log, which was at.
-func (p *Projector) indexedTo(at int64, all bool) {
+// indexedTo records the progress. all says that the batch reached at, which is the end of the log unless the next
+// event is held.
+func (p *Projector) indexedTo(at int64, all, held bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := range p.switches {
 		s := &p.switches[i]
 		s.events += p.seen[i]
 		switch {
-		case s.runs && all:
+		case s.runs && all && !held:
 			s.position = max(s.position, at)
 		case s.runs:
 			s.position = max(s.position, p.next.Commit)
