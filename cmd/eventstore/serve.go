@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"strings"
 	"syscall"
 
 	"github.com/goeventstore/eventstore/server"
@@ -36,10 +35,11 @@ type serve struct {
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
 	return "The server prints its addresses when it is ready. Its users are admin and ops, both with the password " +
-		"changeit. Connect to it over gRPC or TCP:\n\n" +
+		"changeit. With the default flags, this program and the Go library connect over gRPC or TCP:\n\n" +
 		"  kurrentdb://admin:changeit@127.0.0.1:2113?tls=false\n" +
 		"  tcp://admin:changeit@127.0.0.1:1113\n\n" +
-		"Official clients send no login without TLS, so set --no-auth for them, or give the server a certificate."
+		"Official clients send no login without TLS. For them, use eventstore dev, or add --no-auth and connect to:\n\n" +
+		"  kurrentdb://127.0.0.1:2113?tls=false"
 }
 
 // maxNodes is how many nodes a cluster may have.
@@ -101,7 +101,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
-	s.logAccess(ctx, cfg.Logger, urls)
+	s.logAccess(ctx, log, secure, urls)
 	pageLine, stopPage, err := s.startPage(ctx, std, &cfg, srv, urls)
 	if err != nil {
 		return errors.Join(err, srv.Close())
@@ -118,27 +118,6 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		}
 	}
 	return errors.Join(err, stopPage(), srv.Close())
-}
-
-// logAccess logs the target for official clients, and a warning if rights are off. The target has no password.
-func (s *serve) logAccess(ctx context.Context, log *slog.Logger, urls []string) {
-	if log == nil {
-		return
-	}
-	var hosts []string
-	for _, url := range urls {
-		if scheme, host, _ := strings.Cut(url, "://"); scheme == "http" || scheme == "https" {
-			hosts = append(hosts, host)
-		}
-	}
-	query := "tls=false"
-	if s.TLSCert != "" {
-		query = "tls=true"
-	}
-	log.LogAttrs(ctx, slog.LevelInfo, "official clients can connect", slog.String("target", "kurrentdb://"+strings.Join(hosts, ",")+"?"+query))
-	if s.NoAuth {
-		log.LogAttrs(ctx, slog.LevelWarn, "rights are switched off by --no-auth: each client can read, change and delete everything")
-	}
 }
 
 // running is a server or a cluster that was started.
@@ -168,7 +147,11 @@ func (s *serve) start(ctx context.Context, cfg server.Config) (running, []string
 	for id := range s.Cluster {
 		urls = append(urls, c.NodeURL(id), c.HTTPURL(id), c.SecureURL(id))
 	}
-	return c, append(urls, c.URL()), nil
+	target := c.URL()
+	if s.dialect.TLS {
+		target += "?tls=true"
+	}
+	return c, append(urls, target), nil
 }
 
 // logger returns a logger that writes to w, or nil for the format "off".
