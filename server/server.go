@@ -43,6 +43,14 @@ type Config struct {
 	// $category-CATEGORY. In dialects from 5.0 on, $bc-ID also has the events with each correlation id. The links follow
 	// shortly after their events, see Server.WaitForProjections.
 	Projections bool
+	// MaxAppendSize is the largest append over gRPC, in bytes, like the option of a real server. It does not apply to
+	// TCP. Dialect261 counts the data, the metadata and the types of the events, and accepts up to 256 MiB. The other
+	// dialects count only the data, and accept up to 16 MiB less 10,000 bytes. With 0 the limit is 1 MiB, and Dialect261
+	// has only the limits of the embedded server, which always apply: 64 MiB, and 32 MiB for several streams.
+	MaxAppendSize int
+	// MaxAppendEventSize is the largest event over gRPC and HTTP, in bytes. Only Dialect261 has this limit. It must not
+	// exceed 16 MiB or MaxAppendSize, and the default is the smaller of these.
+	MaxAppendEventSize int
 	// DB is the folder of the log. It is created if it does not exist. An event is on disk before its write gets a
 	// reply, and the next server with this folder has it. Only one server can use a folder at a time. Without DB the
 	// log is in memory, and lost when the server ends.
@@ -157,12 +165,16 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 	if err = checkAdvertised(cfg.AdvertiseHost); err != nil {
 		return nil, err
 	}
+	rules := cfg.Dialect.rules()
+	if err = cfg.appendLimits(rules); err != nil {
+		return nil, err
+	}
 	var scheme string
 	if s.listener, scheme, err = listenTCP(cfg); err != nil {
 		return nil, err
 	}
 	s.url = scheme + dialable(s.listener.Addr().String())
-	if err = s.open(cfg, log, now); err != nil {
+	if err = s.open(cfg, rules, log, now); err != nil {
 		return nil, fmt.Errorf("read the log: %w", err)
 	}
 	if s.secure, err = listenSecure(cfg); err != nil {
@@ -175,7 +187,7 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 		s.http = httpapi.New(&httpapi.Config{
 			Listener: httpListener, URL: s.httpURL, TCPURL: s.url, SecureURL: s.SecureURL(), AdvertiseHost: cfg.AdvertiseHost,
 			Node: s.core, Users: s.users, Groups: s.groups, Projections: s.projections, Host: (*httpHost)(s),
-			Dialect: cfg.Dialect.rules(), AtomPub: cfg.EnableAtomPubOverHTTP, Log: cfg.Logger, Memory: s.memory, GRPC: s.grpc,
+			Dialect: rules, AtomPub: cfg.EnableAtomPubOverHTTP, Log: cfg.Logger, Memory: s.memory, GRPC: s.grpc,
 		})
 	}
 	s.run()
@@ -184,8 +196,7 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 }
 
 // open makes the parts of the server and connects them. They do not run yet.
-func (s *Server) open(cfg *Config, log store.Store, now func() time.Time) (err error) {
-	rules := cfg.Dialect.rules()
+func (s *Server) open(cfg *Config, rules *core.Rules, log store.Store, now func() time.Time) (err error) {
 	node := &core.Config{
 		Dialect: rules, Log: cfg.Logger, Store: log, Now: now, NewID: cfg.NewID, Endpoint: strings.TrimPrefix(s.url, "tcp://"), Stop: s.stop,
 		Events: core.Events{First: users.FirstEvents, BeforeScavenge: s.WaitForProjections},

@@ -2117,6 +2117,67 @@ func (x *BatchReply_TooLarge) GetLimit() uint32 {
 	return 0
 }
 
+// The detail MaximumAppendEventSizeExceeded.
+type BatchReply_EventTooLarge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Size          uint32                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
+	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchReply_EventTooLarge) Reset() {
+	*x = BatchReply_EventTooLarge{}
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchReply_EventTooLarge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchReply_EventTooLarge) ProtoMessage() {}
+
+func (x *BatchReply_EventTooLarge) ProtoReflect() protoreflect.Message {
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BatchReply_EventTooLarge.ProtoReflect.Descriptor instead.
+func (*BatchReply_EventTooLarge) Descriptor() ([]byte, []int) {
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 2}
+}
+
+func (x *BatchReply_EventTooLarge) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *BatchReply_EventTooLarge) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *BatchReply_EventTooLarge) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
 // The detail BadRequest.
 type BatchReply_BadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2127,7 +2188,7 @@ type BatchReply_BadRequest struct {
 
 func (x *BatchReply_BadRequest) Reset() {
 	*x = BatchReply_BadRequest{}
-	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2139,7 +2200,7 @@ func (x *BatchReply_BadRequest) String() string {
 func (*BatchReply_BadRequest) ProtoMessage() {}
 
 func (x *BatchReply_BadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[22]
+	mi := &file_goeventstore_rpc_v1_streams_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2152,7 +2213,7 @@ func (x *BatchReply_BadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchReply_BadRequest.ProtoReflect.Descriptor instead.
 func (*BatchReply_BadRequest) Descriptor() ([]byte, []int) {
-	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 2}
+	return file_goeventstore_rpc_v1_streams_proto_rawDescGZIP(), []int{10, 3}
 }
 
 func (x *BatchReply_BadRequest) GetMessage() string {
@@ -2283,7 +2344,7 @@ const file_goeventstore_rpc_v1_streams_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\x02id\x12;\n" +
 	"\aoptions\x18\x02 \x01(\v2!.goeventstore.rpc.v1.WriteOptionsR\aoptions\x12:\n" +
 	"\x06events\x18\x03 \x03(\v2\".goeventstore.rpc.v1.ProposedEventR\x06events\x12\x14\n" +
-	"\x05final\x18\x04 \x01(\bR\x05final\"\xc9\x05\n" +
+	"\x05final\x18\x04 \x01(\bR\x05final\"\x94\x06\n" +
 	"\n" +
 	"BatchReply\x12)\n" +
 	"\x02id\x18\x01 \x01(\v2\x19.goeventstore.rpc.v1.UUIDR\x02id\x123\n" +
@@ -2301,7 +2362,11 @@ const file_goeventstore_rpc_v1_streams_proto_rawDesc = "" +
 	"\n" +
 	"\bexpected\x1a \n" +
 	"\bTooLarge\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\rR\x05limit\x1a&\n" +
+	"\x05limit\x18\x01 \x01(\rR\x05limit\x1aI\n" +
+	"\rEventTooLarge\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\rR\x04size\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\rR\x05limit\x1a&\n" +
 	"\n" +
 	"BadRequest\x12\x18\n" +
 	"\amessage\x18\x01 \x01(\tR\amessageB\b\n" +
@@ -2319,99 +2384,100 @@ func file_goeventstore_rpc_v1_streams_proto_rawDescGZIP() []byte {
 	return file_goeventstore_rpc_v1_streams_proto_rawDescData
 }
 
-var file_goeventstore_rpc_v1_streams_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_goeventstore_rpc_v1_streams_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_goeventstore_rpc_v1_streams_proto_goTypes = []any{
-	(*ReadRequest)(nil),            // 0: goeventstore.rpc.v1.ReadRequest
-	(*ReadReply)(nil),              // 1: goeventstore.rpc.v1.ReadReply
-	(*NamedStream)(nil),            // 2: goeventstore.rpc.v1.NamedStream
-	(*WriteOptions)(nil),           // 3: goeventstore.rpc.v1.WriteOptions
-	(*ProposedEvent)(nil),          // 4: goeventstore.rpc.v1.ProposedEvent
-	(*WriteRequest)(nil),           // 5: goeventstore.rpc.v1.WriteRequest
-	(*Written)(nil),                // 6: goeventstore.rpc.v1.Written
-	(*WriteReply)(nil),             // 7: goeventstore.rpc.v1.WriteReply
-	(*DeletionReply)(nil),          // 8: goeventstore.rpc.v1.DeletionReply
-	(*BatchRequest)(nil),           // 9: goeventstore.rpc.v1.BatchRequest
-	(*BatchReply)(nil),             // 10: goeventstore.rpc.v1.BatchReply
-	(*ReadRequest_Stream)(nil),     // 11: goeventstore.rpc.v1.ReadRequest.Stream
-	(*ReadRequest_All)(nil),        // 12: goeventstore.rpc.v1.ReadRequest.All
-	(*ReadRequest_Control)(nil),    // 13: goeventstore.rpc.v1.ReadRequest.Control
-	(*ReadRequest_Options)(nil),    // 14: goeventstore.rpc.v1.ReadRequest.Options
-	(*ReadReply_Confirmation)(nil), // 15: goeventstore.rpc.v1.ReadReply.Confirmation
-	(*ReadReply_Checkpoint)(nil),   // 16: goeventstore.rpc.v1.ReadReply.Checkpoint
-	(*ReadReply_CaughtUp)(nil),     // 17: goeventstore.rpc.v1.ReadReply.CaughtUp
-	nil,                            // 18: goeventstore.rpc.v1.ProposedEvent.SystemEntry
-	(*WriteReply_Conflict)(nil),    // 19: goeventstore.rpc.v1.WriteReply.Conflict
-	(*BatchReply_Conflict)(nil),    // 20: goeventstore.rpc.v1.BatchReply.Conflict
-	(*BatchReply_TooLarge)(nil),    // 21: goeventstore.rpc.v1.BatchReply.TooLarge
-	(*BatchReply_BadRequest)(nil),  // 22: goeventstore.rpc.v1.BatchReply.BadRequest
-	(*Event)(nil),                  // 23: goeventstore.rpc.v1.Event
-	(*StreamName)(nil),             // 24: goeventstore.rpc.v1.StreamName
-	(*Empty)(nil),                  // 25: goeventstore.rpc.v1.Empty
-	(*Time)(nil),                   // 26: goeventstore.rpc.v1.Time
-	(*UUID)(nil),                   // 27: goeventstore.rpc.v1.UUID
-	(*Position)(nil),               // 28: goeventstore.rpc.v1.Position
-	(*Status)(nil),                 // 29: goeventstore.rpc.v1.Status
-	(*Filter)(nil),                 // 30: goeventstore.rpc.v1.Filter
-	(*UUIDForm)(nil),               // 31: goeventstore.rpc.v1.UUIDForm
+	(*ReadRequest)(nil),              // 0: goeventstore.rpc.v1.ReadRequest
+	(*ReadReply)(nil),                // 1: goeventstore.rpc.v1.ReadReply
+	(*NamedStream)(nil),              // 2: goeventstore.rpc.v1.NamedStream
+	(*WriteOptions)(nil),             // 3: goeventstore.rpc.v1.WriteOptions
+	(*ProposedEvent)(nil),            // 4: goeventstore.rpc.v1.ProposedEvent
+	(*WriteRequest)(nil),             // 5: goeventstore.rpc.v1.WriteRequest
+	(*Written)(nil),                  // 6: goeventstore.rpc.v1.Written
+	(*WriteReply)(nil),               // 7: goeventstore.rpc.v1.WriteReply
+	(*DeletionReply)(nil),            // 8: goeventstore.rpc.v1.DeletionReply
+	(*BatchRequest)(nil),             // 9: goeventstore.rpc.v1.BatchRequest
+	(*BatchReply)(nil),               // 10: goeventstore.rpc.v1.BatchReply
+	(*ReadRequest_Stream)(nil),       // 11: goeventstore.rpc.v1.ReadRequest.Stream
+	(*ReadRequest_All)(nil),          // 12: goeventstore.rpc.v1.ReadRequest.All
+	(*ReadRequest_Control)(nil),      // 13: goeventstore.rpc.v1.ReadRequest.Control
+	(*ReadRequest_Options)(nil),      // 14: goeventstore.rpc.v1.ReadRequest.Options
+	(*ReadReply_Confirmation)(nil),   // 15: goeventstore.rpc.v1.ReadReply.Confirmation
+	(*ReadReply_Checkpoint)(nil),     // 16: goeventstore.rpc.v1.ReadReply.Checkpoint
+	(*ReadReply_CaughtUp)(nil),       // 17: goeventstore.rpc.v1.ReadReply.CaughtUp
+	nil,                              // 18: goeventstore.rpc.v1.ProposedEvent.SystemEntry
+	(*WriteReply_Conflict)(nil),      // 19: goeventstore.rpc.v1.WriteReply.Conflict
+	(*BatchReply_Conflict)(nil),      // 20: goeventstore.rpc.v1.BatchReply.Conflict
+	(*BatchReply_TooLarge)(nil),      // 21: goeventstore.rpc.v1.BatchReply.TooLarge
+	(*BatchReply_EventTooLarge)(nil), // 22: goeventstore.rpc.v1.BatchReply.EventTooLarge
+	(*BatchReply_BadRequest)(nil),    // 23: goeventstore.rpc.v1.BatchReply.BadRequest
+	(*Event)(nil),                    // 24: goeventstore.rpc.v1.Event
+	(*StreamName)(nil),               // 25: goeventstore.rpc.v1.StreamName
+	(*Empty)(nil),                    // 26: goeventstore.rpc.v1.Empty
+	(*Time)(nil),                     // 27: goeventstore.rpc.v1.Time
+	(*UUID)(nil),                     // 28: goeventstore.rpc.v1.UUID
+	(*Position)(nil),                 // 29: goeventstore.rpc.v1.Position
+	(*Status)(nil),                   // 30: goeventstore.rpc.v1.Status
+	(*Filter)(nil),                   // 31: goeventstore.rpc.v1.Filter
+	(*UUIDForm)(nil),                 // 32: goeventstore.rpc.v1.UUIDForm
 }
 var file_goeventstore_rpc_v1_streams_proto_depIdxs = []int32{
 	14, // 0: goeventstore.rpc.v1.ReadRequest.options:type_name -> goeventstore.rpc.v1.ReadRequest.Options
-	23, // 1: goeventstore.rpc.v1.ReadReply.event:type_name -> goeventstore.rpc.v1.Event
+	24, // 1: goeventstore.rpc.v1.ReadReply.event:type_name -> goeventstore.rpc.v1.Event
 	15, // 2: goeventstore.rpc.v1.ReadReply.confirmation:type_name -> goeventstore.rpc.v1.ReadReply.Confirmation
 	16, // 3: goeventstore.rpc.v1.ReadReply.checkpoint:type_name -> goeventstore.rpc.v1.ReadReply.Checkpoint
 	2,  // 4: goeventstore.rpc.v1.ReadReply.not_found:type_name -> goeventstore.rpc.v1.NamedStream
 	17, // 5: goeventstore.rpc.v1.ReadReply.caught_up:type_name -> goeventstore.rpc.v1.ReadReply.CaughtUp
-	24, // 6: goeventstore.rpc.v1.NamedStream.stream:type_name -> goeventstore.rpc.v1.StreamName
-	24, // 7: goeventstore.rpc.v1.WriteOptions.stream:type_name -> goeventstore.rpc.v1.StreamName
-	25, // 8: goeventstore.rpc.v1.WriteOptions.no_stream:type_name -> goeventstore.rpc.v1.Empty
-	25, // 9: goeventstore.rpc.v1.WriteOptions.any:type_name -> goeventstore.rpc.v1.Empty
-	25, // 10: goeventstore.rpc.v1.WriteOptions.exists:type_name -> goeventstore.rpc.v1.Empty
-	26, // 11: goeventstore.rpc.v1.WriteOptions.deadline:type_name -> goeventstore.rpc.v1.Time
-	26, // 12: goeventstore.rpc.v1.WriteOptions.timeout:type_name -> goeventstore.rpc.v1.Time
-	27, // 13: goeventstore.rpc.v1.ProposedEvent.id:type_name -> goeventstore.rpc.v1.UUID
+	25, // 6: goeventstore.rpc.v1.NamedStream.stream:type_name -> goeventstore.rpc.v1.StreamName
+	25, // 7: goeventstore.rpc.v1.WriteOptions.stream:type_name -> goeventstore.rpc.v1.StreamName
+	26, // 8: goeventstore.rpc.v1.WriteOptions.no_stream:type_name -> goeventstore.rpc.v1.Empty
+	26, // 9: goeventstore.rpc.v1.WriteOptions.any:type_name -> goeventstore.rpc.v1.Empty
+	26, // 10: goeventstore.rpc.v1.WriteOptions.exists:type_name -> goeventstore.rpc.v1.Empty
+	27, // 11: goeventstore.rpc.v1.WriteOptions.deadline:type_name -> goeventstore.rpc.v1.Time
+	27, // 12: goeventstore.rpc.v1.WriteOptions.timeout:type_name -> goeventstore.rpc.v1.Time
+	28, // 13: goeventstore.rpc.v1.ProposedEvent.id:type_name -> goeventstore.rpc.v1.UUID
 	18, // 14: goeventstore.rpc.v1.ProposedEvent.system:type_name -> goeventstore.rpc.v1.ProposedEvent.SystemEntry
 	3,  // 15: goeventstore.rpc.v1.WriteRequest.options:type_name -> goeventstore.rpc.v1.WriteOptions
 	4,  // 16: goeventstore.rpc.v1.WriteRequest.event:type_name -> goeventstore.rpc.v1.ProposedEvent
-	25, // 17: goeventstore.rpc.v1.Written.no_stream:type_name -> goeventstore.rpc.v1.Empty
-	28, // 18: goeventstore.rpc.v1.Written.position:type_name -> goeventstore.rpc.v1.Position
-	25, // 19: goeventstore.rpc.v1.Written.no_position:type_name -> goeventstore.rpc.v1.Empty
+	26, // 17: goeventstore.rpc.v1.Written.no_stream:type_name -> goeventstore.rpc.v1.Empty
+	29, // 18: goeventstore.rpc.v1.Written.position:type_name -> goeventstore.rpc.v1.Position
+	26, // 19: goeventstore.rpc.v1.Written.no_position:type_name -> goeventstore.rpc.v1.Empty
 	6,  // 20: goeventstore.rpc.v1.WriteReply.written:type_name -> goeventstore.rpc.v1.Written
 	19, // 21: goeventstore.rpc.v1.WriteReply.conflict:type_name -> goeventstore.rpc.v1.WriteReply.Conflict
-	28, // 22: goeventstore.rpc.v1.DeletionReply.position:type_name -> goeventstore.rpc.v1.Position
-	27, // 23: goeventstore.rpc.v1.BatchRequest.id:type_name -> goeventstore.rpc.v1.UUID
+	29, // 22: goeventstore.rpc.v1.DeletionReply.position:type_name -> goeventstore.rpc.v1.Position
+	28, // 23: goeventstore.rpc.v1.BatchRequest.id:type_name -> goeventstore.rpc.v1.UUID
 	3,  // 24: goeventstore.rpc.v1.BatchRequest.options:type_name -> goeventstore.rpc.v1.WriteOptions
 	4,  // 25: goeventstore.rpc.v1.BatchRequest.events:type_name -> goeventstore.rpc.v1.ProposedEvent
-	27, // 26: goeventstore.rpc.v1.BatchReply.id:type_name -> goeventstore.rpc.v1.UUID
-	29, // 27: goeventstore.rpc.v1.BatchReply.error:type_name -> goeventstore.rpc.v1.Status
+	28, // 26: goeventstore.rpc.v1.BatchReply.id:type_name -> goeventstore.rpc.v1.UUID
+	30, // 27: goeventstore.rpc.v1.BatchReply.error:type_name -> goeventstore.rpc.v1.Status
 	6,  // 28: goeventstore.rpc.v1.BatchReply.written:type_name -> goeventstore.rpc.v1.Written
-	24, // 29: goeventstore.rpc.v1.BatchReply.stream:type_name -> goeventstore.rpc.v1.StreamName
-	24, // 30: goeventstore.rpc.v1.ReadRequest.Stream.name:type_name -> goeventstore.rpc.v1.StreamName
-	25, // 31: goeventstore.rpc.v1.ReadRequest.Stream.start:type_name -> goeventstore.rpc.v1.Empty
-	25, // 32: goeventstore.rpc.v1.ReadRequest.Stream.end:type_name -> goeventstore.rpc.v1.Empty
-	28, // 33: goeventstore.rpc.v1.ReadRequest.All.position:type_name -> goeventstore.rpc.v1.Position
-	25, // 34: goeventstore.rpc.v1.ReadRequest.All.start:type_name -> goeventstore.rpc.v1.Empty
-	25, // 35: goeventstore.rpc.v1.ReadRequest.All.end:type_name -> goeventstore.rpc.v1.Empty
+	25, // 29: goeventstore.rpc.v1.BatchReply.stream:type_name -> goeventstore.rpc.v1.StreamName
+	25, // 30: goeventstore.rpc.v1.ReadRequest.Stream.name:type_name -> goeventstore.rpc.v1.StreamName
+	26, // 31: goeventstore.rpc.v1.ReadRequest.Stream.start:type_name -> goeventstore.rpc.v1.Empty
+	26, // 32: goeventstore.rpc.v1.ReadRequest.Stream.end:type_name -> goeventstore.rpc.v1.Empty
+	29, // 33: goeventstore.rpc.v1.ReadRequest.All.position:type_name -> goeventstore.rpc.v1.Position
+	26, // 34: goeventstore.rpc.v1.ReadRequest.All.start:type_name -> goeventstore.rpc.v1.Empty
+	26, // 35: goeventstore.rpc.v1.ReadRequest.All.end:type_name -> goeventstore.rpc.v1.Empty
 	11, // 36: goeventstore.rpc.v1.ReadRequest.Options.stream:type_name -> goeventstore.rpc.v1.ReadRequest.Stream
 	12, // 37: goeventstore.rpc.v1.ReadRequest.Options.all:type_name -> goeventstore.rpc.v1.ReadRequest.All
-	25, // 38: goeventstore.rpc.v1.ReadRequest.Options.subscribe:type_name -> goeventstore.rpc.v1.Empty
-	30, // 39: goeventstore.rpc.v1.ReadRequest.Options.filter:type_name -> goeventstore.rpc.v1.Filter
-	25, // 40: goeventstore.rpc.v1.ReadRequest.Options.no_filter:type_name -> goeventstore.rpc.v1.Empty
-	31, // 41: goeventstore.rpc.v1.ReadRequest.Options.ids:type_name -> goeventstore.rpc.v1.UUIDForm
+	26, // 38: goeventstore.rpc.v1.ReadRequest.Options.subscribe:type_name -> goeventstore.rpc.v1.Empty
+	31, // 39: goeventstore.rpc.v1.ReadRequest.Options.filter:type_name -> goeventstore.rpc.v1.Filter
+	26, // 40: goeventstore.rpc.v1.ReadRequest.Options.no_filter:type_name -> goeventstore.rpc.v1.Empty
+	32, // 41: goeventstore.rpc.v1.ReadRequest.Options.ids:type_name -> goeventstore.rpc.v1.UUIDForm
 	13, // 42: goeventstore.rpc.v1.ReadRequest.Options.control:type_name -> goeventstore.rpc.v1.ReadRequest.Control
-	26, // 43: goeventstore.rpc.v1.ReadReply.Checkpoint.time:type_name -> goeventstore.rpc.v1.Time
-	26, // 44: goeventstore.rpc.v1.ReadReply.CaughtUp.time:type_name -> goeventstore.rpc.v1.Time
-	28, // 45: goeventstore.rpc.v1.ReadReply.CaughtUp.position:type_name -> goeventstore.rpc.v1.Position
-	25, // 46: goeventstore.rpc.v1.WriteReply.Conflict.old_current_no_stream:type_name -> goeventstore.rpc.v1.Empty
-	25, // 47: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_any:type_name -> goeventstore.rpc.v1.Empty
-	25, // 48: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_exists:type_name -> goeventstore.rpc.v1.Empty
-	25, // 49: goeventstore.rpc.v1.WriteReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
-	25, // 50: goeventstore.rpc.v1.WriteReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
-	25, // 51: goeventstore.rpc.v1.WriteReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
-	25, // 52: goeventstore.rpc.v1.WriteReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
-	25, // 53: goeventstore.rpc.v1.BatchReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
-	25, // 54: goeventstore.rpc.v1.BatchReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
-	25, // 55: goeventstore.rpc.v1.BatchReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
-	25, // 56: goeventstore.rpc.v1.BatchReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	27, // 43: goeventstore.rpc.v1.ReadReply.Checkpoint.time:type_name -> goeventstore.rpc.v1.Time
+	27, // 44: goeventstore.rpc.v1.ReadReply.CaughtUp.time:type_name -> goeventstore.rpc.v1.Time
+	29, // 45: goeventstore.rpc.v1.ReadReply.CaughtUp.position:type_name -> goeventstore.rpc.v1.Position
+	26, // 46: goeventstore.rpc.v1.WriteReply.Conflict.old_current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	26, // 47: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_any:type_name -> goeventstore.rpc.v1.Empty
+	26, // 48: goeventstore.rpc.v1.WriteReply.Conflict.old_expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	26, // 49: goeventstore.rpc.v1.WriteReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	26, // 50: goeventstore.rpc.v1.WriteReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
+	26, // 51: goeventstore.rpc.v1.WriteReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	26, // 52: goeventstore.rpc.v1.WriteReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	26, // 53: goeventstore.rpc.v1.BatchReply.Conflict.current_no_stream:type_name -> goeventstore.rpc.v1.Empty
+	26, // 54: goeventstore.rpc.v1.BatchReply.Conflict.expected_any:type_name -> goeventstore.rpc.v1.Empty
+	26, // 55: goeventstore.rpc.v1.BatchReply.Conflict.expected_exists:type_name -> goeventstore.rpc.v1.Empty
+	26, // 56: goeventstore.rpc.v1.BatchReply.Conflict.expected_no_stream:type_name -> goeventstore.rpc.v1.Empty
 	57, // [57:57] is the sub-list for method output_type
 	57, // [57:57] is the sub-list for method input_type
 	57, // [57:57] is the sub-list for extension type_name
@@ -2506,7 +2572,7 @@ func file_goeventstore_rpc_v1_streams_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_goeventstore_rpc_v1_streams_proto_rawDesc), len(file_goeventstore_rpc_v1_streams_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

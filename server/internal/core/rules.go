@@ -17,6 +17,9 @@ type Rules struct {
 
 	Generation Generation
 
+	// These are the options of a real server, in bytes. With 0, only the default limits of each protocol apply.
+	MaxAppendSize, MaxAppendEventSize int
+
 	origin *Rules // the rules from which forGRPC has made these, else nil
 }
 

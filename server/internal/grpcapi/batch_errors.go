@@ -27,15 +27,17 @@ func (w *batchWrite) encodedError() []byte {
 
 // failure returns the error of an append. Official clients tell errors apart by the type of the detail.
 func (w *batchWrite) failure() *rpcpb.Status {
+	switch w.tooLarge.(type) {
+	case *rpcpb.BatchReply_TooLarge:
+		return batchError(rpc.InvalidArgument, "MaximumAppendSizeExceeded", w.tooLarge)
+	case *rpcpb.BatchReply_EventTooLarge:
+		return batchError(rpc.InvalidArgument, "MaximumAppendEventSizeExceeded", w.tooLarge)
+	}
 	switch o := &w.outcome; {
 	case w.refusal == errNotReady || o.NotReady: // a real server forgets the code
 		return &rpcpb.Status{Message: errNotReady.Message, Details: []*rpcpb.Status_Detail{{TypeUrl: "type.googleapis.com/google.protobuf.Empty"}}}
 	case w.refusal == errDenied:
 		return batchError(rpc.PermissionDenied, "AccessDenied", nil)
-	case w.refusal == errDraftData:
-		return batchError(rpc.InvalidArgument, "MaximumAppendSizeExceeded", &rpcpb.BatchReply_TooLarge{Limit: maxDraftData})
-	case w.refusal == errDraftSize:
-		return batchError(rpc.InvalidArgument, "MaximumAppendSizeExceeded", &rpcpb.BatchReply_TooLarge{Limit: maxDraftSize})
 	case w.refusal == errNoMemory || w.refusal == errBatchTimeout: // the client may try again
 	case w.refusal != nil:
 		return batchError(rpc.InvalidArgument, "BadRequest", &rpcpb.BatchReply_BadRequest{Message: w.refusal.Message})

@@ -1,13 +1,18 @@
 package grpcapi
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/held"
@@ -16,7 +21,7 @@ import (
 
 // Limits of an append.
 const (
-	maxDraftData   = 1 << 20  // the data of its events, as in 23.10; 26.1 has only the next limit
+	maxDraftData   = 1 << 20  // the default of MaxAppendSize in 23.10; that of 26.1 is above the next limit
 	maxDraftSize   = 64 << 20 // see draft.size
 	draftEventSize = 128      // about the memory of an event without its type, data and metadata
 	maxDraftStream = 32 << 10 // the name of its stream
@@ -29,8 +34,9 @@ type draft struct {
 	expect   rpc.Expectation
 	expected int64 // as the writer takes it
 
-	data     int // the size of the data of its events
-	size     int // about the memory that it needs
+	data     int           // what counts toward MaxAppendSize
+	tooLarge proto.Message // for a batch: the detail of the status with which add has refused it for its size
+	size     int           // about the memory that it needs
 	transfer *held.Transfer
 	counted  int // the size of transfer
 
@@ -74,18 +80,17 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 // add checks an event and copies it.
 func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	size := len(e.Data) + len(e.Metadata)
-	d.data += len(e.Data)
 	d.size += size + len(e.Type) + draftEventSize
 	switch {
 	case !e.HasType:
 		return errNoEventType
 	case !e.HasContentType:
 		return errNoContentType
-	case d.data > maxDraftData && !c.kurrent():
-		return errDraftData
-	case d.size > maxDraftSize:
-		return errDraftSize
-	case d.size > held.Block:
+	}
+	if status := d.checkSize(c, &e.NewEvent); status != nil {
+		return status
+	}
+	if d.size > held.Block {
 		if status := d.count(c); status != nil {
 			return status
 		}
@@ -103,6 +108,24 @@ func (d *draft) add(c *call, e *rpc.ProposedEvent) *rpc.Status {
 	for i := range added {
 		e := &added[i]
 		e.Data, e.Metadata = d.keep(e.Data), d.keep(e.Metadata)
+	}
+	return nil
+}
+
+// checkSize counts an event toward the limits of an append. 23.10 counts only its data.
+func (d *draft) checkSize(c *call, e *messages.NewEvent) *rpc.Status {
+	rules := c.Node.Dialect
+	size, limit := len(e.Data), cmp.Or(rules.MaxAppendSize, maxDraftData)
+	if c.kurrent() {
+		size, limit = core.EventSize(e), cmp.Or(rules.MaxAppendSize, math.MaxInt)
+	}
+	switch d.data += size; {
+	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
+		return d.eventTooLarge(e.ID.String(), size, rules.MaxAppendEventSize)
+	case d.data > limit:
+		return d.appendTooLarge(limit)
+	case d.size > maxDraftSize:
+		return d.appendTooLarge(maxDraftSize)
 	}
 	return nil
 }
@@ -177,8 +200,6 @@ func (c *call) takesWrites(requiresLeader bool) error {
 var (
 	errNoEventType   = missingProperty("type")
 	errNoContentType = missingProperty("content-type")
-	errDraftData     = draftTooLarge(maxDraftData)
-	errDraftSize     = draftTooLarge(maxDraftSize)
 )
 
 func missingProperty(name string) *rpc.Status {
@@ -186,7 +207,15 @@ func missingProperty(name string) *rpc.Status {
 		exception, "missing-required-metadata-property", "required-metadata-properties", "type,content-type")
 }
 
-func draftTooLarge(limit int) *rpc.Status {
+func (d *draft) eventTooLarge(id string, size, limit int) *rpc.Status {
+	d.tooLarge = &rpcpb.BatchReply_EventTooLarge{Id: id, Size: uint32(size), Limit: uint32(limit)}
+	return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("Event with Id: %s, Size: %d, exceeds Maximum Append Event Size of %d.", id, size, limit),
+		exception, "maximum-append-event-size-exceeded", "maximum-append-event-size", strconv.Itoa(limit),
+		"event-id", id, "proposed-append-event-size", strconv.Itoa(size))
+}
+
+func (d *draft) appendTooLarge(limit int) *rpc.Status {
+	d.tooLarge = &rpcpb.BatchReply_TooLarge{Limit: uint32(limit)}
 	return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("Maximum Append Size of %d Exceeded.", limit),
 		exception, "maximum-append-size-exceeded", "maximum-append-size", strconv.Itoa(limit))
 }

@@ -48,6 +48,7 @@ type several struct {
 	written []int          // the parts with events, in the order of their first ones
 
 	size, names int
+	recordBytes int              // what counts toward MaxAppendSize
 	counted     int              // how much counts in call.Memory
 	transfers   []*held.Transfer // they count it
 }
@@ -241,12 +242,27 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 		return err
 	}
 	if size := core.EventSize(&e); size > core.MaxEventSize {
-		return recordTooLarge(p.Stream, r.id, size)
+		return recordTooLarge(p.Stream, r.id, size, core.MaxEventSize)
+	}
+	if err := s.checkOptions(p.Stream, r); err != nil {
+		return err
 	}
 	if err := s.count(p.Stream, len(e.Type)+len(e.Data)+len(e.Metadata)); err != nil {
 		return err
 	}
 	p.Events, s.Order = append(p.Events, e), append(s.Order, part)
+	return nil
+}
+
+// checkOptions counts a record toward MaxAppendEventSize and MaxAppendSize.
+func (s *several) checkOptions(stream string, r *severalRecord) error {
+	rules, size := s.call.Node.Dialect, r.size()
+	switch s.recordBytes += size; {
+	case rules.MaxAppendEventSize > 0 && size > rules.MaxAppendEventSize:
+		return recordTooLarge(stream, r.id, size, rules.MaxAppendEventSize)
+	case rules.MaxAppendSize > 0 && s.recordBytes > rules.MaxAppendSize:
+		return severalTooLarge("bytes", s.recordBytes, rules.MaxAppendSize)
+	}
 	return nil
 }
 

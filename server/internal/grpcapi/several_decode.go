@@ -68,6 +68,7 @@ type severalRecord struct {
 	hasID      bool
 	schema     *rpcpb.SeveralRecord_Schema
 	data       []byte
+	properties int    // their encoded size
 	encoded    []byte // the whole record
 }
 
@@ -78,6 +79,8 @@ func decodeSeveralRecord(b []byte) (severalRecord, error) {
 		switch f.Key {
 		case 1<<3 | wire.Text:
 			r.id, r.hasID = textField(&f), true
+		case 2<<3 | wire.Text:
+			r.properties += 1 + protowire.SizeBytes(len(f.Bytes))
 		case 3<<3 | wire.Text:
 			r.schema = new(rpcpb.SeveralRecord_Schema)
 			f.Err = flatMessages.Unmarshal(f.Bytes, r.schema)
@@ -88,6 +91,22 @@ func decodeSeveralRecord(b []byte) (severalRecord, error) {
 		}
 	}
 	return r, f.Err
+}
+
+// size returns what a record counts toward the limits of a real server. That adds a format other than JSON and the id of
+// the schema to the properties first.
+func (r *severalRecord) size() int {
+	property := func(key, value string) int {
+		return 1 + protowire.SizeBytes(1+protowire.SizeBytes(len(key))+1+protowire.SizeBytes(1+protowire.SizeBytes(len(value))))
+	}
+	size := len(r.data) + r.properties + len(r.schema.GetName())
+	if format := r.schema.GetFormat(); format != rpcpb.SeveralRecord_Json {
+		size += property(schemaFormat, format.String())
+	}
+	if id := r.schema.GetId(); id != "" {
+		size += property(schemaID, id)
+	}
+	return size
 }
 
 // event checks a record, and returns it as an event. Its data refer to the request.

@@ -120,10 +120,10 @@ func alreadyInSession(stream string) error {
 	return detailed(s, streamsErrors+"StreamAlreadyInAppendSessionErrorDetails", &rpcpb.StreamConflict{Stream: stream})
 }
 
-func recordTooLarge(stream, id string, size int) error {
+func recordTooLarge(stream, id string, size, limit int) error {
 	s := reasoned(rpc.InvalidArgument, streamsDomain, "APPEND_RECORD_SIZE_EXCEEDED",
-		fmt.Sprintf("The size of record %s (%d bytes) exceeds the maximum allowed size of %d bytes.", id, size, core.MaxEventSize))
-	detail := &rpcpb.RecordTooLarge{Stream: shortened(stream), Id: id, Size: int32(size), Limit: core.MaxEventSize}
+		fmt.Sprintf("The size of record %s (%d bytes) exceeds the maximum allowed size of %d bytes.", id, size, limit))
+	detail := &rpcpb.RecordTooLarge{Stream: shortened(stream), Id: id, Size: int32(size), Limit: int32(limit)}
 	return detailed(s, streamsErrors+"AppendRecordSizeExceededErrorDetails", detail)
 }
 

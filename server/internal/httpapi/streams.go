@@ -234,12 +234,15 @@ func (c *call) post(stream string, id uuid.UUID, eventType string) response {
 	if len(events) == 0 {
 		return badRequest("Write request body invalid.")
 	}
+	limit := c.node.Dialect.MaxAppendEventSize
 	for i := range events {
 		switch e := &events[i]; {
 		case e.ID == uuid.UUID{}:
 			return badRequest("Empty eventId provided.")
 		case e.Type == "":
 			return badRequest("Empty eventType provided.")
+		case limit > 0 && limit < maxPostEvent && len(e.Data)+len(e.Metadata) > limit:
+			return response{status: http.StatusRequestEntityTooLarge, reason: "Too large events received. Limit is " + strconv.Itoa(limit) + " bytes."}
 		case len(e.Data)+len(e.Metadata) > maxPostEvent:
 			return response{status: http.StatusRequestEntityTooLarge, reason: "Too large events received. Limit is 4mb"}
 		}

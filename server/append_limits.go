@@ -1,0 +1,35 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/goeventstore/eventstore/server/internal/core"
+)
+
+// The largest values that KurrentDB 26.1 accepts for its limits of an append.
+const (
+	largestAppend = 256 << 20
+	largestEvent  = 16 << 20
+)
+
+// appendLimits checks the limits of an append as a real server does when it starts, and adds them to the rules.
+func (cfg *Config) appendLimits(rules *core.Rules) error {
+	size, event, largest := cfg.MaxAppendSize, cfg.MaxAppendEventSize, core.MaxEventSize
+	if rules.Kurrent {
+		largest = largestAppend
+	}
+	largestOfEvent := min(cmp.Or(size, largestEvent), largestEvent)
+	switch {
+	case size < 0 || size > largest:
+		return fmt.Errorf("Config.MaxAppendSize must be 1 to %d bytes in this dialect, or 0 for the default, got %d", largest, size)
+	case event != 0 && !rules.Kurrent:
+		return fmt.Errorf("Config.MaxAppendEventSize is %d, but only the dialect 26.1 has this limit: use that dialect, or only MaxAppendSize", event)
+	case event < 0 || event > largestOfEvent:
+		return fmt.Errorf("Config.MaxAppendEventSize must be 1 to %d bytes and at most MaxAppendSize, or 0 for the default, got %d", largestOfEvent, event)
+	case event == 0 && rules.Kurrent && size < largestEvent:
+		event = size
+	}
+	rules.MaxAppendSize, rules.MaxAppendEventSize = size, event
+	return nil
+}
