@@ -20,14 +20,14 @@ func TestRestartKeepsEventsAndAddresses(t *testing.T) {
 				require.NoError(t, err)
 				client, err := eventstore.Connect(t.Context(), first.AdminURL(), eventstore.WithDialer(network.Dial))
 				require.NoError(t, err)
-				defer client.Close()
+				defer func() { require.NoError(t, client.Close()) }()
 				placed := eventstore.JSONEvent("placed", 1)
 				_, err = client.AppendOne(t.Context(), "order-1", eventstore.Any, placed)
 				require.NoError(t, err)
 
 				second, err := first.Restart()
 				require.NoError(t, err)
-				defer second.Close()
+				defer func() { require.NoError(t, second.Close()) }()
 				require.Equal(t, []string{first.URL(), first.HTTPURL()}, []string{second.URL(), second.HTTPURL()})
 				for _, e := range []eventstore.EventData{placed, eventstore.JSONEvent("paid", 2)} { // the first is a repeat
 					_, err = client.AppendOne(t.Context(), "order-1", eventstore.Any, e)

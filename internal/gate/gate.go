@@ -1,8 +1,10 @@
-// Package gate pauses the connections of a server.
+// Package gate pauses and cuts the connections of a server.
 package gate
 
 import (
+	"maps"
 	"net"
+	"slices"
 	"sync"
 )
 
@@ -10,10 +12,11 @@ import (
 type Gate struct {
 	mu     sync.Mutex
 	opened chan struct{} // nil while the gate is open, else closed by Open
+	conns  map[*gatedConn]struct{}
 }
 
 // New returns an open gate.
-func New() *Gate { return new(Gate) }
+func New() *Gate { return &Gate{conns: make(map[*gatedConn]struct{})} }
 
 // Close makes everybody who comes to the gate wait until Open.
 func (g *Gate) Close() {
@@ -58,6 +61,19 @@ func (g *Gate) Wait(stop <-chan struct{}) {
 	}
 }
 
+// Cut resets all connections that the listeners of the gate have accepted. Bytes that wait at the gate are lost.
+func (g *Gate) Cut() {
+	g.mu.Lock()
+	conns := slices.Collect(maps.Keys(g.conns))
+	g.mu.Unlock()
+	for _, c := range conns {
+		if socket, ok := c.Conn.(interface{ SetLinger(sec int) error }); ok {
+			_ = socket.SetLinger(0)
+		}
+		_ = c.Close()
+	}
+}
+
 // Listen wraps a function such as net.Listen: the connections of its listeners wait at the gate.
 func (g *Gate) Listen(listen func(network, addr string) (net.Listener, error)) func(network, addr string) (net.Listener, error) {
 	return func(network, addr string) (net.Listener, error) {
@@ -80,7 +96,11 @@ func (l *gatedListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &gatedConn{Conn: c, gate: l.gate, closed: make(chan struct{})}, nil
+	gated := &gatedConn{Conn: c, gate: l.gate, closed: make(chan struct{})}
+	l.gate.mu.Lock()
+	defer l.gate.mu.Unlock()
+	l.gate.conns[gated] = struct{}{}
+	return gated, nil
 }
 
 type gatedConn struct {
@@ -94,7 +114,12 @@ type gatedConn struct {
 func (c *gatedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.gate.Wait(c.closed)
-	return n, err
+	select {
+	case <-c.closed:
+		return 0, net.ErrClosed
+	default:
+		return n, err
+	}
 }
 
 // Write implements net.Conn.
@@ -103,8 +128,20 @@ func (c *gatedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+// CloseWrite lets the http package end a reply while the client still sends.
+func (c *gatedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return nil
+}
+
 // Close implements net.Conn.
 func (c *gatedConn) Close() error {
+	c.gate.mu.Lock()
+	delete(c.gate.conns, c)
+	c.gate.mu.Unlock()
+	err := c.Conn.Close() // first, so that a Write that waits cannot send
 	c.once.Do(func() { close(c.closed) })
-	return c.Conn.Close()
+	return err
 }
