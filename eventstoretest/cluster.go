@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
+	"github.com/goeventstore/eventstore/internal/localcert"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -19,7 +19,7 @@ type ClusterServer struct {
 	*server.Cluster
 	tb        testing.TB
 	network   Network
-	identity  *identity // nil without TLS
+	identity  *localcert.Identity // nil without TLS
 	overGRPC  bool
 	gossipTLS bool // also over HTTP
 }
@@ -38,13 +38,13 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	for _, o := range opts {
 		o.apply(&cfg)
 	}
-	s := &ClusterServer{tb: tb, network: cfg.network, overGRPC: overgrpc.Embedded()}
+	s := &ClusterServer{tb: tb, network: cfg.network, overGRPC: cfg.overGRPC()}
 	err := cfg.configureServer()
 	if err != nil {
 		tb.Fatalf("eventstoretest: %v", err)
 	}
 	if cfg.useTLS || cfg.server.Dialect.TLS {
-		if s.identity, err = newIdentity(tb); err != nil {
+		if s.identity, err = localcert.New(tb.TempDir()); err != nil {
 			tb.Fatalf("eventstoretest: %v", err)
 		}
 		cfg.useIdentity(s.identity)
@@ -166,7 +166,7 @@ func (s *ClusterServer) NodeURL(id int) string {
 func (s *ClusterServer) target(scheme, host string) string {
 	u := url.URL{Scheme: scheme, User: url.UserPassword("admin", "changeit"), Host: host}
 	if s.identity != nil {
-		query := url.Values{"tlsCA": {s.identity.ca}}
+		query := url.Values{"tlsCA": {s.identity.CAFile}}
 		if scheme == "gossip" {
 			query.Set("tls", "true")
 			if !s.gossipTLS {

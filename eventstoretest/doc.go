@@ -67,6 +67,10 @@
 //
 // # gRPC and official clients
 //
+// With the option Dev, the server behaves like the newest KurrentDB, and its clients use gRPC:
+//
+//	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
+//
 // Server.GRPCURL and ClusterServer.GRPCURL return a target for gRPC, which is also a connection string for the official
 // clients. These send no login without TLS, so use the option TLS or NoAuth:
 //

@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
@@ -23,11 +24,11 @@ func NoAuth() Option { return option(func(c *config) { c.noAuth = true }) }
 // is empty, the test fails and ends.
 func (s *Server) GRPCURL() string {
 	s.tb.Helper()
-	target, err := s.grpc()
+	text, err := s.grpc()
 	if err != nil {
 		s.tb.Fatalf("eventstoretest: %v", err)
 	}
-	return target
+	return text
 }
 
 // openGRPC opens a port of the proxy that leads to the HTTP port of the server, and returns its target.
@@ -41,7 +42,7 @@ func (s *Server) openGRPC() (string, error) {
 		return "", fmt.Errorf("start the proxy for gRPC: %w", err)
 	}
 	useTLS := web.Scheme == "https" || s.Embedded() && s.identity != nil
-	return grpcTarget(s.direct.User, at.addr, useTLS, cmp.Or(web.Query().Get("tlsCA"), s.direct.Query().Get("tlsCA"))), nil
+	return target.ForOfficialClients(s.direct.User, at.addr, useTLS, cmp.Or(web.Query().Get("tlsCA"), s.direct.Query().Get("tlsCA"))), nil
 }
 
 // GRPCURL returns the connection string of the cluster for official clients, which find the leader through the gossip
@@ -51,17 +52,7 @@ func (s *ClusterServer) GRPCURL() string {
 	_, seeds, _ := strings.Cut(s.Cluster.URL(), "://")
 	ca := ""
 	if s.identity != nil {
-		ca = s.identity.ca
+		ca = s.identity.CAFile
 	}
-	return grpcTarget(url.UserPassword("admin", "changeit"), seeds, s.identity != nil, ca)
-}
-
-// grpcTarget returns a connection string. ca is the file with the certificate to trust, if there is one.
-func grpcTarget(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
-	u := url.URL{Scheme: grpcScheme, User: user, Host: hosts, RawQuery: fmt.Sprint("tls=", useTLS)}
-	if useTLS && ca != "" {
-		// Not all clients read + as a space.
-		u.RawQuery += "&tlsCAFile=" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(ca))
-	}
-	return u.String()
+	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), seeds, s.identity != nil, ca)
 }

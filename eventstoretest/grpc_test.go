@@ -56,8 +56,8 @@ func gossipCall(t *testing.T, srv *Server) func() error {
 	web, scheme := &http.Transport{DialContext: srv.Dial, Protocols: new(http.Protocols)}, "http://"
 	t.Cleanup(web.CloseIdleConnections)
 	if target.Query().Get("tls") == "true" {
-		require.Equal(t, srv.identity.ca, target.Query().Get("tlsCAFile"))
-		web.TLSClientConfig, scheme = srv.identity.trust.Clone(), "https://"
+		require.Equal(t, srv.identity.CAFile, target.Query().Get("tlsCAFile"))
+		web.TLSClientConfig, scheme = srv.identity.Client.Clone(), "https://"
 		web.Protocols.SetHTTP2(true)
 	} else {
 		web.Protocols.SetUnencryptedHTTP2(true)
@@ -78,8 +78,4 @@ func gossipCall(t *testing.T, srv *Server) func() error {
 		require.Equal(t, "0", reply.Trailer.Get("Grpc-Status"))
 		return reply.Body.Close()
 	}
-}
-
-func TestTheNameOfTheCertificateIsEscaped(t *testing.T) {
-	require.Equal(t, "kurrentdb://a:1,b:2?tls=true&tlsCAFile=/a%20b%2C%26/ca.pem", grpcTarget(nil, "a:1,b:2", true, "/a b,&/ca.pem"))
 }

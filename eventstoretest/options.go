@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -25,6 +26,7 @@ type config struct {
 	noAuth      bool             // also if server.NoAuth is false
 	embedded    bool
 	useTLS      bool
+	dev         bool
 }
 
 type option func(*config)
@@ -91,6 +93,18 @@ func IDs(seed uint64) Option {
 		c.embedded = true
 	})
 }
+
+// Dev makes the embedded server like the one of the command eventstore dev: it has the newest dialect, system
+// projections and indexes, and no authorization. URL and Client use gRPC.
+//
+//	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
+//
+// With the option TLS, the server has users and checks their permissions. A dialect in WithServer replaces the newest
+// one. Dev implies ForceEmbedded.
+func Dev() Option { return option(func(c *config) { c.dev, c.embedded = true, true }) }
+
+// overGRPC reports whether the clients of an embedded server use gRPC.
+func (cfg *config) overGRPC() bool { return cfg.dev || overgrpc.Embedded() }
 
 // Projections makes the embedded server write the streams $ce-, $et-, $category- and $streams, and in dialects from 5.0
 // on also $bc-. It does not change a real server.

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/localcert"
 	"github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
@@ -15,10 +16,10 @@ import (
 const grpcScheme = "kurrentdb"
 
 // embeddedOverGRPC returns the target of embedded nodes. id is nil without TLS.
-func embeddedOverGRPC(scheme, hosts string, id *identity) *url.URL {
+func embeddedOverGRPC(scheme, hosts string, id *localcert.Identity) *url.URL {
 	query := url.Values{"tls": {"false"}}
 	if id != nil {
-		query = url.Values{"tlsCA": {id.ca}}
+		query = url.Values{"tlsCA": {id.CAFile}}
 	}
 	return &url.URL{Scheme: scheme, User: url.UserPassword("admin", "changeit"), Host: hosts, RawQuery: encodeQuery(query)}
 }

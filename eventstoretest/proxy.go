@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/localcert"
 	"github.com/goeventstore/eventstore/internal/secure"
 )
 
@@ -37,10 +38,10 @@ type proxy struct {
 // port is an address of the proxy, and the port of the server that it leads to.
 type port struct {
 	server   upstream
-	identity *identity    // nil: the proxy does not decrypt
-	raw      bool         // the proxy forwards bytes without looking for frames
-	addr     string       // set by open
-	listener net.Listener // nil while connections are refused; proxy.mu guards it
+	identity *localcert.Identity // nil: the proxy does not decrypt
+	raw      bool                // the proxy forwards bytes without looking for frames
+	addr     string              // set by open
+	listener net.Listener        // nil while connections are refused; proxy.mu guards it
 }
 
 type interceptor struct {
@@ -84,7 +85,7 @@ func (p *proxy) open(at *port) error {
 // use accepts the connections of a listener. The caller has the lock.
 func (p *proxy) use(at *port, l net.Listener) {
 	if at.identity != nil {
-		l = secure.Listen(l, at.identity.config)
+		l = secure.Listen(l, at.identity.Server)
 	}
 	at.listener = l
 	p.start(at, l)

@@ -18,6 +18,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/devserver"
+	"github.com/goeventstore/eventstore/internal/localcert"
 	"github.com/goeventstore/eventstore/internal/pause"
 	"github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
@@ -34,7 +36,7 @@ type Server struct {
 	network  Network
 	embedded *server.Server // nil for a real server
 	direct   *url.URL
-	identity *identity // nil: clients connect to the proxy without TLS
+	identity *localcert.Identity // nil: clients connect to the proxy without TLS
 	http     string
 	proxy    *proxy
 	front    *port                  // the port of URL; it is raw if the clients use gRPC
@@ -56,7 +58,7 @@ func Run(tb testing.TB, opts ...Option) *Server {
 	s := &Server{tb: tb, network: cfg.network}
 	var err error
 	if cfg.useTLS || cfg.server.Dialect.TLS {
-		if s.identity, err = newIdentity(tb); err != nil {
+		if s.identity, err = localcert.New(tb.TempDir()); err != nil {
 			tb.Fatalf("eventstoretest: %v", err)
 		}
 	}
@@ -102,6 +104,9 @@ func (cfg *config) configureServer() error {
 	if cfg.newID != nil {
 		cfg.server.NewID = cfg.newID
 	}
+	if cfg.dev {
+		devserver.Configure(&cfg.server, cfg.useTLS || cfg.server.Dialect.TLS)
+	}
 	cfg.server.Projections = cfg.server.Projections || cfg.projections
 	cfg.server.NoAuth = cfg.server.NoAuth || cfg.noAuth
 	if overgrpc.Embedded() {
@@ -131,7 +136,7 @@ func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 		}
 	})
 	s.embedded, s.http = srv, srv.HTTPURL()
-	if overgrpc.Embedded() {
+	if cfg.overGRPC() {
 		_, to.addr, _ = strings.Cut(s.http, "://")
 		s.direct = embeddedOverGRPC(grpcScheme, to.addr, s.identity)
 		return to, nil
@@ -140,7 +145,7 @@ func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 	addr := to.addr
 	switch {
 	case cfg.server.Dialect.TLS:
-		to.tls = s.identity.trust
+		to.tls = s.identity.Client
 	case s.identity != nil:
 		_, addr, _ = strings.Cut(srv.SecureURL(), "://")
 	}
@@ -152,7 +157,7 @@ func (s *Server) startEmbedded(cfg *config) (to upstream, err error) {
 func (s *Server) target(user *url.Userinfo, addr string) *url.URL {
 	u := &url.URL{Scheme: "tcp", User: user, Host: addr}
 	if s.identity != nil {
-		u.Scheme, u.RawQuery = "tls", url.Values{"tlsCA": {s.identity.ca}}.Encode()
+		u.Scheme, u.RawQuery = "tls", url.Values{"tlsCA": {s.identity.CAFile}}.Encode()
 	}
 	return u
 }

@@ -1,9 +1,8 @@
 // Command eventstore is a client for EventStoreDB and KurrentDB, over TCP and gRPC. It also runs a server for tests and
 // first steps:
 //
-//	$ eventstore serve
-//	tcp://127.0.0.1:1113
-//	http://127.0.0.1:2113
+//	$ eventstore dev
+//	kurrentdb://127.0.0.1:2113?tls=false
 //	$ echo '{"owner": "ada"}' | eventstore append account-1 --type opened --expected none
 //	{"stream":"account-1","number":0}
 //
@@ -11,6 +10,7 @@
 //
 //   - docs/command.md: the client, its variables and its exit codes
 //   - docs/status.md: status
+//   - docs/test-server.md: dev
 //   - docs/embedded-server.md: serve
 //   - docs/moving.md: copy, export, import and translate
 //   - docs/backup.md: backup and salvage

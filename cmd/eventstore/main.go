@@ -26,7 +26,8 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve       serve              `cmd:"" help:"Run a server until an interrupt or SIGTERM."`
+	Dev         dev                `cmd:"" help:"Run a server for tests and first steps, and print its connection string."`
+	Serve       serve              `cmd:"" help:"Run a server until an interrupt or SIGTERM, with your own addresses and certificate."`
 	Gateway     gatewayCommand     `cmd:"" help:"Let TCP clients use a server that has only gRPC, until an interrupt or SIGTERM."`
 	Append      appendEvents       `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
 	Read        read               `cmd:"" help:"Print the events of a stream."`
@@ -66,7 +67,7 @@ const description = `A client for EventStoreDB and KurrentDB, and a server for t
 
 Start a server, then write and read an event in another terminal:
 
-  eventstore serve
+  eventstore dev
   echo '{"owner": "ada"}' | eventstore append account-1 --type opened
   eventstore read account-1
 

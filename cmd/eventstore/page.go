@@ -98,6 +98,12 @@ func withoutLogin(t eventstore.Target) eventstore.Target {
 
 // startPage serves the page on an address until stop is called. secure is nil for a page without TLS.
 func startPage(ctx context.Context, addr string, secure *tls.Config, cfg page.Config) (url string, stop func() error, err error) {
+	url, stop, err = startHTTP(ctx, addr, secure, page.New(cfg))
+	return url + "/", stop, err
+}
+
+// startHTTP serves a handler on an address until stop is called. secure is nil for HTTP without TLS.
+func startHTTP(ctx context.Context, addr string, secure *tls.Config, handler http.Handler) (url string, stop func() error, err error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 	if err != nil {
 		return "", nil, err
@@ -112,12 +118,12 @@ func startPage(ctx context.Context, addr string, secure *tls.Config, cfg page.Co
 		url, l = "https://", tls.NewListener(l, secure)
 	}
 	web := &http.Server{
-		Handler: page.New(cfg), ReadTimeout: 30 * time.Second, WriteTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+		Handler: handler, ReadTimeout: 30 * time.Second, WriteTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
 		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 	}
 	ended := make(chan error, 1) // gets the result of Serve, which must not wait for stop
 	go func() { ended <- web.Serve(l) }()
-	return url + net.JoinHostPort(host, port) + "/", func() error {
+	return url + net.JoinHostPort(host, port), func() error {
 		err := web.Close()
 		if cause := <-ended; !errors.Is(cause, http.ErrServerClosed) {
 			return cause

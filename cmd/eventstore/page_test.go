@@ -45,13 +45,13 @@ func runUntil(t *testing.T, terminal bool, pattern string, args ...string) strin
 
 const pageURL = `https?://127\.0\.0\.1:\d+/$`
 
-// requirePage checks that a page shows streams and groups to an administrator, and to nobody without a login.
-func requirePage(t *testing.T, address string, secure *tls.Config) {
+// openPage returns a function that calls a route of a page as a browser does.
+func openPage(t *testing.T, address string, secure *tls.Config) func(method, route, key, body string) string {
 	t.Helper()
 	jar, err := cookiejar.New(nil)
 	require.NoError(t, err)
 	browser := &http.Client{Jar: jar, Transport: &http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}}
-	call := func(method, route, key, body string) string {
+	return func(method, route, key, body string) string {
 		r, err := http.NewRequestWithContext(t.Context(), method, address+"api/"+route, strings.NewReader(body))
 		require.NoError(t, err)
 		r.Header = http.Header{"Eventstore-Page-Key": {key}, "Content-Type": {"application/x-www-form-urlencoded"}}
@@ -62,6 +62,12 @@ func requirePage(t *testing.T, address string, secure *tls.Config) {
 		require.NoError(t, reply.Body.Close())
 		return string(text)
 	}
+}
+
+// requirePage checks that a page shows streams and groups to an administrator, and to nobody without a login.
+func requirePage(t *testing.T, address string, secure *tls.Config) {
+	t.Helper()
+	call := openPage(t, address, secure)
 	require.Contains(t, call("GET", "streams", "none", ""), `"problem":"denied"`)
 	require.Contains(t, call("POST", "replay", "none", "stream=a&name=b&count=0"), `"problem":"denied"`)
 	key := strings.Split(call("POST", "sign-in", "none", "user=admin&password=changeit"), `"`)[3]

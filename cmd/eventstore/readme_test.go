@@ -19,24 +19,23 @@ func TestTheCommandsOfTheREADMERun(t *testing.T) {
 	commands := regexp.MustCompile("(?m)(?:^|with `)eventstore ([^`\r\n]+)").FindAllStringSubmatch(string(readme), -1)
 	require.Len(t, commands, 4)
 
-	var servers []*process
-	for _, command := range commands[:2] {
-		args := strings.Fields(command[1])
-		require.Equal(t, "serve", args[0])
-		servers = append(servers, start(t, append(args[1:], "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0")...))
-	}
+	require.Equal(t, []string{"dev", "dev --port 2114"}, []string{commands[0][1], commands[1][1]})
+	first, _ := startDev(t)
+	second, _ := startDev(t)
+	from, to := first(), second()
+	client, err := eventstore.Connect(t.Context(), from)
+	require.NoError(t, err)
+	defer func() { require.NoError(t, client.Close()) }()
 	event := eventstore.JSONEvent("opened", map[string]string{"owner": "Ada"})
-	_, err = connect(t, servers[0].tcp, "").AppendOne(t.Context(), "account-7", eventstore.Any, event)
+	_, err = client.AppendOne(t.Context(), "account-7", eventstore.Any, event)
 	require.NoError(t, err)
 
-	require.Contains(t, commands[1][1], "--tcp 127.0.0.1:1114")
-	ports := strings.NewReplacer(
-		"127.0.0.1:1113", strings.TrimPrefix(servers[0].tcp, "tcp://"),
-		"127.0.0.1:1114", strings.TrimPrefix(servers[1].tcp, "tcp://"))
+	targets := strings.NewReplacer("'kurrentdb://127.0.0.1:2113?tls=false'", from, "'kurrentdb://127.0.0.1:2114?tls=false'", to)
 	var printed string
 	for _, command := range commands[2:] {
-		line := ports.Replace(command[1])
-		require.Contains(t, line, strings.TrimPrefix(servers[1].tcp, "tcp://"))
+		line := targets.Replace(command[1])
+		require.Contains(t, line, to)
+		require.NotContains(t, line, "'")
 		code, stdout, stderr := runProgram(t, strings.Fields(line)...)
 		require.Zero(t, code, "%s\n%s", line, stderr)
 		printed = stdout

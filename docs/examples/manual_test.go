@@ -88,7 +88,7 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 func TestTheProgramsOfTheREADMERun(t *testing.T) {
 	blocks := codeBlock.FindAllStringSubmatch(page(t, "../README.md"), -1)
 	require.Len(t, blocks, 2)
-	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
+	srv := eventstoretest.Run(t, eventstoretest.Dev())
 	for i, want := range []string{`0 opened {"owner":"Ada"}`, "map[account-7:1]"} {
 		const address = "127.0.0.1:2113"
 		require.Contains(t, blocks[i][1], address)
@@ -173,17 +173,19 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// The page about the embedded server has a row for each flag of the command serve.
-func TestThePageHasTheFlagsOfServe(t *testing.T) {
-	help, err := exec.CommandContext(t.Context(), "go", "run", "../../cmd/eventstore", "serve", "--help").Output()
-	require.NoError(t, err)
-	flag := regexp.MustCompile(`--[a-z-]+`)
-	var printed, documented []string
-	for _, line := range regexp.MustCompile(`(?m)^      --[a-z-]+`).FindAllString(string(help), -1) {
-		printed = append(printed, strings.TrimSpace(line))
+// The pages about the commands serve and dev have a row for each flag.
+func TestThePagesHaveTheFlagsOfTheServers(t *testing.T) {
+	for command, name := range map[string]string{"serve": "embedded-server.md", "dev": "test-server.md"} {
+		help, err := exec.CommandContext(t.Context(), "go", "run", "../../cmd/eventstore", command, "--help").Output()
+		require.NoError(t, err)
+		flag := regexp.MustCompile(`--[a-z-]+`)
+		var printed, documented []string
+		for _, line := range regexp.MustCompile(`(?m)^      --[a-z-]+`).FindAllString(string(help), -1) {
+			printed = append(printed, strings.TrimSpace(line))
+		}
+		for _, row := range regexp.MustCompile("(?m)^\\| `--[^|]*").FindAllString(page(t, name), -1) {
+			documented = append(documented, flag.FindAllString(row, -1)...)
+		}
+		require.ElementsMatch(t, printed, documented, name)
 	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `--[^|]*").FindAllString(page(t, "embedded-server.md"), -1) {
-		documented = append(documented, flag.FindAllString(row, -1)...)
-	}
-	require.ElementsMatch(t, printed, documented)
 }

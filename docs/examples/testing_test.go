@@ -9,7 +9,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server"
 )
 
 // The code of testing.md.
@@ -30,13 +29,8 @@ func TestAnOrderIsStored(t *testing.T) {
 }
 
 func TestAnOrderAndItsInvoiceAreStoredOverGRPC(t *testing.T) {
-	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()}))
-	client, err := eventstore.Connect(t.Context(), srv.GRPCURL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
-	_, err = client.AppendStreams(t.Context(), []eventstore.StreamAppend{
+	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
+	_, err := client.AppendStreams(t.Context(), []eventstore.StreamAppend{
 		{Stream: "order-7", Expected: eventstore.NoStream, Events: []eventstore.EventData{eventstore.JSONEvent("placed", nil)}},
 		{Stream: "invoice-7", Expected: eventstore.NoStream, Events: []eventstore.EventData{eventstore.JSONEvent("issued", nil)}},
 	})

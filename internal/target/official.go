@@ -180,3 +180,14 @@ func officialPause(v string) (string, error) {
 	}
 	return milliseconds(v)
 }
+
+// ForOfficialClients returns a connection string that all official clients accept. user may be nil. ca is the file with
+// the certificate to trust, if there is one.
+func ForOfficialClients(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
+	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: "tls=" + strconv.FormatBool(useTLS)}
+	if useTLS && ca != "" {
+		// Not all clients read + as a space.
+		u.RawQuery += "&tlsCAFile=" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(ca))
+	}
+	return u.String()
+}

@@ -116,3 +116,7 @@ func TestTheTableOfOfficialKeysIsComplete(t *testing.T) {
 	}
 	require.Equal(t, officialKeyNames(), documented)
 }
+
+func TestTheNameOfTheCertificateIsEscaped(t *testing.T) {
+	require.Equal(t, "kurrentdb://a:1,b:2?tls=true&tlsCAFile=/a%20b%2C%26/ca.pem", ForOfficialClients(nil, "a:1,b:2", true, "/a b,&/ca.pem"))
+}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestAnOrderIsStored(t *testing.T) {
-	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
+	srv := eventstoretest.Run(t, eventstoretest.Dev())
 	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
 	if err != nil {
 		t.Fatal(err)

@@ -4,17 +4,14 @@ const { createInterface } = require("node:readline");
 const { test } = require("node:test");
 const { KurrentDBClient, jsonEvent, NO_STREAM } = require("@kurrent/kurrentdb-client");
 
-// Starts a server on free ports, and returns a client. Both end with the test.
+// Starts a server on a free port, and returns a client. Both end with the test.
 async function start(t) {
-  const flags = ["--no-auth", "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--log", "off"];
-  const server = spawn("eventstore", ["serve", ...flags], { stdio: ["ignore", "pipe", "inherit"] });
-  t.after(() => server.kill());
-  for await (const line of createInterface({ input: server.stdout })) {
-    if (line.startsWith("http://")) {
-      const client = KurrentDBClient.connectionString(`kurrentdb://${new URL(line).host}?tls=false`);
-      t.after(() => client.dispose());
-      return client;
-    }
+  const server = spawn("eventstore", ["dev", "--port", "0", "--exit-with-stdin"], { stdio: ["pipe", "pipe", "inherit"] });
+  t.after(() => server.stdin.end());
+  for await (const connectionString of createInterface({ input: server.stdout })) {
+    const client = KurrentDBClient.connectionString(connectionString);
+    t.after(() => client.dispose());
+    return client;
   }
   throw new Error("the server did not start");
 }

@@ -37,6 +37,7 @@ var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/pause"},
 	{pkg: "internal/gate"},
+	{pkg: "internal/localcert"},
 	{pkg: "internal/appendqueue"},
 	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
 	{pkg: "internal/secure"},
@@ -202,7 +203,8 @@ var table = []row{
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
-	{pkg: "eventstoretest", imports: []string{"server", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
+	{pkg: "internal/devserver", imports: []string{"server", "internal/gate", "internal/localcert", "internal/target"}, tests: []string{".", "persistent"}},
+	{pkg: "eventstoretest", imports: []string{"server", "internal/devserver", "internal/localcert", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
 	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/bridge", "internal/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
 	{pkg: "internal/testkit/memnet"},
 	{pkg: "internal/testkit/grpcproxy", imports: []string{"internal/testkit/memnet"}},

@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/devserver"
+	"github.com/goeventstore/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// dev is the command dev.
+type dev struct {
+	Port          *int   `placeholder:"PORT" help:"Port for gRPC and HTTP, or 0 for a free one (default: 2113, or a free one if that is in use)."`
+	TLS           bool   `name:"tls" help:"Use TLS with a generated certificate, and require a login. The users are admin and ops, with the password changeit."`
+	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes. The port of each node is 10 higher than that of the node before."`
+	Dialect       string `placeholder:"VERSION" help:"Behave like this version of EventStoreDB or KurrentDB, such as 23.10 (default: the newest)."`
+	DB            string `name:"db" placeholder:"DIR" help:"Store the events in this folder (default: in memory)."`
+	Faults        bool   `help:"Serve HTTP routes that reset the data and cause failures. Their URL is the second line of the output."`
+	FaultsPort    int    `placeholder:"PORT" help:"Port for the routes of --faults (default: a free one)."`
+	ExitWithStdin bool   `help:"Exit when the standard input closes, so that the server cannot outlive the test that has started it."`
+	Log           string `enum:"text,json,off" default:"off" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+
+	dialect server.Dialect
+}
+
+// Help is called by kong. It is the text below the summary.
+func (*dev) Help() string {
+	return "The server behaves like the newest KurrentDB, with system projections and indexes, and without authorization. " +
+		"Only this machine can connect. When the server is ready, it prints a connection string for any official client:\n\n" +
+		"  kurrentdb://127.0.0.1:2113?tls=false\n\n" +
+		"With --faults, a test in any language can cause failures with a POST request:\n\n" +
+		"  /reset                               delete all data, and end all faults\n" +
+		"  /connections/{cut,pause,resume}      affect the connections of all clients\n" +
+		"  /nodes/N/{kill,start}                N is a number from 0, or leader\n" +
+		"  /nodes/N/{pause,resume,isolate}      in a cluster; /heal ends an isolation\n" +
+		"  /elect, /elect?node=N                change the leader\n" +
+		"  /wait                                wait until all nodes follow a leader\n" +
+		"  /{projections,indexes}/delay?by=1s   keep them behind the log\n\n" +
+		"For other addresses, or for your own certificate, use eventstore serve."
+}
+
+// Validate is called by kong. An error says that the command line is wrong.
+func (d *dev) Validate() (err error) {
+	if d.Dialect != "" {
+		if d.dialect, err = server.ParseDialect(d.Dialect); err != nil {
+			return fmt.Errorf("--dialect: %w", err)
+		}
+		if !d.dialect.LeaderNames {
+			return fmt.Errorf("--dialect %s: servers before 20.6 have no gRPC; use eventstore serve for them", d.Dialect)
+		}
+	}
+	switch maxPort := math.MaxUint16 - max(d.Cluster-1, 0)*devserver.PortStep; {
+	case d.Cluster < 0 || d.Cluster > maxNodes:
+		return fmt.Errorf("--cluster must be 1 to %d, got %d", maxNodes, d.Cluster)
+	case d.Port != nil && (*d.Port < 0 || *d.Port > maxPort):
+		return fmt.Errorf("--port must be 0 to %d, got %d", maxPort, *d.Port)
+	case d.FaultsPort < 0 || d.FaultsPort > math.MaxUint16:
+		return fmt.Errorf("--faults-port must be 0 to %d, got %d", math.MaxUint16, d.FaultsPort)
+	case d.FaultsPort != 0 && !d.Faults:
+		return errors.New("--faults-port needs --faults")
+	case d.DB != "" && d.Cluster > 0:
+		return errors.New("--cluster and --db cannot be used together: a cluster has its events in memory")
+	case d.DB != "" && d.Faults:
+		return errors.New("--faults and --db cannot be used together: the route /reset would delete the stored events")
+	}
+	return nil
+}
+
+// Run runs the server until ctx ends, a client shuts the server down, or the standard input closes.
+func (d *dev) Run(ctx context.Context, std streams) (err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if d.ExitWithStdin {
+		go func() { // a read cannot be interrupted, so this may last until the process ends
+			_, _ = io.Copy(io.Discard, std.in)
+			cancel()
+		}()
+	}
+	srv, err := devserver.Start(ctx, devserver.Config{
+		Port: d.Port, Cluster: d.Cluster, Dialect: d.dialect, TLS: d.TLS, DB: d.DB, Faults: d.Faults, Logger: logger(d.Log, std.err, slog.LevelInfo),
+	})
+	if errors.Is(err, context.Canceled) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	stops := []func() error{srv.Close}
+	defer func() {
+		for _, stop := range slices.Backward(stops) {
+			err = errors.Join(err, stop())
+		}
+	}()
+	output := srv.ConnectionString() + "\n"
+	if d.Faults {
+		url, stop, err := startHTTP(ctx, net.JoinHostPort("127.0.0.1", strconv.Itoa(d.FaultsPort)), nil, srv.Routes())
+		if err != nil {
+			return fmt.Errorf("--faults-port: %w", err)
+		}
+		stops, output = append(stops, stop), output+url+"\n"
+	}
+	if _, err := io.WriteString(std.out, output); err != nil {
+		return err
+	}
+	if _, port, _ := strings.Cut(srv.Address(), ":"); d.Port == nil && port != strconv.Itoa(devserver.StandardPort) {
+		_, _ = fmt.Fprintf(std.err, "The standard port %d is not available, so this server uses %s.\n", devserver.StandardPort, port)
+	}
+	if std.errTerminal {
+		stop, err := startDevPage(ctx, std, srv)
+		if err != nil {
+			return err
+		}
+		stops = append(stops, stop)
+	}
+	select {
+	case <-ctx.Done():
+	case <-srv.Done():
+	}
+	return nil
+}
+
+// startDevPage serves the web page for a server, and tells the person at the terminal where it is.
+func startDevPage(ctx context.Context, std streams, srv *devserver.Server) (stop func() error, err error) {
+	target, err := eventstore.ParseTarget(srv.ConnectionString())
+	if err != nil {
+		return nil, err
+	}
+	own := &ownServer{
+		target: withoutLogin(target).String(), httpURL: srv.LeaderURL,
+		opts: []eventstore.Option{eventstore.WithLogger(slog.New(slog.DiscardHandler))},
+	}
+	url, stopPage, err := startPage(ctx, "127.0.0.1:0", nil, page.Config{Server: srv.Address(), Client: own.connect, Admin: own.admin})
+	if err != nil {
+		return nil, fmt.Errorf("start the web page: %w", err)
+	}
+	_, _ = fmt.Fprintln(std.err, "See the events in a browser:", url)
+	return func() error { return errors.Join(stopPage(), own.close()) }, nil
+}

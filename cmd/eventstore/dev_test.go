@@ -1,0 +1,142 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// startDev starts the command dev on a free port. stop closes its standard input, requires it to exit with 0, and
+// returns the rest of its output.
+func startDev(t *testing.T, args ...string) (lines func() string, stop func() string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	cmd := exec.CommandContext(ctx, executable, append([]string{"dev", "--port", "0", "--exit-with-stdin"}, args...)...)
+	stdin, err := cmd.StdinPipe()
+	require.NoError(t, err)
+	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	cmd.Stderr = cmd.Stdout
+	require.NoError(t, cmd.Start())
+	t.Cleanup(func() {
+		cancel()
+		_ = cmd.Wait()
+	})
+	output := bufio.NewReader(stdout)
+	lines = func() string {
+		line, err := output.ReadString('\n')
+		require.NoError(t, err)
+		return strings.TrimSuffix(line, "\n")
+	}
+	return lines, func() string {
+		require.NoError(t, stdin.Close())
+		rest, err := io.ReadAll(output)
+		require.NoError(t, err)
+		require.NoError(t, cmd.Wait(), "%s", rest)
+		return string(rest)
+	}
+}
+
+func TestDevPrintsOneConnectionString(t *testing.T) {
+	line, stop := startDev(t)
+	target := line()
+	require.Regexp(t, `^kurrentdb://127\.0\.0\.1:\d+\?tls=false$`, target)
+	code, _, stderr := runWith(t, `{"owner":"Zoë"}`, "append", "account-7", "--connect", target)
+	require.Zero(t, code, stderr)
+	_, stdout, _ := runProgram(t, "read", "account-7", "--connect", target)
+	require.Contains(t, stdout, "Zoë")
+
+	parsed, err := eventstore.ParseTarget(target)
+	require.NoError(t, err)
+	require.Contains(t, get(t, "http://"+parsed.Addr+"/info"), `"26.1.0"`)
+	require.Empty(t, stop())
+}
+
+func TestDevWithTLSAndFaults(t *testing.T) {
+	temp := t.TempDir() + "/tëmp & co"
+	require.NoError(t, os.Mkdir(temp, 0o700))
+	for _, name := range []string{"TMPDIR", "TMP"} {
+		t.Setenv(name, temp)
+	}
+	line, stop := startDev(t, "--tls", "--faults")
+	target, routes := line(), line()
+	require.Regexp(t, `^kurrentdb://admin:changeit@127\.0\.0\.1:\d+\?tls=true&tlsCAFile=\S+ca\.pem$`, target)
+	code, _, stderr := runWith(t, "{}", "append", "account-7", "--connect", target)
+	require.Zero(t, code, stderr)
+
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, routes+"/reset", http.NoBody)
+	require.NoError(t, err)
+	reply, err := http.DefaultClient.Do(r)
+	require.NoError(t, err)
+	require.NoError(t, reply.Body.Close())
+	require.Equal(t, http.StatusOK, reply.StatusCode)
+	code, _, stderr = runWith(t, "{}", "append", "account-7", "--expected", "none", "--connect", target)
+	require.Zero(t, code, stderr)
+	require.Contains(t, get(t, routes), `{"connectionString":"`+target+`","leader":0,"nodes":[{"id":0,"address":"127.0.0.1:`)
+
+	require.Empty(t, stop())
+	left, err := os.ReadDir(temp)
+	require.NoError(t, err)
+	require.Empty(t, left)
+}
+
+func TestDevKeepsEventsInAFolder(t *testing.T) {
+	folder := t.TempDir()
+	for _, expected := range []string{"none", "0"} {
+		line, stop := startDev(t, "--db", folder)
+		code, _, stderr := runWith(t, "{}", "append", "account-7", "--expected", expected, "--connect", line())
+		require.Zero(t, code, stderr)
+		require.Empty(t, stop())
+	}
+}
+
+func TestDevShowsThePageOnATerminal(t *testing.T) {
+	for _, args := range [][]string{{}, {"--tls"}} {
+		ctx, cancel := context.WithCancel(t.Context())
+		hints, stderr := io.Pipe()
+		code := make(chan int, 1)
+		go func() {
+			code <- run(ctx, append([]string{"dev", "--port", "0"}, args...), streams{out: io.Discard, err: stderr, errTerminal: true})
+			_ = stderr.Close()
+		}()
+		hint, err := bufio.NewReader(hints).ReadString('\n')
+		require.NoError(t, err)
+		url, found := strings.CutPrefix(strings.TrimSpace(hint), "See the events in a browser: ")
+		require.True(t, found, hint)
+		if len(args) > 0 {
+			requirePage(t, url, nil)
+		} else { // without a login
+			call := openPage(t, url, nil)
+			require.Contains(t, call("GET", "streams", "none", ""), `"streams":[`)
+			require.Contains(t, call("GET", "groups", "none", ""), `"groups":[]`)
+		}
+		cancel()
+		require.Zero(t, <-code)
+	}
+}
+
+func TestDevRefusesWrongFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"--port 65530 --cluster 3": "--port must be 0 to 65515, got 65530",
+		"--cluster 10":             "--cluster must be 1 to 9",
+		"--cluster 3 --db x":       "a cluster has its events in memory",
+		"--faults --db x":          "/reset would delete the stored events",
+		"--faults-port 2100":       "--faults-port needs --faults",
+		"--dialect 5.0":            "have no gRPC",
+		"--dialect new":            "--dialect",
+	} {
+		var stderr strings.Builder
+		require.Equal(t, exitUsage, run(t.Context(), strings.Fields("dev "+args), streams{out: io.Discard, err: &stderr}), args)
+		require.Contains(t, stderr.String(), want)
+	}
+}

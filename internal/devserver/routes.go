@@ -1,0 +1,139 @@
+package devserver
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore/server"
+)
+
+// maxWait is how long a route waits for an election.
+const maxWait = 30 * time.Second
+
+type route struct {
+	pattern    string
+	serve      func(*http.Request) error
+	parameters []string // those that the query may have
+}
+
+func (s *Server) routes() []route {
+	return []route{
+		{pattern: "GET /{$}", serve: always(func() {})},
+		{pattern: "POST /reset", serve: s.reset},
+		{pattern: "POST /connections/cut", serve: always(s.connections.Cut)},
+		{pattern: "POST /connections/pause", serve: always(s.connections.Close)},
+		{pattern: "POST /connections/resume", serve: always(s.connections.Open)},
+		{pattern: "POST /nodes/{node}/kill", serve: s.onNode(s.kill)},
+		{pattern: "POST /nodes/{node}/start", serve: s.onNode(s.start)},
+		{pattern: "POST /nodes/{node}/pause", serve: s.onNode(s.inCluster((*server.Cluster).Pause))},
+		{pattern: "POST /nodes/{node}/resume", serve: s.onNode(s.inCluster((*server.Cluster).Resume))},
+		{pattern: "POST /nodes/{node}/isolate", serve: s.onNode(s.inCluster(isolate))},
+		{pattern: "POST /heal", serve: s.heal},
+		{pattern: "POST /elect", serve: s.elect, parameters: []string{"node"}},
+		{pattern: "POST /wait", serve: s.ready},
+		{pattern: "POST /projections/delay", serve: s.setDelay(&s.projections, nodes.HoldProjections), parameters: []string{"by"}},
+		{pattern: "POST /indexes/delay", serve: s.setDelay(&s.indexes, nodes.HoldIndexes), parameters: []string{"by"}},
+	}
+}
+
+// Routes returns the handler of the fault routes, which docs/test-server.md describes. It needs a listener of its own,
+// which the faults do not affect.
+func (s *Server) Routes() http.Handler {
+	mux := http.NewServeMux()
+	var patterns []string
+	for _, route := range s.routes() {
+		mux.HandleFunc(route.pattern, func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("waited for %v", maxWait))
+			defer cancel()
+			err := route.check(r)
+			if err == nil {
+				err = route.serve(r.WithContext(ctx))
+			}
+			s.reply(w, err)
+		})
+		patterns = append(patterns, strings.TrimSuffix(route.pattern, "{$}"))
+	}
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		s.reply(w, refuse(http.StatusNotFound, "there is no route %s %q; the routes are %s", r.Method, r.URL.Path, strings.Join(patterns, ", ")))
+	})
+	return mux
+}
+
+// check refuses requests that a web page makes a browser send, and those with arguments that would have no effect.
+func (route route) check(r *http.Request) error {
+	if host := (&url.URL{Host: r.Host}).Hostname(); !strings.EqualFold(host, "localhost") && net.ParseIP(host) == nil {
+		return refuse(http.StatusForbidden, "the Host header must be an IP address or localhost, got %q", r.Host)
+	}
+	if origin := r.Header.Get("Origin"); origin != "" {
+		return refuse(http.StatusForbidden, "web pages may not cause faults, and this request has the Origin %q", origin)
+	}
+	query, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return refuse(http.StatusBadRequest, "invalid query %q: %v", r.URL.RawQuery, err)
+	}
+	for name := range query {
+		if !slices.Contains(route.parameters, name) {
+			return refuse(http.StatusBadRequest, "this route has no parameter %q; its parameters are %q", name, route.parameters)
+		}
+	}
+	if n, _ := r.Body.Read(make([]byte, 1)); n > 0 {
+		return refuse(http.StatusBadRequest, "the request has a body: send none, and put parameters into the query")
+	}
+	return nil
+}
+
+// state is the reply of each route that has succeeded.
+type state struct {
+	ConnectionString string      `json:"connectionString"`
+	Leader           *int        `json:"leader"`
+	Nodes            []nodeState `json:"nodes"`
+}
+
+type nodeState struct {
+	ID      int    `json:"id"`
+	Address string `json:"address"`
+	Running bool   `json:"running"`
+}
+
+func (s *Server) state() state {
+	n, st := s.current(), state{ConnectionString: s.ConnectionString()}
+	if leader, ok := n.Leader(); ok {
+		st.Leader = &leader
+	}
+	for id, address := range s.addresses {
+		st.Nodes = append(st.Nodes, nodeState{id, address, n.Runs(id)})
+	}
+	return st
+}
+
+// refusal is an error in a request. Any other error says that the fault is not possible now.
+type refusal struct {
+	error
+	status int
+}
+
+func refuse(status int, format string, args ...any) error {
+	return refusal{fmt.Errorf(format, args...), status}
+}
+
+func (s *Server) reply(w http.ResponseWriter, err error) {
+	w.Header().Set("Content-Type", "application/json")
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false) // people copy the connection string, which may have an &
+	if err == nil {
+		_ = out.Encode(s.state()) // it fails only if the client has gone
+		return
+	}
+	failure := refusal{err, http.StatusConflict}
+	errors.As(err, &failure)
+	w.WriteHeader(failure.status)
+	_ = out.Encode(map[string]string{"error": strings.ReplaceAll(err.Error(), "\n", "; ")})
+}

@@ -1,0 +1,71 @@
+// Package localcert generates the certificate of a test server that runs on this machine.
+package localcert
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"fmt"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// Identity is a certificate for 127.0.0.1, ::1 and localhost.
+type Identity struct {
+	Server *tls.Config
+	Client *tls.Config // trusts only this certificate
+	CAFile string      // has the certificate of the authority
+}
+
+// New generates a certificate and an authority that signs it, and stores the certificate of the authority in dir. The
+// keys stay in memory. One certificate cannot be both, because the official clients for Node and Rust refuse that.
+func New(dir string) (*Identity, error) {
+	authority, err := newCertificate(&x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "eventstoretest authority"},
+		KeyUsage: x509.KeyUsageCertSign, IsCA: true,
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	own, err := newCertificate(&x509.Certificate{
+		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "eventstoretest"},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, DNSNames: []string{"localhost"},
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}, authority)
+	if err != nil {
+		return nil, err
+	}
+	ca := filepath.Join(dir, "ca.pem")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw}), 0o600); err != nil {
+		return nil, err
+	}
+	trust := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "localhost", MinVersion: tls.VersionTLS12}
+	trust.RootCAs.AddCert(authority.Leaf)
+	return &Identity{Server: &tls.Config{Certificates: []tls.Certificate{*own}}, Client: trust, CAFile: ca}, nil
+}
+
+// newCertificate makes a certificate with a new key. Without a signer, it signs itself.
+func newCertificate(template *x509.Certificate, signer *tls.Certificate) (*tls.Certificate, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, fmt.Errorf("create a key: %w", err)
+	}
+	now := time.Now()
+	template.NotBefore, template.NotAfter, template.BasicConstraintsValid = now.Add(-time.Hour), now.AddDate(100, 0, 0), true
+	if signer == nil {
+		signer = &tls.Certificate{Leaf: template, PrivateKey: key}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, signer.Leaf, key.Public(), signer.PrivateKey)
+	if err != nil {
+		return nil, fmt.Errorf("create a certificate: %w", err)
+	}
+	leaf, err := x509.ParseCertificate(der)
+	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}, err
+}
