@@ -130,3 +130,11 @@ func TestRefusedPostsGetTheirReply(t *testing.T) {
 		})
 	}
 }
+
+// TestHealthChecksMayUseAnyHost checks the requests of other containers, which know the server by its service name.
+func TestHealthChecksMayUseAnyHost(t *testing.T) {
+	for path, status := range map[string]string{"/health/ready": "200", "/health/live": "204", "/health/../gossip": "400", "/gossip": "400"} {
+		reply := raw(t, "GET "+path+" HTTP/1.1\r\nHost: kurrentdb.db:2113\r\nConnection: close\r\n\r\n")
+		require.Contains(t, reply, "HTTP/1.1 "+status, path)
+	}
+}

@@ -123,8 +123,17 @@ func servePing(c *call) response {
 	return answer
 }
 
-// serveLive replies like versions from 20.6 on.
-func serveLive(*call) response { return response{status: http.StatusNoContent} }
+// serveLive replies like versions from 20.6 on. From 24.6 on, for which the dialect 23.10 stands too, liveCode selects
+// the status, because some load balancers accept only 200.
+func serveLive(c *call) response {
+	status, err := strconv.Atoi(c.URL.Query().Get("liveCode"))
+	if err != nil || status < http.StatusOK || status > maxStatus || !c.since(core.Generation2310) {
+		status = http.StatusNoContent
+	}
+	return response{status: status}
+}
+
+const maxStatus = 599
 
 // ready reports whether the node serves requests. Real servers do not have this route.
 func (c *call) ready() response {

@@ -203,6 +203,9 @@ type originCheck struct {
 // ServeHTTP implements http.Handler.
 func (g *originCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	trusted := r.Host == "" || g.trustedHost(r.Host) // some health checks use HTTP 1.0 and name no host; browsers always do
+	if r.URL.Path == "/health/live" || r.URL.Path == "/health/ready" {
+		trusted = true // other containers use the name of a service, and the replies have no data
+	}
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok && r.Host == "" {
 		r.Host = local.String() // for links
 	}
