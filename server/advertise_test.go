@@ -123,3 +123,23 @@ func TestHTTPSWithAConfigurationThatOffersHTTP2(t *testing.T) {
 	}
 	require.Equal(t, "h2", offers.NextProtos[0], "the configuration of the caller does not change")
 }
+
+func TestASingleServerAdvertisesItsPorts(t *testing.T) {
+	cfg := server.Config{AdvertiseHTTPPort: 12113, AdvertiseTCPPort: 11113}
+	_, gossip := askOnce(t, cfg, http.MethodGet, "localhost", "/gossip")
+	for _, want := range []string{`"externalHttpPort": 12113`, `"serverPort": 12113`, `"externalTcpPort": 11113`, `"externalSecureTcpPort": 0`} {
+		require.Contains(t, gossip, want)
+	}
+
+	cfg.Listen = memnet.New().Listen
+	_, err := server.StartCluster(3, cfg)
+	require.ErrorContains(t, err, "must be 0 in a cluster")
+	cfg.AdvertiseTCPPort = 65536
+	_, err = server.Start(cfg)
+	require.ErrorContains(t, err, "got 65536")
+}
+
+func TestAnyHostAcceptsTheNameOfAService(t *testing.T) {
+	status, _ := askOnce(t, server.Config{AnyHost: true}, http.MethodGet, "kurrentdb.db:2113", "/info")
+	require.Equal(t, http.StatusOK, status)
+}

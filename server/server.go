@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"strings"
 	"sync"
@@ -43,6 +44,9 @@ type Config struct {
 	// $category-CATEGORY. In dialects from 5.0 on, $bc-ID also has the events with each correlation id. The links follow
 	// shortly after their events, see Server.WaitForProjections.
 	Projections bool
+	// ProjectionsStopped makes the system projections begin stopped, as on a real server without
+	// StartStandardProjections. A client can enable them. It has no effect without Projections.
+	ProjectionsStopped bool
 	// MaxAppendSize is the largest append over gRPC, in bytes, like the option of a real server. It does not apply to
 	// TCP. Dialect261 counts the data, the metadata and the types of the events, and accepts up to 256 MiB. The other
 	// dialects count only the data, and accept up to 16 MiB less 10,000 bytes. With 0 the limit is 1 MiB, and Dialect261
@@ -65,6 +69,12 @@ type Config struct {
 	// listens on. HTTP requests may use it. The default is the host of the address that the server listens on, or
 	// 127.0.0.1 if that is all interfaces. The URLs of a Server or Cluster are for this machine and do not have it.
 	AdvertiseHost string
+	// AdvertiseHTTPPort and AdvertiseTCPPort replace the ports of Config.HTTP and Config.TCP in gossip, unless they are 0.
+	// Set them if the ports are published under other numbers. A cluster cannot have them.
+	AdvertiseHTTPPort, AdvertiseTCPPort int
+	// AnyHost makes the HTTP API accept requests for any host name, as a real server does. By default it accepts only IP
+	// addresses, localhost and AdvertiseHost, so that a web page cannot reach it by DNS rebinding.
+	AnyHost bool
 	// Dialect chooses the version of a real server that this one behaves like. The default is 4.1.
 	Dialect Dialect
 	// TLS has the certificate of the server. The lowest version is TLS 1.2, unless TLS.MinVersion is set.
@@ -162,7 +172,7 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 			closeListeners(s.listener, s.secure, httpListener)
 		}
 	}()
-	if err = checkAdvertised(cfg.AdvertiseHost); err != nil {
+	if err = cfg.checkAdvertised(); err != nil {
 		return nil, err
 	}
 	rules := cfg.Dialect.rules()
@@ -185,8 +195,9 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 			return nil, err
 		}
 		s.http = httpapi.New(&httpapi.Config{
-			Listener: httpListener, URL: s.httpURL, TCPURL: s.url, SecureURL: s.SecureURL(), AdvertiseHost: cfg.AdvertiseHost,
-			Node: s.core, Users: s.users, Groups: s.groups, Projections: s.projections, Host: (*httpHost)(s),
+			Listener: httpListener, URL: s.httpURL, TCPURL: s.url, SecureURL: s.SecureURL(), AnyHost: cfg.AnyHost,
+			Advertise: httpapi.Advertise{Host: cfg.AdvertiseHost, HTTPPort: cfg.AdvertiseHTTPPort, TCPPort: cfg.AdvertiseTCPPort},
+			Node:      s.core, Users: s.users, Groups: s.groups, Projections: s.projections, Host: (*httpHost)(s),
 			Dialect: rules, AtomPub: cfg.EnableAtomPubOverHTTP, Log: cfg.Logger, Memory: s.memory, GRPC: s.grpc,
 		})
 	}
@@ -215,6 +226,11 @@ func (s *Server) open(cfg *Config, rules *core.Rules, log store.Store, now func(
 	}
 	if cfg.Projections {
 		s.projections = projections.New(s.core)
+		if cfg.ProjectionsStopped {
+			for _, p := range s.projections.States() {
+				s.projections.Switch(p.Name, false)
+			}
+		}
 	}
 	s.groups = groupservice.New(s.core)
 	clients := &tcp.Config{Node: s.core, Users: s.users, Groups: s.groups, Dialect: rules, Log: cfg.Logger}
@@ -339,8 +355,17 @@ func (s *Server) Close() error {
 	return s.closeErr
 }
 
-// checkAdvertised returns an error if a host has a port or a scheme.
-func checkAdvertised(host string) error {
+// checkAdvertised returns an error if the advertised host has a port or a scheme, or an advertised port is not valid.
+func (cfg *Config) checkAdvertised() error {
+	for _, port := range []int{cfg.AdvertiseHTTPPort, cfg.AdvertiseTCPPort} {
+		if port < 0 || port > math.MaxUint16 {
+			return fmt.Errorf("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be from 0 to 65535, got %d", port)
+		}
+		if port != 0 && cfg.node != nil {
+			return errors.New("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be 0 in a cluster, because each node has other ports")
+		}
+	}
+	host := cfg.AdvertiseHost
 	if strings.ContainsAny(host, "/@[] \t\n") || (strings.Contains(host, ":") && net.ParseIP(host) == nil) {
 		return fmt.Errorf("Config.AdvertiseHost must be a host name or an IP address without a port, got %q", host)
 	}

@@ -240,6 +240,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"tail s -n 0", "--count must be at least 1, got 0"},
 		{"append s --expected=-1", "--expected must be any, none, exists or an event number"},
 		{"ping --connect http://127.0.0.1", "--connect: "},
+		{"serve --cluster 3 --advertise-http-port 1", "--cluster cannot be used with --advertise-http-port"},
 		{"serve --log loud", `--log must be one of "text","json","off"`},
 		{"serve --projections all", `--projections must be one of "none","system"`},
 	} {

@@ -13,21 +13,26 @@ import (
 
 // serve is the command serve.
 type serve struct {
-	TCP         string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
-	HTTP        string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
-	Secure      string `placeholder:"ADDR" help:"Address for TCP clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
-	Page        string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
-	Advertise   string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. The server names it in gossip, and accepts it in HTTP requests."`
-	TLSCert     string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
-	TLSKey      string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
-	DB          string `name:"db" placeholder:"DIR" help:"Folder to store the events in. Without it they are in memory only, and are lost at the end."`
-	Cluster     int    `placeholder:"N" help:"Run a cluster of N nodes in this process, for tests and demos. The events are in memory only. The ports of each node are 10 higher than those of the node before."`
-	Dialect     string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the one that is most like it (default: ${default})."`
-	Projections string `enum:"none,system" default:"none" placeholder:"KIND" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc- (default: ${default})."`
-	AtomPub     bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
-	Log         string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
-	NoAuth      bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
-	Insecure    bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
+	TCP           string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
+	HTTP          string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
+	Secure        string `placeholder:"ADDR" help:"Address for TCP clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
+	Page          string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
+	Advertise     string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. The server names it in gossip, and accepts it in HTTP requests."`
+	AdvertiseHTTP uint16 `name:"advertise-http-port" placeholder:"PORT" help:"Port in gossip for HTTP and gRPC, if that of --http is published under another number."`
+	AdvertiseTCP  uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"Port in gossip for TCP, if that of --tcp is published under another number."`
+	AnyHost       bool   `name:"any-host" help:"Accept HTTP requests for any host name, as a real server does. A web page can then reach the server by DNS rebinding."`
+	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
+	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
+	DB            string `name:"db" placeholder:"DIR" help:"Folder to store the events in. Without it they are in memory only, and are lost at the end."`
+	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes in this process, for tests and demos. The events are in memory only. The ports of each node are 10 higher than those of the node before."`
+	Dialect       string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the one that is most like it (default: ${default})."`
+	Projections   string `enum:"none,system,stopped" default:"none" placeholder:"KIND" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc-. With stopped they wait until a client enables them (default: ${default})."`
+	MaxAppend     int    `name:"max-append-size" placeholder:"BYTES" help:"Largest append over gRPC (default: that of the dialect)."`
+	MaxEvent      int    `name:"max-append-event-size" placeholder:"BYTES" help:"Largest event over gRPC and HTTP, in the dialect 26.1 (default: 16 MiB, or --max-append-size if that is less)."`
+	AtomPub       bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
+	Log           string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	NoAuth        bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
+	Insecure      bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
 
 	dialect server.Dialect
 }
@@ -59,6 +64,8 @@ func (s *serve) Validate() (err error) {
 		return fmt.Errorf("--cluster must be 1 to %d, got %d", maxNodes, s.Cluster)
 	case s.Cluster > 0 && s.DB != "":
 		return errors.New("--cluster and --db cannot be used together: a cluster has its events in memory")
+	case s.Cluster > 0 && (s.AdvertiseHTTP != 0 || s.AdvertiseTCP != 0):
+		return errors.New("--cluster cannot be used with --advertise-http-port or --advertise-tcp-port: publish its ports under their own numbers")
 	case certified != (s.TLSKey != ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case s.Secure != "" && !certified:
@@ -88,8 +95,10 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	cfg := server.Config{
-		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, Projections: s.Projections == "system",
-		EnableAtomPubOverHTTP: s.AtomPub, AdvertiseHost: s.Advertise, NoAuth: s.NoAuth, Logger: log,
+		TCP: s.TCP, HTTP: s.HTTP, Secure: s.Secure, TLS: secure, DB: s.DB, Dialect: s.dialect, NoAuth: s.NoAuth, Logger: log,
+		Projections: s.Projections != "none", ProjectionsStopped: s.Projections == "stopped", EnableAtomPubOverHTTP: s.AtomPub,
+		AdvertiseHost: s.Advertise, AdvertiseHTTPPort: int(s.AdvertiseHTTP), AdvertiseTCPPort: int(s.AdvertiseTCP), AnyHost: s.AnyHost,
+		MaxAppendSize: s.MaxAppend, MaxAppendEventSize: s.MaxEvent,
 	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err

@@ -22,13 +22,26 @@ type Identity struct {
 	Instance, epoch   uuid.UUID
 	TCP, Secure, HTTP Endpoint
 	projectionsSystem bool
-	advertised        string // the host that other machines connect to; "" stands for that of the addresses
+	advertised        Advertise
+}
+
+// Advertise has the host and the ports that other machines connect to. A zero field stands for the value in the
+// addresses that the node listens on.
+type Advertise struct {
+	Host              string
+	HTTPPort, TCPPort int
 }
 
 // Advertised returns the identity as clients on other machines have to see it.
 func (n Identity) Advertised() Identity {
-	if n.advertised != "" {
-		n.TCP.IP, n.Secure.IP, n.HTTP.IP = n.advertised, n.advertised, n.advertised
+	if host := n.advertised.Host; host != "" {
+		n.TCP.IP, n.Secure.IP, n.HTTP.IP = host, host, host
+	}
+	n.HTTP.Port = cmp.Or(n.advertised.HTTPPort, n.HTTP.Port)
+	if n.TCP.Port != 0 {
+		n.TCP.Port = cmp.Or(n.advertised.TCPPort, n.TCP.Port)
+	} else { // the dialect has TLS on the TCP port
+		n.Secure.Port = cmp.Or(n.advertised.TCPPort, n.Secure.Port)
 	}
 	return n
 }
@@ -49,7 +62,7 @@ func newNodeIdentity(cfg *Config) Identity {
 	n := Identity{
 		Instance: uuid.New(), epoch: uuid.New(), // not by Config.NewID, which only the writer may call
 		TCP: endpointOf(cfg.TCPURL), Secure: endpointOf(cfg.SecureURL), HTTP: endpointOf(cfg.URL), projectionsSystem: cfg.Projections != nil,
-		advertised: cfg.AdvertiseHost,
+		advertised: cfg.Advertise,
 	}
 	if cfg.Dialect.TLS { // the address is the same, but its port is the secure one
 		n.Secure, n.TCP.Port = n.TCP, 0

@@ -42,8 +42,8 @@ type Config struct {
 	URL      string       // the address for clients
 	// TCPURL and SecureURL are the addresses for TCP clients that the gossip document has. SecureURL may be "".
 	TCPURL, SecureURL string
-	// AdvertiseHost replaces the hosts of these addresses in gossip, unless it is empty.
-	AdvertiseHost string
+	Advertise         Advertise
+	AnyHost           bool // requests may use any host name
 
 	Node        *core.Node
 	Users       *users.Service
@@ -105,7 +105,7 @@ func New(cfg *Config) *Server {
 	h := &Server{listener: cfg.Listener, scheme: scheme + "//"}
 	h.connections.open = make(map[net.Conn]*connection)
 	h.api = newAPI(h, cfg)
-	h.plain = &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.AdvertiseHost}, &h.connections}}
+	h.plain = &bodyDropper{&roomCheck{&originCheck{h.api, h.scheme, cfg.Advertise.Host, cfg.AnyHost}, &h.connections}}
 	h.grpc = &roomCheck{cfg.GRPC, &h.connections} // browsers cannot make such requests, so their host and origin do not matter
 	h.server = http.Server{
 		Handler:   h,
@@ -198,11 +198,12 @@ type originCheck struct {
 	next       http.Handler
 	scheme     string
 	advertised string // a host name that requests may use, or ""
+	anyHost    bool
 }
 
 // ServeHTTP implements http.Handler.
 func (g *originCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	trusted := r.Host == "" || g.trustedHost(r.Host) // some health checks use HTTP 1.0 and name no host; browsers always do
+	trusted := g.anyHost || r.Host == "" || g.trustedHost(r.Host) // some health checks use HTTP 1.0 and name no host; browsers always do
 	if r.URL.Path == "/health/live" || r.URL.Path == "/health/ready" {
 		trusted = true // other containers use the name of a service, and the replies have no data
 	}
