@@ -172,7 +172,7 @@ func TestFilteredReadsThatFail(t *testing.T) {
 
 var filtersThatAreNone = []*pb.Filter{
 	filterOf(pb.Filter_StreamId, pb.Filter_Regex, "("),
-	filterOf(pb.Filter_StreamId, pb.Filter_Regex, "(?=x)"), // supported by .NET, but not by Go
+	filterOf(pb.Filter_StreamId, pb.Filter_Regex, "(?P<x>x)"), // supported by Go, but not by .NET
 	filterOf(pb.Filter_StreamId, pb.Filter_Regex, strings.Repeat("x", maxPattern+1)),
 	filterOf(2, pb.Filter_Prefix, "x"),
 	filterOf(pb.Filter_StreamId, 2, "x"),

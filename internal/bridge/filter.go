@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
@@ -49,8 +51,12 @@ func (b *Bridge) needsSmallWindow() bool {
 // repeat the request for ever. After BadRequest, ours applies the filter itself. f may be nil.
 func explainPattern(f *rpcpb.Filter, err error) error {
 	pattern := cmp.Or(f.GetStreams().GetRegexp(), f.GetTypes().GetRegexp())
-	if _, s := kindOf(err); s != nil && s.Message == textException && pattern != "" {
+	switch _, s := kindOf(err); {
+	case s == nil || pattern == "":
+	case s.Message == textException:
 		return fmt.Errorf("the server has failed on a filter with the regular expression %.200q; use the syntax of .NET", pattern)
+	case strings.Contains(s.Message, dotnet.PatternRefused):
+		return errors.New(s.Message)
 	}
 	return err
 }

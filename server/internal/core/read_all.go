@@ -224,7 +224,16 @@ func (r *allReader) add(e *store.Record) bool {
 	}
 	if w := r.window; w != nil {
 		w.Left--
-		if r.dialect.HiddenFromAll(e.Stream) || !w.Picks(e) {
+		picked := !r.dialect.HiddenFromAll(e.Stream)
+		if picked {
+			if picked, r.err = w.Picks(e); r.err != nil {
+				return false
+			}
+		}
+		if w.TurnIsOver() { // the other requests of the connection wait
+			w.Left = 0
+		}
+		if !picked {
 			r.last, r.any = e.Position(), true
 			r.full = w.Left <= 0
 			return !r.full

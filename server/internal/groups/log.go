@@ -29,6 +29,10 @@ type Filter struct {
 	ByType   bool     `json:"byType,omitempty"`
 	Regexp   string   `json:"regexp,omitempty"`
 	Prefixes []string `json:"prefixes,omitempty"` // they count only without Regexp
+
+	// DotNet says that Regexp has the syntax of .NET. Groups that an earlier release has created lack it, and their
+	// patterns keep the syntax and the meaning of Go.
+	DotNet bool `json:"dotNet,omitempty"`
 }
 
 // NoPosition stands for a position that is not known.
@@ -83,6 +87,14 @@ func (g *Group) LiveInLog(e Event, picked bool) {
 		g.live, g.log.next = false, at
 	}
 	g.push()
+}
+
+// FallBehind makes a group on $all read the events from a position on in pages. They were not passed to LiveInLog.
+func (g *Group) FallBehind(at store.Position) {
+	if g.live {
+		g.live, g.log.next = false, at
+		g.read()
+	}
 }
 
 // LogFrom returns where the page of a group on $all begins.

@@ -148,6 +148,9 @@ func (s *Service) tick() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, g := range s.entries {
+		if g.filterErr != nil {
+			continue
+		}
 		g.Tick()
 		if !g.queued {
 			s.readForGroup(g)
@@ -197,8 +200,11 @@ func (s *Service) readForGroup(g *group) {
 		// already.
 		s.deliverNewEvents(g.topic, v)
 		if g.Settings().Log != nil && !r.Parked {
-			if !s.succeeded(g.readLogPage(v, r.Count)) {
+			if g.filterErr != nil || !s.succeeded(g.readLogPage(v, r.Count)) {
 				return
+			}
+			if g.filter.TurnIsOver() {
+				break
 			}
 			continue
 		}

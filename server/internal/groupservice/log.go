@@ -1,7 +1,9 @@
 package groupservice
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -39,15 +41,45 @@ func isForLogGroups(r *store.Record) bool {
 // deliverLog passes the new events of the log to the groups on $all. As on a real server, the filter sees the target of a
 // new link, but a stored link itself.
 func (t *topic) deliverLog(v core.View) error {
+	for _, g := range t.groups {
+		g.filter.BeginTurn()
+	}
 	return v.Store.Log(t.nextInLog, v.At, func(r *store.Record) bool {
 		if t.nextInLog = r.Position().Next(); isForLogGroups(r) {
 			for _, g := range t.groups {
-				e := eventOf(v, r, g.Settings().ResolveLinks)
-				g.LiveInLog(e, g.filter.Picks(e.Subject()))
+				g.deliverNew(v, r)
 			}
 		}
 		return true
 	})
+}
+
+// deliverNew passes a new event to a group on $all. All groups wait meanwhile, so one with a slow filter reads the remaining
+// events later.
+func (g *group) deliverNew(v core.View, r *store.Record) {
+	switch {
+	case g.filterErr != nil:
+	case g.filter.TurnIsOver():
+		g.FallBehind(r.Position())
+		g.service.readLater(g)
+	default:
+		e := eventOf(v, r, g.Settings().ResolveLinks)
+		if picked := g.picks(e.Subject()); g.filterErr == nil {
+			g.LiveInLog(e, picked)
+		}
+	}
+}
+
+// picks reports whether the filter selects an event. If the filter cannot tell, the group stops and drops its consumers.
+// It stays so until it is updated or loaded again.
+func (g *group) picks(r *store.Record) bool {
+	picked, err := g.filter.Picks(r)
+	if err != nil {
+		g.filterErr = err
+		g.service.node.Log.LogAttrs(context.Background(), slog.LevelError, "a group has stopped", slog.String("group", g.key), slog.Any("err", err))
+		g.Close()
+	}
+	return picked
 }
 
 // readLogPage passes a page of the log with up to count picked events to a group on $all. Like a real server, it examines
@@ -55,8 +87,9 @@ func (t *topic) deliverLog(v core.View) error {
 func (g *group) readLogPage(v core.View, count int) error {
 	p := groups.LogPage{Next: g.LogFrom(), End: true}
 	records, bytes := min(max(count, int(g.Settings().CheckpointMax)), maxPageRecords), maxPageBytes
+	g.filter.BeginTurn()
 	err := v.Store.Log(p.Next, v.At, func(r *store.Record) bool {
-		if p.End = len(p.Picked) < count && records > 0 && bytes > 0; !p.End {
+		if p.End = len(p.Picked) < count && records > 0 && bytes > 0 && !g.filter.TurnIsOver(); !p.End {
 			return false
 		}
 		p.Next, records, bytes = r.Position().Next(), records-1, bytes-len(r.Encoded)
@@ -66,13 +99,14 @@ func (g *group) readLogPage(v core.View, count int) error {
 		if p.Examined++; p.Examined == 1 {
 			p.First = r.Position()
 		}
-		if g.filter.Picks(r) {
+		if g.picks(r) {
 			p.Picked = append(p.Picked, eventOf(v, r, g.Settings().ResolveLinks))
 		}
-		return true
+		return g.filterErr == nil
 	})
-	p.End = p.End && err == nil
-	g.PageOfLog(&p)
+	if p.End = p.End && err == nil; g.filterErr == nil {
+		g.PageOfLog(&p)
+	}
 	return err
 }
 

@@ -28,6 +28,7 @@ const (
 	ConnectedBefore               // the session already has a consumer of this group with this id, which stays
 	NoGroup
 	GroupFull
+	FilterFailed // the error says why
 )
 
 // Connect adds a consumer to a group. Before the consumer gets its first message, Connect calls confirm with the key of
@@ -40,6 +41,8 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 	switch {
 	case g == nil, g.Settings().Log != nil && !m.GRPC:
 		return NoGroup, nil
+	case g.filterErr != nil:
+		return FilterFailed, g.filterErr
 	case g.Full(), others != nil && others.Len() >= maxConsumers:
 		return GroupFull, nil
 	case slices.ContainsFunc(s.byID[id], func(other *Member) bool { return other.group == g }):
@@ -103,6 +106,9 @@ func (s *Service) DisconnectSession(session any) {
 		s.readForGroup(g)
 	}
 }
+
+// FilterError returns why the filter of the group has failed, or nil. Receiver.Drop calls it.
+func (m *Member) FilterError() error { return m.group.filterErr }
 
 // Dropped removes a consumer that its group has dropped. Receiver.Drop calls it. The caller has the lock of the
 // service.

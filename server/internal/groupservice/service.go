@@ -58,6 +58,7 @@ type group struct {
 	key                string
 	parked, checkpoint string       // the names of its streams
 	filter             *core.Filter // of a group on $all
+	filterErr          error        // the filter has failed on an event, so the group has stopped before it
 	queued             bool         // it waits for its turn to read more pages
 }
 
@@ -177,7 +178,7 @@ func (s *Service) Take(stream, name string, n, bytes int) (taken []groups.Taken,
 func (s *Service) Ack(key []byte, of messages.ID, ids []uuid.UUID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.byKey[string(key)]; g != nil {
+	if g := s.byKey[string(key)]; g != nil && g.filterErr == nil {
 		g.Ack(groups.ID(of), ids)
 		s.readForGroup(g)
 	}
@@ -187,7 +188,7 @@ func (s *Service) Ack(key []byte, of messages.ID, ids []uuid.UUID) {
 func (s *Service) Nak(key []byte, of messages.ID, ids []uuid.UUID, action groups.Action, text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g := s.byKey[string(key)]; g != nil {
+	if g := s.byKey[string(key)]; g != nil && g.filterErr == nil {
 		g.Nak(groups.ID(of), ids, action, text)
 		s.readForGroup(g)
 	}

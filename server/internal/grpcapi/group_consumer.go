@@ -100,6 +100,8 @@ func (c *call) joinGroup(o *rpcpb.GroupRead_Options) (*groupConsumer, error) {
 		return nil, n.failure(groupservice.DoesNotExist, "")
 	case groupservice.GroupFull:
 		return nil, n.status(rpc.FailedPrecondition, "maximum-subscribers-reached", "Maximum subscriptions reached for subscription group %s on stream %s.")
+	case groupservice.FilterFailed:
+		return nil, filterFailed(err)
 	default:
 		return consumer, err
 	}
@@ -152,6 +154,9 @@ func (consumer *groupConsumer) Deliver(e *groups.Event, retries int) {
 
 // Drop implements groups.Receiver.
 func (consumer *groupConsumer) Drop() {
+	if err := consumer.FilterError(); err != nil {
+		consumer.end(filterFailed(err))
+	}
 	consumer.Dropped()
 	consumer.end(consumer.name.status(rpc.Canceled, "persistent-subscription-dropped", "Subscription group %s on stream %s was dropped."))
 }

@@ -32,16 +32,16 @@ func (r *reading) readAll() error {
 		cursor = cursor.Next()
 	}
 	visit := func(e *store.Record) bool {
-		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && filter.Picks(e) {
+		if !r.Node.GRPCRules.HiddenFromAll(e.Stream) && r.picks(filter, e) {
 			if !r.take(e) {
 				return false
 			}
 			left--
 		}
-		return left > 0
+		return left > 0 && r.failed == nil
 	}
 	for {
-		if err := r.walkLog(&cursor, visit); err != nil || left == 0 || !r.stopped {
+		if err := r.walkLog(&cursor, filter, visit); err != nil || left == 0 || !r.stopped {
 			return err
 		}
 		if err := r.nextStep(nil); err != nil {
@@ -78,13 +78,14 @@ func (r *reading) firstOfAll() (at store.Position, found bool, err error) {
 
 // walkLog makes a step in the log. It calls visit for the events from the cursor on, or for those before it if the read
 // goes backward. It moves the cursor past each event for which visit returns true.
-func (r *reading) walkLog(cursor *store.Position, visit func(*store.Record) bool) error {
+func (r *reading) walkLog(cursor *store.Position, filter *core.Filter, visit func(*store.Record) bool) error {
 	log, backward := r.reader.LendingStore(), r.options.GetBackward()
 	walk := log.Log
 	if backward {
 		walk = log.LogBackward
 	}
 	records := 0
+	filter.BeginTurn()
 	err := walk(*cursor, r.reader.At, func(e *store.Record) bool {
 		if e.Kind == store.Event && !visit(e) {
 			return false
@@ -93,10 +94,24 @@ func (r *reading) walkLog(cursor *store.Position, visit func(*store.Record) bool
 			*cursor = cursor.Next()
 		}
 		records++
-		r.stopped = records == maxStep
+		r.stopped = records == maxStep || filter.TurnIsOver()
 		return !r.stopped
 	})
 	return cmp.Or(err, r.failed)
+}
+
+// picks reports whether a filter selects an event. If the filter cannot tell, picks returns false and sets r.failed.
+func (r *reading) picks(filter *core.Filter, e *store.Record) bool {
+	picked, err := filter.Picks(e)
+	if err != nil {
+		r.failed = filterFailed(err)
+	}
+	return picked
+}
+
+// filterFailed returns the status for an error of core.Filter.Picks. Clients do not retry its code.
+func filterFailed(err error) *rpc.Status {
+	return rpc.NewStatus(rpc.InvalidArgument, "The log was not read: "+err.Error()+".")
 }
 
 // readFilter returns the filter of a read and the size of its window. The filter is nil if m is nil.
@@ -125,6 +140,6 @@ func filterOf(m *rpcpb.Filter) (*groups.Filter, error) {
 	case e == nil:
 		return nil, rpc.NewStatus(rpc.InvalidArgument, "The filter selects neither by stream nor by event type.")
 	default:
-		return &groups.Filter{ByType: m.GetTypes() != nil, Regexp: e.GetRegexp(), Prefixes: e.GetPrefixes()}, nil
+		return &groups.Filter{ByType: m.GetTypes() != nil, Regexp: e.GetRegexp(), Prefixes: e.GetPrefixes(), DotNet: e.GetRegexp() != ""}, nil
 	}
 }

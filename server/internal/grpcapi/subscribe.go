@@ -161,7 +161,7 @@ func (s *logCursor) begin() (err error) {
 }
 
 func (s *logCursor) step() error {
-	if err := s.walkLog(&s.next, s.visit); err != nil || s.stopped || s.live {
+	if err := s.walkLog(&s.next, s.filter, s.visit); err != nil || s.stopped || s.live {
 		return err
 	}
 	if s.kurrent() && s.examined > 0 {
@@ -183,11 +183,13 @@ func (s *logCursor) visit(e *store.Record) bool {
 	}
 	switch hidden := s.Node.GRPCRules.HiddenFromAll(e.Stream); {
 	case hidden && s.filter == nil:
-	case !hidden && s.filter.Picks(e):
+	case !hidden && s.picks(s.filter, e):
 		if !s.take(e) {
 			return false
 		}
 		s.mark = e.Position()
+	case s.failed != nil:
+		return false
 	case s.live || e.Commit != e.Prepare:
 		s.mark = e.Position()
 	case s.examined%s.window == 0:

@@ -1,6 +1,8 @@
 package tcp
 
 import (
+	"cmp"
+
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/store"
@@ -65,6 +67,9 @@ func (c *session) deliverAll(b *batch, view func() core.View) error {
 		if more {
 			c.markAgain(sub)
 		}
+		if sub.filter.TurnIsOver() { // replies and heartbeats wait
+			break
+		}
 	}
 	return nil
 }
@@ -94,16 +99,23 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 	}
 	limit := min(deliverLimit, len(b.events)+deliverTurn)
 	narrow := c.numbers32()
-	var failed error
+	var failed, filterErr error
+	sub.filter.BeginTurn()
 	yield := func(r *store.Record) bool {
-		if len(b.events) >= limit {
+		if len(b.events) >= limit || sub.filter.TurnIsOver() {
 			more = true
 			return false
 		}
 		if r.Kind != store.Event {
 			return true
 		}
-		if hidden := sub.stream == "" && c.server.dialect.HiddenFromAll(r.Stream); !hidden && sub.filter.Picks(r) {
+		picked := sub.stream != "" || !c.server.dialect.HiddenFromAll(r.Stream)
+		if picked {
+			if picked, filterErr = sub.filter.Picks(r); filterErr != nil {
+				return false
+			}
+		}
+		if picked {
 			var out core.Resolved
 			if out, failed = v.EventForSubscription(r, sub.resolve, narrow); failed != nil {
 				return false
@@ -125,10 +137,10 @@ func (c *session) deliver(sub *subscription, v core.View, b *batch) (more bool, 
 	case sub.number != noNumber:
 		err = v.LendingStore().Events(sub.stream, sub.number, messages.DeletedNumber, v.At, yield)
 	}
-	if err == nil {
-		err = failed
+	if filterErr != nil {
+		b.events, failed = sub.appendFailure(b.events, filterErr)
 	}
-	return more, err
+	return more, cmp.Or(err, failed)
 }
 
 // advance moves the cursor of the subscription past an event.

@@ -77,6 +77,17 @@ func (c *session) subscribeFiltered(f *messages.Frame, u *access.User) error {
 	})
 }
 
+// appendFailure ends a subscription whose filter has failed, and appends the frame that says why. That is BadRequest,
+// because SubscriptionDropped has no text, and clients subscribe again after it.
+func (sub *subscription) appendFailure(b []byte, cause error) ([]byte, error) {
+	sub.session.server.subscriptions.remove(sub)
+	o := sub.session.out
+	o.mu.Lock()
+	sub.unsubscribed = true
+	o.mu.Unlock()
+	return messages.EndFrame(append(messages.AppendFrameStart(b, messages.BadRequest, sub.id, nil), cause.Error()...), len(b))
+}
+
 // appendCheckpoint is called for each event that a filtered subscription has examined. After every sub.interval events
 // it appends a frame with the position.
 func (sub *subscription) appendCheckpoint(b []byte, at store.Position) ([]byte, error) {

@@ -91,4 +91,13 @@ var indexes = []scenario{
 		c.End()
 		s.Call(remove, groupOf("$all", group))
 	}},
+	{"filter-dotnet", func(s *record.Session) {
+		start := fill(s, s.Name("before"), 1)
+		for _, kind := range []string{"Created", "created", "Geändert", "$system", "twice-twice", "line\n"} {
+			s.Call("streams.Append", write(s.Name("a"), "any{}", event(kind, "{}"))...)
+		}
+		for _, pattern := range []string{`^(?!(\$.+|Created)$)`, `^\w+$`, `(?i)^created$`, `(?<=Ge)ä`, `^(\w+)-\1$`, `^line$`, `^\p{Lu}`, `^(?<name>C)`} {
+			s.Own().Call("streams.Read", fromAll(start, "count:20"+filtered(fmt.Sprintf("event_type{regex:%q} max:32", pattern))))
+		}
+	}},
 }

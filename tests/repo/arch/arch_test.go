@@ -57,7 +57,7 @@ var table = []row{
 	// connection
 	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
 	{
-		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause", "internal/index"},
+		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause", "internal/index", "internal/dotnet"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
@@ -197,9 +197,10 @@ var table = []row{
 	{
 		pkg: "server/internal/core", imports: []string{
 			"internal/gate", "messages", "internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
-			"internal/streammeta",
+			"internal/streammeta", "server/internal/pattern",
 		},
 	},
+	{pkg: "server/internal/pattern", imports: []string{"internal/dotnet"}},
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
@@ -291,6 +292,7 @@ var table = []row{
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
 	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/program"},
+	"github.com/dlclark/regexp2/...":        {"server/internal/pattern"},
 	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
 	"golang.org/x/term":                     {"cmd/eventstore"},
 }

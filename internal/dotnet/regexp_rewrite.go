@@ -1,0 +1,88 @@
+package dotnet
+
+import (
+	"fmt"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// token matches the parts of a pattern that rewrite needs to tell apart.
+var token = regexp.MustCompile(`(?s)^(?:\\[pP]\{[\w-]+\}|\\c.|\\?.)`)
+
+var posixClass = regexp.MustCompile(`^\[:\^?[a-z]+:\]`)
+
+// rewrite replaces each character, escape and POSIX class of a pattern by the result of a function.
+func rewrite(pattern string, replace func(part string, inClass bool) string) string {
+	var b strings.Builder
+	depth, members, previous := 0, 0, "" // of classes; of the innermost class
+	for pattern != "" {
+		part := token.FindString(pattern)
+		if name := posixClass.FindString(pattern); name != "" && depth > 0 && replace(name, true) != name {
+			part = name
+		}
+		switch {
+		case part == "[" && (depth == 0 || previous == "-" && members > 1):
+			if depth, members = depth+1, 0; strings.HasPrefix(pattern, "[^") {
+				part = "[^"
+			}
+		case part == "]" && depth > 0 && members > 0:
+			depth--
+		default:
+			members++
+		}
+		b.WriteString(replace(part, depth > 0))
+		pattern, previous = pattern[len(part):], part
+	}
+	return b.String()
+}
+
+// inClass returns the ranges in the syntax of a class, without brackets.
+func (s charSet) inClass() string {
+	var b strings.Builder
+	for r := range slices.Chunk(s, 2) {
+		_, _ = fmt.Fprintf(&b, `\u%04X-\u%04X`, r[0], min(r[1], maxChar))
+	}
+	return b.String()
+}
+
+// ExpandPOSIXClasses replaces each class such as the inner one of [[:alpha:]] by its ranges. .NET accepts such a pattern, but
+// takes the name for a list of characters.
+func ExpandPOSIXClasses(pattern string) string {
+	if !strings.Contains(pattern, "[:") {
+		return pattern
+	}
+	return rewrite(pattern, func(part string, _ bool) string {
+		if strings.HasPrefix(part, "[:") {
+			if class, err := syntax.Parse("["+part+"]", syntax.Perl); err == nil {
+				return charSet(class.Rune).inClass()
+			}
+		}
+		return part
+	})
+}
+
+// ExpandUnicode replaces named blocks such as \p{IsGreek} by their ranges, and characters above U+FFFF by their halves in
+// UTF-16. The result means the same in .NET, and suits a parser that knows neither.
+func ExpandUnicode(pattern string) string {
+	return rewrite(pattern, func(part string, inClass bool) string {
+		if last, _ := utf8.DecodeLastRuneInString(part); last > maxChar {
+			halves := AppendUTF16(nil, string(last))
+			return fmt.Sprintf(`\u%04X\u%04X`, halves[0], halves[1])
+		}
+		_, name, _ := strings.Cut(strings.TrimSuffix(part, "}"), "{")
+		block, isBlock := blocks[name]
+		if !isBlock {
+			return part
+		}
+		if part[1] == 'P' {
+			block = block.negated()
+		}
+		if inClass {
+			return block.inClass()
+		}
+		return "[" + block.inClass() + "]"
+	})
+}

@@ -1,0 +1,83 @@
+// Package pattern applies the regular expressions of filters as .NET does, with a limit on the work for each name.
+//
+// Most patterns are applied in linear time by dotnet.Regexp. The others, such as those with a lookahead, are parsed by
+// regexp2, a port of the engine of .NET, and backtrack.go runs the tree and counts its steps.
+//
+// The matcher of regexp2 is not used because its only limit is a clock in a global goroutine. That goroutine outlives
+// the server, and in a bubble of testing/synctest its time stands still during a match. A count of steps is also the same
+// on a busy machine and on each node of a cluster. The tests compare both matchers.
+package pattern
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+
+	"github.com/dlclark/regexp2/v2/syntax"
+
+	"github.com/goeventstore/eventstore/internal/dotnet"
+)
+
+const (
+	// maxSteps limits one match to some tens of milliseconds. Usual patterns need fewer than 1,000 steps.
+	maxSteps = 4_000_000
+	// maxDepth limits the stack of one match to some megabytes.
+	maxDepth = 50_000
+)
+
+// ErrLimit is the error of a match that takes too many steps or too much memory.
+var ErrLimit = errors.New("the match takes too long")
+
+// Pattern is a compiled regular expression. Only one goroutine may use it at a time.
+type Pattern struct {
+	linear interface{ MatchString(text string) bool } // nil if the pattern needs backtracking
+	search *search
+}
+
+// Compile compiles a pattern in the syntax of .NET.
+func Compile(pattern string) (*Pattern, error) {
+	linear, err := dotnet.CompileRegexp(pattern)
+	if errors.Is(err, dotnet.ErrBacktracking) {
+		return compileBacktracking(pattern)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &Pattern{linear: linear}, nil
+}
+
+// CompileGo compiles a pattern in the syntax of Go.
+func CompileGo(pattern string) (*Pattern, error) {
+	linear, err := regexp.Compile(pattern)
+	if err != nil {
+		return nil, err
+	}
+	return &Pattern{linear: linear}, nil
+}
+
+func compileBacktracking(pattern string) (p *Pattern, err error) {
+	defer func() {
+		if cause := recover(); cause != nil { // the pattern comes from a socket
+			p, err = nil, fmt.Errorf("the parser has failed: %v", cause)
+		}
+	}()
+	tree, err := syntax.Parse(dotnet.ExpandUnicode(pattern), syntax.ParseOptions{})
+	if invalid := new(syntax.Error); errors.As(err, &invalid) { // its text repeats the whole pattern
+		return nil, fmt.Errorf(string(invalid.Code), invalid.Args...)
+	} else if err != nil {
+		return nil, err
+	}
+	s, err := newSearch(tree.Root)
+	if err != nil {
+		return nil, err
+	}
+	return &Pattern{search: s}, nil
+}
+
+// Match reports whether a text contains a match, and how many steps of backtracking that took. The error is ErrLimit.
+func (p *Pattern) Match(text string) (found bool, steps int, err error) {
+	if p.linear != nil {
+		return p.linear.MatchString(text), 0, nil
+	}
+	return p.search.run(text)
+}

@@ -1,0 +1,119 @@
+package pattern
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"unicode"
+
+	"github.com/dlclark/regexp2/v2"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+)
+
+var texts = []string{
+	"", "a", "b", "A", "aa", "ab", "ba", "aB", "aab", "abb", "aba", "abab", "aabb", "baab", "aaaa", "a-b", "a b", "a-a", "ab-ab", "1", "a1", "_",
+	"\n", "a\n", "\na", "a\nb", "a\n\n", "ab\n", "ä", "Ä", "aä", "ä-b", "ää\n", "٣", "a\u00a0b", "α", "😀", "a😀b",
+}
+
+// generator makes valid patterns.
+type generator struct {
+	*rand.Rand
+	backtracking bool // it also uses what dotnet.Regexp refuses
+}
+
+func (g *generator) oneOf(all string) string {
+	choices := strings.Fields(all)
+	return choices[g.IntN(len(choices))]
+}
+
+func (g *generator) pattern() string {
+	p := g.oneOf(`(?:) (?:) ^ ^ (?i) (?m) (?s)`) + g.alternatives(3) + g.oneOf(`(?:) $`)
+	if g.backtracking { // so that each reference has its group
+		p += `(?<n>)(?<m>)()`
+	}
+	return p
+}
+
+func (g *generator) alternatives(depth int) string {
+	if g.IntN(4) == 0 {
+		return g.sequence(depth) + "|" + g.sequence(depth)
+	}
+	return g.sequence(depth)
+}
+
+func (g *generator) sequence(depth int) string {
+	var b strings.Builder
+	for range 1 + g.IntN(3) {
+		if g.IntN(7) == 0 {
+			b.WriteString(g.oneOf(`^ $ \b \B \A \z \Z`))
+		} else if b.WriteString(g.atom(depth)); g.IntN(3) == 0 {
+			b.WriteString(g.oneOf(`* + ? *? +? ?? {2} {0,2} {1,2}? {2,}`))
+		}
+	}
+	return b.String()
+}
+
+func (g *generator) atom(depth int) string {
+	switch kind := g.IntN(10); {
+	case kind <= 1 && depth > 0 && !g.backtracking:
+		return g.oneOf(`( (?: (?<n> (?i:`) + g.alternatives(depth-1) + ")"
+	case kind <= 1 && depth > 0:
+		return g.oneOf(`( ( (?: (?: (?<n> (?= (?! (?<= (?<! (?> (?<-n> (?<m-n> (?(n) (?(?=a) (?(?<!b)`) + g.alternatives(depth-1) + ")"
+	case kind == 2 && g.backtracking:
+		return g.oneOf(`\1 \k<n> \k<m> (a) (?<n>.) (?<n>\w+)`)
+	case kind < 7:
+		return g.oneOf(`a a b ab -`)
+	default:
+		return g.oneOf(`. \w \W \d \s \S \n ä [ab] [^a] [\w-[\d]] [\w-] [^\W\d] \p{Lu} \P{L} \p{IsGreek} [\P{IsBasicLatin}a] \x61 \u00e4`)
+	}
+}
+
+// compareWithRegexp2 compares dotnet.Regexp and the search of this package with the matcher of regexp2.
+func compareWithRegexp2(t *testing.T, seed uint64, backtracking bool, texts ...string) {
+	t.Helper()
+	g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), backtracking: backtracking}
+	pattern := g.pattern()
+	reference, err := regexp2.Compile(dotnet.ExpandUnicode(pattern))
+	require.NoError(t, err, pattern)
+	for _, compile := range []func(string) (*Pattern, error){Compile, compileBacktracking} {
+		p, err := compile(pattern)
+		require.NoError(t, err, pattern)
+		for _, text := range texts {
+			got, _, err := p.Match(text)
+			if err != nil {
+				require.Nil(t, p.linear)
+				continue // regexp2 would take as long
+			}
+			want, err := reference.MatchRunes(dotnet.AppendUTF16(nil, text))
+			if err == nil && got != want {
+				t.Errorf("%q on %q: got %t, linear: %t", pattern, text, got, p.linear != nil)
+				return
+			}
+		}
+	}
+}
+
+func FuzzPatternsMatchAsInRegexp2(f *testing.F) {
+	f.Add(uint64(1), true, "ab")
+	f.Fuzz(func(t *testing.T, seed uint64, backtracking bool, text string) {
+		if len(text) <= 20 && !strings.ContainsFunc(text, differsInRegexp2) {
+			compareWithRegexp2(t, seed, backtracking, text)
+		}
+	})
+}
+
+// differsInRegexp2 reports whether regexp2 may treat a character otherwise than .NET: its \w matches the joiners, and its
+// (?i) joins letters that have different lower cases.
+func differsInRegexp2(r rune) bool {
+	other := unicode.SimpleFold(r)
+	return r == '\u200c' || r == '\u200d' || r > unicode.MaxASCII && (unicode.SimpleFold(other) != r || unicode.ToLower(other) != unicode.ToLower(r))
+}
+
+func TestRandomPatternsMatchAsInRegexp2(t *testing.T) {
+	for seed := range testenv.ByLane[uint64](400, 10_000) {
+		compareWithRegexp2(t, seed, seed%2 == 0, texts...)
+	}
+}
