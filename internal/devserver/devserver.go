@@ -33,6 +33,10 @@ func Configure(cfg *server.Config, useTLS bool) {
 	cfg.EnableAtomPubOverHTTP = true
 }
 
+// hostWithTLS is the host in the connection string and in gossip of a server with TLS. From Node 25 on, the official client
+// for Node cannot connect to an IP address with TLS.
+const hostWithTLS = "localhost"
+
 // Config has the flags of the command.
 type Config struct {
 	Port    *int           // for gRPC and HTTP; 0 is a free one, and nil the standard one unless it is in use
@@ -84,7 +88,7 @@ func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("generate a certificate: %w", err)
 		}
-		s.server.TLS = s.identity.Server
+		s.server.TLS, s.server.AdvertiseHost = s.identity.Server, hostWithTLS
 	}
 	if err := s.startOnFreePorts(); err != nil { //nolint:contextcheck // it does not wait
 		return nil, err
@@ -110,6 +114,7 @@ func (s *Server) ConnectionString() string {
 	if s.identity == nil {
 		return target.ForOfficialClients(nil, hosts, false, "")
 	}
+	hosts = strings.ReplaceAll(hosts, loopbackIP, hostWithTLS)
 	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), hosts, true, s.identity.CAFile)
 }
 

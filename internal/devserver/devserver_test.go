@@ -3,6 +3,7 @@ package devserver
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 
@@ -127,6 +129,20 @@ func TestTheConnectionStringWorks(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWithTLSGossipHasNoIPAddress(t *testing.T) {
+	run(t, "cluster", setups["cluster with TLS"], func(t *testing.T, f fixture) {
+		a, err := admin.New(f.LeaderURL(), eventstore.WithDialer(f.network.Dial))
+		require.NoError(t, err)
+		gossip, err := a.Gossip(t.Context())
+		require.NoError(t, err)
+		require.Len(t, gossip.Members, 3)
+		for _, m := range gossip.Members {
+			require.Contains(t, f.ConnectionString(), fmt.Sprint("localhost:", m.ExternalHTTPPort))
+			require.Equal(t, "localhost", m.ExternalHTTPIP)
+		}
+	})
 }
 
 func TestCloseRemovesTheCertificate(t *testing.T) {

@@ -60,7 +60,9 @@ func randomPort() int { return 10_000 + rand.IntN(22_000) }
 // randomTCPPort returns a random port for TCP that no node has for gRPC, if the first node has this port.
 func randomTCPPort(port int) int { return randomPort()/PortStep*PortStep + (port+1)%PortStep }
 
-func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
+const loopbackIP = "127.0.0.1"
+
+func loopback(port int) string { return net.JoinHostPort(loopbackIP, strconv.Itoa(port)) }
 
 // portError says that a listener could not be opened. Systems differ in their errors for a port that is not available.
 type portError struct {

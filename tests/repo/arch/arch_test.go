@@ -204,7 +204,7 @@ var table = []row{
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
-	{pkg: "internal/devserver", imports: []string{"server", "internal/gate", "internal/localcert", "internal/target"}, tests: []string{".", "persistent"}},
+	{pkg: "internal/devserver", imports: []string{"server", "internal/gate", "internal/localcert", "internal/target"}, tests: []string{".", "admin"}},
 	{pkg: "eventstoretest", imports: []string{"server", "internal/devserver", "internal/localcert", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
 	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/bridge", "internal/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
 	{pkg: "internal/testkit/memnet"},
