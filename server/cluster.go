@@ -22,7 +22,8 @@ import (
 // Cluster is a cluster of servers in one process, for tests and demos. All data are lost when the process ends. Each
 // node has its own ports and its own log, and serves reads from what it has received from the leader. Elections,
 // replication and gossip are simulated with the times of a real cluster. So a leader can be lost together with events
-// that it had accepted and not replicated yet.
+// that it had accepted and not replicated yet. In dialects from 20.10 on, no client has seen these events or a
+// confirmation of them. For older dialects, see RolledBack.
 //
 // Nodes are numbered from 0, in the order in which they were added. The methods may be called from any goroutine.
 type Cluster struct {
@@ -90,6 +91,9 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 		seed = seed<<8 | uint64(b)
 	}
 	c.world = quorum.New(nodes, seed, time.Now(), (*clusterHost)(c))
+	if !cfg.Dialect.rules().PublishesUncommitted() {
+		c.world.PublishOnlyCommitted()
+	}
 	var err error
 	for id := range nodes {
 		var p *nodeSlot

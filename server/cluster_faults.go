@@ -116,6 +116,9 @@ type RolledBack struct {
 }
 
 // RolledBack returns all lost events. A test needs them to compare what clients were told with what is stored.
+//
+// In dialects from 20.10 on there are none. In older ones, a leader that steps down without a majority delivers its
+// uncommitted events, and in 4.1 and 5.0 it also confirms them over TCP.
 func (c *Cluster) RolledBack() []RolledBack {
 	w := c.lock()
 	defer c.unlock()

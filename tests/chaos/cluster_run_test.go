@@ -16,8 +16,10 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -54,6 +56,8 @@ func (s embeddedTarget) inject(kind string, id int) {
 		_ = s.Cluster.Pause(id) // fails for a node that is restarting, which needs no pause
 	case leaderCutOff, followerCutOff, leaderLost:
 		s.Partition(id)
+	case followerElected:
+		_ = s.Cluster.Elect(s.t.Context(), id) // fails if no majority is left after the last fault
 	default:
 		_ = s.Cluster.Kill(id)
 	}
@@ -98,10 +102,12 @@ func (p *clusterPlan) injectNodeFaults(ctx context.Context, h *clusterHistory, s
 		}
 		nodes := []int{leader}
 		switch nodeFault.kind {
-		case followerKilled, followerCutOff:
+		case followerKilled, followerCutOff, followerElected:
 			nodes = followers[nodeFault.other : nodeFault.other+1]
 		case quorumKilled:
 			nodes = followers
+		case allKilled:
+			nodes = append(followers, leader)
 		}
 		fmt.Fprintf(b, "%v: %s: %v\n", time.Since(begun), nodeFault.kind, nodes)
 		from := h.tick()
@@ -137,7 +143,11 @@ func (p *clusterPlan) run(t *testing.T, connect clusterClient) (h *clusterHistor
 	h = newClusterHistory()
 	var faultLog strings.Builder
 	synctest.Test(t, func(t *testing.T) {
-		s := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
+		opts := []eventstoretest.Option{eventstoretest.InMemory()}
+		if p.dialect != nil {
+			opts = append(opts, eventstoretest.WithServer(server.Config{Dialect: *p.dialect}))
+		}
+		s := eventstoretest.Cluster(t, 3, opts...)
 		target := embeddedTarget{ClusterServer: s, t: t, paused: new(atomic.Int32)}
 		target.paused.Store(-1)
 		watched := h.watchIdleClient(t, target)
@@ -148,6 +158,9 @@ func (p *clusterPlan) run(t *testing.T, connect clusterClient) (h *clusterHistor
 			for _, label := range labels {
 				kept[label] = true
 			}
+		}
+		if p.dialect != nil || overgrpc.Embedded() {
+			require.Empty(t, s.RolledBack(), "a cluster from 20.6 on loses nothing that it has confirmed or delivered")
 		}
 		for _, e := range s.RolledBack() {
 			if label, ours := h.ids[e.ID]; ours {

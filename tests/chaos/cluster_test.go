@@ -18,7 +18,9 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/server"
 )
 
 // nodeFault is a fault of one or more nodes of a cluster.
@@ -38,6 +40,10 @@ const (
 	followerKilled = "a follower is killed"
 	followerCutOff = "a follower is cut off"
 	quorumKilled   = "both followers are killed"
+
+	// Only newerClusterPlan has these.
+	followerElected = "a follower is elected"
+	allKilled       = "all nodes are killed"
 )
 
 // leaderGivesUp is a little less than the time after which a leader without a majority gives up the lead. Until then
@@ -48,6 +54,7 @@ const leaderGivesUp = 2700 * time.Millisecond
 // during that time.
 type clusterPlan struct {
 	*plan
+	dialect    *server.Dialect // nil for the default
 	nodeFaults []nodeFault
 	runs       []time.Duration // how long each run of a listener lasts
 }
@@ -79,6 +86,22 @@ func newClusterPlan(seed uint64) *clusterPlan {
 	return p
 }
 
+// newerClusterPlan is a plan for the dialect 23.10, in which nothing may be rolled back.
+func newerClusterPlan(seed uint64) *clusterPlan {
+	p, dialect := newClusterPlan(seed), server.Dialect2310()
+	dialect.TLS = false
+	if !overgrpc.Embedded() { // which chooses 23.10 or 26.1 itself
+		p.dialect = &dialect
+	}
+	r := rand.New(rand.NewPCG(seed, 2))
+	for i := range p.nodeFaults {
+		if f := &p.nodeFaults[i]; f.kind == followerKilled || f.kind == leaderKilled && r.IntN(2) == 0 {
+			f.kind = []string{followerElected, followerElected, allKilled}[r.IntN(3)]
+		}
+	}
+	return p
+}
+
 func (p *clusterPlan) String() string {
 	var b strings.Builder
 	for i, c := range p.config {
@@ -93,17 +116,26 @@ func (p *clusterPlan) String() string {
 // Nodes of a cluster are killed, paused and cut off every few seconds while several clients append, read and
 // subscribe, and listeners and groups run. The result of each append must agree with the events that the cluster has
 // after the run.
+//
+// Every fourth seed also runs in a dialect that loses nothing.
 func TestAClusterUnderFire(t *testing.T) {
 	var all clusterCount
-	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 20)) {
-		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
-			p := newClusterPlan(seed)
+	run := func(name string, seed uint64, p *clusterPlan) {
+		t.Run(name, func(t *testing.T) {
 			h, trace := p.run(t, realClient)
 			all.add(h.count())
 			if wrong := h.findProblems(); wrong != "" {
 				failRun(t, seed, wrong, p, fmt.Sprintf("%s\nevents that were rolled back: %v", trace, h.rolledBack))
 			}
 		})
+	}
+	seeds := 0
+	for seed := range faultnet.Seeds(t, testenv.ByLane(1, 20)) {
+		run(strconv.FormatUint(seed, 10), seed, newClusterPlan(seed))
+		if seeds%4 == 0 {
+			run(strconv.FormatUint(seed, 10)+",newer", seed, newerClusterPlan(seed))
+		}
+		seeds++
 	}
 	t.Log(all)
 }

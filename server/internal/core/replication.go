@@ -158,8 +158,8 @@ func (w *writer) publish(entries int) {
 // lostLeadership is called when this node is no longer the leader. Proposals that are not committed stay staged: the
 // next leader either commits them, or this node has to start again without them. Their requests time out.
 //
-// The exception is a leader that exposes its log, like a real 4.1: it publishes these proposals, and confirms the
-// successful writes over TCP, although they may be lost. The groups end first, so that they do not see these events.
+// A leader of a dialect before 20.10 publishes these proposals, although they may be lost, and may confirm them; see
+// Rules.PublishesUncommitted. The groups end first, so that they do not see these events.
 func (w *writer) lostLeadership(s *quorum.Status) {
 	r := w.replication
 	r.leads = false
@@ -171,7 +171,7 @@ func (w *writer) lostLeadership(s *quorum.Status) {
 			switch {
 			case request.links != nil:
 				request.NotReady = true
-			case request.GRPC || p.entries > s.Exposed:
+			case p.entries > s.Exposed || !w.rules(request).confirmsUncommitted():
 				request.Answer = RefusedWrite(messages.CommitTimeout, -1)
 			case request.Answer.Result != messages.Success: // the refusal may depend on events that will be lost
 				request.NotReady = true

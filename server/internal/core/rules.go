@@ -85,6 +85,16 @@ func (d *Rules) SoftDeleteNumber() int64 {
 	return messages.DeletedNumber
 }
 
+// PublishesUncommitted reports whether a leader that steps down lets clients read the events that no majority has. Up
+// to 3.9 a real leader indexes all that it has written. In 4.1 and 5.0, IndexCommitterService does so when the node stops
+// leading. From 20.6 on it never passes the replication checkpoint.
+func (d *Rules) PublishesUncommitted() bool { return d.Generation < Generation20 }
+
+// confirmsUncommitted reports whether such a leader also confirms their writes. In 3.9 that needs the acks of a majority.
+func (d *Rules) confirmsUncommitted() bool {
+	return d.PublishesUncommitted() && d.Generation >= Generation41
+}
+
 // GroupRules returns the rules for persistent subscriptions.
 func (d *Rules) GroupRules() groups.Rules {
 	return groups.Rules{

@@ -212,7 +212,7 @@ func (n *node) stepDown() {
 	if n.leads {
 		n.exposed = 0
 	}
-	if n.leads && !n.replaced { // its server publishes everything that it has, and reports it as written
+	if n.leads && !n.replaced && !n.world.onlyCommitted { // its server publishes everything that it has
 		n.exposed = len(n.log)
 		n.world.publishedAlone = append(n.world.publishedAlone, n.log[n.committed:]...)
 	}

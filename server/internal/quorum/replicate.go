@@ -172,7 +172,7 @@ func (n *node) caughtUp() {
 	}))
 }
 
-// RolledBack returns the events that a leader without a majority has published and reported as written, and that are
+// RolledBack returns the events that a leader without a majority has published, and that are
 // not in the log of the current or last leader. An event that was written again later is included, with its old number.
 func (w *World) RolledBack() []store.Record {
 	kept := make(map[*Entry]bool)

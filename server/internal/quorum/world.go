@@ -27,6 +27,7 @@ type World struct {
 	random         *rand.Rand
 	size           int // the number of voting nodes
 	nodes          []*node
+	onlyCommitted  bool // see PublishOnlyCommitted
 	events         eventHeap
 	order          uint64
 	publishedAlone []*Entry // entries that were published without a majority
@@ -107,6 +108,10 @@ func New(size int, seed uint64, now time.Time, host Host) *World {
 	}
 	return w
 }
+
+// PublishOnlyCommitted makes leaders keep their uncommitted entries to themselves when they step down, as real servers do
+// from 20.6 on. By default they publish them, see Status.Exposed.
+func (w *World) PublishOnlyCommitted() { w.onlyCommitted = true }
 
 // Add adds a node, which is down, and returns its number. It does not vote: it is a clone or a read-only replica.
 func (w *World) Add(readOnly bool) int {
