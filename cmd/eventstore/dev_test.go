@@ -70,7 +70,7 @@ func TestDevWithTLSAndFaults(t *testing.T) {
 	}
 	line, stop := startDev(t, "--tls", "--faults")
 	target, routes := line(), line()
-	require.Regexp(t, `^kurrentdb://admin:changeit@localhost:\d+\?tls=true&tlsCAFile=\S+ca\.pem$`, target)
+	require.Regexp(t, `^kurrentdb://admin:changeit@localhost:\d+\?tls=true&tlsCAFile=.*tëmp %26 co.*ca\.pem$`, target)
 	code, _, stderr := runWith(t, "{}", "append", "account-7", "--connect", target)
 	require.Zero(t, code, stderr)
 

@@ -186,8 +186,11 @@ func officialPause(v string) (string, error) {
 func ForOfficialClients(user *url.Userinfo, hosts string, useTLS bool, ca string) string {
 	u := url.URL{Scheme: "kurrentdb", User: user, Host: hosts, RawQuery: "tls=" + strconv.FormatBool(useTLS)}
 	if useTLS && ca != "" {
-		// Not all clients read + as a space.
-		u.RawQuery += "&tlsCAFile=" + strings.NewReplacer("+", "%20", "%2F", "/").Replace(url.QueryEscape(ca))
+		u.RawQuery += "&tlsCAFile=" + pathEscaper.Replace(ca)
 	}
 	return u.String()
 }
+
+// pathEscaper escapes only what would end a value or change it. The clients for .NET and Java do not decode values, so
+// spaces, backslashes and non-ASCII letters must stay as they are.
+var pathEscaper = strings.NewReplacer("%", "%25", "&", "%26", "=", "%3D", "+", "%2B", "#", "%23", "?", "%3F", ";", "%3B", ",", "%2C")

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -117,6 +118,15 @@ func TestTheTableOfOfficialKeysIsComplete(t *testing.T) {
 	require.Equal(t, officialKeyNames(), documented)
 }
 
-func TestTheNameOfTheCertificateIsEscaped(t *testing.T) {
-	require.Equal(t, "kurrentdb://a:1,b:2?tls=true&tlsCAFile=/a%20b%2C%26/ca.pem", ForOfficialClients(nil, "a:1,b:2", true, "/a b,&/ca.pem"))
+func TestTheNameOfTheCertificateIsEscapedOnlyWhereItMustBe(t *testing.T) {
+	for file, want := range map[string]string{
+		`C:\Users\Zoë O'Neil\ca.pem`: `C:\Users\Zoë O'Neil\ca.pem`,
+		"/a@b/%&=+#?;,/ca.pem":       "/a@b/%25%26%3D%2B%23%3F%3B%2C/ca.pem",
+	} {
+		text := ForOfficialClients(url.UserPassword("admin", "changeit"), "a:1,b:2", true, file)
+		require.Equal(t, "kurrentdb://admin:changeit@a:1,b:2?tls=true&tlsCAFile="+want, text)
+		parsed, err := Parse(text)
+		require.NoError(t, err)
+		require.Equal(t, file, parsed.Settings["tlsCA"])
+	}
 }
