@@ -71,7 +71,8 @@ type Settings struct {
 	// and Update log a warning.
 	//
 	// For eventstore.AllStreams it is AtPosition instead of an event number. Servers cannot begin after a position, so
-	// with AfterPosition the group delivers the event at the position too.
+	// with AfterPosition the group delivers the event at the position too. Use the position of an event: a server accepts
+	// other numbers, such as a position plus one, but then drops each consumer.
 	From eventstore.Checkpoint
 	// RawLinks delivers links as they are. Default: a link is delivered with the event that it points to.
 	RawLinks bool

@@ -145,11 +145,10 @@ func (r *allReader) forward(from store.Position) error {
 	if from.Commit > r.At {
 		return nil
 	}
-	begins, err := r.isPlace(from.Commit)
-	switch {
+	switch ok, err := r.CanReadFrom(from.Commit); {
 	case err != nil:
 		return err
-	case !begins && from.Commit > 0: // position 0 is allowed: a real server has a record there that clients never see
+	case !ok:
 		return ReadError(fmt.Sprintf(textNoRecordBegins, from.Commit))
 	}
 	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.any {
@@ -263,17 +262,24 @@ func (r *allReader) add(e *store.Record) bool {
 	return !r.full
 }
 
+// CanReadFrom reports whether a real server can read forward from a commit position in the log. Position 0 is allowed: it
+// has a record there that clients never see.
+func (v View) CanReadFrom(commit int64) (bool, error) {
+	begins, err := v.isPlace(commit)
+	return begins || commit == 0, err
+}
+
 // isPlace reports whether a record begins at a position. In the part of the log that was scavenged every position is
 // accepted, as on a real server, because the record may have been removed.
-func (r *allReader) isPlace(position int64) (bool, error) {
-	begin, err := r.begin(position)
-	return begin == position || position <= r.Store.ScavengedTo(), err
+func (v View) isPlace(position int64) (bool, error) {
+	begin, err := v.begin(position)
+	return begin == position || position <= v.Store.ScavengedTo(), err
 }
 
 // begin returns the first position at or after the given one where a record begins, or the end of the log.
-func (r *allReader) begin(position int64) (int64, error) {
-	begin := r.End
-	err := r.Store.Log(store.Position{Commit: position}, r.End-1, func(e *store.Record) bool {
+func (v View) begin(position int64) (int64, error) {
+	begin := v.End
+	err := v.Store.Log(store.Position{Commit: position}, v.End-1, func(e *store.Record) bool {
 		begin = e.Commit
 		return false
 	})

@@ -22,6 +22,9 @@ type LogSettings struct {
 	// Lossy says that the group loses what it does on a real server. Groups that an earlier release has created lack it,
 	// and stay as safe as they were.
 	Lossy bool `json:"lossy,omitempty"`
+	// BadStart says that no record begins at Start. Without a checkpoint such a group cannot read, and drops each
+	// consumer, as on a real server. Groups that an earlier release has created lack it, and begin with the next event.
+	BadStart bool `json:"badStart,omitempty"`
 }
 
 // Filter selects events by their stream or type. Without a regular expression or a prefix it selects none.

@@ -192,7 +192,7 @@ func (s *Service) deliverNewEvents(t *topic, v core.View) {
 func (s *Service) readForGroup(g *group) {
 	for range maxPagesAtOnce {
 		r, ok := g.Wants()
-		if !ok {
+		if !ok || g.faulted {
 			return
 		}
 		v := s.node.View()

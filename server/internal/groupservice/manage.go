@@ -165,6 +165,8 @@ func (s *Service) replace(u *access.User, old *group, settings *groups.Settings,
 	if l := settings.Log; l != nil {
 		if l.FromEnd {
 			l.Start = store.Position{Commit: s.node.View().At + 1}
+		} else if ok, err := s.node.View().CanReadFrom(l.Start.Commit); s.succeeded(err) {
+			l.BadStart = !ok
 		}
 		if l.Lossy = true; old != nil {
 			l.Filter, l.Lossy = old.Settings().Log.Filter, old.Settings().Log.Lossy

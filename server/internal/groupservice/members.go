@@ -58,7 +58,9 @@ func (s *Service) Connect(stream, name string, m *Member, confirm func(key strin
 		s.bySession[m.Session] = others
 	}
 	m.inSession = others.PushBack(m)
-	g.Connect(&m.Consumer)
+	if g.Connect(&m.Consumer); g.faulted {
+		g.Unsubscribe(&m.Consumer)
+	}
 	s.readForGroup(g)
 	return Connected, nil
 }

@@ -2,6 +2,8 @@ package groupservice
 
 import (
 	"container/list"
+	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -59,6 +61,7 @@ type group struct {
 	parked, checkpoint string       // the names of its streams
 	filter             *core.Filter // of a group on $all
 	filterErr          error        // the filter has failed on an event, so the group has stopped before it
+	faulted            bool         // it cannot read from its start, see groups.LogSettings.BadStart
 	queued             bool         // it waits for its turn to read more pages
 }
 
@@ -136,7 +139,12 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		if l.FromEnd && l.Lossy {
 			l.Start = t.nextInLog
 		}
-		g.Group = groups.NewOnLog(*settings, parseLogCheckpoint(checkpoint), g, time.Now)
+		at := parseLogCheckpoint(checkpoint)
+		g.Group = groups.NewOnLog(*settings, at, g, time.Now)
+		if g.faulted = l.BadStart && at == groups.NoPosition; g.faulted {
+			s.node.Log.LogAttrs(context.Background(), slog.LevelWarn, "a group drops its consumers, because no event begins at its start: update it with the position of an event",
+				slog.String("group", key), slog.String("start", l.Start.String()))
+		}
 	} else {
 		g.Group = groups.New(*settings, parseCheckpoint(checkpoint), g, time.Now)
 		g.Rules = s.node.Dialect.GroupRules()
