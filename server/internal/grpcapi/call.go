@@ -244,6 +244,27 @@ func (c *call) wait(signal <-chan struct{}) error {
 // maxIdleBuffer bounds the buffer that a call keeps while it waits.
 const maxIdleBuffer = 4 << 10
 
+// Limits of skipRequests.
+const (
+	maxSkipped  = 16 << 20
+	skipTimeout = time.Second
+)
+
+// skipRequests reads and discards the remaining requests of an append that was refused. A client that still sends when
+// the status arrives may report a canceled call instead of the refusal, as that for .NET does. A call that has run out
+// of time or memory ends at once.
+func (c *call) skipRequests(refusal error) {
+	var status *rpc.Status
+	if c.method == nil || !c.method.manyRequests || !errors.As(refusal, &status) ||
+		status.Code == rpc.DeadlineExceeded || status.Code == rpc.ResourceExhausted {
+		return
+	}
+	c.forget()
+	if c.control.SetReadDeadline(time.Now().Add(skipTimeout)) == nil {
+		_, _ = io.CopyN(io.Discard, c.body, maxSkipped) // the status is sent in any case
+	}
+}
+
 // end sends the remaining replies and the status.
 func (c *call) end(err error) {
 	_ = c.write() // if it fails, the client is gone

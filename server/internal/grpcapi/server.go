@@ -96,6 +96,7 @@ type method struct {
 	features      []string // for GetSupportedMethods
 	refuses       bool     // it only says why it is not supported, and GetSupportedMethods does not list it
 	twoWay        bool     // the client may send for as long as it wants; else its requests must arrive within a minute
+	manyRequests  bool     // the client sends all its requests before it reads the reply; see skipRequests
 	limit         int64    // the bytes that a request may have, 0 for maxRequest
 }
 
@@ -141,16 +142,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer c.release() // also after a panic
 	err := c.serve()
+	c.skipRequests(err)
 	cancel()
 	c.end(err)
 }
 
 // serve checks a call and runs its method.
 func (c *call) serve() (err error) {
+	c.method = c.byPath[c.request.URL.Path]
 	if c.user, err = c.authenticate(); err != nil {
 		return err
 	}
-	c.method = c.byPath[c.request.URL.Path]
 	switch {
 	case c.method == nil || c.request.Method != http.MethodPost:
 		return rpc.NewStatus(rpc.Unimplemented, "Service is unimplemented.")

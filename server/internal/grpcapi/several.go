@@ -34,7 +34,7 @@ func (s *Server) severalMethods() []method {
 	}
 	const service, limit = "kurrentdb.protocol.v2.streams.StreamsService", maxSeveralBytes + 1<<20
 	return []method{
-		{service: service, name: "AppendSession", limit: limit, serve: severalMethod((*several).readSession, sessionConflict)},
+		{service: service, name: "AppendSession", limit: limit, manyRequests: true, serve: severalMethod((*several).readSession, sessionConflict)},
 		{service: service, name: "AppendRecords", limit: limit, serve: severalMethod((*several).readRecords, failedChecks)},
 	}
 }

@@ -8,7 +8,7 @@ func (s *Server) streamMethods() []method {
 	const service = "event_store.client.streams.Streams"
 	return []method{
 		{service: service, name: "Read", serve: (*call).readOrSubscribe, limit: maxReadRequest, features: []string{"position", "events"}},
-		{service: service, name: "Append", serve: (*call).appendToStream, limit: maxLargeRequest},
+		{service: service, name: "Append", serve: (*call).appendToStream, limit: maxLargeRequest, manyRequests: true},
 		{service: service, name: "Delete", serve: func(c *call) error { return c.deleteStream(false) }},
 		{service: service, name: "Tombstone", serve: func(c *call) error { return c.deleteStream(true) }},
 		{service: service, name: "BatchAppend", serve: (*call).batchAppend, limit: maxLargeRequest, twoWay: true, features: []string{"deadline_duration"}},
