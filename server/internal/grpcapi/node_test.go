@@ -167,7 +167,12 @@ func TestSystemProjectionsAreSwitched(t *testing.T) {
 		c.expect(rpc.OK, projectionsService+"Enable", nil, namedRequest("$streams"))
 		require.Equal(t, "Running", status())
 		c.expect(rpc.Unknown, projectionsService+"Enable", nil, namedRequest("none"))
-		for _, method := range []string{"Create", "Update", "Reset", "Delete"} {
+		c.as("ops", "changeit").expect(rpc.PermissionDenied, projectionsService+"Reset", nil, namedRequest("$streams"))
+		c.expect(rpc.OK, projectionsService+"Reset", nil, namedRequest("$streams"))
+		var stats rpcpb.ProjectionStats
+		c.expect(rpc.OK, projectionsService+"Statistics", &stats, namedRequest("$streams"))
+		require.Equal(t, []any{"Running", int64(2)}, []any{stats.GetDetails().GetStatus(), stats.GetDetails().GetEpoch()})
+		for _, method := range []string{"Create", "Update", "Delete"} {
 			c.expect(rpc.Unimplemented, projectionsService+method, nil, namedRequest("$streams"))
 		}
 	})

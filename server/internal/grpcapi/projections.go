@@ -17,7 +17,7 @@ var (
 	errNoScripts = rpc.NewStatus(rpc.Unimplemented,
 		"The embedded server has only the system projections. Use a real server for projections in JavaScript.")
 	errFixedProjection = rpc.NewStatus(rpc.Unimplemented,
-		"The embedded server cannot change, reset or delete a system projection. It can disable and enable it.")
+		"The embedded server cannot change or delete a system projection. It can disable, enable and reset it.")
 )
 
 func (s *Server) projectionMethods() []method {
@@ -46,7 +46,7 @@ func (s *Server) projectionMethods() []method {
 		unlisted(of("Create", anyLogin, func(*call) error { return errNoScripts })),
 		unlisted(of("Update", anyLogin, fixed)),
 		unlisted(of("Delete", (*access.User).IsOperator, fixed)),
-		unlisted(of("Reset", anyLogin, fixed)),
+		of("Reset", anyLogin, unary((*call).resetProjection)),
 		of("Statistics", anyLogin, (*call).projectionStats),
 		of("Disable", anyLogin, turn(false)),
 		of("Enable", anyLogin, turn(true)),
@@ -92,6 +92,19 @@ func (c *call) switchProjection(m *rpcpb.NamedRequest, on bool) error {
 	return nil
 }
 
+func (c *call) resetProjection(m *rpcpb.NamedRequest) (*rpcpb.Empty, error) {
+	if err := c.checkProjection(m); err != nil {
+		return nil, err
+	}
+	if !c.user.IsAdmin() {
+		return nil, errDenied
+	}
+	if err := c.Projections.Reset(m.GetOptions().GetName()); err != nil {
+		return nil, rpc.NewStatus(rpc.Unavailable, err.Error())
+	}
+	return &rpcpb.Empty{}, nil
+}
+
 // projectionValue replies with an empty object, because the results of a system projection are in its streams.
 func (c *call) projectionValue(m *rpcpb.NamedRequest) (*rpcpb.ProjectionValue, error) {
 	empty := &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: &rpcpb.Value_Object{}}}
@@ -116,7 +129,7 @@ func (c *call) projectionStats() error {
 	for i := 0; i < len(found) && err == nil; i++ {
 		p := &found[i]
 		err = c.queue(&rpcpb.ProjectionStats{Details: &rpcpb.ProjectionStats_Details{
-			Version: p.Version, Epoch: -1, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
+			Version: p.Version, Epoch: p.Epoch, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
 			Position: p.Position.String(), Progress: float32(p.Progress), Checkpoint: p.Checkpoint.String(), Events: p.Events,
 		}})
 	}

@@ -22,10 +22,13 @@ func (a *api) projectionRoutes() []route {
 	one := func(path string, serve func(*call, *projections.State) response) route {
 		return get("/projection/{name}"+path, ofProjection(serve))
 	}
-	command := func(name string, enable bool) route {
-		return route{
-			method: http.MethodPost, path: "/projection/{name}/command/" + name, produces: jsonOnly,
-			serve: func(c *call) response { return c.enableProjection(enable) },
+	command := func(name string, do func(projection string) error) route {
+		return route{method: http.MethodPost, path: "/projection/{name}/command/" + name, produces: jsonOnly, serve: projectionCommand(do)}
+	}
+	turn := func(on bool) func(string) error {
+		return func(projection string) error {
+			a.projector.Switch(projection, on)
+			return nil
 		}
 	}
 	forUsers := allowed(signedIn,
@@ -40,7 +43,7 @@ func (a *api) projectionRoutes() []route {
 		// The results of a system projection are in its streams, so these have no body.
 		one("/state", (*call).projectionState), one("/result", (*call).projectionState),
 		route{method: http.MethodGet, path: "/projection/{name}/query", serve: ofProjection((*call).projectionQuery)},
-		command("enable", true), command("disable", false),
+		command("enable", turn(true)), command("disable", turn(false)), command("reset", a.projector.Reset),
 	)
 	forOperators := allowed(operators,
 		one("/config", (*call).projectionConfig),
@@ -110,7 +113,7 @@ type projectionItem struct {
 func (c *call) projectionItem(p *projections.State) projectionItem {
 	url := c.url("/projection/" + p.Name) // the names need no escaping
 	return projectionItem{
-		Version: p.Version, Epoch: -1, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
+		Version: p.Version, Epoch: p.Epoch, EffectiveName: p.Name, Partitions: 1, Status: p.Status(), Name: p.Name, Mode: "Continuous",
 		Position: p.Position.String(), Progress: p.Progress, LastCheckpoint: p.Checkpoint.String(), Events: p.Events,
 		StatusURL: url, StateURL: url + "/state", ResultURL: url + "/result", QueryURL: url + "/query%3Fconfig=yes", ResultStreamURL: c.null,
 		EnableURL: url + "/command/enable", DisableURL: url + "/command/disable",
@@ -145,18 +148,20 @@ func (c *call) projectionConfig(*projections.State) response {
 	}{c.messageID(typeProjectionConfig), true, 4000, 10_000_000, 5000, 500}, neverCached...)
 }
 
-// enableProjection starts or stops a projection. Only administrators may do this.
-func (c *call) enableProjection(enable bool) response {
+// projectionCommand returns a handler that changes the projection in the path. Only administrators may do this.
+func projectionCommand(do func(projection string) error) func(*call) response {
 	return ofProjection(func(c *call, p *projections.State) response {
 		if !c.user.IsAdmin() {
 			return notAuthorized
 		}
-		c.projector.Switch(p.Name, enable)
+		if err := do(p.Name); err != nil {
+			return response{status: http.StatusServiceUnavailable, media: mediaPlain, body: []byte(err.Error())}
+		}
 		return c.json(http.StatusOK, struct {
 			messageID
 			Name string `json:"name"`
 		}{c.messageID(typeProjectionUpdated), p.Name})
-	})(c)
+	})
 }
 
 func (c *call) restartProjections() response {

@@ -33,18 +33,18 @@ type projection struct {
 	name   string
 	prefix string // of the index streams; for $streams it is the complete name
 	typ    string // the type of the links
-	// The beginning of their metadata: $v with the number of the projection, up to the version of the format. From 5.0
-	// on some numbers are different.
+	// The beginning of their metadata: $v with the number of the projection. The epoch, the version of the projection and
+	// that of the format follow. From 5.0 on some numbers are different.
 	start, newerStart string
 }
 
 // projections has the system projections in the order of a real server.
 var projections = [projectionsCount]projection{
-	byStream:        {"$streams", "$streams", core.TypeLink, `{"$v":"1:-1:1:`, `{"$v":"1:-1:1:`},
-	byCategory:      {"$by_category", "$ce-", core.TypeLink, `{"$v":"2:-1:1:`, `{"$v":"3:-1:1:`},
-	categoryStreams: {"$stream_by_category", "$category-", typeStreamReference, `{"$v":"3:-1:1:`, `{"$v":"2:-1:1:`},
-	byType:          {"$by_event_type", "$et-", core.TypeLink, `{"$v":"4:-1:1:`, `{"$v":"4:-1:1:`},
-	byCorrelation:   {"$by_correlation_id", "$bc-", core.TypeLink, `{"$v":"5:-1:1:`, `{"$v":"5:-1:1:`},
+	byStream:        {"$streams", "$streams", core.TypeLink, `{"$v":"1:`, `{"$v":"1:`},
+	byCategory:      {"$by_category", "$ce-", core.TypeLink, `{"$v":"2:`, `{"$v":"3:`},
+	categoryStreams: {"$stream_by_category", "$category-", typeStreamReference, `{"$v":"3:`, `{"$v":"2:`},
+	byType:          {"$by_event_type", "$et-", core.TypeLink, `{"$v":"4:`, `{"$v":"4:`},
+	byCorrelation:   {"$by_correlation_id", "$bc-", core.TypeLink, `{"$v":"5:`, `{"$v":"5:`},
 }
 
 // has reports whether servers of the dialect have a projection.
@@ -217,6 +217,9 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 	} else {
 		b = append(b, projections[id].start...)
 	}
+	epoch := p.switches[id].epoch
+	b = append(strconv.AppendInt(b, epoch, 10), ':')
+	b = append(strconv.AppendInt(b, max(epoch, 1), 10), ':')
 	if p.node.Dialect.Generation >= core.Generation20 {
 		b = append(b, '4')
 	} else {
@@ -251,7 +254,7 @@ func (p *Projector) add(id id, name, origin string, s *source, data func([]byte)
 	b = append(b, '}')
 	p.batch.buf = b
 	p.batch.Links = append(p.batch.Links, core.Link{
-		Stream: p.names.of(id, name), Type: projections[id].typ, Data: b[start:end:end], Metadata: b[end:len(b):len(b)],
+		Stream: p.names.of(id, name), Type: projections[id].typ, Data: b[start:end:end], Metadata: b[end:len(b):len(b)], Epoch: epoch,
 	})
 }
 
@@ -329,6 +332,7 @@ func correlationOf(d *core.Rules, r *store.Record) string {
 // writtenLink is a link that a projection has written.
 type writtenLink struct {
 	by    id
+	epoch int64
 	cause store.Position // of the event that it was written for
 	// newer says that the link is of a dialect from 5.0 on, where $by_correlation_id ran too. It is false if links of
 	// older dialects look the same.
@@ -352,9 +356,10 @@ func asLink(r *store.Record) (link writtenLink, ok bool) {
 			continue
 		}
 		older, newer := bytes.HasPrefix(e.Metadata, []byte(p.start)), bytes.HasPrefix(e.Metadata, []byte(p.newerStart))
-		if (older || newer) && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {
+		epoch, stamped := core.LinkEpoch(e.Metadata)
+		if (older || newer) && stamped && json.Unmarshal(e.Metadata, &m) == nil && m.Commit != nil && m.Prepare != nil && *m.Commit < r.Commit {
 			cause := store.Position{Commit: *m.Commit, Prepare: *m.Prepare}
-			return writtenLink{id(i), cause, !older || id(i) == byCorrelation}, true
+			return writtenLink{id(i), epoch, cause, !older || id(i) == byCorrelation}, true
 		}
 	}
 	return writtenLink{}, false

@@ -22,7 +22,6 @@ type Projector struct {
 	node  *core.Node
 	limit int            // the number of links in a batch
 	next  store.Position // the position of the next record
-	rest  store.Position // events before it have their links, except those of $by_correlation_id; see resume
 	batch pendingBatch
 	names indexNames
 	seen  [projectionsCount]int64 // how many events each projection has seen in the current batch
@@ -36,7 +35,7 @@ type Projector struct {
 	indexed         int64         // all events up to this position have their links
 	changed         chan struct{} // closed and replaced when indexed has changed
 	switches        [projectionsCount]switchState
-	switchesChanged bool // a switch was used since applySwitches
+	switchesChanged bool // a projection was switched or reset since applySwitches
 }
 
 // Limits of a batch. The writer needs some milliseconds for a full one, and never has more than one.
@@ -77,7 +76,14 @@ func New(n *core.Node) *Projector {
 }
 
 // Committed wakes the projector. It is called by the writer after each commit.
-func (p *Projector) Committed([]string) { core.Signal(p.wake) }
+func (p *Projector) Committed(streams []string) {
+	if hasReset(streams) {
+		p.mu.Lock()
+		p.switchesChanged, p.indexed = true, -1 // Wait has to wait until the projection has caught up
+		p.mu.Unlock()
+	}
+	core.Signal(p.wake)
+}
 
 // Hold keeps the events that are committed from now on without links, until release is called.
 func (p *Projector) Hold() (release func()) {
@@ -113,7 +119,6 @@ func (p *Projector) Run() {
 // begin finds the position to continue from. In a cluster it first waits until this node is the leader.
 func (p *Projector) begin() error {
 	if p.node.InCluster() {
-		p.next = store.Position{}
 		for p.batch.Term = p.node.Leadership(); p.batch.Term == 0; p.batch.Term = p.node.Leadership() {
 			if err := p.pause(); err != nil {
 				return err
@@ -126,7 +131,9 @@ func (p *Projector) begin() error {
 // step writes the links for one batch of records, and reports whether there are more records. A hold stops it only at
 // a record that would be indexed, so that Wait does not wait for the links of earlier events to be released.
 func (p *Projector) step() (more bool, err error) {
-	p.applySwitches()
+	if err := p.applySwitches(); err != nil {
+		return false, err
+	}
 	from := p.next
 	at := p.node.Store.Tip().Commit
 	limit, held := p.holds.Limit(), false
@@ -188,36 +195,6 @@ func (p *Projector) pause() error {
 	case <-p.node.Stop:
 		return core.ErrClosed
 	}
-}
-
-// resume continues after the event that the last link in the log was written for. Later events got no links, and get
-// none again. Whether a projection was stopped is not stored.
-//
-// $by_correlation_id can be further behind: dialects up to 4.1 do not have it, and earlier versions of this package had
-// it in no dialect. The projector then reads the events again that only this projection has not indexed.
-func (p *Projector) resume() error {
-	at := p.node.Store.Tip().Commit
-	var last, lastCorrelated store.Position
-	found, foundCorrelated := false, !p.has(byCorrelation)
-	err := p.node.Store.LogBackward(store.Position{Commit: at + 1}, at, func(r *store.Record) bool {
-		link, ok := asLink(r)
-		if !ok {
-			return true
-		}
-		if !found && link.by != byCorrelation {
-			last, found = link.cause.Next(), true
-		}
-		if !foundCorrelated && link.newer {
-			lastCorrelated, foundCorrelated = link.cause.Next(), true
-		}
-		return !found || !foundCorrelated
-	})
-	p.rest = laterOf(last, lastCorrelated)
-	p.next = p.rest
-	if p.has(byCorrelation) {
-		p.next = lastCorrelated
-	}
-	return err
 }
 
 // indexedTo records the progress. all says that the batch reached at, which is the end of the log unless the next

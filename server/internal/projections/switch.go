@@ -10,8 +10,9 @@ import (
 // switchState says whether a projection runs. It is not stored: after a restart all projections run.
 type switchState struct {
 	// Only the goroutine of Run uses these.
-	runs bool
-	from store.Position // events before this position have their links
+	runs  bool
+	epoch int64          // of its links, see Reset
+	from  store.Position // events before this position have their links
 
 	// The lock of the projector guards these.
 	wanted       bool
@@ -23,16 +24,16 @@ type switchState struct {
 }
 
 func newSwitch() switchState {
-	return switchState{runs: true, wanted: true, version: 1, shownVersion: 1, position: -1, began: -1}
+	return switchState{runs: true, epoch: firstEpoch, wanted: true, version: 1, shownVersion: 1, position: -1, began: -1}
 }
 
-// applySwitches stops and starts projections as requested. When a projection starts again, the projector goes back to
-// where it had stopped. The others skip the events that they have indexed.
-func (p *Projector) applySwitches() {
+// applySwitches stops, starts and resets projections as requested. When a projection starts again, the projector goes
+// back to where it had stopped.
+func (p *Projector) applySwitches() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.switchesChanged {
-		return
+		return nil
 	}
 	p.switchesChanged = false
 	for i := range p.switches {
@@ -41,16 +42,23 @@ func (p *Projector) applySwitches() {
 			s.runs = false
 			s.from = laterOf(s.from, p.next)
 		case !s.runs && s.wanted:
-			for k := range p.switches {
-				if other := &p.switches[k]; other.runs {
-					other.from = laterOf(other.from, p.next)
-				}
-			}
+			p.goBackTo(s.from)
 			s.runs = true
-			if s.from.Before(p.next) {
-				p.next = s.from
-			}
 		}
+	}
+	return p.applyResets()
+}
+
+// goBackTo makes the projector read the log again from a position. The projections that run skip the events that they
+// have indexed.
+func (p *Projector) goBackTo(position store.Position) {
+	for i := range p.switches {
+		if s := &p.switches[i]; s.runs {
+			s.from = laterOf(s.from, p.next)
+		}
+	}
+	if position.Before(p.next) {
+		p.next = position
 	}
 }
 
@@ -64,7 +72,7 @@ func laterOf(a, b store.Position) store.Position {
 // wants reports whether a projection still has to write links for a record.
 func (p *Projector) wants(id id, r *store.Record) bool {
 	s := &p.switches[id]
-	return s.runs && !r.Position().Before(s.from) && (id == byCorrelation || !r.Position().Before(p.rest))
+	return s.runs && !r.Position().Before(s.from)
 }
 
 // Switch starts or stops a projection, which has to exist.
@@ -98,6 +106,7 @@ type State struct {
 	Name       string
 	Running    bool
 	Version    int64
+	Epoch      int64 // -1 until it is reset
 	Events     int64
 	Position   store.Position // of the last event that it has seen
 	Checkpoint store.Position // where a real server would continue after a restart
@@ -123,8 +132,9 @@ func (p *Projector) States() []State {
 			continue
 		}
 		s := &p.switches[i]
+		epoch, _, _ := p.lastReset(id(i), tip) // Run reports a store that cannot be read
 		state := State{
-			Name: projections[i].name, Running: s.wanted, Version: s.shownVersion, Events: s.events,
+			Name: projections[i].name, Running: s.wanted, Version: s.shownVersion + max(epoch-1, 0), Epoch: epoch, Events: s.events,
 			Position: positionOf(s.position), Checkpoint: positionOf(s.began), Progress: 100,
 		}
 		if !s.wanted {
