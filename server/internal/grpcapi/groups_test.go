@@ -230,7 +230,7 @@ func TestGroupRequestsThatAreRefused(t *testing.T) {
 			`all{position{commit:99999999}}`:             rpc.Internal,
 			`all{position{prepare:1}}`:                   rpc.Internal,
 			`all{start{} filter{}}`:                      rpc.InvalidArgument,
-			`all{start{} filter{types{regexp:"(?!x)"}}}`: rpc.Unknown,
+			`all{start{} filter{types{regexp:"(x"}}}`: rpc.Unknown,
 			`all{start{} filter{types{prefixes:"` + strings.Repeat("x", 8<<10) + `"}}}`: rpc.Unknown,
 		} {
 			require.Equal(t, code, g.change("Create", source, "").code, "%.50s", source)
