@@ -3,6 +3,7 @@ package dotnet
 import (
 	"errors"
 	"fmt"
+	"math"
 	"regexp"
 	"regexp/syntax"
 	"unicode/utf16"
@@ -82,24 +83,38 @@ func (r *Regexp) MatchString(text string) bool {
 	if isPlainText(text) {
 		return r.plain.MatchString(text)
 	}
-	return r.simulate(AppendUTF16(make([]rune, 0, 64), text))
+	found, _ := r.simulate(text, math.MaxInt)
+	return found
+}
+
+// fewSteps is how many steps are not worth counting. They take some microseconds.
+const fewSteps = 4096
+
+// MatchWithin is MatchString with a limit on the work. If steps is above the limit, found means nothing.
+func (r *Regexp) MatchWithin(text string, limit int) (found bool, steps int) {
+	if len(text) < fewSteps/len(r.prog.Inst) {
+		return r.MatchString(text), 0
+	}
+	return r.simulate(text, limit)
 }
 
 // simulate follows all paths through the program at once, character by character.
-func (r *Regexp) simulate(text []rune) bool {
+func (r *Regexp) simulate(s string, limit int) (found bool, steps int) {
+	text := AppendUTF16(make([]rune, 0, 64), s)
+	steps = len(r.prog.Inst) / 16            // for clearing visited
 	visited := make([]int, len(r.prog.Inst)) // one more than the last position at which an instruction ran
 	var now, next []uint32
-	for at := 0; at <= len(text); at++ {
+	for at := 0; at <= len(text) && steps <= limit; at++ {
 		now, next = append(next, uint32(r.prog.Start)), now
 		for len(now) > 0 {
 			pc := now[len(now)-1]
 			if now = now[:len(now)-1]; visited[pc] > at {
 				continue
 			}
-			visited[pc] = at + 1
+			visited[pc], steps = at+1, steps+1
 			switch inst := &r.prog.Inst[pc]; inst.Op {
 			case syntax.InstMatch:
-				return true
+				return true, steps
 			case syntax.InstFail:
 			case syntax.InstAlt, syntax.InstAltMatch:
 				now = append(now, inst.Out, inst.Arg)
@@ -114,7 +129,7 @@ func (r *Regexp) simulate(text []rune) bool {
 			}
 		}
 	}
-	return false
+	return false, steps
 }
 
 // holds reports whether the condition of an instruction that takes no character is true at a position.

@@ -18,7 +18,7 @@ import (
 const (
 	// maxPattern bounds the length of a regular expression, because its compiled form is much larger.
 	maxPattern = 4 << 10
-	// turnSteps is after how many steps of backtracking a turn is over. They take some milliseconds.
+	// turnSteps is after how many steps of a pattern a turn is over. They take some milliseconds.
 	turnSteps = 500_000
 )
 
@@ -59,7 +59,7 @@ func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	case of.Regexp == "":
 		f.prefixes = of.Prefixes
 	case len(of.Regexp) > maxPattern:
-		err = fmt.Errorf("it has %d bytes, and the limit is %d", len(of.Regexp), maxPattern)
+		return nil, fmt.Errorf("%s%.200q has %d bytes; use at most %d", dotnet.PatternRefused, of.Regexp, len(of.Regexp), maxPattern)
 	case of.DotNet:
 		f.pattern, err = pattern.Compile(of.Regexp)
 	default:
@@ -86,7 +86,7 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 	}
 	found, steps, err := f.pattern.Match(name)
 	if f.steps += steps; err != nil {
-		return false, ReadError(fmt.Sprintf("%s%.200q backtracks too much on %.100q; simplify it, or use prefixes", dotnet.PatternRefused, f.source, name))
+		return false, ReadError(fmt.Sprintf("%s%.200q takes too long on %.100q; simplify it, or use prefixes", dotnet.PatternRefused, f.source, name))
 	}
 	return found, nil
 }

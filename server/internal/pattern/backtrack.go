@@ -45,7 +45,8 @@ func newSearch(root *syntax.RegexNode) (*search, error) {
 	return s, s.err
 }
 
-func (s *search) run(text string) (found bool, steps int, err error) {
+// run searches a text. Beyond maxSteps every node fails, so then found means nothing.
+func (s *search) run(text string) (found bool, steps int) {
 	s.text, s.captures, s.steps = dotnet.AppendUTF16(s.text[:0], text), s.captures[:0], 0
 	for s.from = 0; s.from <= len(s.text) && s.steps <= maxSteps; s.from++ {
 		if found = s.root(s.from); found || s.anchored {
@@ -55,10 +56,7 @@ func (s *search) run(text string) (found bool, steps int, err error) {
 	if cap(s.text) > keptText || cap(s.captures) > keptText {
 		s.text, s.captures = nil, nil
 	}
-	if s.steps > maxSteps { // from then on every node has failed, so found means nothing
-		return false, s.steps, ErrLimit
-	}
-	return found, s.steps, nil
+	return found, s.steps
 }
 
 // counted makes a matcher count as a step, and fail beyond the limits.

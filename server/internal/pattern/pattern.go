@@ -30,8 +30,10 @@ var ErrLimit = errors.New("the match takes too long")
 
 // Pattern is a compiled regular expression. Only one goroutine may use it at a time.
 type Pattern struct {
-	linear interface{ MatchString(text string) bool } // nil if the pattern needs backtracking
+	// One of these is set.
+	linear *dotnet.Regexp
 	search *search
+	ofGo   *regexp.Regexp
 }
 
 // Compile compiles a pattern in the syntax of .NET.
@@ -46,13 +48,13 @@ func Compile(pattern string) (*Pattern, error) {
 	return &Pattern{linear: linear}, nil
 }
 
-// CompileGo compiles a pattern in the syntax of Go.
+// CompileGo compiles a pattern in the syntax of Go. Its matches take linear time, and have no limit.
 func CompileGo(pattern string) (*Pattern, error) {
-	linear, err := regexp.Compile(pattern)
+	ofGo, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil, err
 	}
-	return &Pattern{linear: linear}, nil
+	return &Pattern{ofGo: ofGo}, nil
 }
 
 func compileBacktracking(pattern string) (p *Pattern, err error) {
@@ -74,10 +76,18 @@ func compileBacktracking(pattern string) (p *Pattern, err error) {
 	return &Pattern{search: s}, nil
 }
 
-// Match reports whether a text contains a match, and how many steps of backtracking that took. The error is ErrLimit.
+// Match reports whether a text contains a match, and how many steps that took. The error is ErrLimit.
 func (p *Pattern) Match(text string) (found bool, steps int, err error) {
-	if p.linear != nil {
-		return p.linear.MatchString(text), 0, nil
+	switch {
+	case p.linear != nil:
+		found, steps = p.linear.MatchWithin(text, maxSteps)
+	case p.search != nil:
+		found, steps = p.search.run(text)
+	default:
+		found = p.ofGo.MatchString(text)
 	}
-	return p.search.run(text)
+	if steps > maxSteps {
+		return false, steps, ErrLimit
+	}
+	return found, steps, nil
 }

@@ -70,6 +70,7 @@ func TestAMatchIsLimited(t *testing.T) {
 		`^(?!(a+)+$)`:               strings.Repeat("a", 64) + "!", // the end of the steps is no failed lookahead
 		`^(?=(?:ab|c)*$)`:           strings.Repeat("ab", maxDepth),
 		`^(?:\b|(?=x)){2000000000}`: "a",
+		`(?:.?){1000}b`:             strings.Repeat("a", 10_000), // in linear time
 	} {
 		p, err := Compile(pattern)
 		require.NoError(t, err)
