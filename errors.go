@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -230,11 +231,12 @@ func (e *ServerError) Error() string {
 }
 
 // Is makes the error match ErrTooLarge if a server or a proxy has refused the size of a request over gRPC,
-// ErrAccessDenied if a proxy has denied it, ErrStreamNotFound if an index does not exist, and
-// errors.ErrUnsupported if the request is not possible over gRPC.
+// ErrAccessDenied if a proxy has denied it, ErrStreamNotFound if an index does not exist, ErrArgument if the embedded
+// server has given up on the pattern of a filter, and errors.ErrUnsupported if the request is not possible over gRPC.
 func (e *ServerError) Is(target error) bool {
 	return target == transport.ErrBadRequest && e.Command == messages.BadRequest || // for the packages of this module
 		target == transport.ErrMayPass && strings.HasPrefix(e.Message, bridge.Failed) ||
+		target == ErrArgument && strings.Contains(e.Message, dotnet.PatternRefused) ||
 		target == ErrStreamNotFound && strings.HasPrefix(e.Message, bridge.NoIndex) ||
 		target == ErrTooLarge && strings.HasPrefix(e.Message, bridge.TooLarge) ||
 		target == ErrAccessDenied && strings.HasPrefix(e.Message, bridge.Denied) ||

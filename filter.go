@@ -1,11 +1,13 @@
 package eventstore
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/dotnet"
 	"github.com/goeventstore/eventstore/internal/index"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -16,13 +18,15 @@ import (
 // Servers from 20.6 on apply the filter. Older servers send all events, and the client applies the filter. Over gRPC, the
 // client also filters the forward reads of servers before 23.10. The result is the same.
 //
-// Prefer prefixes, which are faster. The servers compile a regular expression with .NET and the client with RE2, so use
-// only syntax that means the same in both.
+// Prefer prefixes, which are faster. Regular expressions have the syntax and the meaning of .NET, as on a server: \w, \d, \s
+// and \b know all of Unicode, and $ also matches before a final line feed. Only a server can apply a pattern that needs
+// backtracking, such as one with a lookahead or a backreference. Where the client would have to apply it, the call fails with
+// ErrArgument. A pattern that only Go accepts, such as (?P<name>x), has the meaning of Go, and the client applies it.
 type Filter struct {
 	byType   bool
 	category bool      // the only prefix is a category and a dash
 	prefixes *[]string // a pointer, so that programs can compare persistent.Settings with ==
-	pattern  *regexp.Regexp
+	pattern  *filterPattern
 	err      error
 }
 
@@ -56,10 +60,11 @@ func Category(name string) Filter {
 func EventTypePrefix(prefixes ...string) Filter { return prefixFilter(true, prefixes) }
 
 // StreamRegexp selects the events of streams whose names contain a match of the pattern. To match the whole name, use ^
-// and $.
+// and $. Filter describes the syntax.
 func StreamRegexp(pattern string) Filter { return regexpFilter(false, pattern) }
 
 // EventTypeRegexp selects events whose types contain a match of the pattern. To match the whole type, use ^ and $.
+// Filter describes the syntax.
 func EventTypeRegexp(pattern string) Filter { return regexpFilter(true, pattern) }
 
 // ExcludeSystemEvents selects events whose types do not begin with $. This leaves out metadata, links, tombstones and
@@ -74,13 +79,28 @@ func prefixFilter(byType bool, prefixes []string) Filter {
 	return f
 }
 
+// filterPattern is the regular expression of a filter.
+type filterPattern struct {
+	text    string                                     // as servers get it
+	matcher interface{ MatchString(name string) bool } // nil if only a server can apply the pattern
+	reason  string                                     // why matcher is nil
+}
+
 func regexpFilter(byType bool, pattern string) Filter {
-	compiled, err := regexp.Compile(pattern)
-	f := Filter{byType: byType, pattern: compiled}
-	if err != nil {
-		f.err = argument("filter: %w", err)
+	p := &filterPattern{text: dotnet.ExpandPOSIXClasses(pattern)}
+	switch compiled, err := dotnet.CompileRegexp(p.text); {
+	case err == nil:
+		p.matcher = compiled
+	case errors.Is(err, dotnet.ErrBacktracking):
+		p.reason = err.Error()
+	default: // servers refuse it, and then the client applies it
+		ofGo, goErr := regexp.Compile(pattern)
+		if goErr != nil {
+			return Filter{err: argument("filter: error parsing the regular expression %.200q: %v", pattern, err)}
+		}
+		p.text, p.matcher = pattern, ofGo
 	}
-	return f
+	return Filter{byType: byType, pattern: p}
 }
 
 func (f Filter) applyRead(o *readOptions) {
@@ -100,8 +120,21 @@ func (f *Filter) check() error {
 // IsZero reports whether the filter is the zero value, which reads reject.
 func (f Filter) IsZero() bool { return f.err == nil && f.pattern == nil && f.prefixes == nil }
 
-// Match reports whether the filter selects an event. Only the server can evaluate a user-defined index, so for that, Match
-// returns true for every event that an index can have.
+// CheckMatch returns nil if Match gives the same result as a server. Otherwise the error matches ErrArgument: the filter is
+// not valid, names a user-defined index, or has a pattern that needs backtracking.
+func (f Filter) CheckMatch() error {
+	switch name := f.indexName(); {
+	case f.pattern != nil && f.pattern.matcher == nil:
+		return argument("only a server can apply the regular expression %.200q, and only to %s: %s; use a simpler pattern or prefixes",
+			f.pattern.text, AllStreams, f.pattern.reason)
+	case name != "" && index.IsUserDefined(name):
+		return argument("only the server can evaluate the index %q", name)
+	}
+	return f.check()
+}
+
+// Match reports whether the filter selects an event. If only a server can tell, which CheckMatch reports, Match returns true
+// for every event that the filter may select.
 func (f Filter) Match(e *Event) bool {
 	name := e.Stream
 	switch indexName := f.indexName(); {
@@ -113,7 +146,7 @@ func (f Filter) Match(e *Event) bool {
 		name = e.Type
 	}
 	if f.pattern != nil {
-		return f.pattern.MatchString(name)
+		return f.pattern.matcher == nil || f.pattern.matcher.MatchString(name)
 	}
 	for _, prefix := range f.prefixList() {
 		if strings.HasPrefix(name, prefix) {
@@ -142,7 +175,10 @@ func (f *Filter) describe() string {
 	if f == nil {
 		return ""
 	}
-	return fmt.Sprint(f.byType, f.pattern, f.prefixList())
+	if f.pattern != nil {
+		return fmt.Sprint(f.byType, "pattern", f.pattern.text)
+	}
+	return fmt.Sprint(f.byType, f.prefixList())
 }
 
 func (f *Filter) prefixList() []string {
@@ -166,7 +202,7 @@ func (f *Filter) message() *pb.Filter {
 		m.Context = pb.Filter_EventType.Enum()
 	}
 	if f.pattern != nil {
-		m.Type, m.Data = pb.Filter_Regex.Enum(), []string{f.pattern.String()}
+		m.Type, m.Data = pb.Filter_Regex.Enum(), []string{f.pattern.text}
 	}
 	return m
 }

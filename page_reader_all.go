@@ -122,7 +122,7 @@ func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) 
 	case at.Filter == nil || r.readsIndex():
 		return r.fetchAllOnce(ctx, at, left)
 	}
-	return r.c.transport.WithFilter(func(serverFilters bool) error {
+	return r.c.transport.WithFilter(r.options.filter.CheckMatch(), func(serverFilters bool) error {
 		if !serverFilters {
 			at.Filter, r.serverFilter = nil, nil
 		}

@@ -61,7 +61,8 @@ var (
 // the times of the events which is later, so the clocks of a cluster must agree. If the listener leaves out thousands of
 // events in a row, the wait can take 30 s, because its checkpoint passes them only so often.
 //
-// The handler must not call WaitFor of its own listener.
+// The handler must not call WaitFor of its own listener. If Config.Where has a pattern that only a server can apply, such as
+// one with a lookahead, the error is eventstore.ErrArgument.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
 	if err := l.waitForEvent(ctx, stream, number); err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
@@ -77,6 +78,9 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
 	case l.isInside(ctx):
 		return fmt.Errorf("%w: the handler of a listener cannot call its WaitFor", eventstore.ErrArgument)
+	}
+	if err := consumer.CheckPattern(l.filter); err != nil {
+		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
 	if err := l.checkFollows(stream); err != nil || number == -1 {
 		return err

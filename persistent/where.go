@@ -25,6 +25,11 @@ func checkWhere(where eventstore.Filter) error {
 	if name := index.Of(m); name != "" && index.IsUserDefined(name) {
 		return argument("only the server can evaluate the index %q, so it cannot be the Where of a worker: use a prefix or a Category", name)
 	}
+	if err == nil {
+		if err = where.CheckMatch(); err != nil {
+			return fmt.Errorf("a worker applies its Where itself: %w", err)
+		}
+	}
 	return err
 }
 

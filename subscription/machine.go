@@ -86,7 +86,7 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 	if s.followsIndex() {
 		return s.openIndex(ctx, session)
 	}
-	err = session.WithFilter(func(serverFilters bool) error {
+	err = session.WithFilter(s.filter.CheckMatch(), func(serverFilters bool) error {
 		// Of a Category, the server applies only the prefix.
 		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || consumer.CategoryOf(s.filter) != ""
 		x, confirmed, err = s.openOnce(ctx, session)

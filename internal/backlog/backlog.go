@@ -98,6 +98,10 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 	}
 	if isAll && !q.Where.IsZero() {
 		opts = append(opts, q.Where)
+	} else if !q.Where.IsZero() {
+		if err := q.Where.CheckMatch(); err != nil {
+			return Backlog{}, err
+		}
 	}
 	size, reading := firstPage, ctx
 	if isAll && !q.Where.IsZero() && c.Transport().GRPC() && !q.Until.IsZero() {

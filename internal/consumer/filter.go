@@ -32,7 +32,21 @@ func Filter(stream string, where eventstore.Filter, filter *eventstore.Filter) (
 		return nil, fmt.Errorf("%w: only the server can evaluate the index %q, so it cannot filter the stream %q; follow %s with it",
 			eventstore.ErrArgument, name, stream, eventstore.AllStreams)
 	}
+	if err := CheckPattern(filter); err != nil && stream != eventstore.AllStreams {
+		return nil, fmt.Errorf("the client filters the stream %q: %w", stream, err)
+	}
 	return filter, nil
+}
+
+// CheckPattern returns an error if a filter has a regular expression that only a server can apply. f may be nil or zero.
+func CheckPattern(f *eventstore.Filter) error {
+	if f == nil || f.IsZero() {
+		return nil
+	}
+	if m, _ := f.Message(); index.Of(m) != "" {
+		return nil
+	}
+	return f.CheckMatch()
 }
 
 // Matches reports whether a filter picks an event that was delivered. A nil filter picks every event. An event of $all

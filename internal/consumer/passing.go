@@ -22,6 +22,9 @@ type Trouble struct{ rejected time.Time }
 // and for a ServerError that is not BadRequest: the server could not read its own data at that moment. Over gRPC it is
 // also so when a proxy has refused the call, or the server has failed on it.
 func (t *Trouble) MayPass(err error) bool {
+	if errors.Is(err, eventstore.ErrArgument) { // such as a pattern that is too slow
+		return false
+	}
 	if errors.Is(err, eventstore.ErrNotAuthenticated) {
 		if t.rejected.IsZero() {
 			t.rejected = time.Now()

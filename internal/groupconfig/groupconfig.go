@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/dotnet"
 )
 
 // The streams in which a server stores its groups. Each event has all of them.
@@ -99,7 +100,7 @@ func (f *Filter) String() string {
 		subject = "type"
 	}
 	if f.Regexp != "" {
-		return fmt.Sprintf("%s pattern %q", subject, f.Regexp)
+		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp)) // as a copy of the group has it
 	}
 	return fmt.Sprintf("%s prefix %q", subject, strings.Join(f.Prefixes, ","))
 }

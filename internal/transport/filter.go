@@ -3,6 +3,8 @@ package transport
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -18,16 +20,27 @@ import (
 // calls do(false). Then do sends a request without the filter, and must filter the events itself.
 //
 // Over gRPC a refusal holds only for its request. A later filter may name an index, in which the client would find nothing.
-func (t *Transport) WithFilter(do func(serverFilters bool) error) error {
-	c := t.live.Load()
+// So does the refusal of a pattern over TCP.
+//
+// cannotFilter is nil if the client can apply the filter. Otherwise WithFilter returns it in place of calling do(false).
+func (t *Transport) WithFilter(cannotFilter error, do func(serverFilters bool) error) error {
+	c, refusal := t.live.Load(), "servers before 20.6 do not filter"
 	if c == nil || t.unfiltered.Load() != c {
 		err := do(true)
 		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) || errors.Is(err, bridge.ErrAccessDenied) {
 			return err
 		}
-		if !t.GRPC {
+		switch {
+		case t.GRPC:
+			refusal = strings.TrimSuffix(err.Error(), ".")
+		case strings.Contains(err.Error(), "command Filtered"): // a server that does not know the command names its number
+			refusal = "the server cannot compile the pattern in the syntax of .NET"
+		default:
 			t.unfiltered.Store(c) // the next connection may be to a newer server
 		}
+	}
+	if cannotFilter != nil {
+		return fmt.Errorf("%s, and the client cannot filter in its place: %w", refusal, cannotFilter)
 	}
 	return do(false)
 }

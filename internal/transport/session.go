@@ -36,7 +36,9 @@ func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Excha
 }
 
 // WithFilter makes a request with a filter; see Transport.WithFilter.
-func (s Session) WithFilter(do func(serverFilters bool) error) error { return s.t.WithFilter(do) }
+func (s Session) WithFilter(cannotFilter error, do func(serverFilters bool) error) error {
+	return s.t.WithFilter(cannotFilter, do)
+}
 
 // Connection returns a number that grows when the client loses its connection, and before it uses a new one.
 func (s Session) Connection() int64 { return s.t.Connection() }

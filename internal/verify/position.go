@@ -261,6 +261,9 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	gets := make([]func(*eventstore.Event) bool, len(groups))
 	for i, g := range groups {
 		gets[i] = g.filter(categoryOf)
+		if where := g.in[source].Filter.Where(); !where.IsZero() && where.CheckMatch() != nil {
+			v.notes.add("groups were compared by all events, because only a server can apply their filters", g.String())
+		}
 	}
 	return read(v.to, func(e event, r *eventstore.ResolvedEvent) {
 		list := steps[e.stream]

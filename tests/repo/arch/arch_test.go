@@ -72,7 +72,7 @@ var table = []row{
 	{
 		pkg: ".", imports: []string{
 			"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index",
-			"internal/paging", "internal/access", "internal/streammeta",
+			"internal/paging", "internal/access", "internal/streammeta", "internal/dotnet",
 		},
 	},
 	// subscriptions and administration
@@ -84,7 +84,7 @@ var table = []row{
 		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig", "internal/bookkeeping"},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
-	{pkg: "internal/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/bridge", "internal/rpc/rpcpb"}},
+	{pkg: "internal/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/bridge", "internal/rpc/rpcpb", "internal/dotnet"}},
 	{pkg: "internal/checkpoints", imports: []string{".", "messages/pb", "internal/consumer", "internal/groupconfig"}},
 	{pkg: "internal/backlog", imports: []string{"."}},
 	{pkg: "internal/seek", imports: []string{"."}},
