@@ -1,7 +1,18 @@
-# An image of eventstore serve for tests, see docs/official-clients.md. GoReleaser builds it from a folder that has the
-# program for Linux. The server has no TLS, and checks no rights.
-FROM scratch
+# An image of eventstore serve for tests, see docs/container.md. GoReleaser builds it from a folder that has the program
+# for Linux. No instruction runs a program, so one machine builds both architectures without emulation.
+
+FROM scratch AS folders
+WORKDIR /lib/kurrentdb
+WORKDIR /lib/eventstore
+
+# Alpine with curl, for the health checks of compose files. The program itself needs nothing from it.
+FROM curlimages/curl:8.17.0
+# Each user may write the data folders, because compose files often set the vendor's user.
+COPY --from=folders --chmod=777 /lib/ /var/lib/
 COPY eventstore LICENSE archive-files/eventstore/NOTICES /
 USER 65532:65532
+WORKDIR /
 EXPOSE 1113 2113
-ENTRYPOINT ["/eventstore", "serve", "--tcp", "0.0.0.0:1113", "--http", "0.0.0.0:2113", "--no-auth", "--insecure", "--page", "off"]
+# There is no start period, because Docker checks only every 5 seconds during one.
+HEALTHCHECK --interval=1s --timeout=5s --retries=120 CMD ["/eventstore", "health-check", "/"]
+ENTRYPOINT ["/eventstore", "serve", "--tcp", "0.0.0.0:1113", "--http", "0.0.0.0:2113", "--no-auth", "--insecure", "--page", "off", "--container=/"]

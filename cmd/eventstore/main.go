@@ -50,6 +50,7 @@ type commandLine struct {
 	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
 	Backup      backup             `cmd:"" help:"Store a copy of the log of eventstore serve in a file."`
 	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log of eventstore serve."`
+	HealthCheck healthCheck        `cmd:"" hidden:"" help:"Check whether the server of this container is ready."`
 	Version     version            `cmd:"" help:"Print the version of this program. --version does the same."`
 	Completion  program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
 	Help        help               `cmd:"" help:"Explain a command."`
@@ -126,6 +127,10 @@ func run(ctx context.Context, args []string, std streams) int {
 	args, incomplete := translateHelp(parser.Model.Node, args)
 	if incomplete {
 		parser.Stdout = std.err
+	}
+	if args, line.Serve.ignored, err = inContainer(parser.Model, args, os.Environ()); err != nil {
+		printError(std.err, err)
+		return exitUsage
 	}
 	parsed, err := parser.Parse(args)
 	switch {

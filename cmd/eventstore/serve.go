@@ -33,8 +33,10 @@ type serve struct {
 	Log           string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
 	NoAuth        bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
 	Insecure      bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
+	Container     string `hidden:"" placeholder:"ROOT" help:"Read the settings of the vendor's image, in a container with this root folder. The Dockerfile sets it."`
 
 	dialect server.Dialect
+	ignored []string // settings of the container
 }
 
 // Help is called by kong. It is the text below the summary.
@@ -100,6 +102,9 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		AdvertiseHost: s.Advertise, AdvertiseHTTPPort: int(s.AdvertiseHTTP), AdvertiseTCPPort: int(s.AdvertiseTCP), AnyHost: s.AnyHost,
 		MaxAppendSize: s.MaxAppend, MaxAppendEventSize: s.MaxEvent,
 	}
+	if err := s.prepareContainer(ctx, log); err != nil {
+		return err
+	}
 	if err := s.checkPasswords(ctx, std); err != nil {
 		return err
 	}
@@ -108,7 +113,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 		return fmt.Errorf("%w: another server may be running there; choose another address with --tcp, --http or --secure, or port 0 for any free port", err)
 	}
 	if err != nil {
-		return err
+		return s.explainStart(err)
 	}
 	s.logAccess(ctx, log, secure, urls)
 	pageLine, stopPage, err := s.startPage(ctx, std, &cfg, srv, urls)

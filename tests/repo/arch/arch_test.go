@@ -172,6 +172,7 @@ var table = []row{
 		tests: []string{".", "persistent", "admin", "subscription"}, // they see the same as a gRPC client
 	},
 	{pkg: "server/internal/held"},
+	{pkg: "internal/container", imports: []string{"server"}},
 	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
 	{
 		pkg: "server/internal/httpapi", imports: []string{

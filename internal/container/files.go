@@ -1,0 +1,92 @@
+package container
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// dataFolders has those of the vendor's images, the newer one first. The Dockerfile creates both.
+var dataFolders = []string{"var/lib/kurrentdb", "var/lib/eventstore"}
+
+// storage adds the folder for the events. A real server keeps them on disk unless MEM_DB is true, so they survive a
+// restart of the container even without a volume.
+func (t *translation) storage() {
+	db, hasDB := t.get("DB")
+	if t.boolean("MEM_DB", false) {
+		if hasDB {
+			t.Ignored = append(t.Ignored, db.name)
+		}
+		return
+	}
+	if hasDB {
+		t.add("--db", db.value)
+		return
+	}
+	if t.useVolume() {
+		return
+	}
+	_, onDisk := t.get("MEM_DB")
+	_, missing := fs.Stat(t.Root, dataFolders[0]) // outside of the image
+	if _, cluster := t.serve["--cluster"]; onDisk || missing == nil && !cluster {
+		t.useFolder(dataFolders[0])
+	}
+}
+
+// useVolume adds the data folder that is on a volume, and reports whether there is one. Of two volumes, it prefers the
+// one that has events.
+func (t *translation) useVolume() bool {
+	mounts, _ := fs.ReadFile(t.Root, "proc/self/mountinfo") // each container on Linux has it
+	mounted := slices.DeleteFunc(slices.Clone(dataFolders), func(folder string) bool {
+		for line := range strings.Lines(string(mounts)) {
+			if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix("/"+folder+"/", fields[4]+"/") {
+				return false
+			}
+		}
+		return true
+	})
+	if len(mounted) == 0 {
+		return false
+	}
+	used := slices.IndexFunc(mounted, func(folder string) bool {
+		return exists(t.Root, folder+"/"+ownLog) || exists(t.Root, folder+"/"+realLog)
+	})
+	t.useFolder(mounted[max(used, 0)])
+	return true
+}
+
+func (t *translation) useFolder(folder string) { t.add("--db", filepath.Join(t.RootPath, folder)) }
+
+// Files that show which server has used a folder.
+const (
+	ownLog  = "eventstore.db"
+	realLog = "writer.chk"
+)
+
+func exists(files fs.FS, name string) bool {
+	_, err := fs.Stat(files, name)
+	return err == nil
+}
+
+// CheckData returns an error if a folder has only the database of a real server. This server would start empty there.
+func CheckData(folder fs.FS, path string) error {
+	if exists(folder, realLog) && !exists(folder, ownLog) {
+		return fmt.Errorf("%s has the database of a real server, which this server cannot read: mount an empty volume, "+
+			"and move the events with eventstore copy if you need them", path)
+	}
+	return nil
+}
+
+// refuseFiles finds the configuration files that a real server would read. The image has none, so they were mounted.
+func (t *translation) refuseFiles() {
+	for _, name := range []string{"kurrentdb", "eventstore"} {
+		for _, pattern := range []string{"*.conf", "config/*.json"} {
+			found, _ := fs.Glob(t.Root, "etc/"+name+"/"+pattern) // the patterns are valid
+			for _, file := range found {
+				t.fail("/%s is not supported: %s", file, noFiles)
+			}
+		}
+	}
+}

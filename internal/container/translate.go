@@ -1,0 +1,250 @@
+package container
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore/server"
+)
+
+// Input is what a container was started with.
+type Input struct {
+	Defaults   []string // the flags of serve in the entry point of the image
+	Args       []string // the arguments after them
+	Environ    []string
+	ServeFlags []string // the names of all flags of serve, such as --dialect
+
+	Root     fs.FS  // the files of the container
+	RootPath string // the path of Root
+	IP       string // the address of the container in its network, or ""
+}
+
+// Result says how to start the server.
+type Result struct {
+	Flags   []string // all flags of serve. A later one overrides an earlier one
+	Ignored []string // the names of the settings that have no effect
+}
+
+// translation is the state of Translate.
+type translation struct {
+	*Input
+	Result
+	settings map[string]setting // those of the vendor, by key
+	serve    map[string]string  // the values of the flags of serve in Defaults and Args
+	dialect  server.Dialect
+	problems []error
+}
+
+// Translate returns the flags of serve for a container, or an error that names each setting that prevents the start.
+// The error has no value that could be a secret.
+func Translate(in *Input) (Result, error) {
+	t := &translation{Input: in, settings: readVariables(in.Environ), serve: make(map[string]string)}
+	t.Flags = slices.Clone(in.Defaults)
+	t.refuseFiles()
+	own, vendor := t.splitArgs()
+	if vendor {
+		t.translate()
+	} else if _, given := t.serve["--db"]; !given {
+		t.useVolume()
+	}
+	if len(t.problems) > 0 {
+		return Result{}, errors.Join(t.problems...)
+	}
+	t.Flags = append(t.Flags, own...)
+	return t.Result, nil
+}
+
+// splitArgs returns the arguments that go to serve as they are, and whether the container has settings of the vendor.
+//
+// Both programs have some flags, such as --db. These alone do not count as the vendor's settings. The exception is
+// --insecure without a flag that only serve has: the image never needed it, and the vendor's does.
+func (t *translation) splitArgs() (own []string, vendor bool) {
+	for _, f := range readFlags(t.Defaults) {
+		t.serve[f.name] = f.value
+	}
+	vendor = len(t.settings) > 0
+	insecure, stray := false, false
+	for _, f := range readFlags(t.Args) {
+		ours := slices.Contains(t.ServeFlags, f.name) && (f.name != "--log" || slices.Contains([]string{"text", "json", "off"}, f.value))
+		shared := ours && rowOf(f.key()) != nil && rowOf(f.key()).effect == supported
+		if ours {
+			t.serve[f.name] = f.value
+		}
+		switch {
+		case f.name == "":
+			stray = true
+		case ours && !shared:
+			own = append(own, f.args...)
+		case f.value != "":
+			t.settings[f.key()] = f.setting
+			vendor, insecure = vendor || !shared, insecure || f.name == "--insecure"
+		}
+	}
+	if vendor = vendor || insecure && len(own) == 0; !vendor {
+		return t.Args, false
+	}
+	if stray {
+		t.fail("an argument belongs to no flag: write each setting as --name=value")
+	}
+	return own, true
+}
+
+// translate adds the flags for the vendor's settings.
+func (t *translation) translate() {
+	names := server.DialectNames()
+	name := cmp.Or(t.serve["--dialect"], names[len(names)-1])
+	var err error
+	if t.dialect, err = server.ParseDialect(name); err != nil {
+		t.fail("--dialect: %w", err)
+		return
+	}
+	t.add("--dialect", name)
+	t.add("--any-host", true) // other containers use the name of the service
+	insecure := t.boolean("INSECURE", false)
+	t.checkTable(insecure)
+	if !insecure {
+		t.security()
+	}
+	t.addresses()
+	t.advertise()
+	t.features()
+	t.appendSize()
+	t.storage()
+}
+
+func (t *translation) add(flag string, value any) {
+	t.Flags = append(t.Flags, fmt.Sprint(flag, "=", value))
+}
+
+// before20 reports whether the dialect is older than 20.6, which made TLS the default and TCP optional.
+func (t *translation) before20() bool { return !t.dialect.TLS }
+
+// checkTable finds the settings that are unknown, refused or ignored.
+func (t *translation) checkTable(insecure bool) {
+	allowUnknown := t.boolean("ALLOW_UNKNOWN_OPTIONS", false)
+	for _, key := range slices.Sorted(maps.Keys(t.settings)) {
+		s, r := t.settings[key], rowOf(key)
+		isValue := func(accepted string) bool { return strings.EqualFold(accepted, strings.TrimSpace(s.value)) }
+		if strings.HasSuffix(key, "password") {
+			isValue = func(accepted string) bool { return accepted == s.value }
+		}
+		switch {
+		case r == nil && !allowUnknown:
+			t.fail("%s is not a known setting: correct or remove it, or set KURRENTDB_ALLOW_UNKNOWN_OPTIONS=true", s.unknownName())
+		case r == nil:
+			t.Ignored = append(t.Ignored, s.unknownName())
+		case r.effect == supported, slices.ContainsFunc(strings.Fields(r.accepted), isValue):
+		case r.effect == ignored, r.effect == refusedIfSecure && insecure:
+			t.Ignored = append(t.Ignored, s.unknownName())
+		case r.accepted == "" || strings.HasSuffix(key, "password"):
+			t.fail("%s is not supported: %s", s.name, r.advice)
+		default:
+			t.fail("%s can only be %s: %s", s.name, strings.ReplaceAll(r.accepted, " ", " or "), r.advice)
+		}
+	}
+}
+
+// security turns on authorization and TLS, which a real server has unless INSECURE is true.
+func (t *translation) security() {
+	t.add("--no-auth", false)
+	for _, name := range []string{"ALLOW_ANONYMOUS_STREAM_ACCESS", "ALLOW_ANONYMOUS_ENDPOINT_ACCESS"} {
+		if allowed := !t.dialect.NoAnonymous; t.boolean(name, allowed) != allowed {
+			s, _ := t.get(name)
+			t.fail("%s can only be %t in this dialect: anonymous clients have access with --dialect 22.6 and older, and none in newer ones", s.name, allowed)
+		}
+	}
+	cert, hasCert := t.get("CERTIFICATE_FILE")
+	key, hasKey := t.get("CERTIFICATE_PRIVATE_KEY_FILE")
+	insecure, explicit := t.get("INSECURE")
+	switch {
+	case t.before20() && (hasCert || explicit):
+		t.fail("%s asks for TLS on every port, which this dialect does not have: use --dialect 20.10 or newer", cmp.Or(cert.name, insecure.name))
+	case t.before20():
+	case hasCert && hasKey:
+		t.add("--tls-cert", cert.value)
+		t.add("--tls-key", key.value)
+	case t.serve["--tls-cert"] == "":
+		t.fail("the settings ask for TLS, because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s", usePEM)
+	}
+}
+
+// addresses adds those that the server listens on.
+func (t *translation) addresses() {
+	ip, hasIP := t.get(nodeIP)
+	if ip.value = strings.TrimSpace(ip.value); hasIP && net.ParseIP(ip.value) == nil {
+		t.fail("%s must be an IP address, got %q", ip.name, ip.value)
+	}
+	address := func(flag, names string) string {
+		host, port, _ := net.SplitHostPort(t.serve[flag]) // serve checks its flags
+		if n, ok := t.number(names, 0, math.MaxUint16); ok {
+			port = strconv.Itoa(n)
+		}
+		return net.JoinHostPort(cmp.Or(ip.value, host), port)
+	}
+	t.add("--http", address("--http", httpPort))
+	if tcp := address("--tcp", tcpPort); t.boolean(enableTCP, t.before20()) {
+		t.add("--tcp", tcp)
+	} else {
+		t.add("--tcp", "127.0.0.1:0") // serve always has this listener
+	}
+}
+
+// advertise adds the addresses for gossip.
+func (t *translation) advertise() {
+	host, _, _ := net.SplitHostPort(t.serve["--http"])
+	if ip, ok := t.get(nodeIP); ok {
+		host = strings.TrimSpace(ip.value)
+	}
+	if s, ok := t.get(advertisedHost); ok {
+		t.add("--advertise-host", strings.TrimSpace(s.value))
+	} else if t.IP != "" && net.ParseIP(host).IsUnspecified() {
+		t.add("--advertise-host", t.IP)
+	}
+	port := func(flag, names string) {
+		for name := range strings.FieldsSeq(names) {
+			if n, _ := t.number(name, 0, math.MaxUint16); n > 0 { // 0 is the default
+				t.add(flag, n)
+				return
+			}
+		}
+	}
+	port("--advertise-http-port", advertisedHTTPPort)
+	port("--advertise-tcp-port", advertisedTCPPort)
+}
+
+// features adds the projections and the streams over HTTP.
+func (t *translation) features() {
+	dev, run := t.boolean("DEV", false), t.before20() // the vendor's old images have RunProjections: All
+	if s, ok := t.get("RUN_PROJECTIONS"); ok {
+		kind := slices.Index([]string{"none", "0", "system", "1", "all", "2"}, strings.ToLower(strings.TrimSpace(s.value)))
+		if run = kind > 1; kind < 0 {
+			t.fail("%s must be None, System or All, got %q", s.name, s.value)
+		}
+	}
+	if start := t.boolean("START_STANDARD_PROJECTIONS", false); dev || run && start {
+		t.add("--projections", "system")
+	} else if run {
+		t.add("--projections", "stopped")
+	}
+	if t.boolean("ENABLE_ATOM_PUB_OVER_HTTP", false) || dev {
+		t.add("--enable-atom-pub-over-http", true)
+	}
+}
+
+// appendSize adds the limits of an append. The server checks their upper bounds, which depend on the dialect.
+func (t *translation) appendSize() {
+	if size, ok := t.number("MAX_APPEND_SIZE", 1, math.MaxInt32); ok {
+		t.add("--max-append-size", size)
+	}
+	if size, ok := t.number("MAX_APPEND_EVENT_SIZE", 1, math.MaxInt32); ok {
+		t.add("--max-append-event-size", size)
+	}
+}
