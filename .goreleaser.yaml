@@ -1,4 +1,5 @@
-# Builds the programs, their archives and the container image. docs/maintainers/releasing.md says when to run it.
+# Builds the programs, their archives, the npm and Python packages and the container image.
+# docs/maintainers/releasing.md says when to run it.
 version: 2
 project_name: eventstore
 
@@ -19,11 +20,15 @@ builds:
     flags: [-trimpath]
     ldflags: ["-s -w -X github.com/goeventstore/eventstore/internal/program.release=v{{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
+    hooks:
+      post:
+        - cmd: go run -trimpath ./tests/repo/pack -version {{ .Version }} -system {{ .Os }}/{{ .Arch }} -program "{{ .Path }}" -out dist
   - <<: *program
     id: chief
     binary: chief
     dir: chief
     main: ./cmd/chief
+    hooks: {}
 
 archives:
   - &archive
@@ -45,6 +50,9 @@ archives:
 
 checksum:
   name_template: checksums.txt
+  extra_files: &packages
+    - glob: dist/*.tgz
+    - glob: dist/*.whl
 
 # IMAGE is the name of the image, with the registry that gets it.
 dockers:
@@ -72,3 +80,4 @@ release:
   github: {owner: goeventstore, name: eventstore}
   draft: true
   prerelease: auto
+  extra_files: *packages

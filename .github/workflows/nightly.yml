@@ -21,6 +21,8 @@ jobs:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
       - run: sudo apt-get update && sudo apt-get install -y postgresql redis-server
+      - run: sudo apt-get install -y python3-venv python3-wheel python3-grpcio python3-protobuf python3-pytest mypy protobuf-compiler
+      - run: pipx install ruff==0.16.9
       - uses: goreleaser/goreleaser-action@v6
         with:
           version: v2.11.2
