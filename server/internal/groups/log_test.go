@@ -20,6 +20,12 @@ const (
 	storedByAnEarlierRelease = `{"filter":{"byType":true,"regexp":"."}}`
 )
 
+func TestTheStoredKeysOfPatternsAndStarts(t *testing.T) {
+	var l LogSettings
+	require.NoError(t, json.Unmarshal([]byte(`{"filter":{"regexp":"^(?!a)","dotNet":true},"lossy":true,"badStart":true}`), &l))
+	require.Equal(t, LogSettings{Filter: &Filter{Regexp: "^(?!a)", DotNet: true}, Lossy: true, BadStart: true}, l)
+}
+
 // logWorld has a log and one consumer of a group on $all. A filter picks the events with a type.
 type logWorld struct {
 	log        []*store.Record
