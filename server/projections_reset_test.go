@@ -30,7 +30,9 @@ func TestAResetReplacesTheLinks(t *testing.T) {
 	require.Equal(t, []int64{2, 3}, visible("$ce-a"))
 	require.Contains(t, n.indexes(t)["$ce-a"][2].metadata, `{"$v":"2:2:2:3"`)
 	require.Equal(t, []int64{0}, visible("$streams"), "the other projections stay as they are")
-	require.Equal(t, []int64{0}, visible("$projections-$by_category-resets"), "the name is a stored format")
+	resets, err := n.core.Store.Head("$projections-$by_category-resets", n.core.Store.Tip().Commit)
+	require.NoError(t, err)
+	require.Zero(t, resets.Last, "the name of this stream is a stored format")
 
 	p.admin("$ce-a", event("foreign", "{}", ""))
 	p.appended("a-1", 1, "c")
