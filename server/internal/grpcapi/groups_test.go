@@ -224,12 +224,12 @@ func TestGroupRequestsThatAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startGroupTest(t, server.Config{})
 		for source, code := range map[string]rpc.Code{
-			`stream{stream{name:"s"}}`:                   rpc.InvalidArgument,
-			`stream{stream{name:"$all"} start{}}`:        rpc.Unknown,
-			`stream{start{}}`:                            rpc.Internal,
-			`all{position{commit:99999999}}`:             rpc.Internal,
-			`all{position{prepare:1}}`:                   rpc.Internal,
-			`all{start{} filter{}}`:                      rpc.InvalidArgument,
+			`stream{stream{name:"s"}}`:                rpc.InvalidArgument,
+			`stream{stream{name:"$all"} start{}}`:     rpc.Unknown,
+			`stream{start{}}`:                         rpc.Internal,
+			`all{position{commit:99999999}}`:          rpc.Internal,
+			`all{position{prepare:1}}`:                rpc.Internal,
+			`all{start{} filter{}}`:                   rpc.InvalidArgument,
 			`all{start{} filter{types{regexp:"(x"}}}`: rpc.Unknown,
 			`all{start{} filter{types{prefixes:"` + strings.Repeat("x", 8<<10) + `"}}}`: rpc.Unknown,
 		} {

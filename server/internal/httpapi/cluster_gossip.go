@@ -32,7 +32,14 @@ func (a *api) members() []KnownMember {
 	discovering := a.since(core.Generation20) && !slices.ContainsFunc(known, func(m KnownMember) bool {
 		return m.State == quorum.PreMaster || m.State == quorum.Master
 	})
+	// From 20.6 on, an election makes a dead leader Unknown. The Python client relies on that, because it ignores Alive.
+	elected := a.since(core.Generation20) && slices.ContainsFunc(known, func(m KnownMember) bool {
+		return m.Alive && (m.State == quorum.PreMaster || m.State == quorum.Master)
+	})
 	for i := range known {
+		if elected && !known[i].Alive && known[i].State == quorum.Master {
+			known[i].State = quorum.Unknown
+		}
 		if discovering && known[i].State == quorum.Unknown && known[i].Epoch == quorum.NoEpoch {
 			known[i].State = discoverLeader
 		}
