@@ -16,8 +16,8 @@ import (
 // sends them to the writer in batches. Events that are not indexed yet stay in the log, so that a late projector uses
 // no memory, and the writer never waits for it.
 //
-// The projector does not store its position. All links of an event are committed together, in the order of the log. So
-// the metadata of the last link say where to continue, see resume.
+// All links of an event are committed together, in the order of the log. So the metadata of the last link say where to
+// continue, see resume. Only a projection that was stopped stores its position, see bookmark.
 type Projector struct {
 	node  *core.Node
 	limit int            // the number of links in a batch
@@ -25,6 +25,8 @@ type Projector struct {
 	batch pendingBatch
 	names indexNames
 	seen  [projectionsCount]int64 // how many events each projection has seen in the current batch
+
+	bookmarks [projectionsCount]bookmark // as they are stored
 
 	holds store.Holds
 
@@ -159,8 +161,11 @@ func (p *Projector) step() (more bool, err error) {
 		err = failed
 	}
 	if err == nil && len(p.batch.Links) > 0 {
+		bookmarks := p.addBookmarks(!more && !held)
 		if err = p.write(); err != nil {
 			p.next = from
+		} else {
+			p.bookmarks = bookmarks
 		}
 	}
 	if err == nil {

@@ -14,7 +14,7 @@ import (
 // epoch, in which the projection indexes the whole log again. Links have their epoch in their metadata, and the writer
 // truncates an index stream before its first link of a new epoch.
 const (
-	resetsPrefix = "$projections-"
+	streamPrefix = "$projections-"
 	resetsSuffix = "-resets"
 	typeReset    = "$ProjectionReset"
 
@@ -23,7 +23,7 @@ const (
 
 // Reset makes a projection, which has to exist, write all its links again. A stopped one does so when it is started.
 func (p *Projector) Reset(name string) error {
-	result, err := p.node.WriteEvent(resetsPrefix+name+resetsSuffix, core.ExpectAny, core.JSONEvent(typeReset, []byte("{}")))
+	result, err := p.node.WriteEvent(streamPrefix+name+resetsSuffix, core.ExpectAny, core.JSONEvent(typeReset, []byte("{}")))
 	if err == nil && result != messages.Success {
 		err = fmt.Errorf("the reset of %s was not confirmed: %v", name, result)
 	}
@@ -33,14 +33,14 @@ func (p *Projector) Reset(name string) error {
 // hasReset reports whether a projection was reset by a commit with events of these streams.
 func hasReset(streams []string) bool {
 	return slices.ContainsFunc(streams, func(s string) bool {
-		return strings.HasPrefix(s, resetsPrefix) && strings.HasSuffix(s, resetsSuffix)
+		return strings.HasPrefix(s, streamPrefix) && strings.HasSuffix(s, resetsSuffix)
 	})
 }
 
 // lastReset returns the epoch of a projection as of a commit, and the position at which it began. As on a real server,
 // the first reset begins the epoch 2.
 func (p *Projector) lastReset(id id, at int64) (epoch int64, began store.Position, err error) {
-	stream := resetsPrefix + projections[id].name + resetsSuffix
+	stream := streamPrefix + projections[id].name + resetsSuffix
 	head, err := p.node.Store.Head(stream, at)
 	if err != nil || head.Last < 0 {
 		return firstEpoch, began, err

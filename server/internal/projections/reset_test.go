@@ -24,14 +24,28 @@ func (l *log) visible(stream string) (all []string) {
 
 // TestResetsAndRestartsInAnyOrder checks that each event has one visible link in the end, whenever the projector is
 // restarted while projections catch up.
-func TestResetsAndRestartsInAnyOrder(t *testing.T) {
+func TestResetsAndRestartsInAnyOrder(t *testing.T) { anyOrder(t, false) }
+
+// The same holds if projections are also stopped and started, and if a server begins with stopped ones.
+func TestStopsResetsAndRestartsInAnyOrder(t *testing.T) { anyOrder(t, true) }
+
+func anyOrder(t *testing.T, stops bool) {
+	t.Helper()
 	for seed := range uint64(100) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		l := openLog(t)
 		l.Dialect.Generation = []core.Generation{core.Generation41, core.Generation2310}[seed%2]
 		var p *Projector
+		switchAll := func(run bool) {
+			for _, s := range p.States() {
+				p.Switch(s.Name, run)
+			}
+		}
 		restart := func() {
 			p = New(l.Node)
+			if stops && random.IntN(2) == 0 {
+				switchAll(false)
+			}
 			p.limit = 1 + random.IntN(9)
 			require.NoError(t, p.resume())
 		}
@@ -43,6 +57,9 @@ func TestResetsAndRestartsInAnyOrder(t *testing.T) {
 		restart()
 		var links, firsts, correlated []string
 		for range 80 {
+			if states := p.States(); stops && random.IntN(2) == 0 {
+				p.Switch(states[random.IntN(len(states))].Name, random.IntN(3) > 0)
+			}
 			switch random.IntN(10) {
 			case 0:
 				restart()
@@ -50,7 +67,7 @@ func TestResetsAndRestartsInAnyOrder(t *testing.T) {
 				name := projections[random.IntN(len(projections))].name
 				require.NoError(t, p.Reset(name))
 				step() // the projector may not have noticed it yet
-				p.Committed([]string{resetsPrefix + name + resetsSuffix})
+				p.Committed([]string{streamPrefix + name + resetsSuffix})
 			case 2, 3, 4:
 				n := len(links)
 				link, e := fmt.Sprint(n%4, "@a-", n/4), messages.NewEvent{Type: "t"}
@@ -64,6 +81,9 @@ func TestResetsAndRestartsInAnyOrder(t *testing.T) {
 			default:
 				step()
 			}
+		}
+		if stops {
+			switchAll(true)
 		}
 		for step() {
 		}

@@ -6,8 +6,9 @@ import "github.com/goeventstore/eventstore/server/internal/store"
 // stored.
 //
 // A projection continues after the event of its own last link. If that link is older than the newest event that has any
-// link, it continues after that event instead, so that a start reads only the end of the log. There are two exceptions:
+// link, it continues after that event instead, so that a start reads only the end of the log. There are three exceptions:
 //
+//   - A projection that was stopped, and has not caught up since, continues at its bookmark.
 //   - A projection that was reset may still be catching up. Its last link is searched back to the reset, and without one it
 //     begins with the first event.
 //   - Dialects up to 4.1 do not have $by_correlation_id, and earlier versions of this package had it in no dialect. So for
@@ -21,6 +22,10 @@ func (p *Projector) resume() error {
 		if s.of[i].epoch, s.of[i].reset, err = p.lastReset(id(i), at); err != nil {
 			return err
 		}
+		if p.bookmarks[i], err = p.lastBookmark(id(i), at); err != nil {
+			return err
+		}
+		s.of[i].bookmark = p.bookmarks[i]
 	}
 	if err := p.node.Store.LogBackward(store.Position{Commit: at + 1}, at, s.visit); err != nil {
 		return err
@@ -43,6 +48,8 @@ type search struct {
 		epoch int64
 		reset store.Position // where the epoch began
 		after store.Position // after the event of its last link in this epoch; zero until that is found
+
+		bookmark bookmark
 	}
 	newest      store.Position // after the newest event that has a link
 	newestNewer store.Position // the same for the links of dialects from 5.0 on
@@ -71,6 +78,8 @@ func (s *search) visit(r *store.Record) (more bool) {
 // start returns where a projection continues.
 func (s *search) start(id id) store.Position {
 	switch own := s.of[id]; {
+	case own.bookmark.Behind && own.bookmark.Epoch == own.epoch:
+		return laterOf(own.bookmark.position(), own.after) // a release without bookmarks may have written links since
 	case own.after != (store.Position{}) || own.epoch != firstEpoch:
 		return own.after
 	case id == byCorrelation:

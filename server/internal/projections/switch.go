@@ -7,7 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// switchState says whether a projection runs. It is not stored: after a restart all projections run.
+// switchState says whether a projection runs. It is not stored: after a restart all projections run, unless
+// the server stops them before Run.
 type switchState struct {
 	// Only the goroutine of Run uses these.
 	runs  bool
