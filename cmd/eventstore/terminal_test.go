@@ -15,7 +15,8 @@ func TestEachCommandThatChangesSomethingSaysSo(t *testing.T) {
 	changeNothing := []string{
 		"read", "tail", "status", "ping", "translate", "verify", "cluster", "version", "completion", "help",
 		"streams info", "groups info", "groups parked", "projections state",
-		"serve", "gateway", "page", // they run until an interrupt
+		"dev", "serve", "gateway", "page", // they run until an interrupt
+		"health-check",
 		"bench append", "bench read", "bench follow", // they delete what they write
 	}
 	script, err := os.ReadFile("testdata/script/done.txt")
