@@ -78,14 +78,9 @@ func (d *dev) Validate() (err error) {
 
 // Run runs the server until ctx ends, a client shuts the server down, or the standard input closes.
 func (d *dev) Run(ctx context.Context, std streams) (err error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := untilParentEnds(ctx, std.in, d.ExitWithStdin)
 	defer cancel()
-	if d.ExitWithStdin {
-		go func() { // a read cannot be interrupted, so this may last until the process ends
-			_, _ = io.Copy(io.Discard, std.in)
-			cancel()
-		}()
-	}
+	std.err = abandonAfter(ctx, std.err)
 	srv, err := devserver.Start(ctx, devserver.Config{
 		Port: d.Port, Cluster: d.Cluster, Dialect: d.dialect, TLS: d.TLS, DB: d.DB, Faults: d.Faults, Logger: logger(d.Log, std.err, slog.LevelInfo),
 	})

@@ -125,6 +125,28 @@ func TestDevShowsThePageOnATerminal(t *testing.T) {
 	}
 }
 
+// The parent has stopped reading the log, but keeps the pipe open.
+func TestDevExitsAlthoughItsLogIsBlocked(t *testing.T) {
+	unread, log := io.Pipe()
+	defer func() { require.NoError(t, unread.Close()) }()
+	args := strings.Fields("dev --port 0 --exit-with-stdin --log text")
+	require.Zero(t, run(t.Context(), args, streams{in: strings.NewReader(""), out: io.Discard, err: log}))
+}
+
+func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
+	temp := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), executable, strings.Fields("dev --port 0 --tls --exit-with-stdin --log text")...)
+	closed, output, err := os.Pipe()
+	require.NoError(t, err)
+	require.NoError(t, closed.Close())
+	cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), "TMPDIR="+temp, "TMP="+temp), output, output
+	require.Error(t, cmd.Run(), "it cannot print its connection string")
+	require.NoError(t, output.Close())
+	left, err := os.ReadDir(temp)
+	require.NoError(t, err)
+	require.Empty(t, left)
+}
+
 func TestDevRefusesWrongFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--port 65530 --cluster 3": "--port must be 0 to 65515, got 65530",

@@ -42,7 +42,10 @@ func New(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	ca := filepath.Join(dir, "ca.pem")
+	ca, err := filepath.Abs(filepath.Join(dir, "ca.pem")) // clients may run in another folder
+	if err != nil {
+		return nil, err
+	}
 	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: authority.Leaf.Raw}), 0o600); err != nil {
 		return nil, err
 	}
