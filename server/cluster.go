@@ -410,7 +410,8 @@ func leaderOf(w *quorum.World) (leader int, ok bool) {
 	return leader, ok
 }
 
-// WaitReady waits until one node leads, and all running nodes know it and have its log. From then on the users exist.
+// WaitReady waits until one node leads, and all running nodes know it and have its log. A node that is restarting by
+// itself counts as running. From then on the users exist.
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	for {
 		w := c.lock()
@@ -446,6 +447,8 @@ func (c *Cluster) ready(w *quorum.World) bool {
 	for id := range w.Nodes() {
 		s := w.Status(id)
 		switch {
+		case c.slots[id].restarting:
+			return false
 		case !w.Up(id):
 			continue
 		case s.Committed != at.Committed, s.Committed < 2, !c.slots[id].node.Published(s.Committed), !w.Settled(id):

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"os"
 	"strings"
-	"sync"
 
 	"github.com/goeventstore/eventstore/internal/gate"
 	"github.com/goeventstore/eventstore/internal/localcert"
@@ -60,18 +59,25 @@ type Server struct {
 	connections *gate.Gate
 	done        <-chan struct{}
 
-	mu                   sync.Mutex // held during each change, but not while a route waits for an election
+	mu                   lock // held during each change. Only a reset holds it while it waits for an election
 	nodes                nodes
 	projections, indexes delay
+	paused, isolated     map[int]bool // by node
 	closed               bool
 }
+
+// lock is a mutex whose holder may wait for a timer. With a sync.Mutex, virtual time would stand still then.
+type lock chan struct{}
+
+func (l lock) Lock()   { l <- struct{}{} }
+func (l lock) Unlock() { <-l }
 
 // Start starts a server, and returns when it accepts appends. Close ends it.
 func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if cfg.Listen == nil {
 		cfg.Listen = net.Listen
 	}
-	s := &Server{cfg: cfg, connections: gate.New()}
+	s := &Server{cfg: cfg, connections: gate.New(), mu: make(lock, 1), paused: make(map[int]bool), isolated: make(map[int]bool)}
 	s.server = server.Config{
 		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(reportPort(cfg.Listen)),
 	}
@@ -154,6 +160,8 @@ func (s *Server) closeNodes() (err error) {
 	s.connections.Open()
 	s.projections.end()
 	s.indexes.end()
+	clear(s.paused)
+	clear(s.isolated)
 	if s.nodes != nil {
 		err = s.nodes.Close()
 	}

@@ -5,54 +5,71 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/goeventstore/eventstore/server"
 )
 
-// change calls f with the lock, so that no reset and no other change happens meanwhile.
-func (s *Server) change(f func() error) error {
+// change calls f with the lock, so that no reset and no other change happens meanwhile. n are the nodes that a request is
+// for. If a reset has replaced them, f is not called.
+func (s *Server) change(n nodes, f func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
-		return errors.New("the server is shutting down")
+	if s.closed || s.nodes != n {
+		return errOvertaken
 	}
 	return f()
 }
 
-// reset replaces the nodes by new ones with the same addresses.
-func (s *Server) reset(r *http.Request) error {
-	err := s.change(func() error {
-		if err := s.closeNodes(); err != nil {
-			return err
-		}
-		return s.startNodes()
-	})
-	if err != nil {
-		return err
+var errOvertaken = errors.New("the server was reset or stopped while this request waited")
+
+// reset replaces the nodes by new ones with the same addresses. Other requests wait until those are ready.
+func (s *Server) reset(r *http.Request, _ nodes) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return errOvertaken
 	}
-	return s.ready(r)
+	if err := s.closeNodes(); err != nil {
+		return refusal{err, http.StatusInternalServerError}
+	}
+	err := s.startNodes()
+	if err == nil {
+		err = s.nodes.WaitReady(r.Context())
+	}
+	if err != nil {
+		return refusal{err, http.StatusInternalServerError}
+	}
+	return nil
 }
 
-func (s *Server) ready(r *http.Request) error {
-	if err := s.current().WaitReady(r.Context()); err != nil {
-		return fmt.Errorf("not ready: %w; start, resume or heal the nodes first", err)
+// wait waits until the nodes are ready. Paused and isolated nodes cannot get ready, so while there are any, it only waits
+// until another node leads.
+func (s *Server) wait(r *http.Request, n nodes) error {
+	cutOff := func(node nodeState) bool { return node.Running && (node.Paused || node.Isolated) }
+	if slices.ContainsFunc(s.state().Nodes, cutOff) {
+		_, err := awaitLeader(r.Context(), n, func(id int) bool { return !cutOff(s.state().Nodes[id]) })
+		return err
+	}
+	if err := n.WaitReady(r.Context()); err != nil {
+		return fmt.Errorf("not ready: %w; start a majority of the nodes first", err)
 	}
 	return nil
 }
 
 // always returns a route for a function that cannot fail.
-func always(f func()) func(*http.Request) error {
-	return func(*http.Request) error { f(); return nil }
+func always(f func()) serveFunc {
+	return func(*http.Request, nodes) error { f(); return nil }
 }
 
 // onNode returns a route that changes the node that its path names.
-func (s *Server) onNode(f func(id int) error) func(*http.Request) error {
-	return func(r *http.Request) error {
-		id, err := s.findNode(r.Context(), r.PathValue("node"))
+func (s *Server) onNode(f func(id int) error) serveFunc {
+	return func(r *http.Request, n nodes) error {
+		id, err := s.findNode(r.Context(), n, r.PathValue("node"))
 		if err == nil {
-			err = s.change(func() error { return f(id) })
+			err = s.change(n, func() error { return f(id) })
 		}
 		if errors.Is(err, server.ErrNoNode) {
 			return fmt.Errorf("node %d is down: start it first", id)
@@ -62,22 +79,31 @@ func (s *Server) onNode(f func(id int) error) func(*http.Request) error {
 }
 
 // findNode returns the number of a node. For the name leader, it waits until a cluster has one.
-func (s *Server) findNode(ctx context.Context, name string) (int, error) {
-	if name != "leader" {
-		id, err := strconv.Atoi(name)
-		if err != nil || id < 0 || id >= len(s.addresses) {
-			return 0, refuse(http.StatusNotFound, "there is no node %q: use a number from 0 to %d, or leader", name, len(s.addresses)-1)
-		}
+func (s *Server) findNode(ctx context.Context, n nodes, name string) (int, error) {
+	switch id, err := strconv.Atoi(name); {
+	case name == "leader" && s.cfg.Cluster == 0:
+		return 0, nil
+	case name == "leader":
+		return awaitLeader(ctx, n, func(int) bool { return true })
+	case err != nil || id < 0 || id >= len(s.addresses):
+		return 0, refuse(http.StatusNotFound, "there is no node %q: use a number from 0 to %d, or leader", name, len(s.addresses)-1)
+	default:
 		return id, nil
 	}
+}
+
+// awaitLeader waits until a cluster has a leader that counts.
+func awaitLeader(ctx context.Context, n nodes, counts func(id int) bool) (int, error) {
 	ticker := time.NewTicker(10 * time.Millisecond)
 	defer ticker.Stop()
 	for {
-		if id, ok := s.current().Leader(); ok || s.cfg.Cluster == 0 {
+		if id, ok := n.Leader(); ok && counts(id) {
 			return id, nil
 		}
 		select {
 		case <-ticker.C:
+		case <-n.Done():
+			return 0, errOvertaken
 		case <-ctx.Done():
 			return 0, fmt.Errorf("there is no leader: %w; start, resume or heal a majority of the nodes first", context.Cause(ctx))
 		}
@@ -85,6 +111,7 @@ func (s *Server) findNode(ctx context.Context, name string) (int, error) {
 }
 
 func (s *Server) kill(id int) error {
+	delete(s.paused, id)
 	if err := s.nodes.Kill(id); !errors.Is(err, server.ErrNoNode) { // a node that is down stays down
 		return err
 	}
@@ -106,41 +133,48 @@ func asCluster(n nodes) (*server.Cluster, error) {
 	return nil, errors.New("this fault needs a cluster: start the server with --cluster 3")
 }
 
-// inCluster returns a change for onNode that only a cluster supports.
-func (s *Server) inCluster(f func(c *server.Cluster, id int) error) func(id int) error {
+// inCluster returns a change for onNode that only a cluster supports. If it succeeds, flags[id] gets the value.
+func (s *Server) inCluster(f func(c *server.Cluster, id int) error, flags map[int]bool, value bool) func(id int) error {
 	return func(id int) error {
 		c, err := asCluster(s.nodes)
-		if err != nil {
-			return err
+		if err == nil {
+			err = f(c, id)
 		}
-		return f(c, id)
+		if err == nil {
+			flags[id] = value
+		}
+		return err
 	}
 }
 
 func isolate(c *server.Cluster, id int) error { return c.Partition(id) }
 
-func (s *Server) heal(*http.Request) error {
-	c, err := asCluster(s.current())
-	if err == nil {
-		c.Heal()
+func (s *Server) heal(_ *http.Request, n nodes) error {
+	c, err := asCluster(n)
+	if err != nil {
+		return err
 	}
-	return err
+	return s.change(n, func() error {
+		c.Heal()
+		clear(s.isolated)
+		return nil
+	})
 }
 
 // elect makes the node of the query the leader. Without one, it tries the nodes after the leader in turn.
-func (s *Server) elect(r *http.Request) error {
-	c, err := asCluster(s.current())
+func (s *Server) elect(r *http.Request, n nodes) error {
+	c, err := asCluster(n)
 	if err != nil {
 		return err
 	}
 	if query := r.URL.Query(); query.Has("node") {
-		id, err := s.findNode(r.Context(), query.Get("node"))
+		id, err := s.findNode(r.Context(), n, query.Get("node"))
 		if err != nil {
 			return err
 		}
 		return c.Elect(r.Context(), id)
 	}
-	leader, err := s.findNode(r.Context(), "leader")
+	leader, err := s.findNode(r.Context(), n, "leader")
 	if err != nil {
 		return err
 	}
@@ -155,15 +189,14 @@ func (s *Server) elect(r *http.Request) error {
 }
 
 // setDelay returns a route that sets a delay to the duration in its query.
-func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), err error)) func(*http.Request) error {
-	return func(r *http.Request) error {
+func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), err error)) serveFunc {
+	return func(r *http.Request, n nodes) error {
 		text := r.URL.Query().Get("by")
 		by, err := time.ParseDuration(text)
 		if err != nil || by < 0 || by > maxDelay {
 			return refuse(http.StatusBadRequest, "the parameter by must be a duration from 0 to 10m, such as by=500ms, got %q", text)
 		}
-		return s.change(func() error {
-			n := s.nodes // a reset ends the delay
+		return s.change(n, func() error {
 			d.set(by, func() (releases []func()) {
 				for id := range s.addresses {
 					if release, err := hold(n, id); err == nil { // it fails for a node that is down

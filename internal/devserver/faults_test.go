@@ -119,13 +119,13 @@ func TestEachWayToChangeTheLeader(t *testing.T) {
 		run(t, fault, setups["cluster"], func(t *testing.T, f fixture) {
 			c, old := f.client(), *f.fault("/wait").Leader
 			require.NoError(t, f.add(c, "before"))
-			f.fault(fault)
-			time.Sleep(20 * time.Second)
-			require.NotEqual(t, old, *f.state().Leader)
+			node := f.fault(fault).Nodes[old]
+			require.Equal(t, []bool{strings.HasSuffix(fault, "pause"), strings.HasSuffix(fault, "isolate")}, []bool{node.Paused, node.Isolated})
+			require.NotEqual(t, old, *f.fault("/wait").Leader)
 			require.NoError(t, f.add(c, "after"))
 
 			f.fault(strings.Replace(undo, "%d", fmt.Sprint(old), 1))
-			f.fault("/wait")
+			require.Equal(t, nodeState{ID: old, Address: node.Address, Running: true}, f.fault("/wait").Nodes[old])
 			require.Equal(t, old, *f.fault(fmt.Sprint("/elect?node=", old)).Leader)
 			require.Equal(t, []string{"before", "after"}, f.types(c, "order-1"))
 		})
@@ -229,6 +229,41 @@ func TestAWaitDoesNotBlockOtherRoutes(t *testing.T) {
 			f.fault(fmt.Sprintf("/nodes/%d/start", id))
 		}
 		require.Equal(t, http.StatusOK, <-waited)
+	})
+}
+
+func TestAResetOvertakesRequestsThatWait(t *testing.T) {
+	run(t, "cluster", setups["cluster"], func(t *testing.T, f fixture) {
+		f.fault("/nodes/leader/kill")
+		f.fault("/nodes/leader/kill")
+		replies := make(chan string)
+		send := func(paths ...string) {
+			for _, path := range paths {
+				go func() { replies <- f.request(f.post(path)).Body.String() }()
+			}
+		}
+		time.Sleep(10 * time.Second)
+		send("/nodes/leader/kill", "/elect", "/wait")
+		time.Sleep(time.Second)
+		f.fault("/reset")
+		for range 3 {
+			require.Contains(t, <-replies, "was reset")
+		}
+		for _, node := range f.fault("/wait").Nodes {
+			require.True(t, node.Running)
+		}
+	})
+}
+
+func TestConcurrentResetsSucceed(t *testing.T) {
+	run(t, "cluster", setups["cluster"], func(t *testing.T, f fixture) {
+		statuses := make(chan int)
+		for range 4 {
+			go func() { statuses <- f.request(f.post("/reset")).Code }()
+		}
+		for range 4 {
+			require.Equal(t, http.StatusOK, <-statuses)
+		}
 	})
 }
 

@@ -18,9 +18,12 @@ import (
 // maxWait is how long a route waits for an election.
 const maxWait = 30 * time.Second
 
+// serveFunc serves a request for the nodes that were the current ones when it arrived.
+type serveFunc func(r *http.Request, n nodes) error
+
 type route struct {
 	pattern    string
-	serve      func(*http.Request) error
+	serve      serveFunc
 	parameters []string // those that the query may have
 }
 
@@ -33,12 +36,12 @@ func (s *Server) routes() []route {
 		{pattern: "POST /connections/resume", serve: always(s.connections.Open)},
 		{pattern: "POST /nodes/{node}/kill", serve: s.onNode(s.kill)},
 		{pattern: "POST /nodes/{node}/start", serve: s.onNode(s.start)},
-		{pattern: "POST /nodes/{node}/pause", serve: s.onNode(s.inCluster((*server.Cluster).Pause))},
-		{pattern: "POST /nodes/{node}/resume", serve: s.onNode(s.inCluster((*server.Cluster).Resume))},
-		{pattern: "POST /nodes/{node}/isolate", serve: s.onNode(s.inCluster(isolate))},
+		{pattern: "POST /nodes/{node}/pause", serve: s.onNode(s.inCluster((*server.Cluster).Pause, s.paused, true))},
+		{pattern: "POST /nodes/{node}/resume", serve: s.onNode(s.inCluster((*server.Cluster).Resume, s.paused, false))},
+		{pattern: "POST /nodes/{node}/isolate", serve: s.onNode(s.inCluster(isolate, s.isolated, true))},
 		{pattern: "POST /heal", serve: s.heal},
 		{pattern: "POST /elect", serve: s.elect, parameters: []string{"node"}},
-		{pattern: "POST /wait", serve: s.ready},
+		{pattern: "POST /wait", serve: s.wait},
 		{pattern: "POST /projections/delay", serve: s.setDelay(&s.projections, nodes.HoldProjections), parameters: []string{"by"}},
 		{pattern: "POST /indexes/delay", serve: s.setDelay(&s.indexes, nodes.HoldIndexes), parameters: []string{"by"}},
 	}
@@ -53,9 +56,12 @@ func (s *Server) Routes() http.Handler {
 		mux.HandleFunc(route.pattern, func(w http.ResponseWriter, r *http.Request) {
 			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("waited for %v", maxWait))
 			defer cancel()
-			err := route.check(r)
+			n, err := s.current(), route.check(r)
 			if err == nil {
-				err = route.serve(r.WithContext(ctx))
+				err = route.serve(r.WithContext(ctx), n)
+			}
+			if err != nil && !errors.As(err, new(refusal)) && s.current() != n {
+				err = errOvertaken
 			}
 			s.reply(w, err)
 		})
@@ -98,23 +104,27 @@ type state struct {
 }
 
 type nodeState struct {
-	ID      int    `json:"id"`
-	Address string `json:"address"`
-	Running bool   `json:"running"`
+	ID       int    `json:"id"`
+	Address  string `json:"address"`
+	Running  bool   `json:"running"`
+	Paused   bool   `json:"paused"`
+	Isolated bool   `json:"isolated"`
 }
 
 func (s *Server) state() state {
-	n, st := s.current(), state{ConnectionString: s.ConnectionString()}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, st := s.nodes, state{ConnectionString: s.ConnectionString()}
 	if leader, ok := n.Leader(); ok {
 		st.Leader = &leader
 	}
 	for id, address := range s.addresses {
-		st.Nodes = append(st.Nodes, nodeState{id, address, n.Runs(id)})
+		st.Nodes = append(st.Nodes, nodeState{id, address, n.Runs(id), s.paused[id], s.isolated[id]})
 	}
 	return st
 }
 
-// refusal is an error in a request. Any other error says that the fault is not possible now.
+// refusal is an error with a status. Any other error says that the fault is not possible now.
 type refusal struct {
 	error
 	status int
