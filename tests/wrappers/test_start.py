@@ -105,6 +105,12 @@ def test_a_refused_fault_has_the_message_of_the_server(eventstore: Server) -> No
         eventstore.fault("/reset")
 
 
+@pytest.mark.eventstore(faults=True)
+def test_a_route_needs_its_slash(eventstore: Server) -> None:
+    with pytest.raises(Error, match="begins with /"):
+        eventstore.fault("reset")
+
+
 def test_a_fault_needs_the_option(eventstore: Server) -> None:
     with pytest.raises(Error, match="faults=True"):
         eventstore.fault("/reset")

@@ -32,7 +32,7 @@ export interface State {
   connectionString: string;
   /** The id of the leader, or null if there is none. */
   leader: number | null;
-  nodes: { id: number; address: string; running: boolean }[];
+  nodes: { id: number; address: string; running: boolean; paused: boolean; isolated: boolean }[];
 }
 
 export interface Server {

@@ -22,7 +22,7 @@ exports.start = async ({ timeout = 60_000, port = 0, ...options } = {}) => {
   });
   let timer;
   const failure = await new Promise((resolve) => {
-    timer = setTimeout(resolve, timeout, `not ready after ${timeout} ms`);
+    timer = setTimeout(resolve, Math.min(timeout, 2 ** 31 - 1), `not ready after ${timeout} ms`);
     closed.then(resolve);
     child.stdout.setEncoding("utf8").on("data", (text) => {
       if ((stdout += text).split("\n").length > (options.faults ? 2 : 1)) resolve(null);
@@ -46,6 +46,7 @@ exports.start = async ({ timeout = 60_000, port = 0, ...options } = {}) => {
   };
   const fault = async (/** @type {string} */ path) => {
     if (!faultsUrl) throw new Error(`fault ${path}: start the server with { faults: true }`);
+    if (!path.startsWith("/")) throw new Error(`fault ${path}: a route begins with /`);
     if (child.stdin.destroyed) throw new Error(`fault ${path}: the server has stopped`); // its port may have a new owner
     // Unlike fetch and the global agent, a new agent never uses a proxy.
     const [method, agent, signal] = [path === "/" ? "GET" : "POST", new http.Agent(), AbortSignal.timeout(120_000)];

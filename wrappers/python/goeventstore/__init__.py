@@ -66,6 +66,8 @@ class Server:
         """
         if not self.faults_url:
             raise Error(f"fault {route}: start the server with faults=True")
+        if not route.startswith("/"):
+            raise Error(f"fault {route}: a route begins with /")
         if self._process.poll() is not None:  # its port may have a new owner
             raise Error(f"fault {route}: the server has stopped")
         # Unlike urllib, http.client never uses a proxy.
