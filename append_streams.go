@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// StreamAppend is what AppendStreams does with one stream. Without events, it only checks the expected version.
+// StreamAppend is one entry of AppendStreams: events for a stream. Without events, it only checks the expected version.
 type StreamAppend struct {
 	Stream   string
 	Expected ExpectedVersion
@@ -22,7 +22,11 @@ type StreamAppend struct {
 // AppendStreams writes events to several streams, either all or none. It needs gRPC and a server from 26.1 on.
 // Otherwise the error matches errors.ErrUnsupported, and nothing was sent. At least one stream must get an event.
 //
-// The results are in the order of the appends. For a stream without events, First and Last are its expected version.
+// The events are stored in the order of the entries. A stream may have several entries, such as for the order A, B, A,
+// if each of them has events. The server checks Expected of the first one. Expected of a later one is Any, or the number
+// of the last event before it if the first one expects a number. Any other value is an ErrArgument.
+//
+// Each entry has a result with the numbers of its own events. Without events, First and Last are its expected version.
 // If streams are not in the expected state, the Err of the *OpError joins an *OpError for each of them, which wraps a
 // *WrongExpectedVersionError or ErrStreamDeleted.
 //
@@ -55,13 +59,17 @@ func (c *Client) AppendStreams(ctx context.Context, appends []StreamAppend, opts
 type streamsAppend struct {
 	c           *Client
 	credentials []byte
-	parts       []messages.Append
+	parts       []messages.Append // one for each stream, with the events of all its entries
+	entries     []streamsEntry    // one for each StreamAppend
 	request     messages.Request
 	size        int64   // for WithMaxInFlightBytes
 	guarded     bool    // a stream that gets events has an expected version that fails after the append
 	overtaken   bool    // the last attempt has found a stream beyond its expected version, so no attempt can succeed later
 	failed      OpError // of all attempts so far
 }
+
+// streamsEntry says which events of a part are those of one StreamAppend.
+type streamsEntry struct{ part, before, events int }
 
 // schemaKeysSize is at least what the keys need that the server adds to the metadata, apart from the type.
 const schemaKeysSize = 64
@@ -74,10 +82,14 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 	if !a.c.transport.GRPC {
 		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 26.1 on, or append to each stream", errors.ErrUnsupported)
 	}
-	a.credentials, a.parts = o.credentials, make([]messages.Append, len(appends))
+	a.credentials = o.credentials
+	ordered, partOf := make([]messages.Append, len(appends)), make(map[string]int)
 	for i, s := range appends {
-		if _, err := fillAppend(&a.parts[i], s.Stream, s.Expected, s.Events); err != nil {
+		if _, err := fillAppend(&ordered[i], s.Stream, s.Expected, s.Events); err != nil {
 			return fmt.Errorf("stream %q: %w", shortened(s.Stream), err)
+		}
+		if err := a.add(&ordered[i], partOf); err != nil {
+			return fmt.Errorf("stream %q: appends[%d]: %w", shortened(s.Stream), i, err)
 		}
 		for j := range s.Events {
 			e := &s.Events[j]
@@ -89,9 +101,34 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 		}
 		a.guarded = a.guarded || len(s.Events) > 0 && s.Expected >= NoStream
 	}
-	if a.request, err = bridge.SeveralRequest(a.parts); err != nil {
+	if a.request, err = bridge.SeveralRequest(ordered); err != nil {
 		return argument("%w", err)
 	}
+	return nil
+}
+
+// add adds an entry to the part of its stream. The server checks a stream only once, before it stores an event. So a
+// later entry may expect only what follows from that check.
+func (a *streamsAppend) add(entry *messages.Append, partOf map[string]int) error {
+	i, known := partOf[entry.Stream]
+	if !known {
+		partOf[entry.Stream] = len(a.parts)
+		a.entries = append(a.entries, streamsEntry{part: len(a.parts), events: len(entry.Events)})
+		a.parts = append(a.parts, *entry)
+		return nil
+	}
+	p, expected := &a.parts[i], ExpectedVersion(entry.Expected)
+	switch last := p.Expected + int64(len(p.Events)); {
+	case len(p.Events) == 0 || len(entry.Events) == 0:
+		return argument("a stream with several entries needs events in each: put its check into the first entry with events")
+	case expected == Any:
+	case p.Expected < 0: // also after NoStream, because a soft-deleted stream continues its numbers
+		return argument("it expects %v, which cannot be checked because the first entry of the stream expects no number: use Any here", expected)
+	case entry.Expected != last:
+		return argument("it expects %v, but the earlier entries end the stream at %d: use that number or Any", expected, last)
+	}
+	a.entries = append(a.entries, streamsEntry{part: i, before: len(p.Events), events: len(entry.Events)})
+	p.Events = append(p.Events, entry.Events...)
 	return nil
 }
 
@@ -179,18 +216,22 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 
 // results returns the results of a stored append. lastOf returns the number of the last event of a part that has some.
 func (a *streamsAppend) results(at Position, lastOf func(*messages.Append) (int64, error)) ([]WriteResult, error) {
-	results := make([]WriteResult, len(a.parts))
+	bases := make([]int64, len(a.parts)) // the number of the last event before each part
 	for i := range a.parts {
 		p := &a.parts[i]
-		first, last := p.Expected, p.Expected
-		if len(p.Events) > 0 {
-			var err error
-			if last, err = lastOf(p); err != nil {
+		if bases[i] = p.Expected; len(p.Events) > 0 {
+			last, err := lastOf(p)
+			if err != nil {
 				return nil, err
 			}
-			first = last - int64(len(p.Events)) + 1
+			bases[i] = last - int64(len(p.Events))
 		}
-		results[i] = WriteResult{First: ExpectedVersion(first), Last: ExpectedVersion(last), Position: at}
+	}
+	results := make([]WriteResult, len(a.entries))
+	for i, e := range a.entries {
+		before := ExpectedVersion(bases[e.part] + int64(e.before))
+		last := before + ExpectedVersion(e.events)
+		results[i] = WriteResult{First: before + ExpectedVersion(min(e.events, 1)), Last: last, Position: at}
 	}
 	return results, nil
 }

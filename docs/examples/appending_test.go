@@ -23,6 +23,15 @@ func _(ctx context.Context, client *eventstore.Client, withdrawn, deposited even
 	return results, err
 }
 
+func _(ctx context.Context, client *eventstore.Client, placed, reserved, confirmed eventstore.EventData) ([]eventstore.WriteResult, error) {
+	results, err := client.AppendStreams(ctx, []eventstore.StreamAppend{
+		{Stream: "order-1", Expected: 4, Events: []eventstore.EventData{placed}},
+		{Stream: "stock-7", Expected: eventstore.Any, Events: []eventstore.EventData{reserved}},
+		{Stream: "order-1", Expected: eventstore.Any, Events: []eventstore.EventData{confirmed}},
+	})
+	return results, err
+}
+
 func TestTypedEventsInSeveralStreams(t *testing.T) {
 	type paid struct{ Cents int }
 	registry := typed.NewRegistry[paid](typed.JSON[paid]("order-paid"))

@@ -19,17 +19,19 @@ import (
 )
 
 // SeveralRequest returns the request AppendStreams. It refuses what a server would store in another way than the caller
-// has written it.
+// has written it. If a stream has several parts, only the expected version of the first one is sent.
 func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 	var m rpcpb.SeveralRequest
 	names, ids := make(map[string]string), make(map[uuid.UUID]bool)
 	for _, p := range parts {
 		folded := strings.ToUpper(strings.ToLower(p.Stream))
-		if other, known := names[folded]; known {
-			return nil, fmt.Errorf("the server takes %.200q and %.200q for one stream: name each stream once, whatever its case", other, p.Stream)
+		other, known := names[folded]
+		if known && other != p.Stream {
+			return nil, fmt.Errorf("the server takes %.200q and %.200q for one stream: append to them in separate calls", other, p.Stream)
 		}
 		names[folded] = p.Stream
 		switch {
+		case known:
 		case p.Expected != expectAny:
 			m.Checks = append(m.Checks, &rpcpb.SeveralRequest_Check{Stream: &rpcpb.StreamState{Stream: p.Stream, State: p.Expected}})
 		case len(p.Events) == 0:

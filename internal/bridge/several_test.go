@@ -111,7 +111,7 @@ func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
 		twice := es.EventData{Type: "t", ID: uuid.New()}
 		for says, parts := range map[string][]es.StreamAppend{
 			`"case" and "CASE"`:      {part("case", es.Any, 1), part("CASE", es.Any, 1)},
-			`"a" and "a"`:            {part("a", es.Any, 1), part("a", 0, 0)},
+			"needs events in each":   {part("a", es.Any, 1), part("a", 0, 0)},
 			"Any checks nothing":     {part("a", es.Any, 1), part("b", es.Any, 0)},
 			"no stream has an event": {part("a", 0, 0)},
 			"name is empty":          {part("", 0, 1)},
