@@ -164,12 +164,12 @@ func (c *Client) Ping(ctx context.Context) error {
 	return err
 }
 
-// Authenticate checks whether the server accepts the credentials of the call or, without the option As, those of the
-// client. If not, the error is ErrNotAuthenticated. Authenticate has no effect on other calls, which send their own
-// credentials.
+// Authenticate checks whether the server accepts the credentials of the call or, without the option As or AsToken,
+// those of the client. If not, the error is ErrNotAuthenticated. Authenticate has no effect on other calls, which send
+// their own credentials.
 func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	o, err := c.callOptions(opts)
-	if err == nil && o.credentials == nil && c.transport.Credentials() == nil {
+	if err == nil && o.credentials == nil && c.transport.Credentials() == nil && c.transport.Token == nil {
 		err = argument("no credentials to check: use WithCredentials for the client, or As for one call")
 	}
 	if err != nil {

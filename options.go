@@ -11,12 +11,13 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
-	"strings"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/internal/target"
 	"github.com/goeventstore/eventstore/internal/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -66,10 +67,10 @@ func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err
 }
 
 // WithTokenFunc sets a function that returns a bearer token, such as one of OAuth. The token replaces WithCredentials,
-// WithCredentialsFunc and the credentials of the target. The option As replaces it for one call. The client calls the
-// function for each request to the server, also from several goroutines at the same time. So the function should keep a
-// token until it expires. If the function returns an error or panics, the request fails. Over gRPC, appends share a
-// request for up to 5 s.
+// WithCredentialsFunc and the credentials of the target. The options As and AsToken replace it for one call. The client
+// calls the function for each request to the server, also from several goroutines at the same time. So the function
+// should keep a token until it expires. If the function returns an error or panics, the request fails. Over gRPC,
+// appends share a request for up to 5 s.
 //
 // Tokens work only with gRPC and with package admin. Without TLS they are sent only to a loopback address.
 func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option {
@@ -86,9 +87,8 @@ func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option
 			if token, err = f(ctx); err != nil {
 				return "", fmt.Errorf("WithTokenFunc: %w", err)
 			}
-			token = strings.TrimSpace(token) // a file often ends with a line end
-			if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-				return "", errors.New("WithTokenFunc: want a token of visible ASCII characters, without the word Bearer")
+			if token, err = secure.Token(token); err != nil {
+				return "", fmt.Errorf("WithTokenFunc: %w", err)
 			}
 			return token, nil
 		}
@@ -388,6 +388,38 @@ func As(user, password string) CallOption {
 	})
 }
 
+// AsToken sets a bearer token for one call, such as that of the user for whom a service acts. It replaces the
+// credentials of the client, and may have 16 KiB. A subscription sends the same token after a reconnect, so use
+// WithTokenFunc for one that outlives its token.
+//
+// Tokens work only with gRPC: over TCP, the call fails with ErrArgument. Without TLS they are sent only to a loopback
+// address, and the call fails with ErrNotAuthenticated for any other.
+func AsToken(token string) CallOption {
+	token, err := secure.Token(token)
+	var b []byte
+	switch {
+	case err != nil:
+	case len(token) > bridge.MaxToken:
+		err = fmt.Errorf("the token has %d bytes, at most %d are allowed", len(token), bridge.MaxToken)
+	default:
+		b = bridge.TokenCredentials(token)
+	}
+	return callOption(func(o *callOptions) {
+		o.credentials = b
+		if err != nil {
+			o.err = argument("AsToken: %w", err)
+		}
+	})
+}
+
+// checkToken removes a token that the protocol of the client cannot send, and sets the error.
+func (c *Client) checkToken(o *callOptions) {
+	if bridge.IsToken(o.credentials) && !c.transport.GRPC {
+		o.credentials = nil
+		o.err = argument("AsToken needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use As with a password", DefaultHTTPPort)
+	}
+}
+
 // RequireLeader sets whether only the leader of a cluster may handle the call. With false, the node that receives the
 // request may handle it. It reads from its own copy, and forwards a write to the leader. Default: see
 // WithRequireLeader.
@@ -459,6 +491,7 @@ func (c *Client) callOptions(opts []CallOption) (callOptions, error) {
 	for _, opt := range opts {
 		opt.applyCall(&o)
 	}
+	c.checkToken(&o)
 	return o, o.err
 }
 
@@ -472,6 +505,7 @@ func (c *Client) readOptions(stream string, opts []ReadOption) (readOptions, err
 	for _, opt := range opts {
 		opt.applyRead(&applied)
 	}
+	c.checkToken(&applied.callOptions)
 	switch {
 	case applied.err != nil:
 		return applied, applied.err

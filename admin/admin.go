@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -63,9 +62,10 @@ type Admin struct {
 	isCluster bool // the target stands for all nodes
 
 	// As functions, these cannot be printed with the password in them.
-	unknownHost func(error) error                                     // target.UnknownHost for the text of New
-	connect     func(ctx context.Context) (*eventstore.Client, error) // to the target of New
-	given       func() (*eventstore.Client, []eventstore.CallOption)  // the arguments of WithClient, or nil
+	unknownHost func(error) error                                                       // target.UnknownHost for the text of New
+	connect     func(context.Context, ...eventstore.Option) (*eventstore.Client, error) // to the target of New
+	given       func() (*eventstore.Client, []eventstore.CallOption)                    // the arguments of WithClient, or nil
+	login       eventstore.CallOption                                                   // of As or AsToken, or nil
 }
 
 // New returns an Admin. text is a target as for eventstore.Connect, or http(s)://[user:password@]host[:port]. New does
@@ -107,19 +107,6 @@ func (a *Admin) client() *http.Client {
 
 // URL returns the HTTP address, without credentials. For a cluster it is the address of the first node.
 func (a *Admin) URL() string { return a.scheme + a.side.Addrs[0] }
-
-// dialError says that a node could not be reached, so that the request can go to another node.
-type dialError struct{ error }
-
-func (e *dialError) Unwrap() error { return e.error }
-
-func (a *Admin) dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	c, err := a.side.Dial(ctx, network, addr)
-	if err != nil {
-		return nil, &dialError{err}
-	}
-	return c, nil
-}
 
 // request describes a request and its reply.
 type request struct {

@@ -34,9 +34,9 @@ func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) 
 const connectLimit = 2 * time.Second
 
 // connector returns a function that connects to the target of New. For an HTTP address it uses gRPC, which has the same port.
-func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context) (*eventstore.Client, error) {
+func connector(text string, side target.HTTPSide, opts []eventstore.Option) func(context.Context, ...eventstore.Option) (*eventstore.Client, error) {
 	opts = slices.Clone(opts)
-	return func(ctx context.Context) (*eventstore.Client, error) {
+	return func(ctx context.Context, more ...eventstore.Option) (*eventstore.Client, error) {
 		converted, isHTTP := target.FromHTTP(text)
 		t, err := eventstore.ParseTarget(converted)
 		if err != nil {
@@ -55,7 +55,7 @@ func connector(text string, side target.HTTPSide, opts []eventstore.Option) func
 			return c, err
 		}
 		quiet := eventstore.WithLogger(slog.New(slog.DiscardHandler))
-		return eventstore.ConnectTarget(ctx, t, append(slices.Clip(opts), eventstore.WithDialer(dial), quiet)...)
+		return eventstore.ConnectTarget(ctx, t, append(slices.Concat(opts, more), eventstore.WithDialer(dial), quiet)...)
 	}
 }
 
@@ -76,6 +76,9 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 	var given *eventstore.Client
 	if a.given != nil {
 		given, r.opts = a.given()
+	}
+	if a.login != nil {
+		r.opts = append(slices.Clip(r.opts), a.login)
 	}
 	r.client = once(func() (c *eventstore.Client, err error) {
 		if given == nil {

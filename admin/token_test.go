@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strconv"
@@ -64,4 +65,32 @@ func TestATokenNeedsTLS(t *testing.T) {
 	}
 	_, err := admin.New("kurrentdb://node", token("t", nil))
 	require.NoError(t, err)
+}
+
+func TestALoginForOneCall(t *testing.T) {
+	echo := func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, `{"state": "`+r.Header.Get("Authorization")+`"}`)
+	}
+	withPassword, withToken := canned(t, echo), canned(t, echo, token("own", nil))
+	for _, test := range []struct {
+		a    *admin.Admin
+		want string
+	}{
+		{withPassword.AsToken("ann\n"), "Bearer ann"},
+		{withPassword.As("a", "b"), "Basic YTpi"},
+		{withToken.AsToken("ann"), "Bearer ann"},
+		{withToken.AsToken("ann").As("a", "b"), "Basic YTpi"},
+		{withPassword, "Basic bWU6c2VjcmV0"},
+		{withToken, "Bearer own"},
+	} {
+		info, err := test.a.Info(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, test.want, info.State)
+	}
+	for _, a := range []*admin.Admin{withToken.AsToken("Bearer s3cret"), withToken.AsToken(""), withToken.As("", "s3cret"), withToken.As("", "")} {
+		err := a.Ping(t.Context())
+		require.ErrorIs(t, err, eventstore.ErrArgument)
+		require.NotContains(t, err.Error(), "s3cret")
+	}
+	require.NotContains(t, fmt.Sprintf("%+v %#v", *withToken.AsToken("s3cret"), *withToken.As("a", "s3cret")), "s3cret")
 }

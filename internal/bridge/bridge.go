@@ -43,6 +43,8 @@ type Config struct {
 	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, GetGroupInfo, cursors, and
 	// the positions of the events in a stream.
 	OwnClient bool
+	// RefuseTokens is optional. Frames with TokenCredentials then fail with its text.
+	RefuseTokens error
 }
 
 // Bridge serves one client. After Dial, the caller must call Serve once.
@@ -86,6 +88,8 @@ type readLoop struct {
 
 	credentials, authorization string // of the last frame that had some
 	login                      string // the authorization for frames without credentials, set by Authenticate
+	bearer                     string // the authorization of the last frame that had a token
+	hasToken                   bool   // that is the present frame
 }
 
 // Dial connects to the node and asks for its version. If dialling again is useless, the error matches conn.ErrRefused.

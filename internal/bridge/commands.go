@@ -100,10 +100,12 @@ func emptied(b []byte, limit int) []byte {
 }
 
 func (b *Bridge) dispatch(f *messages.Frame) {
-	var err error
-	if c := &commands[f.Command]; c.inOrder != nil {
+	err := b.cutToken(f)
+	switch c := &commands[f.Command]; {
+	case err != nil:
+	case c.inOrder != nil:
 		err = c.inOrder(b, f)
-	} else {
+	default:
 		err = b.start(c, f)
 	}
 	if err != nil {
@@ -184,6 +186,8 @@ func (r *request) answer(c messages.Command, m proto.Message) error {
 func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 	l, isLogin := &b.loop, f.Command == messages.Authenticate
 	switch {
+	case l.hasToken: // it never applies to other frames
+		return b.tokenAuthorization()
 	case !f.HasCredentials && isLogin:
 		return "", nil
 	case !f.HasCredentials:

@@ -1,5 +1,5 @@
 // Package secure makes TLS connections that can be closed in one direction, and that work in virtual time. It also
-// follows the files of certificates when they are renewed, and finds passwords in texts.
+// follows the files of certificates when they are renewed, finds passwords in texts, and checks bearer tokens.
 package secure
 
 import (

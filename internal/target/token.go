@@ -3,9 +3,9 @@ package target
 import (
 	"context"
 	"net"
-	"net/netip"
 	"strings"
 
+	"github.com/goeventstore/eventstore/internal/secure"
 	"github.com/goeventstore/eventstore/internal/transport"
 )
 
@@ -42,9 +42,8 @@ func loopbackOnly(addrs []string, dial dialFunc) (dialFunc, error) {
 }
 
 func checkLoopback(addr string) error {
-	host, _, _ := net.SplitHostPort(addr) // an invalid address has no host, and is refused
-	if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost") {
-		return nil
+	if err := secure.CheckPlainToken(addr); err != nil {
+		return transport.Argument("WithTokenFunc: %w", err)
 	}
-	return transport.Argument("WithTokenFunc: a token is sent without TLS only to a loopback address, and not to %s; use TLS", addr)
+	return nil
 }

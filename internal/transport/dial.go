@@ -28,7 +28,7 @@ func (t *Transport) dialNext(ctx context.Context) (*conn.Conn, string, error) {
 	if t.members != nil {
 		return t.dialMember(ctx, addr, askedAt, t.resolve)
 	}
-	c, err := t.dialAddr(ctx, addr, t.Dial)
+	c, err := t.dialAddr(ctx, addr, addr)
 	return c, addr, err
 }
 
@@ -112,24 +112,22 @@ func (t *Transport) dialMember(
 // dialAdvertised dials an address that a node advertises, and calls Config.Translate before.
 func (t *Transport) dialAdvertised(ctx context.Context, addr string) (*conn.Conn, error) {
 	if t.Translate == nil {
-		return t.dialAddr(ctx, addr, t.Dial)
+		return t.dialAddr(ctx, addr, addr)
 	}
 	translated, err := t.Translate(addr)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: refused by WithAddressTranslation: %w", addr, err)
 	}
-	c, err := t.dialAddr(ctx, addr, func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return t.Dial(ctx, network, translated)
-	})
+	c, err := t.dialAddr(ctx, addr, translated)
 	if err != nil && translated != addr {
 		err = fmt.Errorf("%w (translated to %s)", err, translated)
 	}
 	return c, err
 }
 
-func (t *Transport) dialAddr(
-	ctx context.Context, addr string, dial func(ctx context.Context, network, addr string) (net.Conn, error),
-) (*conn.Conn, error) {
+// dialAddr connects to the node with the address addr, which is reached at the address to.
+func (t *Transport) dialAddr(ctx context.Context, addr, to string) (*conn.Conn, error) {
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) { return t.Dial(ctx, network, to) }
 	begun := time.Now()
 	cfg := conn.Config{
 		Addr:              addr,
@@ -142,7 +140,7 @@ func (t *Transport) dialAddr(
 		Logger:            t.Logger,
 	}
 	if t.GRPC {
-		cfg.Dial, cfg.TLS = t.bridgeDialer(dial, cfg.TLS), nil
+		cfg.Dial, cfg.TLS = t.bridgeDialer(dial, to, cfg.TLS), nil
 	}
 	if report := t.Observer.Heartbeat; report != nil {
 		cfg.OnHeartbeat = func(roundTrip time.Duration) { report(addr, roundTrip) }

@@ -202,7 +202,7 @@ func (t *Transport) dialTarget(ctx context.Context, old *conn.Conn, h hint) *con
 	if err != nil || addr == h.addr && t.Translate == nil || addr == old.Addr() && !t.anotherMayLead(ctx, old, h) {
 		return nil
 	}
-	c, err := t.dialAddr(ctx, addr, t.Dial)
+	c, err := t.dialAddr(ctx, addr, addr)
 	if err != nil {
 		return nil // the client keeps its connection
 	}

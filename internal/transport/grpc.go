@@ -6,20 +6,24 @@ import (
 	"net"
 
 	"github.com/goeventstore/eventstore/internal/bridge"
+	"github.com/goeventstore/eventstore/internal/secure"
 )
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // bridgeDialer returns a function that connects to a node over gRPC. Its connection is a pipe to a bridge, which ends
-// with it.
-func (t *Transport) bridgeDialer(dial dialFunc, secure *tls.Config) dialFunc {
+// with it. dial connects to the address to.
+func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) dialFunc {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		cfg := bridge.Config{
-			Addr: addr, Dial: dial, TLS: secure, Timeout: t.Timeout, PingInterval: t.HeartbeatInterval, PingTimeout: t.HeartbeatTimeout,
+			Addr: addr, Dial: dial, TLS: config, Timeout: t.Timeout, PingInterval: t.HeartbeatInterval, PingTimeout: t.HeartbeatTimeout,
 			OwnClient: true, CallBuffer: bridge.StreamingBuffer,
 		}
 		if t.Token != nil {
 			cfg.Token = t.token
+		}
+		if config == nil {
+			cfg.RefuseTokens = secure.CheckPlainToken(to)
 		}
 		b, err := bridge.Dial(ctx, cfg)
 		if err != nil {

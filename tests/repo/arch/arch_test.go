@@ -61,7 +61,7 @@ var table = []row{
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
-	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue"}},
+	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue", "internal/secure"}},
 	{pkg: "internal/paging", imports: []string{"messages", "conn", "internal/bridge", "internal/transport", "internal/pause"}},
 	{
 		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
@@ -71,7 +71,7 @@ var table = []row{
 	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
 	{
 		pkg: ".", imports: []string{
-			"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index",
+			"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index", "internal/secure",
 			"internal/paging", "internal/access", "internal/streammeta", "internal/dotnet",
 		},
 	},
@@ -95,7 +95,7 @@ var table = []row{
 		tests: []string{"feed", "listener", "persistent"},
 	},
 	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health", "internal/groupconfig", "internal/seek"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog"}},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog", "internal/secure"}},
 	// listeners
 	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/checkpoints", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
