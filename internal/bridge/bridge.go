@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -32,13 +33,14 @@ type Config struct {
 	MaxCalls int
 	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
 	CallBuffer int
-	// ExactPages is optional. A page of a stream then has only the event numbers that were requested, as over TCP. Without
-	// it, later events take the place of missing ones, which saves requests.
+	// ExactPages is optional. A page then has the events that a TCP server would send, whatever its size and time, and reads have
+	// MaxCalls slots of their own. Without it, a large or slow page ends early, and later events take the place of missing ones.
 	ExactPages bool
-	// Interrupted is optional, for a client that recovers only from a lost connection. The bridge calls it instead of
-	// dropping a subscription that the client should begin again. It also ends instead of making the client repeat appends
-	// whose call was interrupted, because later ones would overtake them.
+	// Interrupted is optional, for a foreign client. The bridge calls it and ends instead of making the client repeat appends whose
+	// call was interrupted, because later ones would overtake them. It also resumes subscriptions instead of dropping them.
 	Interrupted func(cause error)
+	// Logger is optional. It gets warnings about single subscriptions and pages.
+	Logger *slog.Logger
 
 	// OwnClient is optional. It allows what the TCP protocol does not have: groups on $all, AppendStreams, GetGroupInfo, cursors, and
 	// the positions of the events in a stream.
@@ -61,6 +63,7 @@ type Bridge struct {
 
 	turn  chan struct{} // has a value while a goroutine writes to nc. Unlike a mutex, it is fair and works in virtual time
 	slots chan struct{} // has a value for each request that counts in Config.MaxCalls; nil without a limit
+	reads readSlots     // only for Config.ExactPages
 
 	name atomic.Pointer[string] // of the client, set by IdentifyClient
 
@@ -103,6 +106,9 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.callBytes.Store(callBytes)
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
+	}
+	if cfg.ExactPages {
+		b.reads = newReadSlots(cfg.MaxCalls)
 	}
 	b.node = newNode(b)
 	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {

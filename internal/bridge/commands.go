@@ -77,7 +77,8 @@ type request struct {
 	cursor       *cursor
 	temporary    cursor
 	part         Part
-	isPartOfRead bool // the request is a PageRequest
+	isPartOfRead bool       // the request is a PageRequest
+	exact        *exactRead // nil without Config.ExactPages
 
 	names       messages.Names
 	got         rpc.ReadReply // the last reply to a read
@@ -125,7 +126,12 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 		r = new(request) // one from the pool would keep the memory of a page
 	case c.once == nil:
 		return fmt.Errorf("%s%s", Unsupported, f.Command)
-	case b.slots != nil && !b.takeSlot():
+	case b.isExactRead(f.Command):
+		if !b.takeSlot(b.reads.all) {
+			return nil
+		}
+		r = new(request) // it may wait for long
+	case b.slots != nil && !b.takeSlot(b.slots):
 		return nil
 	default:
 		r = requests.Get().(*request)
@@ -135,18 +141,21 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	if c.isPage {
 		r.takeCursor()
 	}
-	if c.lasting != nil {
+	switch {
+	case c.lasting != nil:
 		r.startSubscription(c.lasting)
-	} else {
+	case b.isExactRead(f.Command):
+		b.goroutines.Go(func() { r.serveExactly(c.once) })
+	default:
 		b.goroutines.Go(func() { r.serveOnce(c.once) })
 	}
 	return nil
 }
 
-// takeSlot waits until the bridge serves fewer requests than Config.MaxCalls. It returns false if the bridge ends first.
-func (b *Bridge) takeSlot() bool {
+// takeSlot waits until slots has room for a value, and adds one. It returns false if the bridge ends first.
+func (b *Bridge) takeSlot(slots chan struct{}) bool {
 	select {
-	case b.slots <- struct{}{}:
+	case slots <- struct{}{}:
 		return true
 	case <-b.ctx.Done():
 		return false

@@ -30,7 +30,8 @@
 //	group.go      persistent subscriptions
 //	group_all.go  those on $all
 //	consumer.go   the messages that a client of a group holds
-//	foreign.go    what only the gateway needs
+//	exact*.go     the pages of the gateway, which are those of a TCP server
+//	foreign.go    what else only the gateway needs
 //	several*.go   appends to several streams
 //
 // # Goroutines

@@ -80,10 +80,14 @@ func (r *request) readFiltered(ctx context.Context) error {
 		return err
 	}
 	p.filter = r.filterOf(m.GetFilter(), searchWindow)
+	reply := messages.FilteredReadAllEventsForwardCompleted
 	if p.index = r.indexOf(p.filter); p.Backward {
-		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p)
+		reply = messages.FilteredReadAllEventsBackwardCompleted
 	}
-	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p)
+	if r.cfg.ExactPages {
+		return r.readAllExactly(ctx, reply, &p, &m)
+	}
+	return r.serveAll(ctx, reply, &p)
 }
 
 // readMatches fills a filtered page forward. A read with a count costs one round trip, and the node stops by itself. But it

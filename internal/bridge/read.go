@@ -16,7 +16,7 @@ import (
 )
 
 // The limits of a page. The client sees no byte of a page before the bridge has all of it. So the bridge ends a page
-// early that is large or slow.
+// early that is large or slow, except with Config.ExactPages.
 const (
 	maxCount  = 4096
 	pageBytes = 4 << 20
@@ -70,6 +70,11 @@ func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*c
 
 // receive decodes the next reply into r.got.
 func (r *request) receive(c *call) error {
+	if r.exact != nil {
+		if err := r.awaitReply(c); err != nil {
+			return err
+		}
+	}
 	encoded, err := c.next()
 	if err != nil {
 		return err
@@ -172,7 +177,9 @@ func (r *request) readStream(ctx context.Context) error {
 	if err := m.Decode(r.body, &r.names); err != nil {
 		return err
 	}
-	r.needsLeader = m.RequireLeader
+	if r.needsLeader = m.RequireLeader; r.cfg.ExactPages {
+		return r.readStreamExactly(ctx, &m)
+	}
 	page, err := r.streamPage(ctx, &m)
 	if err != nil {
 		page = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true}
@@ -228,7 +235,7 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 			switch r.got.Content {
 			case rpc.HasEvent:
 				n := r.got.Event.Original().Number
-				if count == m.Count || r.cfg.ExactPages && isAfterPage(m, n) {
+				if count == m.Count {
 					following = n
 					return false
 				}
@@ -315,6 +322,8 @@ func (r *request) readEvent(ctx context.Context) error {
 	switch kind, status := kindOf(err); {
 	case kind == deleted:
 		result = messages.ReadEventStreamDeleted
+	case kind == denied && r.cfg.ExactPages:
+		result, text = messages.ReadEventAccessDenied, textDenied
 	case kind == denied:
 		result = messages.ReadEventAccessDenied
 	case kind == failed:
@@ -324,8 +333,13 @@ func (r *request) readEvent(ctx context.Context) error {
 	case !found:
 		result = messages.ReadEventNoStream
 	}
+	if r.cfg.ExactPages && (result == messages.ReadEventNotFound || result == messages.ReadEventNoStream) {
+		if result, err = r.resultWithoutEvent(ctx, m.Stream, result); err != nil {
+			return err
+		}
+	}
 	r.beginReply(messages.ReadEventCompleted)
-	if result == messages.ReadEventSuccess {
+	if encoded != nil && result == messages.ReadEventSuccess {
 		r.out = append(wire.AppendInt(r.out, 1, int64(result)), encoded...)
 	} else {
 		r.out = messages.AppendEventRead(r.out, result, nil, nil, text)

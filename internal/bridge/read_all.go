@@ -9,7 +9,6 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
-	"github.com/goeventstore/eventstore/internal/wire"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -117,6 +116,8 @@ type allPage struct {
 	slowAt     time.Time
 	end        bool // there are no further events in this direction
 
+	whole *wholePage // the page that this one is a part of, or nil
+
 	// For an index:
 	hasTransaction bool  // the first event is one of a transaction
 	disorder       error // the node has sent events in the wrong order
@@ -124,6 +125,9 @@ type allPage struct {
 
 // add adds the event in r.got to the page. It returns false if the page is complete.
 func (r *request) add(p *allPage) bool {
+	if p.whole != nil {
+		return r.examine(p)
+	}
 	at := r.position()
 	event, link := r.records()
 	r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
@@ -137,6 +141,9 @@ func (r *request) readAll(ctx context.Context) error {
 	p := allPage{AllRead: messages.AllRead{Backward: r.command == messages.ReadAllEventsBackward}}
 	if err := p.Decode(r.body); err != nil {
 		return err
+	}
+	if r.cfg.ExactPages {
+		return r.readAllExactly(ctx, r.command+1, &p, nil)
 	}
 	return r.serveAll(ctx, r.command+1, &p)
 }
@@ -170,10 +177,7 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 		r.out = page.AppendTo(r.out)
 		return r.sendReply()
 	}
-	r.out = wire.AppendBool(wire.AppendInt(wire.AppendInt(r.out, 4, page.NextCommit), 5, page.NextPrepare), 6, p.end)
-	if r.out = wire.AppendInt(r.out, 7, int64(page.Result)); page.Error != "" {
-		r.out = wire.AppendString(r.out, 8, page.Error)
-	}
+	r.out = appendFilteredTail(r.out, &page, p.end)
 	return r.sendReply()
 }
 

@@ -58,7 +58,7 @@ const textUnreachable = "the server cannot be reached"
 // Check connects to the server once. It returns an error if the target can never work, for example because only one
 // side uses TLS. It only logs other failures, because the server may start later.
 func (g *Gateway) Check(ctx context.Context) error {
-	b, _, err := g.nodes.dial(ctx, nil)
+	b, _, err := g.nodes.dial(ctx, nil, nil)
 	switch {
 	case err == nil:
 		client, served := b.Pipe()

@@ -6,8 +6,10 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
@@ -35,9 +37,11 @@ type world struct {
 	network *memnet.Network
 	server  *server.Server // nil with a cluster
 	gateway *Gateway
-	stop    func()      // stops the gateway and waits for it
-	log     locked.Text // of the gateway
-	line    line        // between the gateway and the server
+	stop    func()             // stops the gateway and waits for it
+	log     locked.Text        // of the gateway
+	line    line               // between the gateway and the server
+	own     *eventstore.Client // see direct
+	aged    atomic.Int64       // how far the clock of the server is ahead
 }
 
 // inWorld runs a test in virtual time, with a gateway in front of one server.
@@ -55,7 +59,8 @@ func inWorld(t *testing.T, cfg Config, test func(w *world)) {
 func (w *world) startServer() {
 	dialect := server.Dialect261()
 	dialect.TLS, dialect.NoAnonymous = false, false
-	s, err := server.Start(server.Config{Listen: w.network.Listen, HTTP: "127.0.0.1:2113", Dialect: dialect})
+	now := func() time.Time { return time.Now().Add(time.Duration(w.aged.Load())) }
+	s, err := server.Start(server.Config{Listen: w.network.Listen, Now: now, HTTP: "127.0.0.1:2113", Dialect: dialect})
 	require.NoError(w, err)
 	w.Cleanup(func() { _ = s.Close() })
 	w.server = s
@@ -100,6 +105,20 @@ func (w *world) connect(url string, opts ...eventstore.Option) *eventstore.Clien
 	w.Cleanup(func() { _ = c.Close() })
 	return c
 }
+
+// direct returns a client of the TCP port of the server.
+func (w *world) direct() *eventstore.Client {
+	if w.own == nil {
+		w.own = w.connect(w.server.URL())
+	}
+	return w.own
+}
+
+// maxAge is the $maxAge of streams. No test takes so long.
+const maxAge = 1000 * time.Hour
+
+// expire makes all events so far older than maxAge.
+func (w *world) expire() { w.aged.Add(int64(2 * maxAge)) }
 
 // logged checks the log, after the gateway has done all that it can.
 func (w *world) logged(text string) {

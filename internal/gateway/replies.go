@@ -98,7 +98,7 @@ var encodedDeleted = binary.AppendUvarint(nil, uint64(messages.DeletedNumber))
 // the same bytes for both kinds of client. It reports whether it has replaced the body.
 func narrow(f *messages.Frame) bool {
 	kind := numbered[f.Command]
-	if kind == nil || !bytes.Contains(f.Body, encodedDeleted) {
+	if kind == nil || headSize-prefixSize+len(f.Body) > messages.MaxFrame || !bytes.Contains(f.Body, encodedDeleted) {
 		return false
 	}
 	m := kind.ProtoReflect().New()

@@ -83,7 +83,7 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 		}
 		return
 	}
-	if s.bridge, s.node, err = g.nodes.dial(s.ctx, s.end); err != nil { //nolint:contextcheck // s.ctx is made from ctx
+	if s.bridge, s.node, err = g.nodes.dial(s.ctx, s.end, g.cfg.Logger.With(client)); err != nil { //nolint:contextcheck // s.ctx is made from ctx
 		if s.ctx.Err() == nil {
 			g.warn(ctx, textUnreachable, client, slog.Any("error", err))
 		}
@@ -165,6 +165,9 @@ func (s *session) write(frames []byte) error {
 		return nil
 	}
 	for part := range slices.Chunk(frames, writeSize) {
+		if len(frames) > writeSize { // the client gets no heartbeat that it could answer, so only its reading counts
+			_ = s.SetReadDeadline(time.Now().Add(clientTimeout + heartbeatInterval))
+		}
 		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Write
 		if _, err := s.Conn.Write(part); err != nil {
 			err = explain(err, errNotReading)
