@@ -15,7 +15,7 @@ import (
 // A subscription outlives its gRPC calls. When a proxy ends the call, the bridge opens another one that continues after
 // the last event, and the client notices nothing. The bridge replaces the call itself after a GOAWAY, and when it is
 // silent although the stream has new events. If the new calls fail, the client gets SubscriptionDropped, and subscribes
-// again with its own pauses.
+// again with its own pauses. foreign.go has what differs for the clients of the gateway.
 
 // feed has what differs between the kinds of subscriptions.
 type feed struct {
@@ -60,7 +60,7 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 		if failures++; age >= minCallAge || s.pushed.Load() != pushed {
 			failures = 0
 		}
-		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !isInterrupted(err) || failures == maxFailures ||
+		if ctx.Err() != nil || s.leaving.Load() || !s.confirmed || !r.resumes(ctx, f, err, failures) ||
 			pause.For(ctx, time.Duration(failures)*probePause) != nil {
 			return err
 		}

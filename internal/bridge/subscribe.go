@@ -41,7 +41,6 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 	r.mu.Unlock()
 	r.goroutines.Go(func() {
 		err := serve(r, ctx)
-		r.holdSubscription(ctx, err)
 		cancel()
 		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
 			_ = waitForNode(r.ctx, time.Now()) //nolint:contextcheck // ctx has ended
@@ -66,6 +65,9 @@ func (r *request) endSubscription(err error) {
 	case r.subscription.leaving.Load():
 	case kind == denied:
 		reason = pb.SubscriptionDropped_AccessDenied
+	case r.keepsSubscription():
+		r.dropKept(err)
+		return
 	case r.subscription.confirmed:
 	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
 		reason = pb.SubscriptionDropped_NotFound
@@ -220,7 +222,11 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 		return r.awaitConfirmation(r.openRead(ctx, after, subscribing))
 	}
 	f.push = func() bool {
-		switch number := r.got.Event.Original().Number; {
+		number := r.got.Event.Original().Number
+		if r.got.Content == rpc.HasEvent && number-1 > last && number != messages.DeletedNumber && r.keepsSubscription() {
+			last = r.closeGap(ctx, stream, resolve, last, number)
+		}
+		switch {
 		case r.got.Content != rpc.HasEvent || number <= last:
 		case number > last+1 && number != messages.DeletedNumber: // the client must read the events in between
 			return false
@@ -233,6 +239,9 @@ func (r *request) subscribeToStream(ctx context.Context, stream string, resolve 
 	}
 	err := r.follow(ctx, f)
 	if last == messages.DeletedNumber { // for a name that is not ASCII, the node resets the call instead of saying so
+		if r.keepsSubscription() { // the client has the tombstone, and only the client ends the subscription
+			<-ctx.Done()
+		}
 		return errDeleted
 	}
 	return err

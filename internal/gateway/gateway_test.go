@@ -180,19 +180,6 @@ func TestTransactionsAreRefused(t *testing.T) {
 	})
 }
 
-// Foreign clients take SubscriptionDropped for their own wish, and would never subscribe again.
-func TestAnInterruptedSubscriptionClosesTheConnection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, network: memnet.New()}
-		w.startServer()
-		w.startGateway(Config{Target: "kurrentdb://" + w.abortingProxy() + "?tls=false"})
-		c := w.dial(admin)
-		c.subscribe("")
-		c.expectEnd()
-		w.logged("the server has ended a subscription")
-	})
-}
-
 func TestTheGatewayFollowsTheLeader(t *testing.T) {
 	for _, kind := range []string{"cluster", "follower"} {
 		t.Run(kind, func(t *testing.T) {
