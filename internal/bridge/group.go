@@ -18,11 +18,17 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
+// errGroupOnAll is what a TCP server says about a group on $all.
+var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
+
 // changeGroup creates or updates a group.
 func (r *request) changeGroup(ctx context.Context) error {
 	var m pb.CreatePersistentSubscription // an update has the same fields
 	if err := r.unmarshal(&m); err != nil {
 		return err
+	}
+	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
+		return r.answerChange(errGroupOnAll)
 	}
 	stream, settings := streamName(m.GetEventStreamId()), groupSettings(&m)
 	source := &rpcpb.GroupChange_OnStream{Stream: stream, From: &rpcpb.GroupChange_OnStream_Number{Number: uint64(m.GetStartFrom())}}
@@ -69,6 +75,9 @@ func (r *request) deleteGroup(ctx context.Context) error {
 	var m pb.DeletePersistentSubscription
 	if err := r.unmarshal(&m); err != nil {
 		return err
+	}
+	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
+		return r.answerChange(errGroupOnAll)
 	}
 	options := &rpcpb.GroupDelete_Options{
 		Group: m.GetSubscriptionGroupName(), Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
@@ -145,6 +154,9 @@ func (r *request) joinGroup(ctx context.Context) error {
 		}
 		event, link := r.records()
 		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
+				return messages.AppendIndexed(b, 1, event, link)
+			}
 			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
 				b = appendPosition(b, at)
 			}

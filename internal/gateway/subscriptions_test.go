@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/rpc"
@@ -158,5 +159,47 @@ func TestASubscriptionThatMissesTheTombstoneEndsWithAnError(t *testing.T) {
 		_, err := w.direct().HardDelete(w.Context(), "a", eventstore.Any)
 		require.NoError(t, err)
 		require.Contains(t, c.expect(id, messages.BadRequest, nil), "deleted")
+	})
+}
+
+func groupOn(stream string) *pb.CreatePersistentSubscription {
+	no, ten := proto.Bool(false), proto.Int32(10)
+	return &pb.CreatePersistentSubscription{
+		SubscriptionGroupName: proto.String("g"), EventStreamId: &stream, ResolveLinkTos: no, StartFrom: proto.Int64(0),
+		MessageTimeoutMilliseconds: proto.Int32(1000), RecordStatistics: no, LiveBufferSize: ten, ReadBatchSize: ten, BufferSize: proto.Int32(20),
+		MaxRetryCount: ten, PreferRoundRobin: no, CheckpointAfterTime: ten, CheckpointMaxCount: ten, CheckpointMinCount: ten, SubscriberMaxCount: ten,
+	}
+}
+
+func TestOnlyARepeatedDeliveryHasARetryCount(t *testing.T) {
+	inWorld(t, Config{}, func(w *world) {
+		w.fill("a", 1, 1)
+		c := w.dial(admin)
+		c.expect(c.send(messages.Of(messages.CreatePersistentSubscription, groupOn("a"))), messages.CreatePersistentSubscriptionCompleted, nil)
+		id := c.send(messages.Of(messages.ConnectToPersistentSubscription, &pb.ConnectToPersistentSubscription{
+			SubscriptionId: proto.String("g"), EventStreamId: proto.String("a"), AllowedInFlightMessages: proto.Int32(1),
+		}))
+		c.expect(id, messages.PersistentSubscriptionConfirmation, nil)
+		for _, want := range []*int32{nil, proto.Int32(1)} {
+			var m pb.PersistentSubscriptionStreamEventAppeared
+			c.expect(id, messages.PersistentSubscriptionStreamEventAppeared, &m)
+			require.Equal(t, want, m.RetryCount) //nolint:protogetter // nil is not 0
+		}
+	})
+}
+
+func TestAGroupOnAllIsRefusedAsOverTCP(t *testing.T) {
+	inWorld(t, Config{}, func(w *world) {
+		c := w.compare(admin)
+		for _, r := range []messages.Request{
+			messages.Of(messages.CreatePersistentSubscription, groupOn("$all")),
+			messages.Of(messages.UpdatePersistentSubscription, groupOn("$all")),
+			messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: proto.String("g"), EventStreamId: proto.String("$all")}),
+		} {
+			want, got := new(pb.CreatePersistentSubscriptionCompleted), new(pb.CreatePersistentSubscriptionCompleted)
+			c.tcp().ask(r, want)
+			c.gateway.ask(r, got)
+			c.same(r.Command(), want, got)
+		}
 	})
 }
