@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"strconv"
+	"strings"
 
 	"github.com/goeventstore/eventstore/internal/gateway"
 )
@@ -17,6 +18,9 @@ type gatewayCommand struct {
 	Connect          string `required:"" placeholder:"TARGET" help:"Server or cluster with gRPC, without a login, such as kurrentdb://host:2113."`
 	TLSCert          string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the gateway, as a PEM file. Clients must then use TLS."`
 	TLSKey           string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
+	Gossip           string `placeholder:"ADDR" help:"Address for GET /gossip, for clients with discover:// or gossip seeds. The gateway names itself as the only node."`
+	Advertise        string `name:"advertise-host" placeholder:"HOST" help:"Host in gossip, if clients reach the gateway under another address. Old .NET clients need an IP address."`
+	AdvertiseTCP     uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"Port in gossip, if that of --listen is published under another number."`
 	MaxConnections   int    `default:"256" placeholder:"N" help:"Most clients at a time (default: ${default})."`
 	MaxSubscriptions int    `default:"1000" placeholder:"N" help:"Most subscriptions of one client (default: ${default})."`
 	Log              string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
@@ -25,19 +29,23 @@ type gatewayCommand struct {
 
 // Help is called by kong. It is the text below the summary.
 func (*gatewayCommand) Help() string {
-	return "The gateway prints its address when it is ready. Clients connect to it as to a single node. Each client " +
+	return "The gateway prints its address when it is ready. Clients connect to it as to a single node, or discover it with --gossip. Each client " +
 		"sends its own login. Transactions do not work."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
 func (c *gatewayCommand) Validate() error {
-	host, port, err := net.SplitHostPort(c.Listen)
-	if err == nil {
-		_, err = strconv.ParseUint(port, 10, 16)
-	}
+	host, port, err := splitListenAddress(c.Listen)
+	_, _, gossipErr := splitListenAddress(c.Gossip)
 	switch {
 	case err != nil:
 		return fmt.Errorf("--listen: %q is not HOST:PORT, such as 127.0.0.1:1113", c.Listen)
+	case c.Gossip != "" && gossipErr != nil:
+		return fmt.Errorf("--gossip: %q is not HOST:PORT, such as 127.0.0.1:2113", c.Gossip)
+	case c.Gossip == "" && (c.Advertise != "" || c.AdvertiseTCP != 0):
+		return errors.New("--advertise-host and --advertise-tcp-port need --gossip")
+	case net.ParseIP(c.Advertise) == nil && strings.ContainsAny(c.Advertise, ":/@?#[] "):
+		return fmt.Errorf("--advertise-host: %q is not a host name or an IP address; a port belongs in --advertise-tcp-port", c.Advertise)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case c.TLSCert == "" && !c.Insecure && !isLocal(host):
@@ -54,6 +62,13 @@ func (c *gatewayCommand) Validate() error {
 	return nil
 }
 
+func splitListenAddress(addr string) (host, port string, err error) {
+	if host, port, err = net.SplitHostPort(addr); err == nil {
+		_, err = strconv.ParseUint(port, 10, 16)
+	}
+	return host, port, err
+}
+
 // Run runs the gateway until ctx ends.
 func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	log := logger(c.Log, std.err, slog.LevelInfo)
@@ -65,9 +80,17 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	if secure != nil {
 		scheme = "tls"
 	}
-	g, err := gateway.New(gateway.Config{
+	cfg := gateway.Config{
 		Target: c.Connect, MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, TLS: secure, Logger: log,
-	})
+		AdvertiseHost: c.Advertise, AdvertisePort: int(c.AdvertiseTCP),
+	}
+	if c.Gossip != "" {
+		if cfg.Gossip, err = new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", c.Gossip); err != nil {
+			return fmt.Errorf("--gossip: %w", err)
+		}
+		defer cfg.Gossip.Close() //nolint:errcheck // Serve has closed it, unless the start has failed
+	}
+	g, err := gateway.New(cfg)
 	if err == nil {
 		err = g.Check(ctx)
 	}
@@ -78,7 +101,11 @@ func (c *gatewayCommand) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return fmt.Errorf("--listen: %w", err)
 	}
-	if _, err := fmt.Fprintf(std.out, "%s://%s\n", scheme, l.Addr()); err != nil {
+	addresses := fmt.Sprintf("%s://%s\n", scheme, l.Addr())
+	if cfg.Gossip != nil {
+		addresses += fmt.Sprintf("discover://%s\n", cfg.Gossip.Addr())
+	}
+	if _, err := fmt.Fprint(std.out, addresses); err != nil {
 		return errors.Join(err, l.Close())
 	}
 	return g.Serve(ctx, l)

@@ -25,7 +25,7 @@ func TestGateway(t *testing.T) {
 	target := strings.Replace(srv.HTTPURL(), "http", "kurrentdb", 1)
 
 	var stderr bytes.Buffer
-	args := []string{"gateway", "--listen", "127.0.0.1:0", "--connect", target}
+	args := []string{"gateway", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--connect", target}
 	require.Equal(t, exitFailed, run(t.Context(), args, streams{err: &stderr}))
 	require.Contains(t, stderr.String(), "tls=false")
 
@@ -35,8 +35,14 @@ func TestGateway(t *testing.T) {
 	stdout, err := p.cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, p.cmd.Start())
-	url, err := bufio.NewReader(stdout).ReadString('\n')
+	lines := bufio.NewReader(stdout)
+	url, err := lines.ReadString('\n')
 	require.NoError(t, err)
+	discover, err := lines.ReadString('\n')
+	require.NoError(t, err)
+	found, err := eventstore.Connect(t.Context(), strings.TrimSpace(discover))
+	require.NoError(t, err)
+	require.NoError(t, found.Close())
 	c, err := eventstore.Connect(t.Context(), strings.TrimSpace(url), eventstore.WithCredentials("admin", "changeit"))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
@@ -53,6 +59,9 @@ func TestFlagsOfTheGateway(t *testing.T) {
 	for want, change := range map[string]func(*gatewayCommand){
 		"allow it with --insecure":    func(c *gatewayCommand) { c.Listen = ":1113" },
 		"is not HOST:PORT":            func(c *gatewayCommand) { c.Listen = "1113" },
+		"--gossip: \"2113\" is not":   func(c *gatewayCommand) { c.Gossip = "2113" },
+		"need --gossip":               func(c *gatewayCommand) { c.AdvertiseTCP = 1 },
+		"is not a host name":          func(c *gatewayCommand) { c.Gossip, c.Advertise = "127.0.0.1:0", "host:1" },
 		"must be used together":       func(c *gatewayCommand) { c.TLSCert = "c" },
 		"must be at least 1":          func(c *gatewayCommand) { c.MaxConnections = 0 },
 		"--connect: remove the login": func(c *gatewayCommand) { c.Connect = "kurrentdb://admin:changeit@127.0.0.1" },

@@ -8,6 +8,7 @@
 //
 //	gateway.go   Gateway: its settings, its listener and its log
 //	nodes.go     the target, and the node for the next client
+//	gossip.go    the reply to GET /gossip, for clients that discover their node
 //	session.go   one client: its heartbeats, its deadlines and its end
 //	requests.go  the frames from a client, and their limits
 //	appends.go   the appends that wait for their replies

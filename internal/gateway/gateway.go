@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/pause"
@@ -26,13 +28,20 @@ type Config struct {
 	Logger *slog.Logger // optional
 	// Dial is optional. It opens the connections to the server.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+
+	// Gossip is optional. Serve answers GET /gossip on it, and closes it.
+	Gossip net.Listener
+	// AdvertiseHost and AdvertisePort are optional. The gossip has them instead of the address for TCP clients.
+	AdvertiseHost string
+	AdvertisePort int
 }
 
 // Gateway serves TCP clients with one server or cluster.
 type Gateway struct {
-	cfg   Config
-	nodes *nodes
-	large chan struct{} // has a value for each large append that is in memory
+	cfg      Config
+	nodes    *nodes
+	instance uuid.UUID     // in the gossip
+	large    chan struct{} // has a value for each large append that is in memory
 
 	mu     sync.Mutex           // guards warned
 	warned map[string]time.Time // when each warning was last logged
@@ -50,7 +59,7 @@ func New(cfg Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{cfg: cfg, nodes: n, large: make(chan struct{}, maxLargeAppends), warned: make(map[string]time.Time)}, nil
+	return &Gateway{cfg: cfg, nodes: n, instance: uuid.New(), large: make(chan struct{}, maxLargeAppends), warned: make(map[string]time.Time)}, nil
 }
 
 const textUnreachable = "the server cannot be reached"
@@ -93,22 +102,34 @@ func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 		<-running.Done()
 		_ = l.Close()
 	})
-	err := g.accept(running, l, &goroutines)
+	var gossipErr error
+	if gossip := g.cfg.Gossip; gossip != nil {
+		g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gossip started", slog.String("listen", gossip.Addr().String()))
+		goroutines.Go(func() {
+			<-running.Done()
+			_ = gossip.Close()
+		})
+		goroutines.Go(func() {
+			gossipErr = g.accept(running, gossip, &goroutines, func(ctx context.Context, nc net.Conn) { g.serveGossip(ctx, nc, l.Addr()) })
+			stop(errStopping)
+		})
+	}
+	err := g.accept(running, l, &goroutines, g.serve)
 	stop(errStopping)
 	goroutines.Wait()
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway stopped")
-	return err
+	return errors.Join(err, gossipErr)
 }
 
-func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.WaitGroup) error {
-	slots := make(chan struct{}, g.cfg.MaxConnections) // has a value for each session
+func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.WaitGroup, serve func(context.Context, net.Conn)) error {
+	slots := make(chan struct{}, g.cfg.MaxConnections) // has a value for each connection
 	for ctx.Err() == nil {
 		nc, err := l.Accept()
 		switch {
 		case err == nil && len(slots) < cap(slots): // only this goroutine adds values
 			slots <- struct{}{}
 			goroutines.Go(func() {
-				g.serve(ctx, nc)
+				serve(ctx, nc)
 				<-slots
 			})
 		case err == nil:

@@ -137,7 +137,7 @@ class Session {
   }
 
   // open starts a connection with a log. It records the events that the connection emits.
-  open(settings = {}) {
+  open(settings = {}, target = undefined) {
     const log = new Log();
     const c = es.createConnection(
       {
@@ -150,7 +150,7 @@ class Session {
         ...settings,
         log,
       },
-      { host: this.server.host, port: this.server.port }, // a copy, because the package changes it
+      target ?? { host: this.server.host, port: this.server.port }, // a copy, because the package changes it
       `interop ${this.name} ${this.connections.length + 1}`,
     );
     c.log = log;
@@ -164,8 +164,8 @@ class Session {
   }
 
   // connect returns when the connection is open. connect() of the package returns earlier, as in the official client.
-  async connect(settings) {
-    const c = this.open(settings);
+  async connect(settings, target) {
+    const c = this.open(settings, target);
     const up = new Promise((resolve) => {
       c.once('connected', resolve);
     });
@@ -237,6 +237,7 @@ async function main() {
     options: {
       host: { type: 'string', default: '127.0.0.1' },
       port: { type: 'string', default: '1113' },
+      gossip: { type: 'string' }, // the port, for the scenario 'discovery'
       login: { type: 'string', default: 'admin' },
       password: { type: 'string', default: 'changeit' },
     },

@@ -29,7 +29,18 @@ func TestNodeClientThroughTheGateway(t *testing.T) {
 	}
 	slow := []string{"live subscription", "catch-up subscription", "pipelined writes", "large event", "idle", "restarts"}
 	scenarios = append(scenarios, testenv.ByLane(nil, slow)...)
-	runThroughGateway(t, newScript(t), scenarios...)
+	runThroughGateway(t, newScript(t), nil, scenarios...)
+}
+
+func TestNodeClientDiscoversTheGateway(t *testing.T) {
+	t.Parallel()
+	s := newScript(t)
+	gossip, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	require.NoError(t, err)
+	_, port, err := net.SplitHostPort(gossip.Addr().String())
+	require.NoError(t, err)
+	s.command = append(s.command, "--gossip", port)
+	runThroughGateway(t, s, gossip, "discovery")
 }
 
 func TestGesclientThroughTheGateway(t *testing.T) {
@@ -41,15 +52,16 @@ func TestGesclientThroughTheGateway(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "scenarios")
 	out, err := exec.CommandContext(t.Context(), "go", "build", "-C", folder, "-o", program).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	runThroughGateway(t, &script{command: []string{program}}, "hard delete", "follow all", "restarts")
+	runThroughGateway(t, &script{command: []string{program}}, nil, "hard delete", "follow all", "restarts")
 }
 
-func runThroughGateway(t *testing.T, s *script, scenarios ...string) {
+// runThroughGateway closes gossip, which may be nil.
+func runThroughGateway(t *testing.T, s *script, gossip net.Listener, scenarios ...string) {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()
-	b := &bothSides{port: &port{TCPListener: l}, network: memnet.New(), db: testenv.ByLane("", t.TempDir())}
+	b := &bothSides{port: &port{TCPListener: l}, gossip: gossip, network: memnet.New(), db: testenv.ByLane("", t.TempDir())}
 	require.NoError(t, b.startServer())
 	defer func() { require.NoError(t, b.server.Close()) }()
 	require.NoError(t, b.startGateway())
@@ -69,6 +81,7 @@ func runThroughGateway(t *testing.T, s *script, scenarios ...string) {
 // bothSides is a gateway and its server, which can restart.
 type bothSides struct {
 	port        *port
+	gossip      net.Listener    // only for a gateway that does not restart
 	network     *memnet.Network // between the two
 	db          string
 	server      *server.Server
@@ -83,7 +96,7 @@ func (b *bothSides) startServer() (err error) {
 func (b *bothSides) startGateway() error {
 	g, err := gateway.New(gateway.Config{
 		Target: "kurrentdb://127.0.0.1:2113?tls=false&keepAliveTimeout=-1&defaultDeadline=60000", Dial: b.network.Dial,
-		MaxConnections: 100, MaxSubscriptions: 100,
+		MaxConnections: 100, MaxSubscriptions: 100, Gossip: b.gossip,
 	})
 	if err = errors.Join(err, b.port.SetDeadline(time.Time{})); err != nil {
 		return err

@@ -15,6 +15,7 @@ const Long = require('long');
 const {
   AccessDeniedError,
   expectedVersion: expected,
+  GossipSeed,
   PersistentSubscriptionNakEventAction: nak,
   PersistentSubscriptionSettings,
   positions,
@@ -721,9 +722,20 @@ async function noTransactions(s) {
   await assert.rejects(c.startTransaction(s.stream(), expected.noStream), /invalid ?transaction|Unexpected OperationResult/i);
 }
 
+async function discovery(s) {
+  const { host, gossip } = s.server;
+  for (const target of [`discover://${host}:${gossip}`, [new GossipSeed({ host, port: Number(gossip) })]]) {
+    const c = await s.connect({}, target);
+    const stream = s.stream();
+    await c.appendToStream(stream, expected.noStream, [s.json(1)]);
+    assert.equal((await c.readStreamEventsForward(stream, 0, 10)).events.length, 1);
+  }
+}
+
 // These scenarios are only for the gateway.
 const gatewayScenarios = [
   { name: 'restarts', seconds: 120, body: restarts },
+  { name: 'discovery', seconds: 60, body: discovery },
   { name: 'no transactions', seconds: 60, body: noTransactions },
 ];
 
