@@ -9,10 +9,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
+	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/rpc"
 	"github.com/goeventstore/eventstore/internal/target"
 )
 
@@ -31,7 +34,7 @@ var (
 
 // StatusError is a reply with a status that reports a failure. errors.Is compares it with the errors of this package.
 type StatusError struct {
-	Status int    // the HTTP status
+	Status int    // the HTTP status, or the one that corresponds to the status of a gRPC call
 	Reason string // from the body of the reply, or else from its status line
 	is     error
 }
@@ -59,7 +62,8 @@ type Admin struct {
 	side   target.HTTPSide
 	scheme string
 
-	isCluster bool // the target stands for all nodes
+	isCluster bool   // the target stands for all nodes
+	dialAt    string // where the only node of side is reached, if its address was translated
 
 	// As functions, these cannot be printed with the password in them.
 	unknownHost func(error) error                                                       // target.UnknownHost for the text of New
@@ -88,14 +92,23 @@ func New(text string, opts ...eventstore.Option) (*Admin, error) {
 
 func isOneNode(t eventstore.Target) bool { return t.Scheme == "tcp" || t.Scheme == "kurrentdb" }
 
-// client returns a client for one request, because the trusted certificates may change.
-func (a *Admin) client() *http.Client {
+// client returns a client for one request, because the trusted certificates may change. Its connection is new, so
+// net/http never repeats the request.
+func (a *Admin) client(r *request) *http.Client {
 	trusted := a.side.TLS
 	if a.side.LoadTLS != nil {
 		trusted = a.side.LoadTLS()
 	}
+	var protocols *http.Protocols
+	if r.isRPC {
+		protocols = new(http.Protocols)
+		protocols.SetHTTP2(true)
+		protocols.SetUnencryptedHTTP2(true)
+		trusted = trusted.Clone() // net/http adds h2 to it
+	}
 	return &http.Client{
 		Transport: &http.Transport{
+			Protocols:              protocols,
 			DialContext:            a.dial,
 			TLSClientConfig:        trusted,
 			DisableKeepAlives:      true,
@@ -114,11 +127,15 @@ type request struct {
 	stream string // for errors; may be empty
 	method string
 	path   string // escaped, with its query
-	body   any    // sent as JSON; nil sends no body
+	body   any    // sent as JSON; nil sends no body, and a []byte is sent unchanged
 	accept string // default: application/json
 	into   any    // where the reply is decoded; nil ignores it, and a *[]byte takes it unchanged
 
-	rawLinks bool // a read of a stream does not resolve links
+	rawLinks   bool // a read of a stream does not resolve links
+	textErrors bool // the body of a failure is its reason, as plain text
+	isRPC      bool // a unary call of gRPC: body is its message, and into gets the value in its reply as JSON
+
+	undecided bool // the request may have reached the server, and no reply has said what became of it
 }
 
 // segments joins texts to a path, and escapes each of them.
@@ -130,8 +147,10 @@ func segments(texts ...string) string {
 	return b.String()
 }
 
-// query returns a query with one parameter.
-func query(name, value string) string { return "?" + url.Values{name: {value}}.Encode() }
+// query returns a query with one parameter. A space is %20, which unlike + means the same to each parser.
+func query(name, value string) string {
+	return "?" + name + "=" + strings.ReplaceAll(url.QueryEscape(value), "+", "%20")
+}
 
 // do sends a request, decodes the reply, and returns an *eventstore.OpError when that fails.
 func (a *Admin) do(ctx context.Context, r request) error {
@@ -139,10 +158,13 @@ func (a *Admin) do(ctx context.Context, r request) error {
 	if err == nil {
 		return nil
 	}
-	return a.failed(r.op, r.stream, err)
+	failure := a.failed(r.op, r.stream, err)
+	isRead := r.method == http.MethodGet || r.isRPC && r.into != nil
+	failure.Unknown = r.undecided && !isRead
+	return failure
 }
 
-func (a *Admin) failed(op, stream string, err error) error {
+func (a *Admin) failed(op, stream string, err error) *eventstore.OpError {
 	if hidden := a.unknownHost(err); hidden != nil {
 		return &eventstore.OpError{Op: op, Stream: stream, Attempts: 1, Err: hidden}
 	}
@@ -167,6 +189,10 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 	case status >= 200 && status < 300:
 		return decode(body, r.into)
 	}
+	if r.textErrors && len(body) > 0 && !strings.ContainsRune("<{", rune(body[0])) && status != http.StatusNotFound {
+		reason = strings.Join(strings.Fields(string(body[:min(len(body), maxText)])), " ")
+	}
+	r.undecided = isUndecided(status, reason)
 	failure := &StatusError{Status: status, Reason: failureText(reason, body), is: statusErrors[status]}
 	if status == http.StatusNotFound && strings.Contains(r.path, "%2F") {
 		failure.Reason += " (real servers cannot manage names with a slash over HTTP)"
@@ -175,6 +201,13 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 		failure.is = a.unauthorizedError(limited, r, authorization)
 	}
 	return failure
+}
+
+// isUndecided reports whether a failure leaves open if the request was carried out. A server, a follower that forwards
+// the request, or a proxy has then given up waiting.
+func isUndecided(status int, reason string) bool {
+	return status == http.StatusRequestTimeout || status == http.StatusBadGateway || status == http.StatusGatewayTimeout ||
+		status == http.StatusInternalServerError && (reason == "Error while forwarding request" || reason == "Internal Server Error")
 }
 
 // authorization returns the value of the header Authorization, or "" without a token and a password.
@@ -231,18 +264,20 @@ func (a *Admin) exchange(ctx context.Context, r *request, authorization string) 
 
 // send sends a request to one node and reads the reply.
 func (a *Admin) send(ctx context.Context, base string, r *request, authorization string) (status int, reason string, body []byte, err error) {
-	var content io.Reader = http.NoBody
-	if r.body != nil {
-		b, err := json.Marshal(r.body)
-		if err != nil {
+	content, isRaw := r.body.([]byte)
+	if r.body != nil && !isRaw {
+		if content, err = json.Marshal(r.body); err != nil {
 			return 0, "", nil, err
 		}
-		content = bytes.NewReader(b)
 	}
-	q, err := http.NewRequestWithContext(ctx, r.method, base+r.path, content)
+	var connected atomic.Bool
+	defer func() { r.undecided = connected.Load() }()
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	q, err := http.NewRequestWithContext(ctx, r.method, base+r.path, bytes.NewReader(content))
 	if err != nil {
 		return 0, "", nil, err
 	}
+	q.GetBody = nil // with it, net/http repeats a request over HTTP/2 that may have been carried out
 	q.Header.Set("Accept", "application/json")
 	if r.accept != "" {
 		q.Header.Set("Accept", r.accept)
@@ -253,10 +288,16 @@ func (a *Admin) send(ctx context.Context, base string, r *request, authorization
 	if r.body != nil {
 		q.Header.Set("Content-Type", "application/json")
 	}
+	if r.isRPC {
+		q.Header.Set("Content-Type", rpc.ContentType)
+		q.Header.Set("Te", "trailers")
+	}
 	if authorization != "" {
 		q.Header.Set("Authorization", authorization)
 	}
-	reply, err := a.client().Do(q)
+	client := a.client(r)
+	defer client.CloseIdleConnections()
+	reply, err := client.Do(q)
 	if err != nil {
 		if wrapped := (*url.Error)(nil); errors.As(err, &wrapped) {
 			err = wrapped.Err // OpError has the method and the address already
@@ -267,6 +308,9 @@ func (a *Admin) send(ctx context.Context, base string, r *request, authorization
 	body, err = io.ReadAll(io.LimitReader(reply.Body, maxReply+1))
 	if err == nil && len(body) > maxReply {
 		err = ErrTooLarge
+	}
+	if err == nil && r.isRPC && reply.StatusCode == http.StatusOK {
+		return rpcOutcome(reply, body, r.into != nil)
 	}
 	_, reason, _ = strings.Cut(reply.Status, " ")
 	if location := reply.Header.Get("Location"); reply.StatusCode/100 == 3 && location != "" {

@@ -7,6 +7,7 @@
 // already name HTTP addresses. Requests go to the first node that can be reached, and the node forwards those that only
 // the leader can handle.
 //
-// Each request is sent once, on its own connection, so that an Admin need not be closed. Redirects are errors: they are
-// not followed, so that credentials never go to another host.
+// Each request is sent once, on its own connection, so that an Admin need not be closed. If the reply to a change is
+// lost, eventstore.MaybeApplied reports that. Redirects are errors: they are not followed, so that credentials never go
+// to another host.
 package admin

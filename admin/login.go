@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -48,6 +49,7 @@ type dialError struct{ error }
 func (e *dialError) Unwrap() error { return e.error }
 
 func (a *Admin) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	addr = cmp.Or(a.dialAt, addr)
 	if a.side.Token != nil && a.side.TLS == nil {
 		if err := secure.CheckPlainToken(addr); err != nil {
 			return nil, &dialError{fmt.Errorf("%w: %w", eventstore.ErrArgument, err)}

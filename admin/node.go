@@ -2,9 +2,7 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -118,103 +116,4 @@ func (a *Admin) Scavenge(ctx context.Context) error {
 // Shutdown shuts the node down. The user must be in $admins or $ops.
 func (a *Admin) Shutdown(ctx context.Context) error {
 	return a.do(ctx, request{op: "shutdown", method: http.MethodPost, path: "/admin/shutdown"})
-}
-
-// Projection has the state and the progress of a projection.
-type Projection struct {
-	Name           string  `json:"name"`
-	Status         string  `json:"status"` // "Running", "Stopped", "Faulted (...)", or several of them with "/" between
-	StateReason    string  `json:"stateReason"`
-	Mode           string  `json:"mode"` // "Continuous", ...
-	Version        int64   `json:"version"`
-	Epoch          int64   `json:"epoch"`
-	Position       string  `json:"position"`
-	Progress       float64 `json:"progress"` // in percent; negative when the server does not know it
-	LastCheckpoint string  `json:"lastCheckpoint"`
-	Events         int64   `json:"eventsProcessedAfterRestart"`
-	Buffered       int     `json:"bufferedEvents"`
-	Writes         int     `json:"writesInProgress"`
-	Reads          int     `json:"readsInProgress"`
-}
-
-// Running reports whether the projection runs.
-func (p *Projection) Running() bool { return strings.Contains(p.Status, "Running") }
-
-// projection is a Projection in the JSON of a server.
-type projection struct {
-	Projection
-	Progress progress `json:"progress"`
-}
-
-func (p *projection) toProjection() Projection {
-	p.Projection.Progress = float64(p.Progress)
-	return p.Projection
-}
-
-// progress is a number, or a text such as "NaN" while the server does not know it. The text becomes -1.
-type progress float64
-
-func (p *progress) UnmarshalJSON(b []byte) error {
-	if b[0] == '"' {
-		*p = -1
-		return nil
-	}
-	return json.Unmarshal(b, (*float64)(p))
-}
-
-// Projections returns all projections. It returns ErrNotFound when the server runs without projections.
-func (a *Admin) Projections(ctx context.Context) ([]Projection, error) {
-	var reply struct{ Projections []projection }
-	err := a.do(ctx, request{op: "list projections", method: http.MethodGet, path: "/projections/any", into: &reply})
-	if err != nil {
-		return nil, err
-	}
-	found := make([]Projection, len(reply.Projections))
-	for i := range reply.Projections {
-		found[i] = reply.Projections[i].toProjection()
-	}
-	return found, nil
-}
-
-// Projection returns one projection with its statistics.
-func (a *Admin) Projection(ctx context.Context, name string) (Projection, error) {
-	var reply projection
-	err := a.do(ctx, request{op: "get projection " + name, method: http.MethodGet, path: segments("projection", name), into: &reply})
-	return reply.toProjection(), err
-}
-
-// ProjectionState returns the state of a projection as JSON, or the state of a partition if partition is not empty.
-// System projections have no state, and the result is then empty.
-func (a *Admin) ProjectionState(ctx context.Context, name, partition string) (json.RawMessage, error) {
-	return a.projectionText(ctx, name, "state", partition)
-}
-
-// ProjectionResult returns the result of a projection, with the same parameters as ProjectionState.
-func (a *Admin) ProjectionResult(ctx context.Context, name, partition string) (json.RawMessage, error) {
-	return a.projectionText(ctx, name, "result", partition)
-}
-
-func (a *Admin) projectionText(ctx context.Context, name, what, partition string) (json.RawMessage, error) {
-	path := segments("projection", name, what)
-	if partition != "" {
-		path += query("partition", partition)
-	}
-	var reply []byte
-	err := a.do(ctx, request{op: what + " of projection " + name, method: http.MethodGet, path: path, into: &reply})
-	return reply, err
-}
-
-// EnableProjection starts a projection.
-func (a *Admin) EnableProjection(ctx context.Context, name string) error {
-	return a.projectionCommand(ctx, name, "enable")
-}
-
-// DisableProjection stops a projection, which keeps its checkpoint and its results. The projection may continue for a
-// moment after the reply.
-func (a *Admin) DisableProjection(ctx context.Context, name string) error {
-	return a.projectionCommand(ctx, name, "disable")
-}
-
-func (a *Admin) projectionCommand(ctx context.Context, name, command string) error {
-	return a.do(ctx, request{op: command + " projection " + name, method: http.MethodPost, path: segments("projection", name, "command", command)})
 }

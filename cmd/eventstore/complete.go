@@ -42,7 +42,7 @@ func completions(ctx context.Context, r program.Request) []string {
 		return askServer(ctx, r, streamNames)
 	case name == "login" && command != "users create":
 		return askServer(ctx, r, userNames)
-	case name == "name" && group == "projections":
+	case name == "name" && group == "projections" && command != "projections create":
 		return askServer(ctx, r, projectionNames)
 	}
 	return nil

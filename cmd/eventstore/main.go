@@ -43,7 +43,7 @@ type commandLine struct {
 	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and access lists."`
 	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and see their lag and parked messages."`
 	Users       userCommands       `cmd:"" help:"Manage users."`
-	Projections projectionCommands `cmd:"" help:"List, start and stop projections."`
+	Projections projectionCommands `cmd:"" help:"List, create, change, start, stop and delete projections."`
 	Scavenge    scavenge           `cmd:"" help:"Make a node free the disk space of deleted, truncated and expired events."`
 	Cluster     clusterNodes       `cmd:"" help:"Print the nodes of a cluster."`
 	Bench       benchCommands      `cmd:"" help:"Measure how fast a server appends, reads and delivers events."`

@@ -5,16 +5,23 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/goeventstore/eventstore/admin"
 )
 
 // projectionCommands is the command projections.
 type projectionCommands struct {
-	List    listProjections   `cmd:"" help:"Print the projections with their progress."`
-	State   projectionState   `cmd:"" help:"Print the state and the result of a projection."`
-	Enable  enableProjection  `cmd:"" help:"Start a projection."`
-	Disable disableProjection `cmd:"" help:"Stop a projection. It keeps its checkpoint."`
+	List    listProjections    `cmd:"" help:"Print the projections with their progress."`
+	State   projectionState    `cmd:"" help:"Print the state and the result of a projection."`
+	Create  createProjection   `cmd:"" help:"Create a projection from a query in JavaScript, and start it."`
+	Update  updateProjection   `cmd:"" help:"Replace the query of a projection. It keeps its state and its checkpoint."`
+	Enable  enableProjection   `cmd:"" help:"Start a projection."`
+	Disable disableProjection  `cmd:"" help:"Stop a projection. It keeps its checkpoint."`
+	Abort   abortProjection    `cmd:"" help:"Stop a projection without writing a checkpoint."`
+	Reset   resetProjection    `cmd:"" help:"Make a projection begin again with the first event."`
+	Delete  deleteProjection   `cmd:"" help:"Delete a projection that is disabled."`
+	Restart restartProjections `cmd:"" help:"Restart the part of the server that runs projections."`
 }
 
 type listProjections struct {
@@ -97,5 +104,81 @@ type disableProjection struct {
 func (d *disableProjection) Run(ctx context.Context, std streams) error {
 	return d.withLeader(ctx, std, func(a *admin.Admin) error {
 		return std.doneUnless(a.DisableProjection(ctx, d.Name), "Disabled the projection %q", d.Name)
+	})
+}
+
+type abortProjection struct {
+	oneProjection `embed:""`
+}
+
+// Run stops the projection.
+func (p *abortProjection) Run(ctx context.Context, std streams) error {
+	return p.withLeader(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.AbortProjection(ctx, p.Name), "Aborted the projection %q", p.Name)
+	})
+}
+
+type resetProjection struct {
+	oneProjection `embed:""`
+	confirmation  `embed:""`
+}
+
+// Run resets the projection.
+func (r *resetProjection) Run(ctx context.Context, std streams) error {
+	return r.withLeader(ctx, std, func(a *admin.Admin) error {
+		p, err := a.Projection(ctx, r.Name)
+		if err == nil {
+			err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and write the streams that it emits again", r.Name, p.Status)
+		}
+		if err != nil {
+			return err
+		}
+		return std.doneUnless(a.ResetProjection(ctx, r.Name), "Reset the projection %q", r.Name)
+	})
+}
+
+type deleteProjection struct {
+	oneProjection `embed:""`
+	confirmation  `embed:""`
+
+	EmittedStreams   bool `help:"Also delete the streams that it has emitted, if it tracks them."`
+	StateStream      bool `help:"Also delete the stream of its state. Servers up to 26.1 ignore this."`
+	CheckpointStream bool `help:"Also delete the stream of its checkpoints."`
+}
+
+// Run deletes the projection.
+func (d *deleteProjection) Run(ctx context.Context, std streams) error {
+	what := []string{""}
+	if d.EmittedStreams {
+		what = append(what, "the streams that it has emitted")
+	}
+	if d.StateStream {
+		what = append(what, "its state")
+	}
+	if d.CheckpointStream {
+		what = append(what, "its checkpoints")
+	}
+	return d.withLeader(ctx, std, func(a *admin.Admin) error {
+		p, err := a.Projection(ctx, d.Name)
+		if err == nil {
+			err = d.confirm(ctx, std, "delete the projection %q (%s)%s", d.Name, p.Status, strings.Join(what, " and "))
+		}
+		if err != nil {
+			return err
+		}
+		return std.doneUnless(a.DeleteProjection(ctx, d.Name, admin.DeleteProjectionOptions{
+			EmittedStreams: d.EmittedStreams, StateStream: d.StateStream, CheckpointStream: d.CheckpointStream,
+		}), "Deleted the projection %q", d.Name)
+	})
+}
+
+type restartProjections struct {
+	httpConnection `embed:""`
+}
+
+// Run restarts the projections.
+func (r *restartProjections) Run(ctx context.Context, std streams) error {
+	return r.withLeader(ctx, std, func(a *admin.Admin) error {
+		return std.doneUnless(a.RestartProjections(ctx), "The server restarts its projections")
 	})
 }

@@ -2,7 +2,11 @@ package examples_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -43,6 +47,28 @@ func startCategories(ctx context.Context, a *admin.Admin) error {
 		return a.EnableProjection(ctx, "$by_category")
 	}
 	return nil
+}
+
+func deployTotals(ctx context.Context, a *admin.Admin, source string) error {
+	err := a.CreateProjection(ctx, "totals", source, admin.CreateProjectionOptions{Emit: true})
+	if errors.Is(err, admin.ErrConflict) {
+		return a.UpdateProjection(ctx, "totals", source, admin.UpdateProjectionOptions{})
+	}
+	return err
+}
+
+func TestDeployingAProjectionThatExists(t *testing.T) {
+	var updated atomic.Bool
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if updated.Store(r.Method == http.MethodPut); r.Method == http.MethodPost {
+			w.WriteHeader(http.StatusConflict)
+		}
+	}))
+	defer srv.Close()
+	a, err := admin.New(srv.URL)
+	require.NoError(t, err)
+	require.NoError(t, deployTotals(t.Context(), a, "fromAll()"))
+	require.True(t, updated.Load())
 }
 
 func TestThePageAboutAdministration(t *testing.T) {

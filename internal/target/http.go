@@ -31,6 +31,8 @@ type HTTPSide struct {
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Timeout is how long one request may take.
 	Timeout time.Duration
+	// Translate returns where to dial an address that a node advertises. It is nil without WithAddressTranslation.
+	Translate func(advertised string) (addr string, err error)
 }
 
 // FromHTTP converts an http:// or https:// URL to a tcp:// or tls:// target with the same host. It returns all other
@@ -54,7 +56,7 @@ func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
 	if strings.HasPrefix(text, "http://") && o.TLS != nil {
 		return HTTPSide{}, transport.Argument("WithTLS needs an https:// URL, got http://")
 	}
-	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply, Token: o.Token}
+	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply, Token: o.Token, Translate: o.Translate}
 	if side.Credentials == nil {
 		side.Credentials = func(context.Context) (user, password string, err error) { return o.User, o.Password, nil }
 	}

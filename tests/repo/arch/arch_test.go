@@ -95,7 +95,7 @@ var table = []row{
 		tests: []string{"feed", "listener", "persistent"},
 	},
 	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health", "internal/groupconfig", "internal/seek"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog", "internal/secure"}},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog", "internal/secure", "internal/rpc", "internal/wire"}},
 	// listeners
 	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/checkpoints", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},

@@ -1,0 +1,122 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/wire"
+)
+
+// Projection has the state and the progress of a projection.
+type Projection struct {
+	Name           string  `json:"name"`
+	Status         string  `json:"status"` // "Running", "Stopped", "Faulted (...)", or several of them with "/" between
+	StateReason    string  `json:"stateReason"`
+	Mode           string  `json:"mode"` // "Continuous", ...
+	Version        int64   `json:"version"`
+	Epoch          int64   `json:"epoch"`
+	Position       string  `json:"position"`
+	Progress       float64 `json:"progress"` // in percent; negative when the server does not know it
+	LastCheckpoint string  `json:"lastCheckpoint"`
+	Events         int64   `json:"eventsProcessedAfterRestart"`
+	Buffered       int     `json:"bufferedEvents"`
+	Writes         int     `json:"writesInProgress"`
+	Reads          int     `json:"readsInProgress"`
+
+	ProcessingMillis int64  `json:"coreProcessingTime"` // the time that it has spent on events
+	CachedPartitions int    `json:"partitionsCached"`
+	CheckpointStatus string `json:"checkpointStatus"`                   // empty unless a checkpoint is being written
+	PendingBefore    int    `json:"writePendingEventsBeforeCheckpoint"` // emitted events that are not written yet, before the checkpoint
+	PendingAfter     int    `json:"writePendingEventsAfterCheckpoint"`  // and after it
+}
+
+// Running reports whether the projection runs.
+func (p *Projection) Running() bool { return strings.Contains(p.Status, "Running") }
+
+// projection is a Projection in the JSON of a server.
+type projection struct {
+	Projection
+	Progress progress `json:"progress"`
+}
+
+func (p *projection) toProjection() Projection {
+	p.Projection.Progress = float64(p.Progress)
+	return p.Projection
+}
+
+// progress is a number, or a text such as "NaN" while the server does not know it. The text becomes -1.
+type progress float64
+
+func (p *progress) UnmarshalJSON(b []byte) error {
+	if b[0] == '"' {
+		*p = -1
+		return nil
+	}
+	return json.Unmarshal(b, (*float64)(p))
+}
+
+// Projections returns all projections. It returns ErrNotFound when the server runs without projections.
+func (a *Admin) Projections(ctx context.Context) ([]Projection, error) {
+	var reply struct{ Projections []projection }
+	err := a.do(ctx, request{op: "list projections", method: http.MethodGet, path: "/projections/any", into: &reply})
+	if err != nil {
+		return nil, err
+	}
+	found := make([]Projection, len(reply.Projections))
+	for i := range reply.Projections {
+		found[i] = reply.Projections[i].toProjection()
+	}
+	return found, nil
+}
+
+// Projection returns one projection with its statistics.
+func (a *Admin) Projection(ctx context.Context, name string) (Projection, error) {
+	op := "get projection " + name
+	if err := checkProjectionName(name); err != nil {
+		return Projection{}, invalid(op, err)
+	}
+	if isPlain(name) {
+		var reply projection
+		err := a.do(ctx, request{op: op, method: http.MethodGet, path: segments("projection", name), into: &reply})
+		return reply.toProjection(), err
+	}
+	all, err := a.Projections(ctx)
+	if err != nil {
+		return Projection{}, err
+	}
+	for i := range all {
+		if all[i].Name == name {
+			return all[i], nil
+		}
+	}
+	return Projection{}, a.failed(op, "", fmt.Errorf("%w in the list of projections", ErrNotFound))
+}
+
+// ProjectionState returns the state of a projection as JSON, or the state of a partition if partition is not empty.
+// The result is empty for a partition that does not exist, and for system projections, which have no state. For a name
+// that needs gRPC it is {} in these cases; see CreateProjection.
+func (a *Admin) ProjectionState(ctx context.Context, name, partition string) (json.RawMessage, error) {
+	return a.projectionValue(ctx, name, "State", partition)
+}
+
+// ProjectionResult returns the result of a projection, with the same parameters as ProjectionState.
+func (a *Admin) ProjectionResult(ctx context.Context, name, partition string) (json.RawMessage, error) {
+	return a.projectionValue(ctx, name, "Result", partition)
+}
+
+func (a *Admin) projectionValue(ctx context.Context, name, method, partition string) (json.RawMessage, error) {
+	what := strings.ToLower(method)
+	path := segments("projection", name, what)
+	if partition != "" {
+		path += query("partition", partition)
+	}
+	var reply []byte
+	err := a.doProjection(ctx, &projectionRequest{
+		name: name, request: request{op: what + " of projection " + name, method: http.MethodGet, path: path, into: &reply},
+		rpcMethod: method, rpcOptions: wire.AppendString(named(name), 2, partition),
+	})
+	return reply, err
+}

@@ -1,0 +1,199 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/wire"
+)
+
+// MaxQuerySize is how many bytes the query of a projection may have, and also its metadata.
+const MaxQuerySize = 1 << 20
+
+// CreateProjectionOptions has the settings of a new projection. The zero value is a projection that only keeps a state.
+type CreateProjectionOptions struct {
+	// Emit allows the query to write events with emit and linkTo. Without it, such a query is faulted.
+	Emit bool
+	// TrackEmittedStreams records the streams that the query writes, so that DeleteProjection can delete them. It needs
+	// Emit and the engine 1.
+	TrackEmittedStreams bool
+	// Engine is the version of the engine, 1 or 2. It cannot be changed later. 2 processes partitions in parallel, and
+	// needs KurrentDB 26.1. Default: 1.
+	Engine int
+	// Metadata is stored with the definition, such as the id of a deployment. Its values are encoded as JSON. It needs
+	// KurrentDB 26.2.
+	Metadata map[string]any
+}
+
+// CreateProjection creates a continuous projection from a query in JavaScript, and starts it. It returns ErrConflict if
+// the name is in use, and ErrUnsupported if the server is too old for an option.
+//
+// Servers accept a query with errors. The Status of the projection then becomes "Faulted", and StateReason has the error.
+//
+// A name with one of / \ ? # or with % and two hexadecimal digits needs a server from 22.10 on. The methods for such a
+// projection use gRPC, and so does Metadata. Followers do not forward these calls: if the target is a single follower,
+// they return eventstore.ErrNotLeader.
+func (a *Admin) CreateProjection(ctx context.Context, name, source string, o CreateProjectionOptions) error {
+	op := "create projection " + name
+	metadata, err := encodeMetadata(6, o.Metadata)
+	switch {
+	case err != nil:
+	case o.Engine < 0 || o.Engine > 2:
+		err = fmt.Errorf("the engine must be 1 or 2, got %d", o.Engine)
+	case o.TrackEmittedStreams && !o.Emit:
+		err = errors.New("tracking emitted streams needs the option to emit")
+	case o.TrackEmittedStreams && o.Engine == 2:
+		err = errors.New("the engine 2 cannot track emitted streams")
+	default:
+		err = checkQuery(source)
+	}
+	if err != nil {
+		return invalid(op, err)
+	}
+	path := fmt.Sprintf("/projections/continuous%s&type=JS&enabled=true&emit=%t&trackemittedstreams=%t",
+		query("name", name), o.Emit, o.TrackEmittedStreams)
+	continuous := wire.AppendBool(wire.AppendBool(named(name), 2, o.Emit), 3, o.TrackEmittedStreams)
+	options := wire.AppendString(wire.AppendBytes(nil, 3, continuous), 4, source)
+	if o.Engine == 2 {
+		path, options = path+"&engineversion=2", wire.AppendInt(options, 5, 2)
+	}
+	return a.doProjection(ctx, &projectionRequest{
+		name: name, request: request{op: op, method: http.MethodPost, path: path, body: []byte(source)},
+		rpcMethod: "Create", rpcOptions: append(options, metadata...), hasMetadata: metadata != nil, hasEngine2: o.Engine == 2,
+	})
+}
+
+// UpdateProjectionOptions has what UpdateProjection changes besides the query.
+type UpdateProjectionOptions struct {
+	// Emit changes whether the query may write events. Default: the setting stays as it is. It must not be nil for a
+	// name that needs gRPC, because a server would switch the setting off.
+	Emit *bool
+	// Metadata is stored with the new definition; see CreateProjectionOptions.
+	Metadata map[string]any
+}
+
+// UpdateProjection replaces the query of a projection. The projection continues at its checkpoint with its state, so
+// call ResetProjection to apply the new query to earlier events.
+func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o UpdateProjectionOptions) error {
+	op := "update projection " + name
+	metadata, err := encodeMetadata(5, o.Metadata)
+	if err == nil {
+		err = checkQuery(source)
+	}
+	if err != nil {
+		return invalid(op, err)
+	}
+	r := &projectionRequest{
+		name:      name,
+		request:   request{op: op, method: http.MethodPut, path: segments("projection", name, "query"), body: []byte(source)},
+		rpcMethod: "Update", rpcOptions: append(wire.AppendString(named(name), 2, source), metadata...), hasMetadata: metadata != nil,
+	}
+	if o.Emit != nil {
+		r.path += query("emit", strconv.FormatBool(*o.Emit))
+		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, *o.Emit)
+		return a.doProjection(ctx, r)
+	}
+	// Over HTTP, a missing parameter keeps the setting. Over gRPC, servers take no_emit_options for false.
+	r.beforeRPC = func(leader *Admin) error {
+		if !isPlain(name) {
+			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or kept: "+
+				"say whether it may emit"))
+		}
+		var present struct {
+			Emit bool `json:"emitEnabled"`
+		}
+		err := leader.do(ctx, request{op: op, method: http.MethodGet, path: r.path + query("config", "yes"), into: &present})
+		r.rpcOptions = wire.AppendBool(r.rpcOptions, 3, present.Emit)
+		return err
+	}
+	return a.doProjection(ctx, r)
+}
+
+func checkQuery(source string) error {
+	switch {
+	case len(source) > MaxQuerySize:
+		return fmt.Errorf("the query has %d bytes, at most %d are allowed", len(source), MaxQuerySize)
+	case strings.TrimSpace(source) == "":
+		return errors.New("the query is empty")
+	case !utf8.ValidString(source):
+		return errors.New("the query is not valid UTF-8")
+	}
+	return nil
+}
+
+// EnableProjection starts a projection.
+func (a *Admin) EnableProjection(ctx context.Context, name string) error {
+	return a.projectionCommand(ctx, name, "enable", "Enable", named(name))
+}
+
+// DisableProjection stops a projection, which keeps its checkpoint and its results. The projection may continue for a
+// moment after the reply.
+func (a *Admin) DisableProjection(ctx context.Context, name string) error {
+	return a.projectionCommand(ctx, name, "disable", "Disable", wire.AppendBool(named(name), 2, true))
+}
+
+// AbortProjection stops a projection without writing a checkpoint. When it is enabled, it processes the events after
+// its last checkpoint again.
+func (a *Admin) AbortProjection(ctx context.Context, name string) error {
+	return a.projectionCommand(ctx, name, "abort", "Disable", named(name))
+}
+
+// ResetProjection makes a projection discard its state and begin again with the first event. The streams that it emits
+// to are truncated and written again, so their readers get each event a second time, with a new number.
+func (a *Admin) ResetProjection(ctx context.Context, name string) error {
+	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
+}
+
+func (a *Admin) projectionCommand(ctx context.Context, name, command, rpcMethod string, rpcOptions []byte) error {
+	return a.doProjection(ctx, &projectionRequest{
+		name:      name,
+		request:   request{op: command + " projection " + name, method: http.MethodPost, path: segments("projection", name, "command", command)},
+		rpcMethod: rpcMethod, rpcOptions: rpcOptions,
+	})
+}
+
+// DeleteProjectionOptions says which streams are deleted with a projection. By default they all stay.
+type DeleteProjectionOptions struct {
+	// EmittedStreams are those that the query has written while TrackEmittedStreams was set.
+	EmittedStreams bool
+	// StateStream is passed to the server. Versions up to 26.1 record it, but keep the streams of states and results.
+	StateStream bool
+	// CheckpointStream has the progress of the projection.
+	CheckpointStream bool
+}
+
+// DeleteProjection deletes a projection that is stopped or faulted. Call DisableProjection first, also after
+// AbortProjection. System projections cannot be deleted. The user must be in $admins or $ops.
+func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProjectionOptions) error {
+	path := fmt.Sprintf("%s?deleteStateStream=%t&deleteCheckpointStream=%t&deleteEmittedStreams=%t",
+		segments("projection", name), o.StateStream, o.CheckpointStream, o.EmittedStreams)
+	options := wire.AppendBool(wire.AppendBool(named(name), 2, o.EmittedStreams), 3, o.StateStream)
+	err := a.doProjection(ctx, &projectionRequest{
+		name: name, request: request{op: "delete projection " + name, method: http.MethodDelete, path: path},
+		rpcMethod: "Delete", rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
+	})
+	if failure := (*StatusError)(nil); errors.As(err, &failure) &&
+		(strings.Contains(failure.Reason, "hasn't been stopped") || strings.Contains(failure.Reason, "received OperationFailed")) {
+		failure.Reason += " (disable the projection first, also after an abort; system projections cannot be deleted)"
+	}
+	return err
+}
+
+// RestartProjections restarts the part of the server that runs projections. It needs a server from 20.6 on, and a user in
+// $admins or $ops.
+func (a *Admin) RestartProjections(ctx context.Context) error {
+	return a.do(ctx, request{ // without a media type, the reply is 415
+		op: "restart projections", method: http.MethodPost, path: "/projections/restart", body: []byte{}, textErrors: true,
+	})
+}
+
+// invalid returns the error for an argument that is not valid.
+func invalid(op string, err error) error {
+	return &eventstore.OpError{Op: op, Err: fmt.Errorf("%w: %w", eventstore.ErrArgument, err)}
+}

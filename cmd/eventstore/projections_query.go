@@ -1,0 +1,110 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/goeventstore/eventstore/admin"
+)
+
+// projectionQuery has the arguments of the commands that send a query.
+type projectionQuery struct {
+	oneProjection `embed:""`
+
+	File     string            `arg:"" optional:"" default:"-" type:"path" help:"File with the query. Default: the standard input."`
+	Metadata map[string]string `mapsep:"none" placeholder:"KEY=VALUE" help:"Store this with the definition. Can be repeated. Needs KurrentDB 26.2."`
+}
+
+// read returns the query in UTF-8, without a byte-order mark and with \n at the end of its lines.
+func (q *projectionQuery) read(ctx context.Context, std streams) (string, error) {
+	in, name := std.in, "the standard input"
+	if q.File != "-" {
+		f, err := os.Open(q.File)
+		if err != nil {
+			return "", err
+		}
+		defer f.Close() //nolint:errcheck // it is only read
+		in, name = f, q.File
+	} else if std.inTerminal {
+		return "", errors.New("name a file with the query, or pipe the query into the command")
+	}
+	return interruptible(ctx, func() (string, error) {
+		const mark = "\uFEFF"
+		text, err := newUnpacker(ctx).text(in)
+		var b []byte
+		if err == nil {
+			b, err = io.ReadAll(io.LimitReader(text, int64(len(mark))+admin.MaxQuerySize+1))
+		}
+		if err != nil {
+			return "", fmt.Errorf("read %s: %w", name, err)
+		}
+		query := strings.TrimPrefix(string(b), mark)
+		switch err := checkEncoding(b); {
+		case len(query) > admin.MaxQuerySize:
+			return "", fmt.Errorf("%s has more than the %d bytes that a query may have", name, admin.MaxQuerySize)
+		case err != nil:
+			return "", fmt.Errorf("%s %w", name, err)
+		case strings.TrimSpace(query) == "":
+			return "", fmt.Errorf("%s has no query", name)
+		}
+		return strings.ReplaceAll(query, "\r\n", "\n"), nil
+	})
+}
+
+func (q *projectionQuery) metadata() map[string]any {
+	values := make(map[string]any, len(q.Metadata))
+	for key, value := range q.Metadata {
+		values[key] = value
+	}
+	return values
+}
+
+// checkLater reminds a person that servers accept a query with errors.
+const checkLater = "If the query has an error, eventstore projections list shows it"
+
+type createProjection struct {
+	projectionQuery `embed:""`
+
+	Emit                bool `help:"Allow the query to write events, with emit and linkTo."`
+	TrackEmittedStreams bool `help:"Record the streams that it writes, so that delete can remove them. Needs --emit."`
+	Engine              int  `enum:"1,2" default:"1" help:"Version of the engine, 1 or 2. 2 needs KurrentDB 26.1."`
+}
+
+// Run creates the projection.
+func (c *createProjection) Run(ctx context.Context, std streams) error {
+	query, err := c.read(ctx, std)
+	if err != nil {
+		return err
+	}
+	return c.withLeader(ctx, std, func(a *admin.Admin) error {
+		err := a.CreateProjection(ctx, c.Name, query, admin.CreateProjectionOptions{
+			Emit: c.Emit, TrackEmittedStreams: c.TrackEmittedStreams, Engine: c.Engine, Metadata: c.metadata(),
+		})
+		if errors.Is(err, admin.ErrConflict) {
+			err = fmt.Errorf("the projection %q exists: change it with eventstore projections update: %w", c.Name, err)
+		}
+		return std.doneUnless(err, "Created the projection %q. %s", c.Name, checkLater)
+	})
+}
+
+type updateProjection struct {
+	projectionQuery `embed:""`
+
+	Emit *bool `negatable:"" help:"Allow or forbid the query to write events. Default: as before."`
+}
+
+// Run replaces the query.
+func (u *updateProjection) Run(ctx context.Context, std streams) error {
+	query, err := u.read(ctx, std)
+	if err != nil {
+		return err
+	}
+	return u.withLeader(ctx, std, func(a *admin.Admin) error {
+		err := a.UpdateProjection(ctx, u.Name, query, admin.UpdateProjectionOptions{Emit: u.Emit, Metadata: u.metadata()})
+		return std.doneUnless(err, "Updated the projection %q. %s", u.Name, checkLater)
+	})
+}
