@@ -35,6 +35,9 @@ type Dialect struct {
 	// NoIndexes: the secondary indexes are switched off, so a read of one or a subscription to one fails with
 	// index-not-found. It changes only Dialect261. In other dialects the name of an index is an ordinary stream prefix.
 	NoIndexes bool
+	// NoAppendRecords: the only gRPC method for appends to several streams is AppendSession, as in 25.1 to 26.0.2. It
+	// cannot check a stream without writing to it, or store events in the order A, B, A. It changes only Dialect261.
+	NoAppendRecords bool
 
 	generation core.Generation
 }
@@ -156,7 +159,7 @@ func parseVersion(text string) (version []int, ok bool) {
 func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
-		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes,
+		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes, NoAppendRecords: d.NoAppendRecords,
 		Kurrent: d.generation >= core.Generation261, Generation: d.generation,
 	}
 }

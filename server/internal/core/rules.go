@@ -10,7 +10,7 @@ import (
 // Rules say what differs between the versions of a real server. The switches are those of server.Dialect, and
 // Generation decides about everything else.
 type Rules struct {
-	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous, NoIndexes bool
+	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous, NoIndexes, NoAppendRecords bool
 
 	// Kurrent is true for the dialect 26.1. Its gRPC side follows KurrentDB 26.1.0, and that of all others 23.10.6.
 	Kurrent bool

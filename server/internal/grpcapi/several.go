@@ -33,10 +33,14 @@ func (s *Server) severalMethods() []method {
 		return nil
 	}
 	const service, limit = "kurrentdb.protocol.v2.streams.StreamsService", maxSeveralBytes + 1<<20
-	return []method{
+	methods := []method{
 		{service: service, name: "AppendSession", limit: limit, manyRequests: true, serve: severalMethod((*several).readSession, sessionConflict)},
 		{service: service, name: "AppendRecords", limit: limit, serve: severalMethod((*several).readRecords, failedChecks)},
 	}
+	if s.Node.Dialect.NoAppendRecords {
+		return methods[:1]
+	}
+	return methods
 }
 
 // several collects an append to several streams. It decodes one record at a time and checks the limits after each, so
