@@ -19,8 +19,10 @@ type StreamAppend struct {
 	Events   []EventData
 }
 
-// AppendStreams writes events to several streams, either all or none. It needs gRPC and a server from 26.1 on.
-// Otherwise the error matches errors.ErrUnsupported, and nothing was sent. At least one stream must get an event.
+// AppendStreams writes events to several streams, either all or none. At least one stream must get an event.
+//
+// It needs gRPC and a server from 25.1.1 on. An entry without events, and the order A, B, A, need 26.0.3. Types that are
+// not ASCII need 26.1. If the leader lacks a feature, the error matches errors.ErrUnsupported, and it gets no events.
 //
 // The events are stored in the order of the entries. A stream may have several entries, such as for the order A, B, A,
 // if each of them has events. The server checks Expected of the first one. Expected of a later one is Any, or the number
@@ -28,7 +30,7 @@ type StreamAppend struct {
 //
 // Each entry has a result with the numbers of its own events. Without events, First and Last are its expected version.
 // If streams are not in the expected state, the Err of the *OpError joins an *OpError for each of them, which wraps a
-// *WrongExpectedVersionError or ErrStreamDeleted.
+// *WrongExpectedVersionError or ErrStreamDeleted. Servers before 26.0.3 name only one of these streams.
 //
 // The server stores metadata as a JSON object, and adds the keys $schema.name and $schema.format. Metadata that would
 // change in another way are an ErrArgument. So are links, and names of streams that differ only in case.
@@ -80,7 +82,7 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 		return err
 	}
 	if !a.c.transport.GRPC {
-		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 26.1 on, or append to each stream", errors.ErrUnsupported)
+		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 25.1.1 on, preferably 26.1, or append to each stream", errors.ErrUnsupported)
 	}
 	a.credentials = o.credentials
 	ordered, partOf := make([]messages.Append, len(appends)), make(map[string]int)
@@ -206,7 +208,7 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 		a.failed.Unknown = true
 		return nil, &ServerError{Command: bridge.AppendStreams, Message: m.Message}
 	case messages.WrongExpectedVersion:
-		return nil, cmp.Or(a.conflicts(m.Failed), ErrWrongExpectedVersion)
+		return nil, cmp.Or(a.conflicts(m.Failed), errPartlyKnown(ErrWrongExpectedVersion))
 	}
 	if err := transport.ResultTimeout(m.Result, m.Message); err != nil {
 		return nil, err
@@ -245,12 +247,17 @@ func (a *streamsAppend) conflicts(failed []bridge.FailedStream) error {
 		case actual < NoStream:
 			err = ErrStreamDeleted
 		case expected < NoStream && actual >= 0:
-			err = fmt.Errorf("%w: the server knows the ids of only some events; repeat an append whole, or use new ids", err)
+			err = errPartlyKnown(err)
 		}
 		a.overtaken = a.overtaken || expected >= NoStream && actual > expected
 		all[i] = &OpError{Op: "check", Stream: f.Stream, Err: err}
 	}
 	return errors.Join(all...)
+}
+
+// errPartlyKnown explains a conflict that is not caused by an expected version.
+func errPartlyKnown(conflict error) error {
+	return fmt.Errorf("%w: the server knows the ids of only some events; repeat an append whole, or use new ids", conflict)
 }
 
 // search returns the results if an earlier attempt is stored, and nil if none is. One stream that shows it is enough,

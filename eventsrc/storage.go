@@ -46,7 +46,8 @@ type MultiAppender interface {
 	// are in the order of the appends. Transact never repeats a call, so a storage need not recognize one.
 	//
 	// Without appends, AppendStreams changes nothing. Its error then matches errors.ErrUnsupported if the database behind the
-	// storage cannot do this, and is nil otherwise.
+	// storage cannot do this, and is nil otherwise. A storage that cannot check a stream without events must refuse such
+	// a call with errors.ErrUnsupported, and store nothing.
 	AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error)
 }
 
@@ -66,9 +67,9 @@ func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.S
 	case len(appends) > 0:
 		return s.Client.AppendStreams(ctx, appends, s.Calls)
 	case !session.GRPC():
-		return nil, fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 26.1 on", errors.ErrUnsupported)
+		return nil, fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 25.1.1 on, preferably 26.1", errors.ErrUnsupported)
 	case !session.AppendsToStreams():
-		return nil, fmt.Errorf("%w on servers before 26.1: update the server", errors.ErrUnsupported)
+		return nil, fmt.Errorf("%w on servers before 25.1.1: update the server, preferably to 26.1", errors.ErrUnsupported)
 	}
 	return nil, nil
 }

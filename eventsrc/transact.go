@@ -53,9 +53,12 @@ type TxResult struct {
 // that the function uses. So the function must not have side effects. It begins with the values in memory, which may be old
 // and need not fit together. If it returns an error or emits no events, Transact first checks that the values were the newest ones.
 //
-// The storage must be a MultiAppender, and a server needs gRPC and version 26.1 or later. Otherwise the error matches
-// errors.ErrUnsupported, and the function is not called. The views must have been made with the same storage, so use a pointer
-// if its type is your own. The function can use up to 1,000 streams.
+// The storage must be a MultiAppender, and a server needs gRPC and version 25.1.1 or later. Otherwise the error matches
+// errors.ErrUnsupported, and the function is not called. Servers before 26.0.3 cannot check a key that is only read. If the
+// function emits events for some of its keys and not for all, nothing is stored there, and the error matches errors.ErrUnsupported.
+//
+// The views must have been made with the same storage, so use a pointer if its type is your own. The function can use up to
+// 1,000 streams.
 //
 // The options apply to all events. If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat
 // the call with the same RequestID. The id must be unique among the transactions of the storage. It is stored with the tokens in

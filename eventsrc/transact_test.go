@@ -211,7 +211,7 @@ func TestTransactIsRefusedBeforeItsFunctionRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, current := eventstoretest.Run(t, inDialect(server.Dialect2310())...), eventstoretest.Run(t, inDialect(server.Dialect261())...)
 		for says, storage := range map[string]eventsrc.Storage{
-			"before 26.1":     eventsrc.On(dialGRPC(t, old.GRPCURL(), old.Dial)),
+			"before 25.1.1":   eventsrc.On(dialGRPC(t, old.GRPCURL(), old.Dial)),
 			"over TCP":        eventsrc.On(current.Client(t)),
 			"eventsrc.joined": eventsrc.Join(eventsrc.Memory(), eventsrc.Memory()),
 			"spy":             &spy{Storage: eventsrc.Memory()},

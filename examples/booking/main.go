@@ -50,7 +50,7 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("booking", flag.ContinueOnError)
-	target := flags.String("connect", "", "connection string of a server from 26.1 on with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	target := flags.String("connect", "", "connection string of a server from 25.1.1 on with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	data := flags.String("data", "", "folder for the calendar, and for the events of the embedded server (default: in memory)")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // flags has printed the reason

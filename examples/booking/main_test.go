@@ -168,7 +168,10 @@ func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
 // Only this test uses real time, because the program opens a port. It waits for no timer.
 func TestProgram(t *testing.T) {
 	current := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261(), Projections: true}), eventstoretest.NoAuth())
-	for _, args := range [][]string{nil, {"-connect", current.GRPCURL()}} {
+	like251 := server.Dialect261()
+	like251.NoAppendRecords = true
+	older := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: like251, Projections: true}), eventstoretest.NoAuth())
+	for _, args := range [][]string{nil, {"-connect", current.GRPCURL()}, {"-connect", older.GRPCURL()}} {
 		var out strings.Builder
 		require.NoError(t, run(t.Context(), args, strings.NewReader("add red\nrename red blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out), args)
 		require.Equal(t, usage+"\nadded\nrenamed\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String(), args)

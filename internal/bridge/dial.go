@@ -186,6 +186,7 @@ func (b *Bridge) connect(ctx context.Context) error {
 	var features rpcpb.Features
 	err = b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
 	n.version = parseVersion(features.GetVersion())
+	b.leads.features.Store(severalFeaturesOf(&features))
 	e := asHTTPError(err)
 	switch kind, status := kindOf(err); {
 	case err == nil && n.version.since(22, 10, 0):

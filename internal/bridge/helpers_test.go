@@ -121,6 +121,9 @@ func collect(t *testing.T, read iter.Seq2[es.ResolvedEvent, error]) (all []es.Ch
 	return all
 }
 
+// socketKey is the key of the net.Conn in the context of a call.
+type socketKey struct{}
+
 // scriptedCall is a call of a scripted node.
 type scriptedCall struct {
 	*http.Request
@@ -187,6 +190,7 @@ func serveHTTP(t *testing.T, n *memnet.Network, http2 bool, h http.HandlerFunc) 
 	l, err := n.Listen("tcp", scriptedAddr)
 	require.NoError(t, err)
 	s := &http.Server{Handler: h, Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxConcurrentStreams: 100}, ReadHeaderTimeout: time.Minute}
+	s.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, socketKey{}, c) }
 	s.Protocols.SetUnencryptedHTTP2(http2)
 	s.Protocols.SetHTTP1(!http2)
 	go func() { _ = s.Serve(l) }()

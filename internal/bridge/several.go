@@ -28,8 +28,6 @@ const (
 // Malfunction is the result of an append to several streams after an unexpected error of the node. It may be stored.
 const Malfunction messages.OperationResult = 100
 
-const methodSeveral = "/kurrentdb.protocol.v2.streams.StreamsService/AppendRecords"
-
 // SeveralResult is the reply AppendStreamsCompleted.
 type SeveralResult struct {
 	Result   messages.OperationResult
@@ -75,20 +73,34 @@ func (m *SeveralResult) Decode(body []byte) (err error) {
 type leadership struct {
 	checked atomic.Bool                // it has led when it was last asked
 	refusal atomic.Pointer[rpc.Status] // why it has not taken the last append, if the client has not been told yet
+
+	features atomic.Pointer[severalFeatures] // never nil after connect
 }
 
-// AppendsToStreams reports whether the node has the method for AppendStreams.
-func (b *Bridge) AppendsToStreams() bool { return b.Since(26, 1, 0) }
+// AppendsToStreams reports whether the node has a method for AppendStreams.
+func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method != "" }
 
-// appendStreams serves AppendStreams. A leader that resigns refuses appends that it may have stored. So such a refusal
-// becomes a timeout, and only the question before the next append gets NotHandled.
+// appendStreams serves AppendStreams. During an upgrade the leader may have a feature that this node lacks, and the node
+// behind a proxy may have changed. So it asks for the role and the features again before it reports a missing one.
 func (r *request) appendStreams(ctx context.Context) error {
-	switch {
-	case !r.cfg.OwnClient:
+	if !r.cfg.OwnClient {
 		return fmt.Errorf("%s%s", Unsupported, r.command)
-	case !r.AppendsToStreams():
-		return errors.New(Unsupported + "appends to several streams on servers before 26.1; update the server, or append to each stream")
 	}
+	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
+		return err
+	}
+	var features rpcpb.Features
+	if err := r.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features); err != nil {
+		return err
+	}
+	r.leads.features.Store(severalFeaturesOf(&features))
+	r.leads.checked.Store(false)
+	return r.sendSeveral(ctx)
+}
+
+// sendSeveral makes the call for AppendStreams. A leader that resigns refuses appends that it may have stored. So such a
+// refusal becomes a timeout, and only the question before the next append gets NotHandled.
+func (r *request) sendSeveral(ctx context.Context) error {
 	if r.needsLeader = true; !r.leads.checked.Load() {
 		var before handover
 		if s := r.leads.refusal.Swap(nil); s != nil {
@@ -99,7 +111,12 @@ func (r *request) appendStreams(ctx context.Context) error {
 		}
 		r.leads.checked.Store(true)
 	}
-	c, err := r.openWith(ctx, r.sender, methodSeveral, bytes.NewReader(rpc.EndMessage(append(rpc.BeginMessage(nil), r.body...), 0)))
+	features := r.leads.features.Load()
+	body, err := features.encode(r.body)
+	if err != nil {
+		return err
+	}
+	c, err := r.openWith(ctx, r.sender, features.method, bytes.NewReader(body))
 	if err != nil {
 		return r.answerFailed(err)
 	}
@@ -127,7 +144,12 @@ func (r *request) answerFailed(err error) error {
 	}
 	var reason rpcpb.ErrorReason
 	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // without a reason, the code decides
+	if failed := sessionConflict(reason.GetReason(), s); failed != nil {
+		return r.answerConflict(failed)
+	}
 	switch name := reason.GetReason(); {
+	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // its code would make the client repeat it
+		return errors.New(s.Message)
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
 	case strings.HasSuffix(name, "_SIZE_EXCEEDED"):
@@ -137,7 +159,7 @@ func (r *request) answerFailed(err error) error {
 	case s.Code == rpc.InvalidArgument:
 		return err
 	case s.Code == rpc.Unimplemented:
-		return errors.New(Unsupported + "appends to several streams on this server; append to each stream")
+		return lacks("appends to several streams on this server; append to each stream")
 	case name == "NOT_LEADER_NODE":
 		var other rpcpb.OtherLeader
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other) // without an address, the client asks for gossip

@@ -32,6 +32,21 @@ func on261(t *testing.T, test func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t, dialect)) })
 }
 
+// onSession runs a test on a server that has AppendSession and not AppendRecords.
+func onSession(t *testing.T, test func(*testing.T, *world)) {
+	t.Helper()
+	dialect := server.Dialect261()
+	dialect.TLS, dialect.NoAppendRecords = false, true
+	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t, dialect)) })
+}
+
+// onBothMethods runs a test with AppendRecords and with AppendSession.
+func onBothMethods(t *testing.T, test func(*testing.T, *world)) {
+	t.Helper()
+	t.Run("AppendRecords", func(t *testing.T) { on261(t, test) })
+	t.Run("AppendSession", func(t *testing.T) { onSession(t, test) })
+}
+
 func part(stream string, expected es.ExpectedVersion, n int) es.StreamAppend {
 	p := es.StreamAppend{Stream: stream, Expected: expected}
 	for range n {
@@ -177,11 +192,23 @@ func (f flushing) Write(b []byte) (int, error) {
 	return n, errors.Join(err, http.NewResponseController(f.w).Flush())
 }
 
-// throughProxy returns a client whose calls of AppendRecords go to fault, with their number from 1 on. store passes a
+// throughProxy returns a client whose appends to several streams go to fault, with their number from 1 on. store passes a
 // call to the server and drops the reply. If fault returns nil, the server gets the call and replies.
 func throughProxy(t *testing.T, w *world, fault func(n int64, store func()) *rpc.Status, opts ...es.Option) (*es.Client, *atomic.Int64) {
 	t.Helper()
-	calls, n := new(atomic.Int64), memnet.New()
+	calls := new(atomic.Int64)
+	return intercepted(t, w, func(method string, _ scriptedCall, store func()) *rpc.Status {
+		if method != "AppendRecords" && method != "AppendSession" {
+			return nil
+		}
+		return fault(calls.Add(1), store)
+	}, opts...), calls
+}
+
+// intercepted is throughProxy for the calls of all methods.
+func intercepted(t *testing.T, w *world, serve func(method string, c scriptedCall, store func()) *rpc.Status, opts ...es.Option) *es.Client {
+	t.Helper()
+	n := memnet.New()
 	upstream := &http.Transport{DialContext: w.network.Dial, Protocols: new(http.Protocols)}
 	upstream.Protocols.SetUnencryptedHTTP2(true)
 	t.Cleanup(upstream.CloseIdleConnections)
@@ -200,16 +227,13 @@ func throughProxy(t *testing.T, w *world, fault func(n int64, store func()) *rpc
 			return cmp.Or(rpc.ReadStatus(reply.Header), rpc.ReadStatus(reply.Trailer), new(rpc.Status))
 		}
 		out.Header().Set("Content-Type", rpc.ContentType)
-		var status *rpc.Status
-		if path.Base(r.URL.Path) == "AppendRecords" {
-			status = fault(calls.Add(1), func() { _ = pass(io.Discard) })
-		}
+		status := serve(path.Base(r.URL.Path), scriptedCall{r, out}, func() { _ = pass(io.Discard) })
 		if status == nil {
 			status = pass(flushing{out})
 		}
 		status.Write(out.Header(), http.TrailerPrefix)
 	})
-	return connect(t, n, scriptedTarget, append(opts, es.WithMaxAttempts(3))...), calls
+	return connect(t, n, scriptedTarget, append(opts, es.WithMaxAttempts(3))...)
 }
 
 // A new leader would store a repeat with Any again. So the client must not send one for an append that is stored.
@@ -245,7 +269,7 @@ func TestAppendStreamsAfterALostReply(t *testing.T) {
 
 func TestAppendStreamsInDoubt(t *testing.T) {
 	timeout := rpc.NewStatus(rpc.DeadlineExceeded, "timeout")
-	on261(t, func(t *testing.T, w *world) { // the stream does not show whether it is stored
+	onBothMethods(t, func(t *testing.T, w *world) { // the stream does not show whether it is stored
 		c, calls := throughProxy(t, w, func(_ int64, store func()) *rpc.Status {
 			store()
 			_, _ = w.grpc.Delete(context.Background(), "a", es.Any)
@@ -256,7 +280,7 @@ func TestAppendStreamsInDoubt(t *testing.T) {
 		require.ErrorContains(t, err, "cannot decide")
 		require.EqualValues(t, 1, calls.Load())
 	})
-	on261(t, func(t *testing.T, w *world) { // another writer was first
+	onBothMethods(t, func(t *testing.T, w *world) { // another writer was first
 		c, _ := throughProxy(t, w, func(n int64, _ func()) *rpc.Status {
 			if n > 1 {
 				return nil
@@ -268,14 +292,14 @@ func TestAppendStreamsInDoubt(t *testing.T) {
 		require.ErrorIs(t, err, es.ErrWrongExpectedVersion)
 		require.False(t, es.MaybeApplied(err))
 	})
-	on261(t, func(t *testing.T, w *world) {
+	onBothMethods(t, func(t *testing.T, w *world) {
 		c, calls := throughProxy(t, w, func(int64, func()) *rpc.Status { return timeout })
 		_, err := appendParts(t, c, part("a", es.Any, 1))
 		require.ErrorIs(t, err, es.ErrRetriesExhausted)
 		require.EqualValues(t, 3, calls.Load())
 		require.True(t, es.MaybeApplied(err))
 	})
-	on261(t, func(t *testing.T, w *world) {
+	onBothMethods(t, func(t *testing.T, w *world) {
 		c, calls := throughProxy(t, w, func(int64, func()) *rpc.Status { return rpc.NewStatus(rpc.Unknown, "Exception was thrown by handler.") })
 		_, err := appendParts(t, c, part("a", es.Any, 1))
 		require.True(t, es.MaybeApplied(err), err)
@@ -294,11 +318,11 @@ func (f beforeAppend) OnCallStart(info es.CallStartInfo) {
 
 // The node of a new connection may have what the search on the old one has not found.
 func TestAppendStreamsSearchesAgainOnANewConnection(t *testing.T) {
-	on261(t, func(t *testing.T, w *world) {
+	onBothMethods(t, func(t *testing.T, w *world) {
 		parts, attempts, calls := []es.StreamAppend{part("a", es.Any, 1)}, 0, new(atomic.Int64)
 		p := w.proxy(t, grpcproxy.Limits{})
 		p.OnCall(func(c *grpcproxy.Call) {
-			if c.Method == "StreamsService/AppendRecords" {
+			if strings.HasPrefix(c.Method, "StreamsService/Append") {
 				calls.Add(1)
 				c.End(http.StatusGatewayTimeout)
 			}
@@ -318,10 +342,15 @@ func TestAppendStreamsSearchesAgainOnANewConnection(t *testing.T) {
 	})
 }
 
-func TestAppendStreamsFollowsTheLeader(t *testing.T) {
+func TestAppendStreamsFollowsTheLeader(t *testing.T) { testFollowsTheLeader(t, false) }
+
+func TestAppendSessionFollowsTheLeader(t *testing.T) { testFollowsTheLeader(t, true) }
+
+func testFollowsTheLeader(t *testing.T, noAppendRecords bool) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n, dialect := memnet.New(), server.Dialect261()
-		dialect.TLS = false
+		dialect.TLS, dialect.NoAppendRecords = false, noAppendRecords
 		nodes, err := server.StartCluster(3, server.Config{Listen: n.Listen, Dialect: dialect})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, nodes.Close()) })
