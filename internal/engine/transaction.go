@@ -37,6 +37,8 @@ type Transaction struct {
 	changed map[string]change // in any of the runs
 	turns   turns
 
+	conflicts int // how many appends the storage has refused
+
 	// Of the current run:
 	parts []*part
 	err   error

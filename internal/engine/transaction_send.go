@@ -31,6 +31,13 @@ func (tx *Transaction) check(ctx context.Context, isChecked bool) (outdated erro
 
 func (p *part) hasReconnected() bool { return p.base.Connection != p.streams.Connection() }
 
+// isUnchecked reports whether the state comes from memory, and no conflict has named the stream.
+func (p *part) isUnchecked() bool { return !*p.wasRead && p.changed == unchanged }
+
+// conflictsBeforeCheck is the conflict after which a transaction checks all its streams. Some storages name only one
+// stream in a conflict, so each state that is out of date would cost a run, and many would use up the attempts.
+const conflictsBeforeCheck = 3
+
 // store sends the append, and updates the states in memory.
 func (tx *Transaction) store(ctx context.Context) (stored []Stored, err error) {
 	all := tx.parts
@@ -78,6 +85,14 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 		return tx.find(ctx, parts, err)
 	case IsConflict(err):
 		tx.blameConflict(err)
+		if tx.conflicts++; tx.conflicts == conflictsBeforeCheck && slices.ContainsFunc(tx.parts, (*part).isUnchecked) {
+			_ = tx.check(ctx, false) // it blames the streams; after another error, the next runs find them
+		}
+	case errors.Is(err, errors.ErrUnsupported) && !eventstore.MaybeApplied(err):
+		// With the newest states, the run may emit events that the storage can store.
+		if outdated := tx.check(ctx, false); errors.Is(outdated, errOutdated) {
+			err = outdated
+		}
 	case err == nil && len(results) != len(appends):
 		err = unknown(appends[0].Stream, fmt.Errorf("the storage has returned %d results for %d streams", len(results), len(appends)))
 	}
