@@ -2,6 +2,7 @@ package conformance_test
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"io"
 	"net/http"
@@ -139,7 +140,7 @@ func TestAdminUsers(t *testing.T) {
 	require.Equal(t, login, self.Login)
 	require.NoError(t, a.UpdateUser(ctx, login, "C", nil))
 	reader := own
-	if httpFrom20(t, a) {
+	if httpFrom20(t, a) || httpHasLevels(t, a) {
 		_, err = own.User(ctx, login)
 		require.ErrorIs(t, err, eventstore.ErrAccessDenied)
 		reader = a
@@ -268,6 +269,7 @@ func TestHTTPRefusals(t *testing.T) {
 	if httpBefore40(t, adminOf(t, url, "", "")) {
 		users = "/users/"
 	}
+	levels := httpHasLevels(t, adminOf(t, url, "", ""))
 	for _, c := range []struct {
 		method, path, body string
 		header             []string
@@ -311,19 +313,77 @@ func TestHTTPRefusals(t *testing.T) {
 		{"POST", stream + "/incoming/" + id, `{"a":1}`, []string{"Content-Type", json, "ES-EventType", "t"}, rawHTTPReply{"201 Created", plain, stream + "/0"}},
 		{"GET", stream + "/0", "", []string{"Accept", json}, rawHTTPReply{"200 OK", json + "; charset=utf-8", ""}},
 	} {
+		switch {
+		case levels && c.path == "/streams/$users": // a user whom only the access list refuses
+			c.header = append(loginHeader("ops"), c.header...)
+		case levels:
+			c.header = append(loginHeader("admin"), c.header...)
+		}
 		require.Equal(t, c.want, sendHTTP(t, url, c.method, c.path, c.body, c.header...), "%s %s %s %v", c.method, c.path, c.body, c.header)
 	}
+}
+
+// loginHeader returns the header of a request of admin or ops.
+func loginHeader(login string) []string {
+	return []string{"Authorization", "Basic " + base64.StdEncoding.EncodeToString([]byte(login+":changeit"))}
+}
+
+// From 5.0.2 to 5.0.12 most routes need a role, whatever the access lists say.
+func TestHTTPLevels(t *testing.T) {
+	url, _ := httpServer(t)
+	a := adminOf(t, url, "admin", "changeit")
+	if httpFrom20(t, a) {
+		skipUntested(t, "servers from 20.6 on have a policy instead of levels")
+	}
+	levels := httpHasLevels(t, a)
+	name := newStream("http")
+	stream, json := "/streams/"+name, []string{"Accept", "application/json"}
+	for _, c := range []struct {
+		path, status string
+		level        bool
+	}{
+		{stream, "404 Not Found", true},
+		{stream + "/0", "404 Not Found", true},
+		{stream + "/0/backward/1", "404 Not Found", true},
+		{stream + "/0/forward/1", "404 Not Found", false},
+		{stream + "/metadata/0/backward/1", "404 Not Found", true},
+		{"/subscriptions", "200 OK", true},
+		{"/ping", "200 OK", false},
+		{"/info", "200 OK", false},
+	} {
+		require.Equal(t, c.status, sendHTTP(t, url, http.MethodGet, c.path, "", append(loginHeader("ops"), json...)...).status, c.path)
+		anonymous := sendHTTP(t, url, http.MethodGet, c.path, "", json...)
+		if levels && c.level {
+			require.Equal(t, rawHTTPReply{status: "401 Unauthorized"}, anonymous, c.path)
+		} else {
+			require.Equal(t, c.status, anonymous.status, c.path)
+		}
+	}
+	want := "201 Created"
+	if levels {
+		want = "401 Unauthorized"
+	}
+	header := []string{"Content-Type", "application/json", "ES-EventType", "t", "ES-EventId", uuid.NewString()}
+	require.Equal(t, want, sendHTTP(t, url, http.MethodPost, stream, "{}", header...).status)
 }
 
 // The data of an event in a batch can be any JSON value. The test checks how the server stores and returns it.
 func TestHTTPEvents(t *testing.T) {
 	url, _ := httpServer(t)
 	before40 := httpBefore40(t, adminOf(t, url, "", ""))
+	levels := httpHasLevels(t, adminOf(t, url, "", ""))
+	header := []string{"Content-Type", "application/vnd.eventstore.events+json"}
+	if levels {
+		header = append(header, loginHeader("ops")...)
+	}
 	stream := "/streams/" + newStream("http")
 	get := func(number int, media string) string {
 		r, err := http.NewRequestWithContext(testContext(t), http.MethodGet, url+stream+"/"+strconv.Itoa(number), nil)
 		require.NoError(t, err)
 		r.Header.Set("Accept", media)
+		if levels {
+			r.SetBasicAuth("ops", "changeit")
+		}
 		transport := &http.Transport{DisableKeepAlives: true}
 		a, err := transport.RoundTrip(r)
 		require.NoError(t, err)
@@ -344,7 +404,7 @@ func TestHTTPEvents(t *testing.T) {
 	} {
 		body := `[{"eventId":"` + uuid.NewString() + `","eventType":"t","data":` + c.data + `}]`
 		want := rawHTTPReply{"201 Created", "text/plain; charset=utf-8", stream + "/" + strconv.Itoa(i)}
-		require.Equal(t, want, sendHTTP(t, url, http.MethodPost, stream, body, "Content-Type", "application/vnd.eventstore.events+json"), c.data)
+		require.Equal(t, want, sendHTTP(t, url, http.MethodPost, stream, body, header...), c.data)
 		if before40 && c.older != "" {
 			c.want = c.older
 		}

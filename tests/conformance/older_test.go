@@ -1,6 +1,7 @@
 package conformance_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,6 +39,15 @@ func httpFrom20(t *testing.T, a *admin.Admin) bool {
 	info, err := a.Info(testContext(t))
 	require.NoError(t, err)
 	return strings.HasPrefix(info.Version, "2")
+}
+
+// httpHasLevels reports whether the server is of a version from 5.0.2 to 5.0.12, where most routes need a role.
+func httpHasLevels(t *testing.T, a *admin.Admin) bool {
+	t.Helper()
+	info, err := a.Info(testContext(t))
+	require.NoError(t, err)
+	version := versionNumbers(info.Version)
+	return slices.Compare(version, []int{5, 0, 2}) >= 0 && slices.Compare(version, []int{6}) < 0
 }
 
 // requireRetries checks the retry count of a message. Older servers do not send it.

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"net/http"
+	"strings"
 
 	"github.com/goeventstore/eventstore/internal/access"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -11,9 +12,27 @@ import (
 // since reports whether the server behaves like a version of this generation or a later one.
 func (a *api) since(g core.Generation) bool { return a.dialect.Generation >= g }
 
-// A right says who may use a route in versions from 20.6 on. Older versions have no such check. There the function of
-// the route checks what is needed.
+// A right says who may use a route in versions from 20.6 on. In older versions the function of the route checks what is
+// needed, in 5.0 after levelOf.
 type right func(*call) bool
+
+// levelOf returns who may use a route in versions from 5.0.2 to 5.0.12, nil for everybody. They look only at the roles
+// of the user, and forget that for pages that are read forward.
+func levelOf(r *route) right {
+	switch resource := r.segments[1]; {
+	case resource == "streams" && !strings.Contains(r.path, "/forward/"):
+		return signedIn
+	case resource == "users" && r.path != "/users/$current" && !strings.HasSuffix(r.path, "/change-password"):
+		return admins
+	case resource == "admin",
+		r.path == "/subscriptions/{stream}/{group}" && r.method != http.MethodGet,
+		resource == "projection" && (r.method == http.MethodDelete || strings.HasSuffix(r.path, "/config")):
+		return operators
+	case resource == "users", resource == "subscriptions", resource == "projection", resource == "projections":
+		return signedIn
+	}
+	return nil
+}
 
 // allowed adds a right to routes that have none.
 func allowed(r right, routes ...route) []route {

@@ -183,6 +183,11 @@ func (a *api) answer(w http.ResponseWriter, r *http.Request) response {
 	if found.allow != nil && a.since(core.Generation20) && !found.allow(c) {
 		return noRight
 	}
+	if a.dialect.Generation == core.Generation50 {
+		if level := levelOf(found.route); level != nil && !level(c) {
+			return response{status: http.StatusUnauthorized}
+		}
+	}
 	return found.serve(c)
 }
 
