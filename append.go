@@ -26,7 +26,8 @@ const maxEventSize = 16<<20 - 10_000
 
 // Append writes events to a stream, either all or none. If the last event of the stream is not the expected one, it
 // writes nothing and returns a *WrongExpectedVersionError. Without events, Append only checks the expected version. It
-// does not create the stream.
+// does not create the stream, but undeletes a soft-deleted one. From 26.0.3 on, a deleted stream passes this check with
+// NoStream, and a hard-deleted one also with Any.
 //
 // "All or none" has one limit: a cluster before 23.10 can keep only the first events when its leader fails.
 // docs/appending.md says what follows from that.

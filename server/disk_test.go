@@ -105,6 +105,28 @@ func TestARestartKeepsUsersAndSettings(t *testing.T) {
 	require.True(t, n.core.Access.Allowed(u, "s", access.Write))
 }
 
+// Dialects write checkpoints with different event types, and so have earlier releases in the dialect 26.1.
+func TestAGroupContinuesAtTheCheckpointOfAnotherDialect(t *testing.T) {
+	for _, typ := range []string{"SubscriptionCheckpoint", "$SubscriptionCheckpoint"} {
+		for _, g := range []core.Generation{core.Generation41, core.Generation261} {
+			synctest.Test(t, func(t *testing.T) {
+				folder := t.TempDir()
+				n := runOn(t, folder)
+				n.peer(t).appended("s", core.ExpectNoStream, "abcd")
+				n.group(t, usualGroup("s"))
+				_, err := n.core.WriteEvent("$persistentsubscription-s::g-checkpoint", core.ExpectAny, core.JSONEvent(typ, []byte(`"2"`)))
+				require.NoError(t, err)
+				require.NoError(t, n.Close())
+
+				s, err := Start(Config{Listen: n.network.Listen, DB: folder, NoAuth: true, Dialect: Dialect{generation: g}})
+				require.NoError(t, err)
+				t.Cleanup(func() { require.NoError(t, s.Close()) })
+				(&node{Server: s, network: n.network}).peer(t).connect("s", 10).gets(got{subject: "3@s"})
+			})
+		}
+	}
+}
+
 // TestARestartKeepsGroups checks their settings, checkpoints and parked messages.
 func TestARestartKeepsGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -2,6 +2,7 @@ package bridge
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"github.com/google/uuid"
@@ -33,6 +34,9 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 	}()
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
+	}
+	if m.Stream == "" { // from 24.10 on, a node would say that access is denied
+		return errors.New("the append has no stream name")
 	}
 	authorization, err := b.authorizationOf(f)
 	if err != nil {

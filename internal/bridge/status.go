@@ -49,6 +49,10 @@ const (
 // textException is what a node says for each error that it has not expected, also while it shuts down.
 const textException = "Exception was thrown by handler."
 
+// textLoginFailed is what a node says if it cannot check a login, as when the record of the user has another one. Over
+// TCP that is NotAuthenticated.
+const textLoginFailed = "Internal server error"
+
 // kindOf returns what an error means. The status is nil for noStatus.
 func kindOf(err error) (kind, *rpc.Status) {
 	if err == nil {
@@ -63,7 +67,7 @@ func kindOf(err error) (kind, *rpc.Status) {
 	}
 	exception, text := s.Trailer("exception"), strings.ToLower(s.Message)
 	switch {
-	case s.Code == rpc.Unauthenticated:
+	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && s.Message == textLoginFailed:
 		return unauthenticated, s
 	case s.Code == rpc.PermissionDenied:
 		return denied, s

@@ -24,9 +24,10 @@ const (
 
 // WriteOptions is the message rpcpb.WriteOptions.
 type WriteOptions struct {
-	Stream []byte
-	Expect Expectation
-	Number int64 // for ExpectNumber
+	Stream    []byte
+	HasStream bool // the request has that field, though the name may be empty
+	Expect    Expectation
+	Number    int64 // for ExpectNumber
 
 	HasDeadline, HasTimeout bool // Seconds and Nanos are a time since 1970, or a duration
 	Seconds                 int64
@@ -39,6 +40,7 @@ func (o *WriteOptions) decode(b []byte) error {
 	for f.Next() {
 		switch f.Key {
 		case 1<<3 | wire.Text:
+			o.HasStream = true
 			o.Stream, f.Err = decodeStream(f.Bytes)
 		case 2<<3 | wire.Varint:
 			o.Expect, o.Number = ExpectNumber, int64(f.Number)

@@ -57,7 +57,7 @@ var (
 
 func requireOptions(t *testing.T, m *rpcpb.WriteOptions, got WriteOptions) {
 	t.Helper()
-	want := WriteOptions{Number: int64(m.GetNumber()), HasDeadline: m.GetDeadline() != nil, HasTimeout: m.GetTimeout() != nil}
+	want := WriteOptions{HasStream: m.GetStream() != nil, Number: int64(m.GetNumber()), HasDeadline: m.GetDeadline() != nil, HasTimeout: m.GetTimeout() != nil}
 	want.Seconds = m.GetDeadline().GetSeconds() + m.GetTimeout().GetSeconds()
 	want.Nanos = m.GetDeadline().GetNanos() + m.GetTimeout().GetNanos()
 	if field := m.ProtoReflect().WhichOneof(m.ProtoReflect().Descriptor().Oneofs().ByName("expected")); field != nil {

@@ -127,7 +127,25 @@ func TestEmptyAppends(t *testing.T) {
 	p.waitUntilUndeleted(stream)
 	require.Equal(t, page{result: messages.ReadStreamSuccess, next: 3, last: 2, end: true}, p.forward(stream, 3, 10))
 
-	requireFailed(t, p.append(p.in(hardDeleted), -2), "Stream is deleted.", -1)
+	// From 26.0.3 on, a hard-deleted stream passes the check for Any and NoStream, and stays deleted.
+	stream = p.in(hardDeleted)
+	for _, expected := range []int64{-2, -1} {
+		m := p.append(stream, expected)
+		result, err := client.Append(ctx, stream, eventstore.ExpectedVersion(expected), nil)
+		if !sinceVersion(t, "26.1", 26, 0, 3) {
+			requireFailed(t, m, "Stream is deleted.", -1)
+			require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
+			continue
+		}
+		require.Equal(t, messages.Success, m.GetResult(), "%s", m.GetMessage())
+		require.Equal(t, messages.DeletedNumber, m.GetLastEventNumber())
+		require.NoError(t, err)
+		require.EqualValues(t, messages.DeletedNumber, result.Last)
+	}
+	for _, expected := range []int64{-4, 2} {
+		require.Equal(t, messages.StreamDeleted, p.append(stream, expected).GetResult(), expected)
+	}
+	require.Equal(t, messages.ReadStreamStreamDeleted, p.forward(stream, 0, 10).result)
 }
 
 // The client must read exactly what it has written.
@@ -231,7 +249,7 @@ func TestRefusedAppends(t *testing.T) {
 	nothing := func(*messages.NewEvent) {}
 	nameless := event(nothing)
 	nameless.Stream = ""
-	p.refused(p.call(nameless), "WriteEvents")
+	p.refused(p.call(nameless), "WriteEvents") // a bridge refuses it without asking the server
 	p.refused(p.call(event(func(e *messages.NewEvent) { e.Type = "" })), "WriteEvents")
 	p.refused(p.call(event(func(e *messages.NewEvent) { e.ID = uuid.Nil })), "WriteEvents")
 	for _, size := range []int{0, 15, 17} {

@@ -158,8 +158,15 @@ func TestUserEvents(t *testing.T) {
 	name := p.newUser("")
 	p.writeUser(name, "another", "password", "")
 	for _, password := range []string{"password", "wrong"} {
-		p.notAuthenticated(p.call(ping(""), name, password), "Internal Server Error")
-		p.notAuthenticated(dialPeer(t, srv).authenticate(name, password), "Internal Server Error")
+		for _, a := range []serverFrame{p.call(ping(""), name, password), dialPeer(t, srv).authenticate(name, password)} {
+			// The source of real servers has a gRPC status for this, but runs have reported the HTTP status 500. A bridge
+			// cannot tell that from the failure of a proxy.
+			if p.bridged && !srv.Embedded() && strings.Contains(string(a.body), "HTTP status 500") {
+				require.Equal(t, messages.BadRequest, a.command)
+			} else {
+				p.notAuthenticated(a, "Internal Server Error")
+			}
+		}
 	}
 	// Administrators are the members of a group. From 20.6 on, its name must be in lower case.
 	name = p.newUser(`,"groups":["$Admins"]`)

@@ -226,7 +226,14 @@ func TestWhatUndeletes(t *testing.T) {
 		require.Zero(t, version)
 	}
 	stream := p.in(softDeleted)
-	requireWrongVersion(t, p.append(stream, -1), 2) // empty, with a version before the last event
+	if sinceVersion(t, "26.1", 26, 0, 3) {
+		requireWritten(t, p.append(stream, -1), 3, 2)
+		p.waitUntilUndeleted(stream)
+		stream = p.in(softDeleted)
+	} else {
+		requireWrongVersion(t, p.append(stream, -1), 2) // empty, with a version before the last event
+	}
+	requireWrongVersion(t, p.append(stream, 1), 2)
 	requireWrongVersion(t, p.append(stream, 1, "x"), 2)
 	requireWrongVersion(t, p.append(stream, 3, "x"), 2)
 	require.Equal(t, messages.ReadStreamNoStream, p.forward(stream, 0, 3).result)

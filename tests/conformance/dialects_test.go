@@ -90,6 +90,19 @@ func since(tb testing.TB, name string) bool {
 	return slices.Index(names, dialectOf(tb)) >= slices.Index(names, name)
 }
 
+// suiteVersion is the version that the real server reports, nil if it was not asked. TestMain sets it.
+var suiteVersion []int
+
+// sinceVersion is since for a change between the versions of one dialect. The embedded server has it from that dialect
+// on, and a real one from that version on.
+func sinceVersion(tb testing.TB, dialect string, version ...int) bool {
+	tb.Helper()
+	if suiteVersion != nil && testenv.TCP.Get() != "" && dialectOf(tb) == suiteDialect {
+		return slices.Compare(suiteVersion, version) >= 0
+	}
+	return since(tb, dialect)
+}
+
 // testDialect returns the dialect without TLS, because the tests read and write plain frames. TestDialectOverTLS
 // tests TLS.
 func testDialect(t *testing.T) server.Dialect {

@@ -524,7 +524,7 @@ func TestGroupIsChangedWhileConnected(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return string(read().GetData()) == done }, testTimeout, 10*time.Millisecond)
 	eventType := "SubscriptionCheckpoint"
-	if since(t, "26.1") {
+	if sinceVersion(t, "26.1", 24, 6) {
 		eventType = "$SubscriptionCheckpoint"
 	}
 	require.Equal(t, eventType, read().GetEventType())
@@ -554,9 +554,13 @@ func TestGroupStartFrom(t *testing.T) {
 		t.Run(fmt.Sprint(from), func(t *testing.T) {
 			p := dialPeer(t, srv)
 			stream := newStream("group")
-			if from < -1 && since(t, "21.10") {
+			if from < -1 && (since(t, "21.10") || p.bridged) {
 				refused := p.createGroup(groupOf(stream, func(m *pb.CreatePersistentSubscription) { m.StartFrom = &from }), p.admin()...)
-				require.Equal(t, managed{2, "Invalid Start From position: event number must be greater than or equal to -1."}, refused)
+				reason := "Invalid Start From position: event number must be greater than or equal to -1."
+				if p.bridged { // gRPC has no negative numbers, and the server fails on such a large one
+					reason = "Exception was thrown by handler."
+				}
+				require.Equal(t, managed{2, reason}, refused)
 				return
 			}
 			if from == math.MaxInt64 && since(t, "22.6") { // nothing overflows

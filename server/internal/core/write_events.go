@@ -227,7 +227,23 @@ func (w *writer) append(r *Request) error {
 	if err != nil {
 		return err
 	}
+	if len(r.Write.Events) == 0 && w.rules(r).Generation >= Generation261 {
+		d.acceptDeleted(r.Write.Expected)
+	}
 	return w.carryOut(r, &d)
+}
+
+// acceptDeleted changes the decision about a write without events to that of versions from 26.0.3 on. For them it is a
+// check, which a deleted stream passes with NoStream. It still undeletes a soft-deleted one.
+func (d *decision) acceptDeleted(expected int64) {
+	switch {
+	case d.verdict == streamDeleted && d.info.Deleted:
+		if expected == ExpectAny || expected == ExpectNoStream || expected == messages.DeletedNumber {
+			d.verdict, d.info.Last, d.info.softDeleted = appendAll, messages.DeletedNumber, false
+		}
+	case d.info.softDeleted && expected == ExpectNoStream:
+		d.verdict = appendAll
+	}
 }
 
 // carryOut stages the events of a write, or says why it does not.

@@ -63,7 +63,7 @@ func (d *draft) begin(c *call, o *rpc.WriteOptions, names *messages.Names, right
 	}
 	switch {
 	case d.stream == "":
-		return errNoStreamName
+		return c.refuseNoName(o.HasStream)
 	case o.Number < core.ExpectNoStream:
 		return invalidRequest("The expected version %d is too large.", uint64(o.Number))
 	case !c.Node.Access.Allowed(c.user, d.stream, right):

@@ -15,6 +15,7 @@ const exception = "exception"
 // Errors of several services.
 var (
 	errUnauthenticated = rpc.NewStatus(rpc.Unauthenticated, "Unauthenticated")
+	errOtherLogin      = rpc.NewStatus(rpc.Unknown, "Internal server error")
 	errDenied          = rpc.NewStatus(rpc.PermissionDenied, "Access Denied", exception, "access-denied")
 	errNotReady        = rpc.NewStatus(rpc.Unavailable, "Server Is Not Ready")
 	errShuttingDown    = rpc.NewStatus(rpc.Unavailable, "Server Is Shutting Down")

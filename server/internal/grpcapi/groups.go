@@ -218,7 +218,10 @@ func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {
 		}
 	}
 	s.Stream, s.StartFrom = dotnet.DecodeUTF8(string(name.GetName())), int64(from)
-	if s.Stream == access.AllStreams {
+	switch {
+	case s.StartFrom < -1: // a real server fails on the number before it looks at the settings
+		return nil, invalidRequest("Exception was thrown by handler.")
+	case s.Stream == access.AllStreams:
 		return nil, invalidRequest("$all is not a stream. Use the client's method for groups on $all.")
 	}
 	return s, nil

@@ -40,7 +40,7 @@ func (c *call) readOrSubscribe() error {
 		return err
 	}
 	o := request.GetOptions()
-	if err := checkRead(o); err != nil {
+	if err := c.checkRead(o); err != nil {
 		return err
 	}
 	r := &reading{
@@ -71,7 +71,7 @@ func (c *call) readOrSubscribe() error {
 }
 
 // checkRead returns an error if options are missing or do not go together.
-func checkRead(o *rpcpb.ReadRequest_Options) error {
+func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 	stream, subscribe, filtered := o.GetStream() != nil, o.GetSubscribe() != nil, o.GetFilter() != nil
 	name := func(set, first bool, a, b string) string {
 		switch {
@@ -88,7 +88,7 @@ func checkRead(o *rpcpb.ReadRequest_Options) error {
 	case o.GetSource() == nil:
 		return rpc.NewStatus(rpc.InvalidArgument, "The request names neither a stream nor $all.")
 	case stream && len(o.GetStream().GetName().GetName()) == 0:
-		return errNoStreamName
+		return c.refuseNoName(o.GetStream().GetName() != nil)
 	case o.GetExtent() == nil, o.GetSelection() == nil, stream && filtered, subscribe && o.GetBackward():
 		return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("The combination of (%s, %s, %s, %s) is invalid.",
 			name(true, stream, "Stream", "All"), name(o.GetExtent() != nil, subscribe, "Subscription", "Count"),

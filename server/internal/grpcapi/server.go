@@ -177,8 +177,11 @@ func (c *call) authenticate() (*access.User, error) {
 		return nil, errUnauthenticated
 	}
 	u, err := c.Users.SignIn(dotnet.DecodeUTF8(login), dotnet.DecodeUTF8(password))
-	if errors.Is(err, users.ErrUnauthorized) || errors.Is(err, users.ErrOtherLogin) {
+	switch {
+	case errors.Is(err, users.ErrUnauthorized):
 		return nil, errUnauthenticated
+	case errors.Is(err, users.ErrOtherLogin):
+		return nil, errOtherLogin
 	}
 	return u, err
 }

@@ -21,3 +21,12 @@ var errNoStreamName = invalidRequest("The request has no stream name.")
 func streamIsDeleted(stream string) *rpc.Status {
 	return rpc.NewStatus(rpc.FailedPrecondition, "Event stream '"+stream+"' is deleted.", exception, "stream-deleted", "stream-name", stream)
 }
+
+// refuseNoName returns the status for a request whose stream name is empty, or is missing unless given is true. From
+// 24.10 on, an empty name gets as far as the check of the rights, which denies it to everybody.
+func (c *call) refuseNoName(given bool) *rpc.Status {
+	if given && c.kurrent() && c.Users.Anonymous() == nil {
+		return errDenied
+	}
+	return errNoStreamName
+}
