@@ -157,3 +157,15 @@ func TestWaitEnds(t *testing.T) {
 	l.end()
 	require.ErrorIs(t, <-waiting, core.ErrClosed)
 }
+
+// Logs have this text, so it must keep its meaning.
+func TestTheStoredFormOfABookmark(t *testing.T) {
+	l := openLog(t)
+	defer l.end()
+	const stream = "$projections-$by_category-position"
+	l.append(stream, messages.NewEvent{Type: "$ProjectionPosition", Data: []byte(`{"behind":true,"epoch":-1,"commit":7,"prepare":6}`)})
+	l.append(stream, messages.NewEvent{Type: "other", Data: []byte(`{}`)})
+	last, err := New(l.Node).lastBookmark(byCategory, l.Store.Tip().Commit)
+	require.NoError(t, err)
+	require.Equal(t, bookmark{Behind: true, Epoch: firstEpoch, Commit: 7, Prepare: 6}, last)
+}
