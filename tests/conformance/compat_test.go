@@ -4,11 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
-	"flag"
 	"fmt"
-	"io/fs"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,14 +20,13 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/testkit/realcluster"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 const (
 	// writeCompat is the variable that makes a run against a real server write its results to a file.
 	writeCompat = testenv.Compat
-	// compatFolder has one file for each version of the real server.
+	// compatFolder has one file for each version of the real server and each protocol.
 	compatFolder = "../../testdata/compat"
 )
 
@@ -45,7 +40,8 @@ const (
 // results has the results of the tests that have used the real server, by their names.
 var results = struct {
 	sync.Mutex
-	of map[string]string
+	of          map[string]string
+	unexplained []string // the tests that were skipped without a reason
 }{of: map[string]string{}}
 
 // serve runs a server for a test: the real one that the environment names, or an embedded one.
@@ -74,6 +70,7 @@ func recordResult(t *testing.T) {
 	case !t.Skipped():
 		results.of[t.Name()] = passed
 	case before == "":
+		results.unexplained = append(results.unexplained, t.Name())
 		t.Error("use skipUntested to skip a conformance test, because it records the reason")
 	}
 }
@@ -94,12 +91,15 @@ func skipUntested(t *testing.T, format string, args ...any) {
 // of some tests (-run) is added, so that a second server, with projections or as a cluster, can run the tests that
 // the first one had to skip.
 type compat struct {
-	Server  string            `json:"server"`
-	Runs    []compatRun       `json:"runs"`
-	Passed  int               `json:"passed"`
-	Skipped int               `json:"skipped"`
-	Failed  int               `json:"failed"`
-	Tests   map[string]string `json:"tests"`
+	Server   string            `json:"server"`
+	Protocol string            `json:"protocol"` // overTCP or overGRPC; older files have none, and are for TCP
+	Runs     []compatRun       `json:"runs"`
+	Passed   int               `json:"passed"`
+	Skipped  int               `json:"skipped"`
+	Failed   int               `json:"failed"`
+	Tests    map[string]string `json:"tests"`
+	// LeftOut has the reason for each pattern of tests that do not run over this protocol.
+	LeftOut map[string]string `json:"leftOut,omitempty"`
 }
 
 // compatRun is one run of the tests.
@@ -150,28 +150,6 @@ func (c *compat) count() {
 
 const allTests = "all"
 
-// pattern returns the pattern of the tests that run.
-func pattern() (string, error) {
-	run, skip := flag.Lookup("test.run").Value.String(), flag.Lookup("test.skip").Value.String()
-	if skip != "" || strings.Contains(run, "/") {
-		return "", errors.New("results cannot be written with -skip or with subtests in -run, because they would look complete")
-	}
-	if run == "" {
-		return allTests, nil
-	}
-	return run, nil
-}
-
-// readServerInfo reads the version of the server if the results will be written. It does so before the tests, because
-// one of them may stop the node.
-func readServerInfo() (info admin.Info, wanted bool, err error) {
-	if writeCompat.Get() == "" {
-		return info, false, nil
-	}
-	info, err = serverInfo(realHTTP.Get())
-	return info, true, err
-}
-
 // serverInfo asks the real server for its version.
 func serverInfo(httpURL string) (info admin.Info, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
@@ -184,44 +162,6 @@ func serverInfo(httpURL string) (info admin.Info, err error) {
 		return info, fmt.Errorf("read the version of the server in %s: %w", realHTTP, err)
 	}
 	return info, nil
-}
-
-// writeResults writes the results of a run. If a test has failed, it writes that too. If the run has failed for
-// another reason, it writes nothing.
-func writeResults(info *admin.Info, code int) error {
-	results.Lock()
-	defer results.Unlock()
-	if len(results.of) == 0 {
-		return errors.New("no results: no test has used a real server")
-	}
-	if code != 0 && !slices.Contains(slices.Collect(maps.Values(results.of)), failing) {
-		return errors.New("results not written: the run has failed, but no test with the real server has")
-	}
-	tests, err := pattern()
-	if err != nil {
-		return err
-	}
-	version, err := shortVersion(info.Version)
-	if err != nil {
-		return err
-	}
-	c, err := readCompat(version)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err != nil && tests != allTests {
-		return fmt.Errorf("run all tests first for a new version: %w", err)
-	}
-	commit, err := testedCommit("../..")
-	if err != nil {
-		return err
-	}
-	c.Server = version
-	c.add(compatRun{
-		Date: time.Now().UTC().Format(time.DateOnly), Commit: commit, Tests: tests, Projections: info.Projections,
-		Cluster: realcluster.Nodes.Get() != "",
-	}, results.of)
-	return c.write()
 }
 
 // testedCommit returns the short name of the commit of a clone. It adds "-dirty" if files differ from the commit.
@@ -269,31 +209,43 @@ func shortVersion(version string) (string, error) {
 	return strings.Join(parts[:3], "."), nil
 }
 
-func compatFile(version string) string { return filepath.Join(compatFolder, version+".json") }
+// The protocols of a run.
+const (
+	overTCP  = "TCP"
+	overGRPC = "gRPC"
+)
 
-func readCompat(version string) (compat, error) {
-	var c compat
-	text, err := os.ReadFile(compatFile(version))
+// fileName returns the name of the file with these results.
+func (c *compat) fileName() string {
+	if c.Protocol == overGRPC {
+		return c.Server + "-grpc.json"
+	}
+	return c.Server + ".json"
+}
+
+func readCompat(file string) (compat, error) {
+	c := compat{Protocol: overTCP}
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return c, err
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil {
-		return c, fmt.Errorf("%s: %w", compatFile(version), err)
+		return c, fmt.Errorf("%s: %w", file, err)
 	}
 	return c, nil
 }
 
-func (c *compat) write() error {
+func (c *compat) write(folder string) error {
 	text, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(compatFolder, 0o755); err != nil {
+	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(compatFile(c.Server), append(text, '\n'), 0o600)
+	return os.WriteFile(filepath.Join(folder, c.fileName()), append(text, '\n'), 0o600)
 }
 
 // row returns the row of the table in the README. It names each commit that has results in the file.
@@ -304,13 +256,14 @@ func (c *compat) row() string {
 			commits = append(commits, run.Commit)
 		}
 	}
-	return fmt.Sprintf("| [%s](testdata/compat/%[1]s.json) | %d | %d | %d | %s |",
-		c.Server, c.Passed, c.Failed, c.Skipped, strings.Join(commits, ", "))
+	return fmt.Sprintf("| [%s](testdata/compat/%s) | %s | %d | %d | %d | %s |",
+		c.Server, c.fileName(), c.Protocol, c.Passed, c.Failed, c.Skipped, strings.Join(commits, ", "))
 }
 
-// versionNumbers returns the numbers of the version in the name of a file, so that 4.1.4 is sorted before 20.10.5.
+// versionNumbers returns the numbers of a version or of the name of a file, so that 4.1.4 is sorted before 20.10.5.
 func versionNumbers(file string) (numbers []int) {
-	for part := range strings.SplitSeq(filepath.Base(file), ".") {
+	version, _, _ := strings.Cut(filepath.Base(file), "-")
+	for part := range strings.SplitSeq(version, ".") {
 		if n, err := strconv.Atoi(part); err == nil {
 			numbers = append(numbers, n)
 		}
@@ -326,13 +279,14 @@ func TestServersOfTheREADME(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(compatFolder, "*.json"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	rows := []string{"| server | passed | failed | skipped | tested commit |", "|---|---|---|---|---|"}
-	slices.SortFunc(files, func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) })
+	rows := []string{"| server | protocol | passed | failed | skipped | tested commit |", "|---|---|---|---|---|---|"}
+	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) })
 	for _, file := range files {
-		version := strings.TrimSuffix(filepath.Base(file), ".json")
-		c, err := readCompat(version)
+		c, err := readCompat(file)
 		require.NoError(t, err)
-		require.Equal(t, version, c.Server, file)
+		require.Contains(t, []string{overTCP, overGRPC}, c.Protocol, file)
+		require.Equal(t, filepath.Base(file), c.fileName())
+		require.Equal(t, c.Protocol == overGRPC, len(c.LeftOut) > 0, "%s: results over gRPC list the tests that are left out", file)
 		require.NotEmpty(t, c.Runs, file)
 		is := c
 		is.count()

@@ -31,15 +31,26 @@ func TestMain(m *testing.M) {
 	default:
 		fmt.Fprintf(os.Stderr, "The tests expect the dialect %s.\n", suiteDialect)
 	}
-	info, wanted, err := readServerInfo()
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)
-		os.Exit(1)
+	if testenv.Dialect.Get() == "" && realHTTP.Get() != "" {
+		info, _ := serverInfo(realHTTP.Get()) // chooseDialect has reported an error
+		suiteVersion = versionNumbers(info.Version)
+	}
+	var report *report
+	if writeCompat.Get() != "" {
+		flag.Parse()
+		// LeaveOut has not added to -skip yet.
+		if report, err = newReport(flag.Lookup("test.run").Value.String(), flag.Lookup("test.skip").Value.String()); err == nil {
+			report.run.Commit, err = testedCommit("../..")
+		}
+		if err != nil {
+			fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)
+			os.Exit(1)
+		}
 	}
 	overgrpc.LeaveOut("tests/conformance")
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		if wanted {
-			if err := writeResults(&info, code); err != nil {
+		if report != nil {
+			if err := report.write(compatFolder, results.of, results.unexplained, code); err != nil {
 				fmt.Fprintf(os.Stderr, "%s: %v\n", writeCompat, err)
 				code = max(code, 1)
 			}

@@ -32,6 +32,19 @@ func omissions() (all []omission) {
 	return all
 }
 
+// LeftOut returns the reason for each test that left_out.txt has for a package.
+func LeftOut(pkg string) map[string]string {
+	reasons := map[string]string{}
+	for _, o := range omissions() {
+		for _, test := range o.tests {
+			if o.pkg == pkg {
+				reasons[test] = o.reason
+			}
+		}
+	}
+	return reasons
+}
+
 // LeaveOut adds the tests that left_out.txt has for a package to the flag -skip, if clients use gRPC. With -v it prints
 // them with their reasons. Call it in TestMain.
 func LeaveOut(pkg string) {
