@@ -442,6 +442,9 @@ func (r *groupRun) checkClients() string {
 	}
 	given := make(map[responseKey][]sentResponse)
 	for _, a := range r.responses {
+		if a.m == nil {
+			return fmt.Sprintf("the %s for the message %.8s at %v is from a consumer that was not recorded", a.response, a.id, a.at)
+		}
 		k := responseKey{a.m, a.id, a.response}
 		given[k] = append(given[k], a)
 	}

@@ -34,6 +34,9 @@ func (f *firstDeliveries) add(p *messageState, s logEntry) {
 		pinKey := f.pinKey(s)
 		f.now[pinKey] = max(f.now[pinKey], p.number) // another consumer may have got it in the same instant
 		of = []string{pinKey, s.m.String() + pinKey}
+		if f.r.real && f.r.bridged() { // in real time each bridge delays its frames, so two consumers have no order
+			of = of[1:]
+		}
 	}
 	for _, of := range of {
 		if before, ok := f.last[of]; ok && p.number <= before {
@@ -107,7 +110,8 @@ func (s *slots) addDelivery(e logEntry) {
 			n++
 		}
 	}
-	if n > e.m.window {
+	// In real time an update takes a while. The responses of that time are in the next period, though they free slots here.
+	if n > e.m.window && (!s.r.real || e.at < s.end) {
 		s.fail(s.states[e.id], "%v has %d messages in flight, its window is %d", e.m, n, e.m.window)
 	}
 }

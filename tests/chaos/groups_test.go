@@ -61,13 +61,14 @@ func TestGroupsUnderFireOnARealServer(t *testing.T) {
 	if testenv.TCP.Get() == "" {
 		t.Skip("NOT TESTED: GOEVENTSTORE_TEST_TCP does not name a real server")
 	}
+	network := realNetwork(t)
 	const longest = 12 * time.Second
 	for seed := range uint64(3) {
 		t.Run(strconv.FormatUint(seed+1, 10), func(t *testing.T) {
 			t.Parallel()
 			p := newGroupPlan(seed + 1)
 			p.shorten(longest)
-			r := p.start(t, faultnet.TCP{}, nil, joinReal)
+			r := p.start(t, network(t), nil, joinReal)
 			r.play()
 			if wrong := r.check(); wrong != "" {
 				t.Fatalf("%s\n\nPlan of seed %d:\n%v\nWhat happened:\n%s", wrong, seed+1, r.groupPlan, r.report())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -13,9 +14,11 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/overgrpc"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/persistent"
+	"github.com/goeventstore/eventstore/server"
 )
 
 // This test runs a few seeds over gRPC. The step grpc of .ci/run runs all tests that can, with many seeds.
@@ -50,6 +53,43 @@ func runBridged(t *testing.T, w *wire, opts []eventstoretest.Option) *eventstore
 	_, n.tcp, _ = strings.Cut(srv.DirectURL(), "@")
 	n.grpc = strings.Replace(srv.HTTPURL(), "http", "kurrentdb", 1) + "?tls=false"
 	return srv
+}
+
+// realNetwork returns the network in which each test below t reaches the real server. If the environment names it for
+// gRPC, these tests get a target for TCP, and a bridge.
+func realNetwork(t *testing.T) func(*testing.T) eventstoretest.Network {
+	t.Helper()
+	if !overgrpc.Real() {
+		return func(*testing.T) eventstoretest.Network { return faultnet.TCP{} }
+	}
+	const tcp = "bridge.invalid:1113" // only bridgedNetwork knows this address
+	grpc := testenv.TCP.Get()
+	parsed, err := url.Parse(grpc)
+	require.NoError(t, err)
+	t.Setenv(string(testenv.TCP), (&url.URL{Scheme: "tcp", User: parsed.User, Host: tcp}).String())
+	return func(t *testing.T) eventstoretest.Network {
+		t.Helper()
+		return &bridgedNetwork{Network: faultnet.TCP{}, t: t, tcp: tcp, grpc: grpc}
+	}
+}
+
+// The checker once panicked here, because it had recorded no consumer in the frames of HTTP/2.
+func TestConsumersOfARealServerAreRecordedOverGRPC(t *testing.T) {
+	d := server.Dialect261()
+	d.TLS = false
+	s, err := server.Start(server.Config{Dialect: d})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	t.Setenv(string(testenv.GRPC), "")
+	t.Setenv(string(testenv.HTTP), s.HTTPURL())
+	t.Setenv(string(testenv.TCP), strings.Replace(s.HTTPURL(), "http://", "kurrentdb://admin:changeit@", 1)+"?tls=false")
+	r := newGroupPlan(1).start(t, realNetwork(t)(t), nil, joinReal)
+	defer func() { require.NoError(t, r.direct.Close()) }()
+	require.NoError(t, persistent.Create(t.Context(), r.direct, r.main, "g", persistent.DefaultSettings()))
+	consumer, err := persistent.Join(t.Context(), r.direct, persistent.Config{Stream: r.main, Group: "g"})
+	require.NoError(t, err)
+	require.NoError(t, consumer.Close())
+	require.NotNil(t, r.wire.current("manager", "g"))
 }
 
 func (r *groupRun) bridged() bool {
