@@ -227,7 +227,7 @@ func (w *writer) append(r *Request) error {
 	if err != nil {
 		return err
 	}
-	if len(r.Write.Events) == 0 && w.rules(r).Generation >= Generation261 {
+	if rules := w.node.Dialect; len(r.Write.Events) == 0 && rules.Kurrent && !rules.NoAppendRecords { // both came with 26.0.3
 		d.acceptDeleted(r.Write.Expected)
 	}
 	return w.carryOut(r, &d)
