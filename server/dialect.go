@@ -55,7 +55,8 @@ func Dialect394() Dialect { return Dialect{generation: core.Generation394} }
 func Dialect41() Dialect { return Dialect{} }
 
 // Dialect50 is the behaviour of 5.0: a scavenge gets its reply when it begins, administrators and operators manage
-// persistent subscriptions, and an event whose data do not begin with a number is not a link.
+// persistent subscriptions, most HTTP requests need a user, and an event whose data do not begin with a number is not a
+// link.
 func Dialect50() Dialect { return Dialect{generation: core.Generation50} }
 
 // Dialect20 is the behaviour of 20.6 to 20.10: leaders and followers, filters, TLS on every port, positions in the
