@@ -116,6 +116,7 @@ type Consumer struct {
 	Processed int64   `json:"totalItemsProcessed"`
 	Slots     int     `json:"availableSlots"`
 	InFlight  int     `json:"inFlightMessages"`
+	Name      string  `json:"connectionName"` // of its connection; empty if the server does not report it
 }
 
 // group is a group in the JSON of a server. In a list it has fewer keys.

@@ -161,6 +161,12 @@ func forEach(groups []Group, f func(*Group)) {
 	}
 }
 
+// RestartGroups restarts the part of the server that runs persistent subscriptions. Their consumers are dropped, and
+// each group continues at its checkpoint. It needs a server from 20.10 on, and a user in $admins or $ops.
+func (a *Admin) RestartGroups(ctx context.Context) error {
+	return a.do(ctx, request{op: "restart groups", method: http.MethodPost, path: "/subscriptions/restart"})
+}
+
 // fitsInPath reports whether all servers understand a name in a path. No real server takes a slash. 4.1 also gives 404
 // for the other characters, or replies as for another name.
 func fitsInPath(name string) bool { return !strings.ContainsAny(name, `?#/\`) }

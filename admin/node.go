@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -15,6 +17,13 @@ type Info struct {
 	Version     string `json:"esVersion"`
 	State       string `json:"state"`           // "master", "leader", ...
 	Projections string `json:"projectionsMode"` // "None", "System", "All"; empty when the server does not report it
+}
+
+// IsAtLeast reports whether the node has this version or a later one. A preview counts as its release.
+func (i Info) IsAtLeast(major, minor, patch int) bool {
+	var has [3]int
+	_, _ = fmt.Sscanf(i.Version, "%d.%d.%d", &has[0], &has[1], &has[2]) // what is missing is 0
+	return slices.Compare(has[:], []int{major, minor, patch}) >= 0
 }
 
 // Info returns the version and the state of the node.

@@ -6,6 +6,11 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/server"
 )
 
 // Servers write a progress that is not a number as text.
@@ -28,4 +33,38 @@ func TestAProgressThatIsNotANumber(t *testing.T) {
 		require.Len(t, all, 1)
 		require.Equal(t, one, all[0])
 	}
+}
+
+func TestVersionsAreComparedAsNumbers(t *testing.T) {
+	for version, want := range map[string]bool{
+		"23.10.6.0": true, "23.10.6": true, "23.10.6-rc.1": true, "24.2.0": true, "100.0": true,
+		"23.10.5.9": false, "23.6.7": false, "4.1.4.0": false, "23.10": false, "": false, "unknown": false,
+	} {
+		require.Equal(t, want, admin.Info{Version: version}.IsAtLeast(23, 10, 6), version)
+	}
+}
+
+func TestTheNameOfAConsumer(t *testing.T) {
+	a := canned(t, func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"eventStreamId": "a", "groupName": "g", "connections": [{"connectionName": "billing"}]}`)
+	})
+	g, err := a.WithClient(closedClient(t)).Group(t.Context(), "a", "g")
+	require.NoError(t, err)
+	require.Equal(t, []admin.Consumer{{Name: "billing"}}, g.Consumers)
+}
+
+// closedClient keeps an Admin from connecting to a server that has only the HTTP API.
+func closedClient(t *testing.T) *eventstore.Client {
+	t.Helper()
+	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
+	require.NoError(t, c.Close())
+	return c
+}
+
+func TestRestartGroups(t *testing.T) {
+	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.WithServer(server.Config{Dialect: server.Dialect261()}))
+	a, ctx := srv.Admin(t), t.Context()
+	require.NoError(t, a.RestartGroups(ctx))
+	require.NoError(t, a.CreateUser(ctx, admin.NewUser{Login: "ann", Password: "pw"}))
+	require.ErrorIs(t, a.As("ann", "pw").RestartGroups(ctx), eventstore.ErrAccessDenied)
 }

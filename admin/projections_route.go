@@ -63,13 +63,6 @@ var misread = regexp.MustCompile(`%[[:xdigit:]]{2}|(^|/)\.\.?(/|$)`)
 // isPlain reports whether all servers understand the name of a projection in a path.
 func isPlain(name string) bool { return fitsInPath(name) && !misread.MatchString(name) }
 
-// since reports whether the node has at least this version.
-func (i Info) since(major, minor int) bool {
-	var has [2]int
-	_, _ = fmt.Sscanf(i.Version, "%d.%d", &has[0], &has[1]) // what is missing is 0
-	return slices.Compare(has[:], []int{major, minor}) >= 0
-}
-
 // doProjection sends a request with the protocol that can express it.
 func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 	if err := checkProjectionName(r.name); err != nil {
@@ -87,15 +80,15 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return a.failed(r.op, "", fmt.Errorf("%w: %s needs version %s, and the server has %s", ErrUnsupported, what, version, info.Version))
 	}
 	switch {
-	case r.hasMetadata && !info.since(26, 2): // older servers would ignore these options
+	case r.hasMetadata && !info.IsAtLeast(26, 2, 0): // older servers would ignore these options
 		return unsupported("the metadata of a projection", "26.2")
-	case r.hasEngine2 && !info.since(26, 1):
+	case r.hasEngine2 && !info.IsAtLeast(26, 1, 0):
 		return unsupported("the engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
-	case info.since(22, 10):
+	case info.IsAtLeast(22, 10, 0):
 		return a.callLeader(ctx, r, info)
-	case r.rpcMethod == "Create", misread.MatchString(r.name), !info.since(20, 0) && strings.ContainsAny(r.name, `?#\`):
+	case r.rpcMethod == "Create", misread.MatchString(r.name), !info.IsAtLeast(20, 0, 0) && strings.ContainsAny(r.name, `?#\`):
 		return unsupported(`a name with / \ ? # or %`, "22.10")
 	}
 	return a.do(ctx, r.request) // the server does not take the name for that of another projection
