@@ -48,6 +48,18 @@ func (w *world) setMetadata(stream, metadata string) {
 	require.NoError(w, err)
 }
 
+// scavenge removes the events of a stream before a number, and leaves no metadata that would explain the gap.
+func (w *world) scavenge(stream string, before int) {
+	w.setMetadata(stream, fmt.Sprintf(`{"$tb":%d}`, before))
+	_, err := w.direct().Scavenge(w.Context())
+	require.NoError(w, err)
+	synctest.Wait()
+	w.setMetadata(stream, `{}`)
+	page, err := w.direct().ReadPage(w.Context(), stream, eventstore.Start, 4096)
+	require.NoError(w, err)
+	require.EqualValues(w, before, page.Events[0].Event.Number)
+}
+
 // slowConn delivers 1 KiB each 100 ms.
 type slowConn struct{ net.Conn }
 
@@ -293,6 +305,9 @@ func TestRepliesAreThoseOfTCP(t *testing.T) {
 				c.compareStreams(streams)
 				c.compareAll()
 				c.compareWithRecordings()
+				w.fill("scavenged", 55, 1)
+				w.scavenge("scavenged", 50)
+				c.compareStreams([]string{"scavenged"})
 				c = w.compare("")
 				c.stream(&messages.StreamRead{Stream: "$users", Count: 1})
 				c.event(&messages.EventRead{Stream: "$users"})

@@ -70,6 +70,7 @@ func TestRemovedEventsCostNoConnection(t *testing.T) {
 	}{
 		"$maxCount": {before: func(w *world) { w.setMetadata("a", `{"$maxCount":50}`) }, first: 51},
 		"$tb":       {after: func(w *world) { w.setMetadata("a", `{"$tb":20}`) }, first: 20},
+		"scavenge":  {after: func(w *world) { w.scavenge("a", 30) }, first: 30},
 		"$maxAge": {first: 51, before: func(w *world) {
 			w.setMetadata("a", fmt.Sprintf(`{"$maxAge":%d}`, maxAge/time.Second))
 			w.expire()
