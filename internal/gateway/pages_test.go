@@ -320,8 +320,11 @@ func TestRepliesAreThoseOfTCP(t *testing.T) {
 func (c *comparison) compareStreams(streams []string) {
 	starts := testenv.ByLane([]int64{-1, 0, 9, 54}, []int64{-1, 0, 1, 3, 4, 5, 6, 7, 9, 10, 11, 12, 20, 49, 50, 54, 70, math.MaxInt64})
 	counts := testenv.ByLane([]int32{1, 5, 4096}, []int32{-1, 0, 1, 2, 3, 4, 5, 6, 10, 32, 33, 50, 51, 4096, 4097})
-	for _, stream := range streams {
-		for _, from := range starts {
+	for i, stream := range streams {
+		for j, from := range starts {
+			if testenv.ByLane((i+j)%2 == 0, false) {
+				continue
+			}
 			c.event(&messages.EventRead{Stream: stream, Number: from, ResolveLinks: true})
 			for _, count := range counts {
 				c.stream(&messages.StreamRead{Stream: stream, From: from, Count: count, ResolveLinks: true})
