@@ -53,6 +53,8 @@ type session struct {
 	appends *appends
 	wide    atomic.Bool // the client has event numbers with 64 bits
 
+	excusedUntil atomic.Pointer[time.Time] // the client may be silent until then; nil before the first large reply
+
 	// Only Read uses these.
 	in      *bufio.Reader
 	login   []byte // the credentials of the last Authenticate, as a frame has them
@@ -65,7 +67,8 @@ type session struct {
 
 // serve serves a client until its connection ends, and logs why.
 func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
-	s := &session{Conn: nc, g: g, appends: newAppends(g.large), in: bufio.NewReader(timedReader{nc}), turn: make(chan struct{}, 1)}
+	s := &session{Conn: nc, g: g, appends: newAppends(g.large), turn: make(chan struct{}, 1)}
+	s.in = bufio.NewReader(timedReader{s})
 	s.ctx, s.end = context.WithCancelCause(ctx)
 	var goroutines sync.WaitGroup
 	defer goroutines.Wait()
@@ -166,7 +169,8 @@ func (s *session) write(frames []byte) error {
 	}
 	for part := range slices.Chunk(frames, writeSize) {
 		if len(frames) > writeSize { // the client gets no heartbeat that it could answer, so only its reading counts
-			_ = s.SetReadDeadline(time.Now().Add(clientTimeout + heartbeatInterval))
+			until := time.Now().Add(clientTimeout + heartbeatInterval)
+			s.excusedUntil.Store(&until)
 		}
 		_ = s.SetWriteDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Write
 		if _, err := s.Conn.Write(part); err != nil {
@@ -181,12 +185,18 @@ func (s *session) write(frames []byte) error {
 }
 
 // timedReader fails when a client is silent. The time in which nobody reads does not count.
-type timedReader struct{ nc net.Conn }
+type timedReader struct{ s *session }
 
 func (r timedReader) Read(b []byte) (int, error) {
-	_ = r.nc.SetReadDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Read
-	n, err := r.nc.Read(b)
-	return n, explain(err, errSilent)
+	for deadline := time.Now().Add(clientTimeout); ; {
+		_ = r.s.SetReadDeadline(deadline) // if it fails, so does Read
+		n, err := r.s.Conn.Read(b)
+		until := r.s.excusedUntil.Load()
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || until == nil || !until.After(deadline) {
+			return n, explain(err, errSilent)
+		}
+		deadline = *until
+	}
 }
 
 // explain returns the reason to log for an error of the socket. late is the one for a deadline.
