@@ -22,10 +22,10 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 			nodes := w.startCluster()
 			leader, _ := nodes.Leader()
 			w.startGateway(Config{Target: "kurrentdb://" + balancer + "?tls=false"})
-			var dials atomic.Int64
+			var clients atomic.Int64 // not the dials, because net/http may open a further connection for a client
 			w.gateway.nodes.options.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				if addr == balancer { // round robin, from a follower on
-					return w.network.Dial(ctx, network, hostOf(nodes, (leader+int(dials.Add(1)))%3))
+					return w.network.Dial(ctx, network, hostOf(nodes, (leader+1+int(clients.Load()))%3))
 				}
 				if hangs {
 					<-ctx.Done()
@@ -37,6 +37,8 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 				c := w.dial(admin)
 				c.send(appendOf("a", 1))
 				c.expectEnd()
+				synctest.Wait()
+				clients.Add(1)
 			}
 			require.EqualValues(t, 0, w.dial(admin).stores(appendOf("a", 1)))
 			require.Less(t, time.Since(begun), w.gateway.nodes.options.Timeout)
