@@ -35,6 +35,7 @@ type sender struct {
 	authorization string // "" for the token, if the bridge has one
 	needsLeader   bool
 	anonymous     bool   // the call has no token
+	wide          bool   // the call uses node.wide
 	chain         uint64 // see Chained
 }
 
@@ -105,7 +106,11 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 	if err := b.setHeaders(ctx, request.Header, s); err != nil {
 		return nil, err
 	}
-	if c.reply, err = b.node.transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
+	transport := b.node.transport
+	if s.wide {
+		transport = b.node.wide
+	}
+	if c.reply, err = transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
 		return nil, c.failed(errorOfTransport(err))
 	}
 	if err := c.checkHeaders(); err != nil {

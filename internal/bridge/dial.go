@@ -26,6 +26,7 @@ type node struct {
 	cfg       *Config
 	url       string
 	transport *http.Transport
+	wide      *http.Transport // for the large read of Config.ExactPages; it connects at its first call
 	version   version
 	addr      string // for further connections
 
@@ -61,6 +62,11 @@ func newNode(b *Bridge) *node {
 	n.transport.DialContext, n.transport.DialTLSContext = dial, dial
 	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {
 		n.url = "https://" + escapeZone(cfg.Addr)
+	}
+	// A call gets one buffer of bytes in a round trip, and all calls of a connection have the same size of buffer.
+	if cfg.ExactPages {
+		n.wide = n.transport.Clone()
+		n.wide.HTTP2.MaxReceiveBufferPerStream = StreamingBuffer
 	}
 	return n
 }
@@ -145,6 +151,9 @@ func (n *node) close() {
 		_ = s.Conn.Close()
 	}
 	n.transport.CloseIdleConnections()
+	if n.wide != nil {
+		n.wide.CloseIdleConnections()
+	}
 }
 
 // socket is a connection to the node, below TLS.

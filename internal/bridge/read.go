@@ -51,6 +51,7 @@ const subscribing = 0
 // openRead begins a read of count events, or a subscription. The caller must close the call.
 func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
 	s := r.sender
+	s.wide = r.exact != nil && !r.exact.isSmall
 	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
 	if count == subscribing {
 		o.Extent, s.needsLeader = &rpcpb.ReadRequest_Options_Subscribe{}, false // a follower would end it with Unknown

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
@@ -46,6 +47,25 @@ func TestALargePageHasAllItsEvents(t *testing.T) {
 		require.EqualValues(t, 12, page.GetNextEventNumber())
 		all, _, _ := c.gateway.all(allRead{count: 12, backward: true}, endOfLog)
 		require.Zero(t, all.GetEvents()[len(all.GetEvents())-1].GetEvent().GetEventNumber())
+	})
+}
+
+// With the small buffer of a subscription, this page would take 48 round trips.
+func TestALargePageTakesFewRoundTrips(t *testing.T) {
+	const roundTrip = 60 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, network: memnet.New()}
+		w.startServer()
+		w.fill("a", 30, 400_000)
+		distance := faultnet.Distance{Inner: w.network, RoundTrip: roundTrip}
+		w.startGateway(Config{Target: "kurrentdb://127.0.0.1:2113?tls=false", Dial: distance.Dial})
+		c := w.dial(admin)
+		c.ping()
+		begun := time.Now()
+		var page pb.ReadStreamEventsCompleted
+		c.expect(c.send(&messages.StreamRead{Stream: "a", Count: 100}), messages.ReadStreamEventsForwardCompleted, &page)
+		require.Len(t, page.GetEvents(), 30)
+		require.Less(t, time.Since(begun), 16*roundTrip)
 	})
 }
 
