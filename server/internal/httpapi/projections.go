@@ -43,7 +43,9 @@ func (a *api) projectionRoutes() []route {
 		// The results of a system projection are in its streams, so these have no body.
 		one("/state", (*call).projectionState), one("/result", (*call).projectionState),
 		route{method: http.MethodGet, path: "/projection/{name}/query", serve: ofProjection((*call).projectionQuery)},
-		command("enable", turn(true)), command("disable", turn(false)), command("reset", a.projector.Reset),
+		command("enable", turn(true)), command("disable", turn(false)), command("abort", turn(false)), command("reset", a.projector.Reset),
+		route{method: http.MethodPost, path: "/projections/continuous", consumes: anyMedia, serve: refuseScript},
+		route{method: http.MethodPut, path: "/projection/{name}/query", consumes: anyMedia, serve: refuseScript},
 	)
 	forOperators := allowed(operators,
 		one("/config", (*call).projectionConfig),
@@ -55,6 +57,12 @@ func (a *api) projectionRoutes() []route {
 		})
 	}
 	return slices.Concat(forUsers, forOperators)
+}
+
+// refuseScript replies to a request that has a query in JavaScript.
+func refuseScript(*call) response {
+	const text = "The embedded server has only the system projections. Use a real server for projections in JavaScript."
+	return response{status: http.StatusNotImplemented, media: mediaPlain, body: []byte(text)}
 }
 
 var neverCached = []string{"Cache-Control", "max-age=0, no-cache, must-revalidate", "Vary", "Accept"}
