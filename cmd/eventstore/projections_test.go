@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -15,12 +16,21 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// projectionScript returns a function that runs a command of projections on a server that accepts each change. The
-// function returns the changes that the server has got.
-func projectionScript(t *testing.T) (*script, func(in, command string) string) {
-	t.Helper()
-	s, changes := newScript(t, "tcp"), make(chan string, 10)
-	s.run("")
+func init() {
+	// projector NAME: start a server that accepts up to 10 changes of projections. $NAME is its address, and $QUERY a file.
+	scriptCommands["projector"] = func(s *script, _ string, args []string) {
+		url, _ := acceptProjections(s)
+		query := filepath.Join(s.TempDir(), "query.js")
+		require.NoError(s, os.WriteFile(query, []byte("q"), 0o600))
+		s.Setenv(args[0], url)
+		s.Setenv("QUERY", query)
+	}
+}
+
+// acceptProjections starts a server that accepts each change of a projection, and reports it.
+func acceptProjections(tb testing.TB) (url string, changes chan string) {
+	tb.Helper()
+	changes = make(chan string, 10)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch body, _ := io.ReadAll(r.Body); {
 		case r.Method == http.MethodGet:
@@ -31,9 +41,19 @@ func projectionScript(t *testing.T) (*script, func(in, command string) string) {
 			changes <- strings.TrimSpace(r.Method + " " + r.RequestURI + " " + string(body))
 		}
 	}))
-	t.Cleanup(srv.Close)
+	tb.Cleanup(srv.Close)
+	return srv.URL, changes
+}
+
+// projectionScript returns a function that runs a command of projections on a server that accepts each change. The
+// function returns the changes that the server has got.
+func projectionScript(t *testing.T) (*script, func(in, command string) string) {
+	t.Helper()
+	s := newScript(t, "tcp")
+	s.run("")
+	url, changes := acceptProjections(t)
 	return s, func(in, command string) (got string) {
-		s.eventstore(in, append(strings.Fields("projections "+command), "--connect", srv.URL))
+		s.eventstore(in, append(strings.Fields("projections "+command), "--connect", url))
 		for len(changes) > 0 {
 			got += <-changes
 		}
