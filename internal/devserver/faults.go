@@ -35,7 +35,7 @@ func (s *Server) reset(r *http.Request, _ nodes) error {
 	if err := s.closeNodes(); err != nil {
 		return refusal{err, http.StatusInternalServerError}
 	}
-	err := s.startNodes()
+	err := s.startNodes() //nolint:contextcheck // it does not wait
 	if err == nil {
 		err = s.nodes.WaitReady(r.Context())
 	}
