@@ -306,6 +306,7 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		}
 		require.Equal(t, int64(len(events)), next)
 	}
+	running.Wait() // the last event can arrive before the reply to its append, which cancel would interrupt
 	for e, err := range open(t).Follow(ctx, stream, 0) {
 		if err != nil {
 			require.ErrorIs(t, err, context.Canceled)
