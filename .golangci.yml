@@ -133,7 +133,7 @@ linters:
       - path: (^|/)tests/compat/formats/
         linters: [contextcheck]
       # A comparison with the stored events serves several calls, so it does not end with the context of one.
-      - path: (^|/)internal/transport/
+      - path: (^|/)internal/client/transport/
         linters: [contextcheck]
         text: compareAppends
       # The end of one call can send the appends of other callers, which have their own contexts.

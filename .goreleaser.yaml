@@ -18,7 +18,7 @@ builds:
     goarch: [amd64, arm64]
     env: [CGO_ENABLED=0, GOWORK=off]
     flags: [-trimpath]
-    ldflags: ["-s -w -X github.com/goeventstore/eventstore/internal/program.release=v{{ .Version }}"]
+    ldflags: ["-s -w -X github.com/goeventstore/eventstore/internal/cli/program.release=v{{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
     hooks:
       post:

@@ -3,8 +3,8 @@ package eventstore
 import (
 	"context"
 
-	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
 // PendingWrite is an append that AppendAsync has started. Only one goroutine at a time may use it.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/bridge"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/cluster"
-	"github.com/goeventstore/eventstore/internal/paging"
-	"github.com/goeventstore/eventstore/internal/target"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/client/paging"
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 

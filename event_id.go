@@ -7,7 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/goeventstore/eventstore/internal/appendqueue"
+	"github.com/goeventstore/eventstore/internal/client/appendqueue"
 )
 
 // madeID is an id that WithNewID has made. All copies of the event share it.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/dotnet"
-	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
 // The types of system events that a client writes.

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/goeventstore/eventstore/internal/access"
-	"github.com/goeventstore/eventstore/internal/streammeta"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
 // Servers read metadata and settings with a lenient parser. The client must agree with them, because an access list that it

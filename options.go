@@ -16,10 +16,10 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/cluster"
-	"github.com/goeventstore/eventstore/internal/bridge"
-	"github.com/goeventstore/eventstore/internal/secure"
-	"github.com/goeventstore/eventstore/internal/target"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/goeventstore/eventstore/internal/paging"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/client/paging"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
 

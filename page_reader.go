@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/goeventstore/eventstore/internal/paging"
+	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )

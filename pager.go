@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/goeventstore/eventstore/internal/paging"
+	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
 // Pager is for the packages of this module that catch up on a stream. Programs use ReadStream or ReadPage. expected is how

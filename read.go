@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/goeventstore/eventstore/internal/paging"
+	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/messages"
 )
 

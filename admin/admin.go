@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
 // Errors of this package. Methods also return eventstore.ErrAccessDenied, ErrNotAuthenticated, ErrTimeout and

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/gossipdoc"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
 // Groups returns the groups of all streams, with their lag. It makes a few requests for each group, for 16 groups at a time.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/backlog"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
 // A server reports the messages that a group has in memory, but not how far the group has read. There are three cases:

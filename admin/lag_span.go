@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/backlog"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
 // scanTime is how long one call scans $all, for all groups together.

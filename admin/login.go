@@ -7,7 +7,7 @@ import (
 	"net"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // As returns a copy of a whose requests have this login and password. They replace the password or the token of New,

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/goeventstore/eventstore/internal/gossipdoc"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
 // Info has the version and the state of a node.

@@ -13,7 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
 // ReplayParked makes the server deliver all parked messages of a group again.

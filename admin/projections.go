@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // Projection has the state and the progress of a projection.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // MaxQuerySize is how many bytes the query of a projection may have, and also its metadata.

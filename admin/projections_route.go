@@ -19,9 +19,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/gossipdoc"
-	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // Requests for projections use the HTTP API, which all versions have, which followers forward, and whose failures say

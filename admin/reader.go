@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
 // WithClient returns a copy of a that reads the streams of groups through c, with opts such as eventstore.As. c must be

@@ -6,8 +6,8 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/typed"
 )
 

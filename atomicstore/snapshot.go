@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 	"github.com/goeventstore/eventstore/typed"
 )
 

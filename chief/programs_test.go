@@ -34,7 +34,7 @@ type setup struct {
 	isNewer  bool   // it also stores an event of a type that the older version does not know
 }
 
-// programs has the same program with each package that uses internal/engine. This module is the only one that has them all.
+// programs has the same program with each package that uses internal/app/engine. This module is the only one that has them all.
 var programs = map[string]func(*testing.T, setup) program{
 	"atomicstore": withStore, "atomicstore folded": withFoldedStore, "eventsrc": withView, "chief": withService,
 }

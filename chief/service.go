@@ -20,7 +20,7 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/compaction"
 	"github.com/goeventstore/eventstore/chief/internal/unary"
-	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
 // Config has the settings of a Service. Service and Writer are required.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/gossipdoc"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
 // Member is one node of a cluster, with the addresses that a client needs to connect to it. For all that a node reports

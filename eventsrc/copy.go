@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/scope"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // Lister is a Storage that can list its streams. All storages of this repository can. For the result of On or

@@ -9,7 +9,7 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
 // copyMetadata gives the stream in the new storage the metadata of the old one. It leaves out TruncateBefore: whoever deletes

@@ -6,8 +6,8 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // Join returns a storage for moving streams from an old storage to a new one while programs run. Reads return the events of

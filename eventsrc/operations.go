@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
 // ValueOperation decides what Values.Save stores for the current value of a key. Put, Delete and Modify return one, and

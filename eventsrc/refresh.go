@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
 // Refresh computes the state of a key from all events again, and replaces all its snapshots and epochs. If the value cannot

@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
+	"github.com/goeventstore/eventstore/internal/app/engine"
 	"github.com/goeventstore/eventstore/subscription"
 )
 

@@ -7,8 +7,8 @@ import (
 	"reflect"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/erasure"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
 // Tx is one run of the function of Transact. Pass it to View.Read and View.Emit. It is not safe for concurrent use, and these

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/jsonshape"
-	"github.com/goeventstore/eventstore/internal/quickjson"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/quickjson"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/typed"
 )
 

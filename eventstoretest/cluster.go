@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/localcert"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
 	"github.com/goeventstore/eventstore/server"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 

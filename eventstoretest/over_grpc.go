@@ -5,8 +5,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/localcert"
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
+	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 

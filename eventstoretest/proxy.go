@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/localcert"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // proxy accepts connections of clients, and forwards their frames to connections to the server. One goroutine for each

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/goeventstore/eventstore/internal/localcert"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // TLS makes the clients connect to the proxy with TLS. All faults still work. The certificate is made for this test,

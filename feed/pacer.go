@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // pacer limits how many documents the index gets in a second. The live generation can use the whole limit, and the one

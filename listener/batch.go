@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // BatchHandler handles consecutive events. When it returns an error or panics, the listener calls it again for each

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"sync/atomic"
 
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // CheckpointID is for a Store that lets listeners notice the restore of a backup across restarts. It returns the id of the

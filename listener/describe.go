@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 )
 
 // describedKey is the key under which the context of Run has its listener, so that a StreamStore can describe it, also through

@@ -6,7 +6,7 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // The server writes a secondary index after the log and in the same order. So a read of an index is complete up to its

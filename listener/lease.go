@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // ErrFenced says that this instance has lost its lease, or may have lost it. The store did not save the checkpoint.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // sink handles events and stores the checkpoint. New, NewBatch and NewTx have one each.

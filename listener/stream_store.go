@@ -12,9 +12,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/checkpoints"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // StreamStore returns a store that keeps each checkpoint in its own stream, as the last event. The name of the stream

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // origin is where the current subscription of a listener began.

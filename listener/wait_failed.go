@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // checkNotGivenUp returns ErrGivenUp if the listener has given up on the event since it was written, or on an earlier one

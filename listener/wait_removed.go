@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 )
 
 // A checkpoint also passes events that were removed before the listener read them. So WaitFor returns nil only if the

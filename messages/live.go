@@ -1,6 +1,6 @@
 package messages
 
-import "github.com/goeventstore/eventstore/internal/wire"
+import "github.com/goeventstore/eventstore/internal/protocol/wire"
 
 // DecodeAppeared decodes the body of StreamEventAppeared into e.
 func DecodeAppeared(b []byte, names *Names, e *ResolvedEvent) error {

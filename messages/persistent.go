@@ -5,7 +5,7 @@ import (
 
 	"github.com/goeventstore/eventstore/messages/pb"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // NakAction says what the server does with events that a consumer does not acknowledge.

@@ -3,7 +3,7 @@ package messages
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // StreamRead requests a page of a stream, with ReadStreamEventsForward or ReadStreamEventsBackward.

@@ -3,7 +3,7 @@ package messages
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // AllRead requests a page of all streams, with ReadAllEventsForward or ReadAllEventsBackward.

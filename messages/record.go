@@ -6,7 +6,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // EventRecord is a stored event. After Decode, Data and Metadata refer to the decoded bytes.

@@ -4,7 +4,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 // NewEvent is an event to write. After Decode, Data and Metadata refer to the decoded bytes.

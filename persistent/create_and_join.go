@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // CreateAndJoin creates a group if it is missing, and joins it. Each process of a service can call it at its start. Leave

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
 // A server stores End as -1. Until the first checkpoint, it starts such a group at the new end whenever it loads it, and

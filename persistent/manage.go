@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/messages"
 )
 

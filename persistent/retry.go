@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
 const (

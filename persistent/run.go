@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // NackError is returned by a handler of Run or RunEvents to say what the server does with the message. After any other

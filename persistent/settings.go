@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
-	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages"
 )
 

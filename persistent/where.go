@@ -9,9 +9,9 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
-	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
 // This file has the two filters: Config.Where, which a worker applies, and Settings.Where, which the server applies.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/goeventstore/eventstore/internal/gate"
+	"github.com/goeventstore/eventstore/internal/base/gate"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 	"github.com/goeventstore/eventstore/server/internal/quorum"

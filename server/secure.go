@@ -7,7 +7,7 @@ import (
 	"io"
 	"net"
 
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // listenTCP opens the address for TCP clients and returns the scheme of its URL.

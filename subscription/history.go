@@ -8,7 +8,7 @@ import (
 	"log/slog"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // This file decides when the subscription asks package history about its checkpoint. Recv delivers no event while the

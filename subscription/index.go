@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/index"
-	"github.com/goeventstore/eventstore/internal/transport"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
 // A server writes its indexes after the log. So the pages of an index can end long before the confirmed position, and the

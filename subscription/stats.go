@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // Stats has the state and the counters of a subscription.

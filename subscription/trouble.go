@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // retryLater waits and returns nil if the subscription is to try again after this error. Otherwise it returns the

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/erasure"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
 // CachedKeys returns keys that are kept in memory for a time after they were read, to decrypt events. Without it, each

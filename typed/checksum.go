@@ -5,7 +5,7 @@ import (
 	"hash/fnv"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
 // Checksum returns a short text that changes with the names of the event types, their Go types, and the exported fields and

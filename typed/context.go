@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // MetadataFromContext returns a copy of the registry whose EncodeContext takes metadata from its context. Packages

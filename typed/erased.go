@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/goeventstore/eventstore/internal/erasure"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/listener"
 )
 

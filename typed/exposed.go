@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/goeventstore/eventstore/internal/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
 // This file closes the ways by which personal data could pass the encryption: inside of other fields, under other keys of

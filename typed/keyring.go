@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/erasure"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
 // keyring looks up the keys for one call of a registry.

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/jsonshape"
-	"github.com/goeventstore/eventstore/internal/quickjson"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/quickjson"
 	"github.com/goeventstore/eventstore/internal/testkit/shapes"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )

@@ -6,8 +6,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore/internal/jsonshape"
-	"github.com/goeventstore/eventstore/internal/quickjson"
+	"github.com/goeventstore/eventstore/internal/base/jsonshape"
+	"github.com/goeventstore/eventstore/internal/base/quickjson"
 )
 
 // Type is a Go type of events, with the name of its event type and its encoding. JSON, Proto and Encoded return one.

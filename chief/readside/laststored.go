@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 )
 
 // replaceStored appends a value to a stream in place of the one that has the version, and returns its version.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
 )
 
 // pages keeps the last pages of stored events that a shard of this process has read, so that the other shards need not read

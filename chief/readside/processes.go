@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 )
 
 // processes knows which processes are alive. Each of them appends an event to the same stream every third of ttl. A process

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/newfile"
+	"github.com/goeventstore/eventstore/internal/base/newfile"
 )
 
 // backup is the command backup.

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/goeventstore/eventstore/internal/secure"
-	targets "github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	targets "github.com/goeventstore/eventstore/internal/client/target"
 )
 
 // loadCertificate returns the settings for the flags --tls-cert and --tls-key, or nil without them. Each handshake gets

@@ -10,8 +10,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/groupconfig"
-	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 	"github.com/goeventstore/eventstore/server"
 )
 

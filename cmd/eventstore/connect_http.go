@@ -12,9 +12,9 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/gossipdoc"
-	"github.com/goeventstore/eventstore/internal/pause"
-	targets "github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	targets "github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
 // httpConnection has the flags of the commands that use the HTTP API.

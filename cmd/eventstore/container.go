@@ -19,8 +19,8 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/goeventstore/eventstore/internal/container"
-	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/cli/container"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // containerFlag ends the entry point of the image. The arguments after it are those of the container.

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/newfile"
-	"github.com/goeventstore/eventstore/internal/program"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/newfile"
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // twoServers has the flags of the commands that use an old and a new server.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/newfile"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/base/newfile"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // exportFile is the command export.

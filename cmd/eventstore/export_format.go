@@ -20,7 +20,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // exportVersion is the version of the format that export writes. docs/moving.md describes it.

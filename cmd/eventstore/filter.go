@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/index"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
 // filters has the flags that select events.

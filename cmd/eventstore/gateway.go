@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/gateway"
+	"github.com/goeventstore/eventstore/internal/cli/gateway"
 )
 
 // gatewayCommand is the command gateway.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/seek"
+	"github.com/goeventstore/eventstore/internal/app/seek"
 	"github.com/goeventstore/eventstore/persistent"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // Exit codes of failures.

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/scope"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // selection has the flags that select streams, besides a category.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/internal/cli/page"
 )
 
 // showPage is the command page.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/health"
-	targets "github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/cli/health"
+	targets "github.com/goeventstore/eventstore/internal/client/target"
 )
 
 // errProblems says that status has printed problems. The program then ends without a further message.

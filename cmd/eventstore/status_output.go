@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/health"
+	"github.com/goeventstore/eventstore/internal/cli/health"
 )
 
 // statusJSON is the report for monitoring. docs/status.md lists its keys.

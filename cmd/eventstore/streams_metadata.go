@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/seek"
-	"github.com/goeventstore/eventstore/internal/streammeta"
+	"github.com/goeventstore/eventstore/internal/app/seek"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
 type streamMetadata struct {

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/transfer"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
 // translate is the command translate.

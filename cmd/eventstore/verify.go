@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/transfer"
-	"github.com/goeventstore/eventstore/internal/verify"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/internal/move/verify"
 )
 
 // verifyCopy is the command verify.

@@ -3,7 +3,7 @@ package main
 import (
 	"runtime"
 
-	"github.com/goeventstore/eventstore/internal/program"
+	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
 // version is the command version.

@@ -24,8 +24,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/internal/dbstorage"
-	"github.com/goeventstore/eventstore/internal/engine"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // Storage is an eventsrc.MultiAppender, an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use. While another

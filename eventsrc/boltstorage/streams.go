@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // Streams implements eventsrc.Lister. The caller can use the storage while it gets the names.

@@ -50,8 +50,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/eventsrc/internal/dbstorage"
-	"github.com/goeventstore/eventstore/internal/pause"
-	"github.com/goeventstore/eventstore/internal/sqltx"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/sqltx"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
 // Dialect is the kind of database.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/sqltx"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
 // isOutage reports whether an error of a handler's statement shows that the database has failed, and not the statement.

@@ -67,7 +67,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/sqltx"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
 )
 

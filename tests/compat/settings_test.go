@@ -13,7 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
 // The files of targets have a target in each line, then a setting of the client and the value that the target gives it.

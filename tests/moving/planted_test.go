@@ -56,7 +56,7 @@ func buildWithBugs(t *testing.T) program {
 	t.Helper()
 	overlay := make(map[string]string)
 	for pkg, bugs := range map[string][]bug{"transfer": slices.Concat(unchecked, bugsOfCopy), "verify": bugsOfVerify} {
-		folder, err := filepath.Abs(filepath.Join(root, "internal", pkg))
+		folder, err := filepath.Abs(filepath.Join(root, "internal", "move", pkg))
 		require.NoError(t, err)
 		files, err := filepath.Glob(filepath.Join(folder, "*.go"))
 		require.NoError(t, err)

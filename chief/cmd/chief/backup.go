@@ -17,7 +17,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/unary"
-	"github.com/goeventstore/eventstore/internal/newfile"
+	"github.com/goeventstore/eventstore/internal/base/newfile"
 	"github.com/goeventstore/eventstore/server"
 )
 

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/goeventstore/eventstore/chief"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // settings are what the variables say.

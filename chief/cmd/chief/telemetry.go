@@ -25,7 +25,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 	eventstoreotel "github.com/goeventstore/eventstore/plugin/otel"
 )
 

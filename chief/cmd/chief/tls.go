@@ -17,7 +17,7 @@ import (
 	"golang.org/x/text/transform"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
 // tlsSettings have the TLS of the ports. All are nil without TLS.

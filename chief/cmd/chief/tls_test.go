@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/goeventstore/eventstore/chief/internal/cospb"
-	"github.com/goeventstore/eventstore/internal/secure"
+	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/internal/testkit/certs"
 )
 

@@ -19,9 +19,9 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
-	"github.com/goeventstore/eventstore/internal/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/history"
-	"github.com/goeventstore/eventstore/internal/pause"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 const (

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/consumer"
-	"github.com/goeventstore/eventstore/internal/history"
-	"github.com/goeventstore/eventstore/internal/streammeta"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
 const (

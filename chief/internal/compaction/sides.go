@@ -13,7 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
-	"github.com/goeventstore/eventstore/internal/history"
+	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
 // agreement has the keys of the last event in layout.ControlStream that compaction needs. Package readside explains them.

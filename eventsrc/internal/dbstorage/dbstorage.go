@@ -12,7 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/internal/quickjson"
+	"github.com/goeventstore/eventstore/internal/base/quickjson"
 )
 
 // PageBytes is the size at which a page ends, also if the caller has asked for more events.

@@ -81,6 +81,13 @@ func checkModule(ctx context.Context, root, module string) (problems []string, e
 
 const releasedTexts = "tests/compat/api/*/*.txt"
 
+// moved updates the import paths of internal packages in released texts. A user's program can receive values of their
+// types but cannot import them, so the path is not part of the API.
+var moved = strings.NewReplacer(
+	`/internal/target"`, `/internal/client/target"`,
+	`/internal/transport"`, `/internal/client/transport"`,
+)
+
 // readTexts returns the API texts of a module in the files that match a pattern.
 func readTexts(root, pattern, module string) (texts []*api, err error) {
 	files := os.DirFS(root)
@@ -96,7 +103,7 @@ func readTexts(root, pattern, module string) (texts []*api, err error) {
 		if err != nil {
 			return nil, err
 		}
-		a, err := parse(name, string(source))
+		a, err := parse(name, moved.Replace(string(source)))
 		if err != nil {
 			return nil, err
 		}

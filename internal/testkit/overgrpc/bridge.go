@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/bridge"
-	"github.com/goeventstore/eventstore/internal/target"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 )
 

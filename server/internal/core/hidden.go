@@ -3,7 +3,7 @@ package core
 import (
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
 )
 
 // epochStream is where a real server records each election. The embedded server does not write it.

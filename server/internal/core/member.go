@@ -3,7 +3,7 @@ package core
 import (
 	"sync/atomic"
 
-	"github.com/goeventstore/eventstore/internal/gate"
+	"github.com/goeventstore/eventstore/internal/base/gate"
 	"github.com/goeventstore/eventstore/server/internal/quorum"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/dotnet"
-	"github.com/goeventstore/eventstore/internal/streammeta"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )

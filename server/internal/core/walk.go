@@ -1,7 +1,7 @@
 package core
 
 import (
-	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )

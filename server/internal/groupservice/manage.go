@@ -3,7 +3,7 @@ package groupservice
 import (
 	"cmp"
 
-	"github.com/goeventstore/eventstore/internal/access"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/groups"

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/server/internal/indexes"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/access"
-	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 

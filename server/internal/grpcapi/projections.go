@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/goeventstore/eventstore/internal/access"
-	"github.com/goeventstore/eventstore/internal/rpc"
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/server/internal/projections"
 )
 

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/goeventstore/eventstore/internal/rpc/rpcpb"
-	"github.com/goeventstore/eventstore/internal/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
 func mustMarshal(tb testing.TB, m proto.Message) []byte {

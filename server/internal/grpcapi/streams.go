@@ -1,7 +1,7 @@
 package grpcapi
 
 import (
-	"github.com/goeventstore/eventstore/internal/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 )
 
 func (s *Server) streamMethods() []method {

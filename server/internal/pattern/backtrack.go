@@ -6,7 +6,7 @@ import (
 
 	"github.com/dlclark/regexp2/v2/syntax"
 
-	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
 // A matcher reports whether its node, and all that follows the node, matches at a position. If it returns false, it

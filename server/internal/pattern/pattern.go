@@ -15,7 +15,7 @@ import (
 
 	"github.com/dlclark/regexp2/v2/syntax"
 
-	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
 const (

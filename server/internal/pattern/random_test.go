@@ -9,7 +9,7 @@ import (
 	"github.com/dlclark/regexp2/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 

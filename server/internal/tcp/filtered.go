@@ -3,8 +3,8 @@ package tcp
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore/internal/access"
-	"github.com/goeventstore/eventstore/internal/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"

@@ -1,6 +1,6 @@
 package tcp
 
-import "github.com/goeventstore/eventstore/internal/access"
+import "github.com/goeventstore/eventstore/internal/protocol/access"
 
 // grant is the last right to write that a session was given. Most sessions write to the same stream many times.
 type grant struct {

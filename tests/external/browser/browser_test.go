@@ -18,7 +18,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/admin"
-	"github.com/goeventstore/eventstore/internal/page"
+	"github.com/goeventstore/eventstore/internal/cli/page"
 	"github.com/goeventstore/eventstore/internal/testkit/incidents"
 	"github.com/goeventstore/eventstore/internal/testkit/npm"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"

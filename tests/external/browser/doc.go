@@ -1,4 +1,4 @@
-// Package browser tests the web page of internal/page in a browser. It has only tests.
+// Package browser tests the web page of internal/cli/page in a browser. It has only tests.
 //
 // They need the programs chromium, node and npm. Without them they are skipped, or fail in CI. page.js has the steps. It
 // controls Chromium with the npm package playwright-core, which downloads no browser.

@@ -35,179 +35,179 @@ type row struct {
 // import messages may also import messages/pb.
 var table = []row{
 	// packages that know nothing of the protocol
-	{pkg: "internal/pause"},
-	{pkg: "internal/gate"},
-	{pkg: "internal/localcert"},
-	{pkg: "internal/appendqueue"},
-	{pkg: "internal/sqltx", imports: []string{"internal/pause"}},
-	{pkg: "internal/secure"},
-	{pkg: "internal/newfile"},
-	{pkg: "internal/gossipdoc"},
-	{pkg: "internal/wire"},
-	{pkg: "internal/dotnet"},
-	{pkg: "internal/access", imports: []string{"internal/dotnet"}},
-	{pkg: "internal/streammeta", imports: []string{"internal/access", "internal/dotnet"}},
+	{pkg: "internal/base/pause"},
+	{pkg: "internal/base/gate"},
+	{pkg: "internal/base/localcert"},
+	{pkg: "internal/client/appendqueue"},
+	{pkg: "internal/base/sqltx", imports: []string{"internal/base/pause"}},
+	{pkg: "internal/base/secure"},
+	{pkg: "internal/base/newfile"},
+	{pkg: "internal/protocol/gossipdoc"},
+	{pkg: "internal/protocol/wire"},
+	{pkg: "internal/protocol/dotnet"},
+	{pkg: "internal/protocol/access", imports: []string{"internal/protocol/dotnet"}},
+	{pkg: "internal/protocol/streammeta", imports: []string{"internal/protocol/access", "internal/protocol/dotnet"}},
 	// protocol
 	{pkg: "messages/pb"},
-	{pkg: "messages", imports: []string{"messages/pb", "internal/wire"}},
-	{pkg: "internal/index", imports: []string{"messages/pb"}},
-	{pkg: "internal/rpc/rpcpb"},
-	{pkg: "internal/rpc", imports: []string{"messages", "internal/wire", "internal/rpc/rpcpb"}},
-	{pkg: "cluster", imports: []string{"internal/gossipdoc", "internal/rpc", "internal/rpc/rpcpb"}},
+	{pkg: "messages", imports: []string{"messages/pb", "internal/protocol/wire"}},
+	{pkg: "internal/protocol/index", imports: []string{"messages/pb"}},
+	{pkg: "internal/protocol/rpc/rpcpb"},
+	{pkg: "internal/protocol/rpc", imports: []string{"messages", "internal/protocol/wire", "internal/protocol/rpc/rpcpb"}},
+	{pkg: "cluster", imports: []string{"internal/protocol/gossipdoc", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"}},
 	// connection
-	{pkg: "conn", imports: []string{"messages", "internal/secure"}},
+	{pkg: "conn", imports: []string{"messages", "internal/base/secure"}},
 	{
-		pkg: "internal/bridge", imports: []string{"messages", "conn", "internal/rpc", "internal/rpc/rpcpb", "internal/wire", "internal/secure", "internal/pause", "internal/index", "internal/dotnet"},
+		pkg: "internal/client/bridge", imports: []string{"messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
-	{pkg: "internal/transport", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/pause", "internal/appendqueue", "internal/secure"}},
-	{pkg: "internal/paging", imports: []string{"messages", "conn", "internal/bridge", "internal/transport", "internal/pause"}},
+	{pkg: "internal/client/transport", imports: []string{"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue", "internal/base/secure"}},
+	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/bridge", "internal/client/transport", "internal/base/pause"}},
 	{
-		pkg: "internal/gateway", imports: []string{"messages", "conn", "cluster", "internal/bridge", "internal/target", "internal/wire", "internal/secure", "internal/pause"},
-		tests: []string{".", "internal/rpc", "internal/rpc/rpcpb"},
+		pkg: "internal/cli/gateway", imports: []string{"messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire", "internal/base/secure", "internal/base/pause"},
+		tests: []string{".", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"},
 	},
-	{pkg: "internal/target", imports: []string{"cluster", "internal/transport", "internal/secure"}},
-	{pkg: "internal/program", imports: []string{"internal/secure", "internal/target"}},
+	{pkg: "internal/client/target", imports: []string{"cluster", "internal/client/transport", "internal/base/secure"}},
+	{pkg: "internal/cli/program", imports: []string{"internal/base/secure", "internal/client/target"}},
 	{
 		pkg: ".", imports: []string{
-			"messages", "conn", "cluster", "internal/bridge", "internal/transport", "internal/target", "internal/pause", "internal/appendqueue", "internal/index", "internal/secure",
-			"internal/paging", "internal/access", "internal/streammeta", "internal/dotnet",
+			"messages", "conn", "cluster", "internal/client/bridge", "internal/client/transport", "internal/client/target", "internal/base/pause", "internal/client/appendqueue", "internal/protocol/index", "internal/base/secure",
+			"internal/client/paging", "internal/protocol/access", "internal/protocol/streammeta", "internal/protocol/dotnet",
 		},
 	},
 	// subscriptions and administration
-	{pkg: "internal/consumer", imports: []string{".", "messages", "internal/transport", "internal/paging", "internal/index"}},
-	{pkg: "internal/bookkeeping", imports: []string{"."}},
-	{pkg: "internal/history", imports: []string{".", "messages", "internal/bookkeeping", "internal/pause"}},
-	{pkg: "subscription", imports: []string{".", "messages", "internal/transport", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
+	{pkg: "internal/app/consumer", imports: []string{".", "messages", "internal/client/transport", "internal/client/paging", "internal/protocol/index"}},
+	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
+	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause"}},
+	{pkg: "subscription", imports: []string{".", "messages", "internal/client/transport", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/index"}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/bridge", "internal/transport", "internal/consumer", "internal/pause", "internal/index", "internal/groupconfig", "internal/bookkeeping"},
+		pkg: "persistent", imports: []string{".", "messages", "internal/client/bridge", "internal/client/transport", "internal/app/consumer", "internal/base/pause", "internal/protocol/index", "internal/app/groupconfig", "internal/app/bookkeeping"},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
-	{pkg: "internal/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/bridge", "internal/rpc/rpcpb", "internal/dotnet"}},
-	{pkg: "internal/checkpoints", imports: []string{".", "messages/pb", "internal/consumer", "internal/groupconfig"}},
-	{pkg: "internal/backlog", imports: []string{"."}},
-	{pkg: "internal/seek", imports: []string{"."}},
+	{pkg: "internal/app/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/client/bridge", "internal/protocol/rpc/rpcpb", "internal/protocol/dotnet"}},
+	{pkg: "internal/app/checkpoints", imports: []string{".", "messages/pb", "internal/app/consumer", "internal/app/groupconfig"}},
+	{pkg: "internal/app/backlog", imports: []string{"."}},
+	{pkg: "internal/app/seek", imports: []string{"."}},
 	{
-		pkg: "internal/health", imports: []string{
-			".", "admin", "internal/backlog", "internal/checkpoints", "internal/gossipdoc", "internal/groupconfig", "internal/index", "internal/pause",
+		pkg: "internal/cli/health", imports: []string{
+			".", "admin", "internal/app/backlog", "internal/app/checkpoints", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/protocol/index", "internal/base/pause",
 		},
 		tests: []string{"feed", "listener", "persistent"},
 	},
-	{pkg: "internal/page", imports: []string{".", "admin", "internal/index", "internal/health", "internal/groupconfig", "internal/seek"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/target", "internal/gossipdoc", "internal/groupconfig", "internal/backlog", "internal/secure", "internal/rpc", "internal/wire"}},
+	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek"}, tests: []string{"persistent"}},
+	{pkg: "admin", imports: []string{".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog", "internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/bookkeeping", "internal/checkpoints", "internal/consumer", "internal/history", "internal/pause", "internal/index"}},
+	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/index"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
-	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/pause", "internal/sqltx"}},
+	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
 	// events as Go values
 	{
-		pkg: "typed", imports: []string{".", "listener", "internal/consumer", "internal/quickjson", "internal/erasure", "internal/jsonshape"},
+		pkg: "typed", imports: []string{".", "listener", "internal/app/consumer", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape"},
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
-	{pkg: "internal/erasure"},
-	{pkg: "internal/engine", imports: []string{".", "typed", "internal/paging", "internal/history", "internal/pause", "internal/erasure"}},
-	{pkg: "internal/scope", imports: []string{".", "internal/access", "internal/groupconfig", "internal/streammeta"}},
+	{pkg: "internal/base/erasure"},
+	{pkg: "internal/app/engine", imports: []string{".", "typed", "internal/client/paging", "internal/app/history", "internal/base/pause", "internal/base/erasure"}},
+	{pkg: "internal/move/scope", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/protocol/streammeta"}},
 	{
-		pkg: "internal/transfer", tests: []string{"typed"},
+		pkg: "internal/move/transfer", tests: []string{"typed"},
 		imports: []string{
-			".", "admin", "messages", "persistent", "internal/access", "internal/engine", "internal/groupconfig", "internal/index", "internal/pause", "internal/scope", "internal/streammeta",
-			"internal/transport",
+			".", "admin", "messages", "persistent", "internal/protocol/access", "internal/app/engine", "internal/app/groupconfig", "internal/protocol/index", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta",
+			"internal/client/transport",
 		},
 	},
 	{
-		pkg: "internal/verify", imports: []string{".", "internal/access", "internal/groupconfig", "internal/pause", "internal/scope", "internal/streammeta"},
-		tests: []string{"admin", "persistent", "internal/transfer"},
+		pkg: "internal/move/verify", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta"},
+		tests: []string{"admin", "persistent", "internal/move/transfer"},
 	},
 	{
 		pkg:     "atomicstore",
-		imports: []string{".", "typed", "internal/engine", "internal/bookkeeping", "internal/pause", "internal/jsonshape", "internal/erasure"},
+		imports: []string{".", "typed", "internal/app/engine", "internal/app/bookkeeping", "internal/base/pause", "internal/base/jsonshape", "internal/base/erasure"},
 	},
-	{pkg: "internal/quickjson"},
-	{pkg: "internal/jsonshape"},
+	{pkg: "internal/base/quickjson"},
+	{pkg: "internal/base/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
-			".", "subscription", "typed", "internal/bookkeeping", "internal/pause", "internal/quickjson", "internal/jsonshape",
-			"internal/transport", "internal/engine", "internal/erasure", "internal/scope", "internal/transfer",
+			".", "subscription", "typed", "internal/app/bookkeeping", "internal/base/pause", "internal/base/quickjson", "internal/base/jsonshape",
+			"internal/client/transport", "internal/app/engine", "internal/base/erasure", "internal/move/scope", "internal/move/transfer",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
 	{
-		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/consumer", "internal/pause", "internal/erasure"},
+		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/app/consumer", "internal/base/pause", "internal/base/erasure"},
 		tests: []string{"atomicstore"},
 	},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
 	{pkg: "eventsrc/storagetest", imports: []string{".", "eventsrc"}},
-	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/quickjson"}},
+	{pkg: "eventsrc/internal/dbstorage", imports: []string{".", "eventsrc", "internal/base/quickjson"}},
 	{
-		pkg: "eventsrc/boltstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "internal/engine", "internal/pause"},
+		pkg: "eventsrc/boltstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "internal/app/engine", "internal/base/pause"},
 		tests: []string{"eventsrc/storagetest", "typed"},
 	},
-	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/engine", "internal/pause", "internal/sqltx"}},
-	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/sqltx"}},
+	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/app/engine", "internal/base/pause", "internal/base/sqltx"}},
+	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/base/sqltx"}},
 	{pkg: "internal/testkit/storetest", imports: []string{".", "listener", "eventstoretest"}},
 	{pkg: "internal/testkit/incidents", imports: []string{".", "admin", "eventstoretest", "listener", "persistent", "server"}},
 	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
 	{
 		pkg: "server", imports: []string{
-			"messages", "internal/gate", "internal/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
+			"messages", "internal/base/gate", "internal/base/secure", "server/internal/core", "server/internal/users", "server/internal/groupservice",
 			"server/internal/projections", "server/internal/tcp", "server/internal/httpapi", "server/internal/quorum", "server/internal/store",
 			"server/internal/grpcapi", "server/internal/held",
 		},
-		tests: []string{".", "internal/access", "server/internal/groups", "internal/rpc", "internal/rpc/rpcpb"}, // the client connects to Server.AdminURL
+		tests: []string{".", "internal/protocol/access", "server/internal/groups", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"}, // the client connects to Server.AdminURL
 	},
 	{
 		pkg: "server/internal/tcp", imports: []string{
-			"messages", "server/internal/core", "internal/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/groups", "server/internal/store", "internal/dotnet",
+			"messages", "server/internal/core", "internal/protocol/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/groups", "server/internal/store", "internal/protocol/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/grpcapi", imports: []string{
-			"messages", "internal/rpc", "internal/rpc/rpcpb", "server/internal/core", "internal/access", "server/internal/users",
+			"messages", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "server/internal/core", "internal/protocol/access", "server/internal/users",
 			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
-			"server/internal/store", "internal/dotnet", "server/internal/held", "server/internal/indexes", "internal/wire",
+			"server/internal/store", "internal/protocol/dotnet", "server/internal/held", "server/internal/indexes", "internal/protocol/wire",
 		},
 		tests: []string{".", "persistent", "admin", "subscription"}, // they see the same as a gRPC client
 	},
 	{pkg: "server/internal/held"},
-	{pkg: "internal/container", imports: []string{"server"}},
+	{pkg: "internal/cli/container", imports: []string{"server"}},
 	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
 	{
 		pkg: "server/internal/httpapi", imports: []string{
-			"server/internal/held", "messages", "server/internal/core", "internal/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
+			"server/internal/held", "messages", "server/internal/core", "internal/protocol/access", "server/internal/users", "server/internal/groupservice",
+			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/users", imports: []string{
-			"messages", "server/internal/core", "internal/access", "server/internal/store", "internal/dotnet",
+			"messages", "server/internal/core", "internal/protocol/access", "server/internal/store", "internal/protocol/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/groupservice", imports: []string{
-			"messages", "server/internal/core", "internal/access", "server/internal/groups", "server/internal/store", "internal/dotnet",
+			"messages", "server/internal/core", "internal/protocol/access", "server/internal/groups", "server/internal/store", "internal/protocol/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/projections", imports: []string{
-			"messages", "server/internal/core", "server/internal/store", "internal/dotnet",
+			"messages", "server/internal/core", "server/internal/store", "internal/protocol/dotnet",
 		},
 	},
 	{
 		pkg: "server/internal/core", imports: []string{
-			"internal/gate", "messages", "internal/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/dotnet",
-			"internal/streammeta", "server/internal/pattern",
+			"internal/base/gate", "messages", "internal/protocol/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
+			"internal/protocol/streammeta", "server/internal/pattern",
 		},
 	},
-	{pkg: "server/internal/pattern", imports: []string{"internal/dotnet"}},
+	{pkg: "server/internal/pattern", imports: []string{"internal/protocol/dotnet"}},
 	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
-	{pkg: "internal/devserver", imports: []string{"server", "internal/gate", "internal/localcert", "internal/target"}, tests: []string{".", "admin"}},
-	{pkg: "eventstoretest", imports: []string{"server", "internal/devserver", "internal/localcert", ".", "admin", "messages", "internal/testkit/memnet", "internal/secure", "internal/pause", "internal/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/bridge"}},
-	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/bridge", "internal/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
+	{pkg: "internal/cli/devserver", imports: []string{"server", "internal/base/gate", "internal/base/localcert", "internal/client/target"}, tests: []string{".", "admin"}},
+	{pkg: "eventstoretest", imports: []string{"server", "internal/cli/devserver", "internal/base/localcert", ".", "admin", "messages", "internal/testkit/memnet", "internal/base/secure", "internal/base/pause", "internal/client/target", "internal/testkit/testenv", "internal/testkit/overgrpc", "internal/client/bridge"}},
+	{pkg: "internal/testkit/overgrpc", imports: []string{"server", "internal/client/bridge", "internal/client/target", "internal/testkit/memnet", "internal/testkit/testenv"}},
 	{pkg: "internal/testkit/memnet"},
 	{pkg: "internal/testkit/grpcproxy", imports: []string{"internal/testkit/memnet"}},
 	{pkg: "internal/testkit/scripted", imports: []string{"messages", "internal/testkit/memnet"}},
@@ -245,7 +245,7 @@ var table = []row{
 	{pkg: "bench/gesclient/scenarios"},
 	{pkg: "bench/official", imports: []string{"bench/contend"}},
 	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
-	{pkg: "plugin/otel", imports: []string{".", "internal/bookkeeping", "listener", "persistent", "messages"}},
+	{pkg: "plugin/otel", imports: []string{".", "internal/app/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "atomicstore/atomicgrpc/atomicpb"},
@@ -255,12 +255,12 @@ var table = []row{
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/layout", imports: []string{"."}},
 	{pkg: "chief/internal/compaction", imports: []string{
-		".", "internal/bookkeeping", "internal/consumer", "internal/history", "internal/pause", "internal/streammeta", "chief/internal/layout",
+		".", "internal/app/bookkeeping", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/streammeta", "chief/internal/layout",
 	}},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
 		pkg: "chief", imports: []string{
-			".", "subscription", "chief/chiefpb", "chief/internal/compaction", "chief/internal/subscribepb", "chief/internal/unary", "internal/engine",
+			".", "subscription", "chief/chiefpb", "chief/internal/compaction", "chief/internal/subscribepb", "chief/internal/unary", "internal/app/engine",
 		},
 		tests: []string{"chief/internal/cospb", "atomicstore", "eventsrc", "typed"},
 	},
@@ -274,7 +274,7 @@ var table = []row{
 	},
 	{
 		pkg: "chief/readside", imports: []string{
-			".", "listener", "subscription", "internal/bookkeeping", "internal/consumer", "internal/history",
+			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/consumer", "internal/app/history",
 			"chief", "chief/chiefpb", "chief/internal/layout", "chief/internal/unary",
 		},
 		tests: []string{"chief/internal/cospb"},
@@ -292,7 +292,7 @@ var table = []row{
 
 // reserved lists modules that only some packages and their tests may import.
 var reserved = map[string][]string{
-	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/program"},
+	"github.com/alecthomas/kong/...":        {"cmd/eventstore", "chief/cmd/chief", "internal/cli/program"},
 	"github.com/dlclark/regexp2/...":        {"server/internal/pattern"},
 	"github.com/jdextraze/go-gesclient/...": {"bench/gesclient", "bench/gesclient/scenarios"},
 	"golang.org/x/term":                     {"cmd/eventstore"},
@@ -316,6 +316,26 @@ func TestImportsGoDownTheTable(t *testing.T) {
 	require.NotEmpty(t, pkgs)
 	for _, problem := range check(table, pkgs) {
 		t.Error(problem)
+	}
+}
+
+// layers lists the folders of internal from the bottom up. The root package sits between client and app.
+var layers = []string{"internal/base/...", "internal/protocol/...", "internal/client/...", ".", "internal/app/...", "internal/move/...", "internal/cli/..."}
+
+func TestInternalPackagesImportNoHigherLayer(t *testing.T) {
+	layer := func(pkg string) int {
+		return slices.IndexFunc(layers, func(pattern string) bool { return match(pattern, pkg) })
+	}
+	for _, r := range table {
+		own := layer(r.pkg)
+		if own < 0 {
+			outside := !match("internal/...", r.pkg) || matchAny([]string{"internal/testkit/...", "internal/tools/..."}, r.pkg)
+			require.True(t, outside, "move %s into one of %v", r.pkg, layers)
+			continue
+		}
+		for _, imp := range r.imports {
+			require.LessOrEqual(t, layer(imp), own, "%s imports %s, which is in a higher layer", r.pkg, imp)
+		}
 	}
 }
 

@@ -1,0 +1,119 @@
+// Package checkpoints has the format in which listener.StreamStore stores checkpoints. Package health reads it too.
+package checkpoints
+
+import (
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+const (
+	// Type is the type of the events that have a Record.
+	Type = "checkpoint"
+	// Kept is the $maxCount of their streams. A listener uses only the last record. The others show what has happened.
+	Kept = 10
+)
+
+// Record is the data of an event in the stream of a checkpoint.
+type Record struct {
+	Checkpoint *eventstore.Checkpoint `json:"at,omitempty"`    // nil: no checkpoint
+	ID         string                 `json:"id,omitempty"`    // of the checkpoint, see listener.CheckpointID
+	Lease      uuid.UUID              `json:"lease,omitzero"`  // zero: the lease is free
+	Owner      string                 `json:"owner,omitempty"` // of the lease, for people
+	TTL        int64                  `json:"ttlMilliseconds,omitempty"`
+	Listener   *Listener              `json:"listener,omitempty"` // nil if no listener has written it, or one of an older release
+}
+
+// Listener describes the listener that has written a record. It is only for monitoring.
+type Listener struct {
+	Name   string                `json:"name"`
+	Stream string                `json:"stream"`
+	From   eventstore.Checkpoint `json:"from,omitzero"` // where it begins without a checkpoint
+	Filter *Filter               `json:"filter,omitempty"`
+	Picks  bool                  `json:"picks,omitempty"` // it leaves out further events, which Filter does not describe
+
+	State    string                 `json:"state,omitempty"`     // Starting, Paused, CaughtUp, Failed, or empty
+	Problem  string                 `json:"problem,omitempty"`   // such as "the handler fails"
+	Handled  *eventstore.Checkpoint `json:"handled,omitempty"`   // set if it is ahead of the saved checkpoint
+	Furthest *eventstore.Checkpoint `json:"furthest,omitempty"`  // set while it repeats events that it had handled before a crash
+	Advanced time.Time              `json:"advancedAt,omitzero"` // when Reached last grew, by the clock of the listener
+}
+
+// The values of Listener.State.
+const (
+	Starting = "starting" // its OnInit has not returned. That of a feed never does
+	Paused   = "paused"
+	CaughtUp = "caught up"
+	Failed   = "failed" // Run has returned an error
+)
+
+// Position returns how far the listener has come. r.Listener must not be nil.
+func (r *Record) Position() eventstore.Checkpoint {
+	switch {
+	case r.Listener.Handled != nil:
+		return *r.Listener.Handled
+	case r.Checkpoint != nil:
+		return *r.Checkpoint
+	}
+	return r.Listener.From
+}
+
+// Reached is Position, except that it does not go back at a restart. So repeating events does not count as progress.
+func (r *Record) Reached() eventstore.Checkpoint {
+	if r.Listener.Furthest != nil {
+		return *r.Listener.Furthest
+	}
+	return r.Position()
+}
+
+// Filter is an eventstore.Filter in a record.
+type Filter struct {
+	groupconfig.Filter
+
+	Category string `json:"category,omitempty"`
+}
+
+// maxFilter is how many bytes the texts of a Filter may have, because each record repeats them.
+const maxFilter = 1024
+
+// FilterOf converts a valid filter, which may be nil. It returns false if the filter is too large for a record.
+func FilterOf(f *eventstore.Filter) (*Filter, bool) {
+	if f == nil {
+		return nil, true
+	}
+	m, _ := f.Message()
+	size := 0
+	for _, text := range m.GetData() {
+		size += len(text) + len(`"",`)
+	}
+	stored := &Filter{Category: consumer.CategoryOf(f)}
+	stored.ByType = m.GetContext() == pb.Filter_EventType
+	switch {
+	case size > maxFilter:
+		return nil, false
+	case stored.Category != "":
+	case m.GetType() != pb.Filter_Regex:
+		stored.Prefixes = m.GetData()
+	case m.GetData()[0] == "": // it matches everything
+		return nil, true
+	default:
+		stored.Regexp = m.GetData()[0]
+	}
+	return stored, true
+}
+
+// Where returns the filter for a read. It is zero if f is nil.
+func (f *Filter) Where() eventstore.Filter {
+	switch {
+	case f == nil:
+		return eventstore.Filter{}
+	case f.Category != "":
+		return eventstore.Category(f.Category)
+	}
+	return f.Filter.Where()
+}

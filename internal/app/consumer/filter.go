@@ -1,0 +1,72 @@
+// Package consumer holds what subscriptions, listeners and persistent subscriptions have in common: the filter of a
+// configuration and its index, event numbers of checkpoints, calls of a handler that may panic, the
+// context of such a call, and memory for copies of events.
+package consumer
+
+import (
+	"fmt"
+	"reflect"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+)
+
+// Filter returns the filter of a configuration that has two fields for it: where holds a filter by value, and filter is
+// the older field with a pointer. It returns nil when neither is set, and an error when both are, or when the filter is
+// not valid for the stream.
+func Filter(stream string, where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
+	isSet := !reflect.ValueOf(where).IsZero()
+	switch {
+	case isSet && filter != nil:
+		return nil, fmt.Errorf("%w: Where and Filter are both set; set only Where", eventstore.ErrArgument)
+	case isSet:
+		filter = &where
+	case filter == nil:
+		return nil, nil
+	}
+	m, err := filter.Message()
+	if err != nil {
+		return nil, err
+	}
+	if name := index.Of(m); name != "" && index.IsUserDefined(name) && stream != eventstore.AllStreams {
+		return nil, fmt.Errorf("%w: only the server can evaluate the index %q, so it cannot filter the stream %q; follow %s with it",
+			eventstore.ErrArgument, name, stream, eventstore.AllStreams)
+	}
+	if err := CheckPattern(filter); err != nil && stream != eventstore.AllStreams {
+		return nil, fmt.Errorf("the client filters the stream %q: %w", stream, err)
+	}
+	return filter, nil
+}
+
+// CheckPattern returns an error if a filter has a regular expression that only a server can apply. f may be nil or zero.
+func CheckPattern(f *eventstore.Filter) error {
+	if f == nil || f.IsZero() {
+		return nil
+	}
+	if m, _ := f.Message(); index.Of(m) != "" {
+		return nil
+	}
+	return f.CheckMatch()
+}
+
+// Matches reports whether a filter picks an event that was delivered. A nil filter picks every event. An event of $all
+// is compared by itself. In any other stream a link is compared by its target, unless the target cannot be read.
+func Matches(f *eventstore.Filter, e *eventstore.ResolvedEvent) bool {
+	switch {
+	case f == nil:
+		return true
+	case e.All || e.Event == nil:
+		return f.Match(e.Original())
+	}
+	return f.Match(e.Event)
+}
+
+// NextNumber returns the number of the first event that is delivered from a checkpoint of a stream. It returns 0 for a
+// checkpoint without an event number.
+func NextNumber(f eventstore.Checkpoint) int64 {
+	n, isNumber := f.Number()
+	if isNumber && f.Exclusive() {
+		n++
+	}
+	return n
+}

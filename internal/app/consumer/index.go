@@ -1,0 +1,80 @@
+package consumer
+
+import (
+	"context"
+	"iter"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+)
+
+// CategoryOf returns the name that eventstore.Category has made a filter from, or "" for any other filter. f may be nil.
+func CategoryOf(f *eventstore.Filter) string {
+	if f == nil {
+		return ""
+	}
+	m, _ := f.Message() // nil if the filter is not valid
+	if prefixes := m.GetData(); len(prefixes) == 1 {
+		if name := strings.TrimSuffix(prefixes[0], "-"); reflect.DeepEqual(*f, eventstore.Category(name)) {
+			return name
+		}
+	}
+	return ""
+}
+
+// Index is a secondary index that a subscription follows.
+type Index struct {
+	Name string // "" if there is none
+}
+
+// IndexOf returns the index that a subscription to a stream follows with a filter. f may be nil. For a Category there is
+// none, because its readers continue in the log.
+func IndexOf(stream string, f *eventstore.Filter) Index {
+	if f == nil || stream != eventstore.AllStreams {
+		return Index{}
+	}
+	m, _ := f.Message() // nil if the filter is not valid
+	return Index{Name: index.Of(m)}
+}
+
+// IsUserDefined reports whether only the server knows which events belong into the index.
+func (x Index) IsUserDefined() bool { return x.Name != "" && index.IsUserDefined(x.Name) }
+
+// InLog returns the events between two checkpoints that belong into the index. It reads the log, so it also returns those
+// that the index does not have yet. For a user-defined index, it returns every event that the server may put into it.
+func (x Index) InLog(
+	ctx context.Context, c *eventstore.Client, from, until eventstore.Checkpoint, opts ...eventstore.ReadOption,
+) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		if order, err := from.Compare(until); err == nil && order >= 0 {
+			return
+		}
+		for e, err := range c.ReadAll(ctx, from, append(slices.Clip(opts), x.superset(), eventstore.RawLinks())...) {
+			order := 0
+			if err == nil {
+				order, err = e.Checkpoint().Compare(until)
+			}
+			switch {
+			case err != nil:
+				yield(eventstore.ResolvedEvent{}, err)
+				return
+			case order > 0, index.MayHave(x.Name, e.Original().Stream, e.Original().Type) && !yield(e, nil), order == 0:
+				return
+			}
+		}
+	}
+}
+
+// superset returns an ordinary filter that selects at least the events of the index.
+func (x Index) superset() eventstore.Filter {
+	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
+		return eventstore.StreamPrefix(category) // the index also has the stream whose name has no dash
+	}
+	if eventType := index.EventType(x.Name); eventType != "" {
+		return eventstore.EventTypePrefix(eventType)
+	}
+	return eventstore.ExcludeSystemEvents()
+}

@@ -1,0 +1,44 @@
+package consumer_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/consumer"
+)
+
+func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
+	for _, test := range []struct {
+		filter          eventstore.Filter
+		index, category string
+		isUserDefined   bool
+	}{
+		{filter: eventstore.Category("account"), category: "account"},
+		{filter: eventstore.StreamPrefix("$idx-ce-account"), index: "$idx-ce-account"},
+		{filter: eventstore.StreamPrefix("$idx-user-large"), index: "$idx-user-large", isUserDefined: true},
+		{filter: eventstore.StreamPrefix("account-")},
+		{filter: eventstore.EventTypePrefix("$idx-all")},
+		{filter: eventstore.Category("a-b")},
+		{},
+	} {
+		x := consumer.IndexOf(eventstore.AllStreams, &test.filter)
+		require.Equal(t, test.index, x.Name)
+		require.Equal(t, test.isUserDefined, x.IsUserDefined())
+		require.Equal(t, test.category, consumer.CategoryOf(&test.filter))
+		require.Zero(t, consumer.IndexOf("s", &test.filter), "the client filters a single stream")
+	}
+	require.Zero(t, consumer.IndexOf(eventstore.AllStreams, nil))
+	require.Empty(t, consumer.CategoryOf(nil))
+}
+
+func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {
+	_, err := consumer.Filter("s", eventstore.StreamPrefix("$idx-user-large"), nil)
+	require.ErrorIs(t, err, eventstore.ErrArgument)
+	require.ErrorContains(t, err, "follow $all with it")
+	_, err = consumer.Filter(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), nil)
+	require.NoError(t, err)
+	_, err = consumer.Filter("s", eventstore.StreamPrefix("$idx-et-opened"), nil)
+	require.NoError(t, err)
+}

@@ -1,0 +1,53 @@
+package consumer
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// renewalTime is how long a server may reject credentials before a subscription ends that the server has accepted
+// before. The password was changed, and the program gets the new one later. A server that has just started also rejects
+// all credentials for some seconds.
+const renewalTime = 10 * time.Minute
+
+// Trouble decides whether a subscription tries again after an error that the server has replied. The zero value is
+// ready for use, by one goroutine at a time.
+type Trouble struct{ rejected time.Time }
+
+// MayPass reports whether the error can end by itself. That is so for ErrNotAuthenticated during the first 10 minutes,
+// and for a ServerError that is not BadRequest: the server could not read its own data at that moment. Over gRPC it is
+// also so when a proxy has refused the call, or the server has failed on it.
+func (t *Trouble) MayPass(err error) bool {
+	if errors.Is(err, eventstore.ErrArgument) { // such as a pattern that is too slow
+		return false
+	}
+	if errors.Is(err, eventstore.ErrNotAuthenticated) {
+		if t.rejected.IsZero() {
+			t.rejected = time.Now()
+		}
+		return time.Since(t.rejected) < renewalTime
+	}
+	var refused *eventstore.ServerError
+	return errors.As(err, &refused) && refused.Command.String() != "BadRequest" || errors.Is(err, transport.ErrMayPass)
+}
+
+// Over notes that the server has done what it was asked for.
+func (t *Trouble) Over() { t.rejected = time.Time{} }
+
+// renewTimeout is how long the source of the credentials may take. It can hang.
+const renewTimeout = 30 * time.Second
+
+// RenewCredentials asks for new credentials if err says that the server has rejected the present ones. Unlike a
+// subscription, Authenticate does that. The next attempt to subscribe shows the result.
+func RenewCredentials(ctx context.Context, c *eventstore.Client, err error, opts ...eventstore.CallOption) {
+	if !errors.Is(err, eventstore.ErrNotAuthenticated) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+	_ = c.Authenticate(ctx, opts...)
+}

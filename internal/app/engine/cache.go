@@ -1,0 +1,242 @@
+package engine
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// DefaultCacheBytes is how much memory the states in a cache may need by default.
+const DefaultCacheBytes = 64 << 20
+
+// Entry is a part of each state in a Cache.
+type Entry struct {
+	Mark
+	Expiry *erasure.Expiry // nil if the state has no personal data
+	bytes  int             // of all events that were included
+}
+
+// Include makes an event the last one of the entry.
+func (en *Entry) Include(e *eventstore.Event) {
+	const overhead = 100 // so that empty events count too
+	en.Last, en.ID = e.Number, e.ID
+	en.bytes += len(e.Data) + len(e.Metadata) + overhead
+}
+
+func (en *Entry) entry() *Entry { return en }
+
+// State is a pointer to a struct that embeds Entry. A state does not change while it is in a cache.
+type State interface {
+	comparable
+	entry() *Entry
+}
+
+// Cache has the states of the streams that were used last. A state that is too large for the cache by itself pushes out no
+// others, but only the last such state. A state is removed at its Entry.Expiry.
+type Cache[S State] struct {
+	MaxBytes  int
+	MaxWeight int
+	Weight    func(S) int
+	Size      func(S) int // in bytes; with nil, the cache measures the states
+
+	mu       sync.Mutex // guards the fields below
+	items    map[string]*list.Element
+	used     list.List // of *item[S], the last used first
+	bytes    int
+	weight   int
+	oversize *list.Element       // does not count in bytes and weight
+	loading  map[string]*loading // the keys that are being read; nil while nobody waits for the read
+}
+
+type item[S State] struct {
+	key           string
+	state         S
+	bytes, weight int
+	size
+	timer *time.Timer // removes the item at the expiry of its state; may be nil
+}
+
+// loading is a read for which other callers wait.
+type loading struct {
+	done       chan struct{} // the reader closes it after it has set hasExpired. Nothing is sent
+	hasExpired bool          // the result is of no use to the others
+}
+
+// size is the memory that a state needed when Entry.bytes was at.
+type size struct{ measured, at int }
+
+// Get returns the state of a key, or nil.
+func (c *Cache[S]) Get(key string) (state S) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if place := c.find(key); place != nil {
+		c.used.MoveToFront(place)
+		state = place.Value.(*item[S]).state
+	}
+	return state
+}
+
+// find returns the place of a key, or nil. It removes a state that has expired.
+func (c *Cache[S]) find(key string) *list.Element {
+	place := c.items[key]
+	if place != nil && place.Value.(*item[S]).state.entry().Expiry.IsOver() {
+		c.remove(place)
+		return nil
+	}
+	return place
+}
+
+// watch removes an item at its expiry, also if nobody asks for it.
+func (c *Cache[S]) watch(it *item[S]) {
+	expiry, key := it.state.entry().Expiry, it.key
+	switch {
+	case expiry == nil || expiry.Until.IsZero():
+	case it.timer != nil:
+		it.timer.Reset(time.Until(expiry.Until))
+	default:
+		it.timer = time.AfterFunc(time.Until(expiry.Until), func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.find(key)
+		})
+	}
+}
+
+// Load calls read with the state of a key. If there is none, only one caller at a time reads, so that the others can begin
+// with its state. If that state has expired at once, they all read at the same time.
+func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (state S, err error) {
+	var none S
+	for {
+		c.mu.Lock()
+		if c.find(key) != nil {
+			c.mu.Unlock()
+			return read(c.Get(key))
+		}
+		other, isLoading := c.loading[key]
+		if !isLoading {
+			break
+		}
+		if other == nil {
+			other = &loading{done: make(chan struct{})}
+			c.loading[key] = other
+		}
+		c.mu.Unlock()
+		select {
+		case <-other.done:
+			if other.hasExpired {
+				return read(c.Get(key))
+			}
+		case <-ctx.Done():
+			return none, fmt.Errorf("wait for other callers: %w", pause.ContextError(ctx, nil))
+		}
+	}
+	if c.loading == nil {
+		c.loading = make(map[string]*loading)
+	}
+	c.loading[key] = nil
+	c.mu.Unlock()
+	defer func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if l := c.loading[key]; l != nil {
+			l.hasExpired = state != none && state.entry().Expiry.IsOver()
+			close(l.done)
+		}
+		delete(c.loading, key)
+	}()
+	return read(none)
+}
+
+// Replace stores a state that was computed from the state old. If another goroutine has stored one meanwhile, the newer one
+// stays. Replace reports whether next was stored. If next has expired, the key is left without a state.
+func (c *Cache[S]) Replace(key string, old, next S) bool {
+	var now size
+	en := next.entry()
+	c.mu.Lock()
+	place := c.find(key)
+	if en.Expiry.IsOver() {
+		if place != nil {
+			c.remove(place)
+		}
+		c.mu.Unlock()
+		return false
+	}
+	if place != nil {
+		now = place.Value.(*item[S]).size
+	}
+	// Between two measurements, a state is taken to grow by the size of its events. So the work of measuring grows no faster
+	// than the events.
+	if c.Size != nil {
+		now = size{c.Size(next), en.bytes}
+	} else if added := en.bytes - now.at; place == nil || added < 0 || added > min(now.at, now.measured/4) {
+		c.mu.Unlock()
+		bytes, isWhole := sizeOf(next)
+		if !isWhole { // a long stream need not have a large state, so its events count only up to a limit
+			bytes += min(en.bytes, c.MaxBytes/4)
+		}
+		now = size{bytes, en.bytes}
+		c.mu.Lock()
+		place = c.find(key)
+	}
+	defer c.mu.Unlock()
+	if place == nil {
+		if place = c.used.PushFront(&item[S]{key: key, state: old}); c.items == nil {
+			c.items = make(map[string]*list.Element)
+		}
+		c.items[key] = place
+	}
+	it := place.Value.(*item[S])
+	if it.state != old {
+		if m := it.state.entry(); m.Connection > en.Connection || m.Connection == en.Connection && m.Last >= en.Last {
+			return false
+		}
+	}
+	it.state, it.size = next, now
+	c.watch(it)
+	c.used.MoveToFront(place)
+	bytes, weight := len(key)+now.measured+en.bytes-now.at, c.Weight(next)
+	if c.count(place, 0, 0); bytes <= c.MaxBytes && weight <= c.MaxWeight {
+		c.count(place, bytes, weight)
+	} else {
+		if c.oversize != nil {
+			c.remove(c.oversize)
+		}
+		c.oversize = place
+	}
+	for c.bytes > c.MaxBytes || c.weight > c.MaxWeight {
+		c.remove(c.used.Back())
+	}
+	return true
+}
+
+// count sets how much an item counts for the limits.
+func (c *Cache[S]) count(place *list.Element, bytes, weight int) {
+	it := place.Value.(*item[S])
+	c.bytes, c.weight = c.bytes+bytes-it.bytes, c.weight+weight-it.weight
+	if it.bytes, it.weight = bytes, weight; place == c.oversize {
+		c.oversize = nil
+	}
+}
+
+func (c *Cache[S]) remove(place *list.Element) {
+	c.count(place, 0, 0)
+	it := c.used.Remove(place).(*item[S])
+	if delete(c.items, it.key); it.timer != nil {
+		it.timer.Stop()
+	}
+}
+
+// Keys returns the keys with a state, in alphabetical order.
+func (c *Cache[S]) Keys() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Keys(c.items))
+}

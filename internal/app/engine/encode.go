@@ -1,0 +1,128 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/erasure"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// NewEvents are encoded events, and the same events as a reader gets them.
+type NewEvents[E any] struct {
+	Data    typed.NewEvents
+	Expiry  *erasure.Expiry // of the decoded events
+	decoded []typed.Event[E]
+	ownIDs  bool
+	isAdded bool
+}
+
+// Encode encodes the events of a request, and lets options change them. It also decodes them again: an event that cannot be
+// read back would make all later reads fail. It fails with typed.ErrErased if the trace of ctx has a key that is gone.
+func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
+	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
+) (n NewEvents[E], err error) {
+	if erasure.From(ctx) == nil { // with any trace, CachedKeys looks for copies of erased values
+		ctx, _ = Attempt(ctx, registry)
+	}
+	n.Data = registry.EncodeContext(ctx, values...)
+	if len(options) > 0 {
+		made := slices.Clone(n.Data)
+		for _, change := range options {
+			n.Data = change(n.Data)
+		}
+		n.ownIDs = !slices.EqualFunc(made, n.Data, func(a, b eventstore.EventData) bool { return a.ID == b.ID })
+	}
+	if r.ID != "" {
+		n.Data = n.Data.With(e.Requests.key, r.ID)
+	}
+	for i := range n.Data {
+		data := &n.Data[i]
+		if err := data.Err(); err != nil {
+			return n, err
+		}
+		if data.ID == uuid.Nil {
+			*data = data.WithNewID()
+		}
+	}
+	err = n.Decode(ctx, registry, r.Stream)
+	return n, err
+}
+
+// Decode decodes the events. Encode calls it. Call it again if they have expired while their request has waited.
+func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], stream string) (err error) {
+	ctx, trace := Attempt(ctx, registry) // the caller has not read these keys
+	registry = registry.WithContext(ctx)
+	decoded := make([]typed.Event[E], len(n.Data))
+	for i := range n.Data {
+		data := &n.Data[i]
+		event := &eventstore.Event{Stream: stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Metadata: data.Metadata}
+		switch decoded[i], err = registry.Decode(eventstore.ResolvedEvent{Event: event}); {
+		case err == nil:
+		case errors.As(err, new(*typed.KeysError)):
+			return fmt.Errorf("read the new event back: %w", err)
+		default:
+			return fmt.Errorf("%w: the new event cannot be read back, correct its encoding: %w", eventstore.ErrArgument, err)
+		}
+	}
+	n.decoded, n.Expiry, n.isAdded = decoded, trace.Expiry(), false
+	return nil
+}
+
+// Traced returns a registry for one call, and the trace of the keys with which it decrypts. Without keys, the trace is nil.
+func Traced[E any](ctx context.Context, registry *typed.Registry[E]) (*typed.Registry[E], *erasure.Trace) {
+	if !hasKeys(ctx, registry) {
+		return registry, nil
+	}
+	ctx, trace := erasure.Begin(ctx)
+	return registry.WithContext(ctx), trace
+}
+
+// hasKeys relies on the fact that only a registry with keys needs a context.
+func hasKeys[E any](ctx context.Context, registry *typed.Registry[E]) bool {
+	return registry.WithContext(ctx) != registry
+}
+
+// Attempt is erasure.Attempt for a registry with keys. For another one it returns ctx and nil.
+func Attempt[E any](ctx context.Context, registry *typed.Registry[E]) (context.Context, *erasure.Trace) {
+	if !hasKeys(ctx, registry) {
+		return ctx, nil
+	}
+	return erasure.Attempt(ctx)
+}
+
+// AgainIfErased returns the error for Request.Decide. If a state of the attempt had data that are erased now, the round begins
+// again, as after a conflict.
+func AgainIfErased(read *erasure.Trace, err error) error {
+	if read.IsStale(err) {
+		return errOutdated
+	}
+	return err
+}
+
+// Add appends the events to a list, as they will be stored after the event with the number last. The server does not return
+// their time. So it is that of this computer, until a program reads them.
+func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int64) []typed.Event[E] {
+	t.isAlone = t.isAlone || n.ownIDs // a server recognizes repeated events only at the start of an append
+	if n.isAdded {                    // a state from an earlier attempt can still have them
+		n.decoded = slices.Clone(n.decoded)
+		for i := range n.decoded {
+			event := *n.decoded[i].Event
+			n.decoded[i].Event = &event
+		}
+	}
+	now := time.Now().UTC()
+	for i, e := range n.decoded {
+		e.Event.Number, e.Event.Created = last+1+int64(i), now
+	}
+	if n.isAdded = true; list == nil {
+		return slices.Clip(n.decoded)
+	}
+	return append(list, n.decoded...)
+}

@@ -1,0 +1,272 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// Engine serves the callers for the streams of one storage. S is the state that they pass on in a round. Its methods are safe
+// for concurrent use.
+type Engine[S any] struct {
+	Streams *Streams
+	// Alone gives each caller a round of its own.
+	Alone bool
+	// MaxWaiting is how many callers may wait for one stream. Further ones get the error of Full. 0: no limit.
+	MaxWaiting int
+	Full       func(waiting int) error
+	// Patience is how long other callers wait for Turn.Call. Then they go on, and one of the appends gets a conflict. With 0 there is
+	// no limit, and two callers for a stream never decide at the same time, except after Turn.Abandon.
+	Patience time.Duration
+	// Backoff returns the pauses after conflicts. After the last one, the error is ErrTooManyConflicts. With nil there is no
+	// limit. See setbacks for the conflicts that do not count.
+	Backoff func() backoff.BackOff
+	// Requests is needed for Request.ID.
+	Requests *Requests
+	// Commit gets the state after a round whose events are stored. It must not call functions of the program. If it returns
+	// a function, one caller runs that before the next round begins. It may be nil.
+	Commit func(stream string, state S) (tidy func(context.Context))
+
+	unused sync.Pool // of *caller[S]
+
+	mu       sync.Mutex // guards the fields below, and the queues, rounds and callers
+	queues   map[string]*queue[S]
+	arrivals uint64
+}
+
+// Request is what a caller wants.
+type Request[S any] struct {
+	Stream string
+	// ID is stored with the events, so that Turn.Repeated finds them. It may be empty.
+	ID string
+	// Blind says that Decide needs no state, so that the events can follow any others.
+	Blind bool
+	// Decide returns the new events, which have ids. It can be called several times. No events are a result too, which Do
+	// confirms. An error ends the request at once.
+	Decide func(ctx context.Context, t *Turn[S]) ([]eventstore.EventData, error)
+}
+
+// Result is the result of a request.
+type Result struct {
+	Last    int64 // the number of its last event, or of the last event before it
+	Retries int   // after conflicts
+}
+
+// ErrTooManyConflicts says that Engine.Backoff has ended.
+var ErrTooManyConflicts error = tooManyConflicts{}
+
+type tooManyConflicts struct{}
+
+func (tooManyConflicts) Error() string { return "the stream had newer events" }
+
+func (tooManyConflicts) Is(target error) bool { return target == eventstore.ErrWrongExpectedVersion }
+
+// IsConflict reports whether a storage has refused new events because the stream has another last event.
+func IsConflict(err error) bool {
+	return errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.MaybeApplied(err)
+}
+
+// errOutdated says that a round has begun with a state that is not the newest one.
+var errOutdated = errors.New("the stream has newer events")
+
+// Do returns when the last result of Decide is confirmed.
+func (e *Engine[S]) Do(ctx context.Context, request Request[S]) (Result, error) {
+	c, _ := e.unused.Get().(*caller[S])
+	if c == nil {
+		c = new(caller[S])
+	}
+	c.Request, c.ctx = request, ctx
+	result, err := e.serveCaller(ctx, c)
+	if err == nil && c.isUnused { // after an error, a round or Abandon can still use it
+		*c = caller[S]{}
+		e.unused.Put(c)
+	}
+	return result, err
+}
+
+func (e *Engine[S]) serveCaller(ctx context.Context, c *caller[S]) (Result, error) {
+	if err := e.enter(c); err != nil {
+		return Result{}, err
+	}
+	defer e.leave(c) //nolint:contextcheck // the round goes on without this caller, also after a panic
+	var retry retries
+	for {
+		t, err := e.await(ctx, c)
+		switch {
+		case err != nil:
+		case t == nil:
+			if c.panicked != nil {
+				panic(c.panicked)
+			}
+			if c.tidy != nil {
+				c.tidy(ctx)
+			}
+			return Result{c.last, retry.count + c.shared}, c.err
+		case ctx.Err() != nil:
+			err = pause.ContextError(ctx, nil)
+		case t.conflict != nil:
+			err = retry.wait(ctx, e.Backoff, t.conflict)
+		}
+		if err == nil {
+			err = e.decide(ctx, c, t)
+		}
+		if err != nil {
+			return Result{Retries: retry.count}, err
+		}
+	}
+}
+
+// decide lets a caller use its turn.
+func (e *Engine[S]) decide(ctx context.Context, c *caller[S], t *Turn[S]) error {
+	if t.isFirst {
+		t.began = time.Now()
+	}
+	if isSparedEnough(e.Backoff, t.spared) {
+		t.isAlone, t.fresh = true, true
+	}
+	var events []eventstore.EventData
+	var err error
+	switch {
+	case t.isAlone && !t.isFirst: // accept gives it a round of its own
+		err = errOutdated
+	case t.late != nil && !t.fresh: // the events on which it has decided are stored now
+		t.State, t.base, t.isAlone, events = t.late.state, *t.late.round.end, true, t.late.events
+	default:
+		if events, err = c.Decide(ctx, t); err != nil && !errors.Is(err, errOutdated) {
+			return err
+		}
+	}
+	if e.accept(c, t, events, err) {
+		e.send(ctx, t.round, false)
+	}
+	return nil
+}
+
+// late is a decision for a round that has gone on without it.
+type late[S any] struct {
+	round  *round[S]
+	state  S
+	events []eventstore.EventData
+}
+
+// Unknown is the number of the last event while no caller has needed it. The events are then appended with Any.
+const Unknown = int64(eventstore.Any)
+
+// Turn is the right of a caller to decide. It has a copy of what the round has decided until now. The copy replaces the
+// original when Decide returns, unless the round has gone on without the caller.
+type Turn[S any] struct {
+	progress[S]
+	engine   *Engine[S]
+	caller   *caller[S]
+	round    *round[S]
+	conflict *conflict // the caller must pause first
+	isFirst  bool      // in the round
+	isAlone  bool      // the decision shares no append
+	late     *late[S]
+	spared   int // see setbacks
+	// WasUnseen says that no other caller has got the State of the last attempt, which has failed.
+	WasUnseen bool
+}
+
+// progress is what the callers of a round have decided until now.
+type progress[S any] struct {
+	// State is zero for the first caller. Decide sets it for the next ones, and must not change what it points to.
+	State S
+
+	base     Mark // the last event before those of the round
+	fresh    bool // the round before has failed, so that states in memory are outdated
+	checked  bool // base was read after all callers of the round had arrived
+	count    int  // of the events
+	requests []request
+	began    time.Time     // when the base was known
+	elapsed  time.Duration // from then to the end of the last turn
+}
+
+// Last returns the number of the last event before those of the caller, or Unknown.
+func (t *Turn[S]) Last() int64 {
+	if t.base.Last == Unknown {
+		return Unknown
+	}
+	return t.base.Last + int64(t.count)
+}
+
+// IsOld reports whether the caller must read the stream before it uses a state from memory.
+func (t *Turn[S]) IsOld(m Mark) bool {
+	if m.Connection != t.engine.Streams.Connection() {
+		return true
+	}
+	if t.base.Last == Unknown {
+		return t.fresh
+	}
+	return !m.isSame(t.base)
+}
+
+// Use says that the caller decides on the stored events up to a mark. wasRead says that it has just read the stream to its
+// end. Decide must return the error.
+func (t *Turn[S]) Use(m Mark, wasRead bool) error {
+	switch {
+	case t.base.Last == Unknown:
+		t.began = time.Now()
+	case !m.isSame(t.base):
+		return errOutdated
+	case m.ID == uuid.Nil:
+		m = t.base
+	}
+	if t.isFirst && wasRead { // otherwise a slow read after Repeated would leave no time for further callers
+		t.began = time.Now()
+	}
+	t.base, t.checked = m, t.checked || wasRead
+	return nil
+}
+
+// Guess is Use for a number that the program expects. It reads the number instead if a guess has failed before.
+func (t *Turn[S]) Guess(ctx context.Context, last int64) error {
+	m := Mark{Last: last, Connection: t.engine.Streams.Connection()}
+	if !t.fresh && last >= -1 {
+		return t.Use(m, false) // the storage refuses the events if it is wrong
+	}
+	page, err := t.engine.Streams.ReadPage(ctx, t.caller.Stream, 0, 1)
+	if err != nil {
+		return err
+	}
+	m.Last = page.Last
+	return t.Use(m, true)
+}
+
+// Call calls a function of the program, for which Engine.Patience applies.
+func (t *Turn[S]) Call(f func()) {
+	since := &t.caller.calling
+	since.Store(time.Now().UnixNano())
+	defer since.Store(0)
+	f()
+}
+
+// Abandon lets the other callers go on while Decide still runs. Decide must then return an error. Any goroutine may call it.
+func (t *Turn[S]) Abandon() { t.engine.leave(t.caller) }
+
+// caller is a call of Do.
+type caller[S any] struct {
+	Request[S]
+	ctx     context.Context //nolint:containedctx // of this call
+	calling atomic.Int64    // when Turn.Call began, in nanoseconds; 0 outside of it
+	place[S]
+	turn Turn[S]
+	own  struct { // used if the caller finds no queue, so that it needs no further memory
+		queue queue[S]
+		round round[S]
+	}
+
+	// The result, which does not change after the phase is done or tidying:
+	last     int64
+	err      error
+	panicked any
+	tidy     func(context.Context)
+}

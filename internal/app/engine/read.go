@@ -1,0 +1,141 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/client/paging"
+)
+
+var (
+	// ErrTruncated says that a read needs events that were deleted.
+	ErrTruncated = errors.New("events were deleted")
+	// ErrOtherEvents says that the event of a Mark is not in the stream any more. It was truncated, or the stream was
+	// deleted, or the events come from a backup.
+	ErrOtherEvents = errors.New("the stream has other events than before")
+)
+
+// Truncated returns ErrTruncated for a stream whose first event has the number first.
+func Truncated(stream string, first int64) error {
+	return fmt.Errorf("%w: those of %q before %d", ErrTruncated, stream, first)
+}
+
+// Mark is the last event from which a state was computed.
+type Mark struct {
+	Last       int64     // its number, or -1
+	ID         uuid.UUID // zero if it is not known or was deleted
+	Connection int64     // Streams.Connection before the stream was seen to have it
+}
+
+// isSame reports whether two marks can be those of the same event.
+func (m Mark) isSame(other Mark) bool {
+	return m.Last == other.Last && (m.ID == other.ID || m.ID == uuid.Nil || other.ID == uuid.Nil)
+}
+
+// in compares the mark with a page that begins at its event.
+func (m Mark) in(page *eventstore.Page) history.Verdict {
+	return (&history.Mark{At: eventstore.At(m.Last), ID: m.ID}).In(page)
+}
+
+// End is Span.Until for all events.
+const End = math.MaxInt64
+
+// Span is a part of a stream.
+type Span struct {
+	Until int64 // the number of its last event
+	Gaps  bool  // deleted events are left out. Otherwise they give ErrTruncated
+	Tail  int64 // only so many of its last events are needed. 0: all
+}
+
+// PageSize is how many events the first page of a read has at most.
+const PageSize = paging.UsualCount
+
+// Read calls add with the events of a span after a mark, one page at a time. It first checks that the stream still has the
+// event of the mark. It returns the mark after the pages that add has accepted, also with an error.
+func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, add func([]eventstore.ResolvedEvent) error) (Mark, error) {
+	connection, from, count := s.Connection(), at.Last+1, PageSize
+	if at.ID != uuid.Nil {
+		from--
+	}
+	if span.Tail > 0 {
+		count = int(min(span.Tail+1, PageSize))
+	}
+	page, err := s.ReadPage(ctx, stream, from, count)
+	switch verdict := at.in(&page); {
+	case err != nil:
+		return at, err
+	case verdict == history.Unreached, at.ID != uuid.Nil && verdict != history.Same: // a state must not outlive deleted events either
+		return at, ErrOtherEvents
+	case at.ID != uuid.Nil:
+		page.Events = page.Events[1:]
+	}
+	at.Connection = connection
+	next := at.Last + 1
+	if first := min(page.Last, span.Until) + 1 - span.Tail; span.Tail > 0 && first >= from+int64(count) {
+		if page, err = s.ReadPage(ctx, stream, first, count); err != nil {
+			return at, err
+		}
+		next = first
+	}
+	for page, err := range pagesFrom(ctx, s, stream, page, span.Until) {
+		if err != nil {
+			return at, err
+		}
+		n := 0
+		for ; n < len(page.Events) && next <= span.Until; n++ {
+			number := page.Events[n].Original().Number
+			if number != next && !span.Gaps {
+				err = Truncated(stream, number)
+			}
+			if next = number + 1; err != nil || number > span.Until {
+				break
+			}
+		}
+		if n > 0 {
+			if err := add(page.Events[:n]); err != nil {
+				return at, err
+			}
+			last := page.Events[n-1].Original()
+			at.Last, at.ID = last.Number, last.ID
+		}
+		switch {
+		case err != nil || next > span.Until:
+			return at, err
+		case !page.End || page.Last < next:
+		case span.Gaps: // the last events were deleted
+			at.Last, at.ID = page.Last, uuid.Nil
+		default:
+			return at, Truncated(stream, page.Last+1)
+		}
+	}
+	return at, nil
+}
+
+// Events returns the events of a stream from an event number on, up to its current end.
+func Events(ctx context.Context, storage Storage, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
+	return func(yield func(eventstore.ResolvedEvent, error) bool) {
+		first, err := storage.ReadPage(ctx, stream, from, PageSize)
+		if err != nil {
+			yield(eventstore.ResolvedEvent{}, err)
+			return
+		}
+		for page, err := range pagesFrom(ctx, storage, stream, first, End) {
+			if err != nil {
+				yield(eventstore.ResolvedEvent{}, err)
+				return
+			}
+			for _, e := range page.Events {
+				if !yield(e, nil) {
+					return
+				}
+			}
+		}
+	}
+}

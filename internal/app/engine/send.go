@@ -1,0 +1,180 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+// outcome says what has become of the events of a round.
+type outcome struct {
+	first int64 // the number of the first one
+	// stored is how many of them are known to be stored. If there are some, the others are known not to be.
+	stored   int
+	err      error // nil if the whole round is confirmed
+	end      *Mark // the last event of a shared round that is confirmed
+	panicked any
+	tidy     func(context.Context)
+}
+
+// unknown returns an error for which eventstore.MaybeApplied is true.
+func unknown(stream string, err error) error {
+	return &eventstore.OpError{Op: "append", Stream: stream, Unknown: true, Err: err}
+}
+
+var (
+	errStopped   = errors.New("the storage has panicked or ended its goroutine")
+	errOtherPast = errors.New("the server has other events than those of the decision, such as from a backup. The new events follow them")
+)
+
+// send confirms a round, and settles it. In the goroutine of a shared round, it passes a panic on to the callers.
+func (e *Engine[S]) send(ctx context.Context, r *round[S], isShared bool) {
+	o := outcome{err: errStopped}
+	defer func() {
+		if errors.Is(o.err, errStopped) {
+			if o.err = unknown(r.stream, errStopped); isShared {
+				o.panicked = recover()
+			}
+		}
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.settle(r, o)
+	}()
+	base := r.base
+	o = e.Streams.confirm(ctx, r.stream, &base, r.checked, r.events)
+	// The numbers differ if the stream was deleted, or if the server has recognized the ids.
+	if o.err != nil || o.first != base.Last+1 || base.Last == Unknown {
+		return
+	}
+	end := base
+	if n := len(r.events); n > 0 {
+		end.Last, end.ID = base.Last+int64(n), r.events[n-1].ID
+	}
+	if isShared {
+		o.end = &Mark{end.Last, end.ID, end.Connection}
+	}
+	if len(r.events) == 0 {
+		return
+	}
+	if e.Requests != nil {
+		e.Requests.commit(r.stream, base, end, r.requests)
+	}
+	if e.Commit != nil {
+		o.tidy = e.Commit(r.stream, r.State)
+	}
+}
+
+// Renumbered returns copies of new events whose last one has the higher number last, or nil if that is not higher. A stream that
+// had no events may have been written and deleted since. The server then still accepts NoStream, and continues the old numbers.
+// So no caller decides after the first events of a stream before they are stored, and Engine.Commit gets no such state.
+func Renumbered[E any](events []typed.Event[E], last int64) []typed.Event[E] {
+	if len(events) == 0 || events[len(events)-1].Event.Number >= last {
+		return nil
+	}
+	events = slices.Clone(events)
+	for i := range events {
+		event := *events[i].Event
+		event.Number, events[i].Event = last-int64(len(events)-1-i), &event
+	}
+	return events
+}
+
+// confirm appends events after base. Without events it makes sure that base is the last event, unless that was checked.
+func (s *Streams) confirm(ctx context.Context, stream string, base *Mark, checked bool, events []eventstore.EventData) outcome {
+	connection := s.Connection()
+	if len(events) == 0 && !checked || base.ID != uuid.Nil && base.Connection != connection {
+		page, err := s.ReadPage(ctx, stream, max(base.Last, 0), 1)
+		switch {
+		case err != nil:
+			return outcome{err: err}
+		case base.Last == Unknown:
+			return outcome{first: page.Last + 1}
+		case page.Last != base.Last || base.ID != uuid.Nil && base.in(&page) != history.Same:
+			return outcome{err: errOutdated}
+		}
+	}
+	if base.Connection = connection; len(events) == 0 {
+		return outcome{first: base.Last + 1}
+	}
+	written, err := s.Append(ctx, stream, eventstore.ExpectedVersion(base.Last), events)
+	o := outcome{err: err}
+	switch {
+	case err == nil:
+		o.first, o.stored = int64(written.Last)+1-int64(len(events)), len(events)
+	case eventstore.MaybeApplied(err) && ctx.Err() == nil:
+		o = s.find(ctx, stream, base.Last, events, err)
+	}
+	if o.stored > 0 {
+		if err := s.checkPast(ctx, stream, *base); err != nil {
+			return outcome{err: err}
+		}
+	}
+	return o
+}
+
+// checkPast is called after an append that has followed a mark. After a reconnect, the client may have sent it to a server that
+// was restored from a backup.
+func (s *Streams) checkPast(ctx context.Context, stream string, base Mark) error {
+	if base.ID == uuid.Nil || s.Connection() == base.Connection {
+		return nil
+	}
+	page, err := s.ReadPage(ctx, stream, base.Last, 1)
+	if err == nil && base.in(&page) == history.Changed {
+		err = errOtherPast
+	}
+	if err != nil {
+		return unknown(stream, fmt.Errorf("check the earlier events after a reconnect: %w", err))
+	}
+	return nil
+}
+
+// searched is how many events of other writers find looks through for an append with Any.
+const searched = 1000
+
+// find looks for the ids of events whose append has had an unknown outcome. If the stream has nothing in their place, the
+// outcome stays unknown, because the request may still arrive.
+func (s *Streams) find(ctx context.Context, stream string, last int64, events []eventstore.EventData, cause error) outcome {
+	o, from := outcome{first: last + 1, err: cause}, last+1
+	if last == Unknown {
+		page, err := s.ReadPage(ctx, stream, 0, 1)
+		if err != nil {
+			return o
+		}
+		from = max(0, page.Last+1-int64(len(events))-searched)
+	}
+	for e, err := range Events(ctx, s, stream, from) {
+		if err != nil {
+			return outcome{err: cause}
+		}
+		stored := e.Original()
+		if last == Unknown && o.stored == 0 {
+			if o.first = stored.Number; stored.ID != events[0].ID {
+				continue
+			}
+		}
+		if last == -1 && stored.ID == events[0].ID { // see Renumbered
+			o.first = stored.Number
+		}
+		switch i := stored.Number - o.first; {
+		case i < int64(len(events)) && stored.ID == events[i].ID:
+			if o.stored = int(i) + 1; o.stored == len(events) {
+				o.err = nil
+				return o
+			}
+		case i != int64(o.stored): // the events in their place were deleted
+			return outcome{err: cause}
+		case i == 0:
+			return outcome{err: errOutdated}
+		default:
+			return o
+		}
+	}
+	return o
+}

@@ -1,0 +1,228 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// MultiAppender has the methods of eventsrc.MultiAppender that a transaction needs.
+type MultiAppender interface {
+	Storage
+	AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) ([]eventstore.WriteResult, error)
+}
+
+// mostStreams is how many streams a transaction may use, including that of its receipt.
+const mostStreams = 1000
+
+// freeRuns is how often a transaction runs again without a pause, and without using up an attempt, because a state in memory
+// was out of date.
+const freeRuns = 5
+
+// Transaction is one decision about several streams. Only the goroutine of Transact uses it.
+//
+// A run decides on the states in memory. Then the transaction waits for the turn in the queue of each stream that gets events,
+// so that it causes no conflict for a round of this process, and sends one append. After a conflict, it also takes the turns
+// of the streams that have changed, and keeps all of them during the next run. So a busy stream cannot starve it.
+type Transaction struct {
+	storage MultiAppender
+	id      string            // of the request; may be empty
+	changed map[string]change // in any of the runs
+	turns   turns
+
+	conflicts int // how many appends the storage has refused
+
+	// Of the current run:
+	parts []*part
+	err   error
+}
+
+// change says who has added events to a stream after a run had read it.
+type change int
+
+const (
+	unchanged change = iota
+	byThisProcess
+	byAnother // so the state in memory is out of date
+)
+
+// part is the use of one stream in a run.
+type part struct {
+	stream  string
+	streams *Streams
+	backoff func() backoff.BackOff
+	base    *Mark
+	wasRead *bool
+	newest  func() int64
+	decide  func(ctx context.Context) ([]eventstore.EventData, error)
+	take    func(ctx context.Context) (heldTurn, error)
+	commit  func(end Mark) (tidy func(context.Context))
+
+	events  []eventstore.EventData
+	changed change // since this run has read it
+}
+
+// Join adds a stream to the current run, and returns a turn that shares no round. Request.Decide is called at the end of the
+// run, and returns the events for the stream. newest returns the number of the last event that the process has in memory.
+func Join[S any](tx *Transaction, e *Engine[S], r Request[S], newest func() int64) (*Turn[S], error) {
+	if n := len(tx.parts); n == mostStreams || tx.id != "" && n == mostStreams-1 {
+		return nil, fmt.Errorf("%w: a transaction can use at most %d streams, and a RequestID needs one of them: split it", eventstore.ErrArgument, mostStreams)
+	}
+	t := &Turn[S]{engine: e, caller: &caller[S]{Request: r}, isFirst: true}
+	t.base.Last, t.fresh = Unknown, tx.changed[r.Stream] == byAnother
+	p := &part{stream: r.Stream, streams: e.Streams, backoff: e.Backoff, base: &t.base, wasRead: &t.checked, newest: newest}
+	p.decide = func(ctx context.Context) ([]eventstore.EventData, error) { return r.Decide(ctx, t) }
+	p.take = func(ctx context.Context) (heldTurn, error) { return e.takeTurn(ctx, r.Stream) }
+	p.commit = func(end Mark) func(context.Context) {
+		e.Requests.commit(r.Stream, t.base, end, nil)
+		return e.Commit(r.Stream, t.State)
+	}
+	tx.parts = append(tx.parts, p)
+	return t, nil
+}
+
+// Read calls f, which reads a stream for the current run. Engine.Patience does not apply to that time.
+func (tx *Transaction) Read(f func()) {
+	tx.turns.setCalling(false)
+	defer tx.turns.setCalling(true)
+	f()
+}
+
+// Fail notes that the run could not read a stream or encode its events. Then the run stores nothing.
+func (tx *Transaction) Fail(stream string, err error) {
+	if tx.err = err; errors.Is(err, errOutdated) {
+		tx.blame(stream, byAnother)
+	}
+}
+
+// Err returns the error of Fail in the current run.
+func (tx *Transaction) Err() error { return tx.err }
+
+// blame notes that a stream has newer events than the current run has seen.
+func (tx *Transaction) blame(stream string, who change) {
+	tx.changed[stream] = max(tx.changed[stream], who)
+	for _, p := range tx.parts {
+		if p.stream == stream {
+			p.changed = who
+		}
+	}
+}
+
+// Stored is the number of the last event that a transaction has stored in a stream.
+type Stored struct {
+	Stream string `json:"stream"`
+	Last   int64  `json:"last"`
+}
+
+// Transacted is the result of Transact.
+type Transacted struct {
+	Stored   []Stored // in the order in which the streams were first used
+	Retries  int
+	Repeated bool
+	Reason   error // of the last run, whose streams were still the same afterwards
+}
+
+// Transact calls run until its result is confirmed. id is that of the request, and may be empty.
+func Transact(ctx context.Context, storage MultiAppender, id string, run func(*Transaction) error) (Transacted, error) {
+	tx := &Transaction{storage: storage, id: id, changed: make(map[string]change)}
+	result, err := tx.decide(ctx, run)
+	if id == "" || len(result.Stored) > 0 || eventstore.MaybeApplied(err) {
+		return result, err
+	}
+	switch earlier, failed := tx.earlier(ctx); {
+	case earlier != nil:
+		return Transacted{Stored: earlier, Retries: result.Retries, Repeated: true}, nil
+	case errors.Is(err, errHasReceipt) && !errors.Is(failed, eventstore.ErrArgument):
+		err = NoResult(receiptPrefix+id, cmp.Or(failed, err))
+	case failed != nil && (err == nil || errors.Is(err, errHasReceipt)):
+		err = failed
+	}
+	return result, err
+}
+
+func (tx *Transaction) decide(ctx context.Context, run func(*Transaction) error) (result Transacted, err error) {
+	defer tx.turns.release()
+	var retry retries
+	for free := freeRuns; err == nil; {
+		if ctx.Err() != nil {
+			err = pause.ContextError(ctx, nil)
+			break
+		}
+		tx.parts, tx.err = nil, nil
+		tx.turns.setCalling(true)
+		result.Reason = run(tx)
+		tx.turns.setCalling(false)
+		result.Stored, err = tx.confirm(ctx, result.Reason)
+		if tx.id != "" && tx.changed[receiptPrefix+tx.id] != unchanged {
+			err = errHasReceipt
+		}
+		if !errors.Is(err, errOutdated) && !IsConflict(err) {
+			break
+		}
+		// Only a change after a read shows that another writer has been faster.
+		if free > 0 && !slices.ContainsFunc(tx.parts, func(p *part) bool { return p.changed == byAnother && *p.wasRead }) {
+			free, err = free-1, nil
+		} else {
+			tx.turns.release()
+			err = retry.wait(ctx, tx.parts[0].backoff, &conflict{err: err})
+		}
+		if err == nil {
+			err = tx.takeTurns(ctx)
+		}
+	}
+	result.Retries = retry.count
+	return result, err
+}
+
+// takeTurns waits for the turns of the streams that get events or have changed.
+func (tx *Transaction) takeTurns(ctx context.Context) error {
+	return tx.turns.take(ctx, slices.DeleteFunc(slices.Clone(tx.parts), func(p *part) bool {
+		return len(p.events) == 0 && tx.changed[p.stream] == unchanged
+	}))
+}
+
+// confirm stores the events of a run. Without events, it makes sure that the run has seen the newest states.
+func (tx *Transaction) confirm(ctx context.Context, reason error) (_ []Stored, err error) {
+	switch {
+	case errors.Is(tx.err, errOutdated):
+		return nil, tx.err
+	case tx.err != nil: // a state that is out of date can be the cause, such as with the key of a deleted stream
+		if err := tx.check(ctx, false); errors.Is(err, errOutdated) {
+			return nil, err
+		}
+		return nil, tx.err
+	}
+	if reason == nil {
+		for _, p := range tx.parts {
+			if p.events, err = p.decide(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if !slices.ContainsFunc(tx.parts, func(p *part) bool { return len(p.events) > 0 }) {
+		return nil, tx.check(ctx, len(tx.parts) == 1 && *tx.parts[0].wasRead)
+	}
+	if err := tx.takeTurns(ctx); err != nil {
+		return nil, err
+	}
+	for _, p := range tx.parts {
+		if p.newest() > p.base.Last { // the append would be in vain
+			tx.blame(p.stream, byThisProcess)
+			err = errOutdated
+		}
+	}
+	if err == nil {
+		err = tx.check(ctx, true)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return tx.store(ctx)
+}

@@ -1,0 +1,39 @@
+package groupconfig
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+)
+
+// Current is Find without the filter. Over gRPC it asks the running group, which each user may do.
+func Current(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
+	if !c.Transport().GRPC() {
+		return Find(ctx, c, stream, name, opts...)
+	}
+	reply, err := c.Call(ctx, bridge.GroupInfoRequest(stream, name), opts...)
+	if err != nil {
+		return nil, err
+	}
+	info, denied, err := bridge.ParseGroupInfo(reply.Body)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
+	case denied:
+		return nil, eventstore.ErrAccessDenied
+	case info == nil:
+		return nil, nil
+	}
+	g := &Group{Settings: Settings{
+		Stream: stream, Name: name, ResolveLinks: info.GetResolveLinks(), Statistics: info.GetStatistics(),
+		MessageTimeout: int64(info.GetTimeoutMs()), MaxRetries: int(info.GetMaxRetries()),
+		LiveBuffer: int(info.GetLiveBuffer()), Buffer: int(info.GetBuffer()), ReadBatch: int(info.GetReadBatch()),
+		CheckpointAfter: int64(info.GetCheckpointAfterMs()), CheckpointMin: int(info.GetCheckpointMin()), CheckpointMax: int(info.GetCheckpointMax()),
+		MaxSubscribers: int(info.GetMaxConsumers()), Strategy: info.GetStrategy(),
+	}}
+	g.Busy = len(info.GetConsumers()) > 0 || info.GetTotal() > 0
+	g.From, g.Err = ParseStart(info.GetStartFrom())
+	return g, nil
+}

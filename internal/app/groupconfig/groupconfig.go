@@ -1,0 +1,223 @@
+// Package groupconfig reads and sends the settings of groups. A server stores them in a stream that only administrators may
+// read by default. That stream is the only place that has the filter of a group on $all, and over TCP the only source of any setting.
+package groupconfig
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+)
+
+// The streams in which a server stores its groups. Each event has all of them.
+const (
+	Stream      = "$persistentSubscriptionConfig"
+	StreamOfAll = Stream + "OfAll" // only the embedded server stores groups on $all separately
+)
+
+// A server keeps two streams for each group. Their names are Prefix, "stream::group" and a suffix.
+const (
+	Prefix           = "$persistentsubscription-"
+	CheckpointSuffix = "-checkpoint"
+	ParkedSuffix     = "-parked"
+	CopiedSuffix     = "-copied" // of a third stream, in which a copy or an import records that it has created the group
+)
+
+// CheckpointStream returns the name of the stream with the checkpoints of a group.
+func CheckpointStream(stream, name string) string {
+	return Prefix + stream + "::" + name + CheckpointSuffix
+}
+
+// The types of the events with checkpoints. Servers from 24.6 on write the second one, and read both.
+const (
+	CheckpointType       = "SubscriptionCheckpoint"
+	SystemCheckpointType = "$SubscriptionCheckpoint"
+)
+
+// Group is a stored group.
+type Group struct {
+	Settings
+
+	From   eventstore.Checkpoint // Start, End, or at an event number or a position
+	Filter *Filter               // of a group on $all, or nil
+	Err    error                 // why From or Filter is not understood
+	Busy   bool                  // it has consumers, or has had some since the server loaded it. Only Current over gRPC sets this
+}
+
+// Settings has the names that servers use.
+type Settings struct {
+	Stream          string `json:"stream"`
+	Name            string `json:"group"`
+	ResolveLinks    bool   `json:"resolveLinkTos"`
+	Statistics      bool   `json:"extraStatistics"`
+	MessageTimeout  int64  `json:"messageTimeout"` // in milliseconds
+	LiveBuffer      int    `json:"liveBufferSize"`
+	Buffer          int    `json:"historyBufferSize"`
+	MaxRetries      int    `json:"maxRetryCount"`
+	ReadBatch       int    `json:"readBatchSize"`
+	CheckpointAfter int64  `json:"checkPointAfter"` // in milliseconds
+	CheckpointMin   int    `json:"minCheckPointCount"`
+	CheckpointMax   int    `json:"maxCheckPointCount"`
+	MaxSubscribers  int    `json:"maxSubscriberCount"`
+	Strategy        string `json:"namedConsumerStrategy"`
+}
+
+// Filter is the filter of a group on $all. Export files have it in this form.
+type Filter struct {
+	ByType   bool     `json:"byType,omitempty"`
+	Regexp   string   `json:"regexp,omitempty"`
+	Prefixes []string `json:"prefixes,omitempty"`
+}
+
+// Where returns the filter for a read or a group. It is zero if f is nil.
+func (f *Filter) Where() eventstore.Filter {
+	switch {
+	case f == nil:
+		return eventstore.Filter{}
+	case f.Regexp != "" && f.ByType:
+		return eventstore.EventTypeRegexp(f.Regexp)
+	case f.Regexp != "":
+		return eventstore.StreamRegexp(f.Regexp)
+	case f.ByType:
+		return eventstore.EventTypePrefix(f.Prefixes...)
+	}
+	return eventstore.StreamPrefix(f.Prefixes...)
+}
+
+// String describes the filter, such as `stream prefix "order-,invoice-"`. It returns "" if f is nil.
+func (f *Filter) String() string {
+	if f == nil {
+		return ""
+	}
+	subject := "stream"
+	if f.ByType {
+		subject = "type"
+	}
+	if f.Regexp != "" {
+		return fmt.Sprintf("%s pattern %q", subject, dotnet.ExpandPOSIXClasses(f.Regexp)) // as a copy of the group has it
+	}
+	return fmt.Sprintf("%s prefix %q", subject, strings.Join(f.Prefixes, ","))
+}
+
+// FilterRisk says what a group with a filter can lose, and what to do about it.
+const FilterRisk = "the server moves the checkpoint of a filtered group past events that were not delivered yet, and loses them at " +
+	"a restart, an election or an update; create the group without a filter, and set persistent.Config.Where in its workers"
+
+// entry is a group in the JSON of a server.
+type entry struct {
+	Settings
+
+	RoundRobin    bool                                  `json:"preferRoundRobin"` // before there were names for strategies
+	StartFrom     int64                                 `json:"startFrom"`
+	StartPosition string                                `json:"startPosition"` // from 21.10 on
+	Filter        *struct{ Context, Type, Data string } `json:"filter"`
+	Log           *struct {                             // the embedded server has this for a group on $all
+		Start  eventstore.Position `json:"start"`
+		Filter *Filter             `json:"filter"`
+	} `json:"log"`
+}
+
+func (e *entry) group() Group {
+	g := Group{Settings: e.Settings}
+	if g.Strategy == "" {
+		if g.Strategy = "DispatchToSingle"; e.RoundRobin {
+			g.Strategy = "RoundRobin"
+		}
+	}
+	start := cmp.Or(e.StartPosition, strconv.FormatInt(e.StartFrom, 10))
+	if e.Log != nil {
+		start, g.Filter = e.Log.Start.String(), e.Log.Filter
+	}
+	g.From, g.Err = ParseStart(start)
+	if f := e.Filter; f != nil {
+		g.Filter = &Filter{ByType: strings.EqualFold(f.Context, "eventtype")}
+		switch kind := strings.ToLower(f.Type); {
+		case !g.Filter.ByType && !strings.EqualFold(f.Context, "streamid"), kind != "regex" && kind != "prefix":
+			g.Err = fmt.Errorf("its filter has the unknown form %q of %q", f.Type, f.Context)
+		case kind == "regex":
+			g.Filter.Regexp = f.Data
+		default:
+			g.Filter.Prefixes = strings.Split(f.Data, ",")
+		}
+	}
+	return g
+}
+
+// ParseStart parses the start of a group as servers write it: an event number or a position, with -1 for the end.
+func ParseStart(text string) (from eventstore.Checkpoint, err error) {
+	switch {
+	case strings.Contains(text, "-"):
+		return eventstore.End, nil
+	case text == "0" || text == eventstore.Position{}.String():
+		return eventstore.Start, nil
+	case from.UnmarshalText([]byte("at "+text)) != nil:
+		return from, fmt.Errorf("its start %.50q is neither an event number nor a position", text)
+	}
+	return from, nil
+}
+
+// Decode returns the groups in an event of Stream or StreamOfAll.
+func Decode(e *eventstore.Event) ([]Group, error) {
+	var config struct{ Entries []entry }
+	if err := json.Unmarshal(e.Data, &config); err != nil {
+		return nil, fmt.Errorf("decode the groups in the event %d of %s: %w", e.Number, e.Stream, err)
+	}
+	groups := make([]Group, len(config.Entries))
+	for i := range config.Entries {
+		groups[i] = config.Entries[i].group()
+	}
+	return groups, nil
+}
+
+// Read returns all groups of a server.
+func Read(ctx context.Context, c *eventstore.Client, opts ...eventstore.CallOption) ([]Group, error) {
+	groups, err := read(ctx, c, Stream, opts)
+	if err != nil {
+		return nil, err
+	}
+	onAll, err := read(ctx, c, StreamOfAll, opts)
+	return append(groups, onAll...), err
+}
+
+// Find returns one group, or nil if the server has not stored it.
+func Find(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
+	places := []string{Stream}
+	if stream == eventstore.AllStreams {
+		places = append(places, StreamOfAll)
+	}
+	for _, place := range places {
+		groups, err := read(ctx, c, place, opts)
+		if err != nil {
+			return nil, err
+		}
+		for i := range groups {
+			if groups[i].Stream == stream && groups[i].Name == name {
+				return &groups[i], nil
+			}
+		}
+	}
+	return nil, nil
+}
+
+func read(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.CallOption) ([]Group, error) {
+	e, err := c.ReadEvent(ctx, stream, eventstore.End, ReadOptions(opts)...)
+	switch {
+	case errors.Is(err, eventstore.ErrStreamNotFound), errors.Is(err, eventstore.ErrEventNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return Decode(e.Event)
+}
+
+// ReadOptions returns the options for a read that concerns a group: the caller's, without resolving links, and from the
+// leader, which runs the groups.
+func ReadOptions(opts []eventstore.CallOption) []eventstore.ReadOption {
+	return []eventstore.ReadOption{eventstore.RawLinks(), eventstore.Options(opts...), eventstore.RequireLeader(true)}
+}

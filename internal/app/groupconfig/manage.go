@@ -1,0 +1,71 @@
+package groupconfig
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// Change returns the request that creates or updates a group. It checks nothing, so it can send all settings that servers
+// accept. The numbers must have 32 bits. where is the filter of a new group on $all.
+func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, where eventstore.Filter) messages.Request {
+	start, isNumber := from.Number()
+	switch {
+	case from.IsEnd():
+		start = -1
+	case isNumber && from.Exclusive():
+		start++
+	}
+	n := func(n int) *int32 { return proto.Int32(int32(n)) } // #nosec G115 -- see above
+	m := &pb.CreatePersistentSubscription{                   // an update has the same fields
+		SubscriptionGroupName: &s.Name, EventStreamId: &s.Stream, ResolveLinkTos: &s.ResolveLinks, StartFrom: &start,
+		MessageTimeoutMilliseconds: n(int(s.MessageTimeout)), RecordStatistics: &s.Statistics,
+		LiveBufferSize: n(s.LiveBuffer), ReadBatchSize: n(s.ReadBatch), BufferSize: n(s.Buffer), MaxRetryCount: n(s.MaxRetries),
+		PreferRoundRobin:    proto.Bool(s.Strategy == "RoundRobin"), // for servers without named strategies
+		CheckpointAfterTime: n(int(s.CheckpointAfter)), CheckpointMaxCount: n(s.CheckpointMax), CheckpointMinCount: n(s.CheckpointMin),
+		SubscriberMaxCount: n(s.MaxSubscribers), NamedConsumerStrategy: &s.Strategy,
+	}
+	if s.Stream == eventstore.AllStreams {
+		position, _ := from.Position()
+		if from.IsEnd() {
+			position = eventstore.Position{Commit: -1, Prepare: -1}
+		}
+		filter, _ := where.Message() // nil without a filter; the caller has refused other errors
+		bridge.AddStartAndFilter(m, bridge.Position(position), filter)
+	}
+	return messages.Of(command, m)
+}
+
+// Removal returns the request that deletes a group.
+func Removal(stream, name string) messages.Request {
+	return messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: &name, EventStreamId: &stream})
+}
+
+// Send sends a request of Change or Removal. It returns conflict if a new group exists, or if another one does not.
+func Send(ctx context.Context, c *eventstore.Client, r messages.Request, conflict error, opts ...eventstore.CallOption) error {
+	received, err := c.Call(ctx, r, opts...)
+	if err != nil {
+		return err
+	}
+	var reply pb.CreatePersistentSubscriptionCompleted // the three replies have the same fields and numbers
+	if err := received.Unmarshal(&reply); err != nil {
+		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
+	}
+	switch reply.GetResult() {
+	case pb.CreatePersistentSubscriptionCompleted_Success:
+		return nil
+	case pb.CreatePersistentSubscriptionCompleted_AlreadyExists:
+		return conflict
+	case pb.CreatePersistentSubscriptionCompleted_Fail:
+		return &eventstore.ServerError{Command: r.Command(), Message: reply.GetReason()}
+	case pb.CreatePersistentSubscriptionCompleted_AccessDenied:
+		return fmt.Errorf("%w: the server says %q", eventstore.ErrAccessDenied, reply.GetReason())
+	}
+	return fmt.Errorf("%w: result %d %s", eventstore.ErrProtocol, reply.GetResult(), reply.GetReason())
+}

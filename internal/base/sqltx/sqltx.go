@@ -1,0 +1,192 @@
+// Package sqltx runs transactions in PostgreSQL and SQLite, also behind a pooler such as PgBouncer. Package sqlstore
+// describes for users what the databases and poolers do.
+package sqltx
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// DB is a database in which Do runs transactions.
+type DB struct {
+	*sql.DB
+	SQLite bool // otherwise it is PostgreSQL
+}
+
+const (
+	// IdleLimit is how long a transaction may be idle that does nothing between its statements. PostgreSQL then ends it,
+	// because the machine that has begun it has failed. Otherwise PostgreSQL would keep its locks for hours.
+	IdleLimit = 10 * time.Second
+	// busyWait is the time between two attempts when SQLite is busy, or a prepared statement is misplaced.
+	busyWait = 5 * time.Millisecond
+	// commitTimeout is how long SQLite waits for readers when it commits.
+	commitTimeout = 5 * time.Second
+	// maxLost is how many lost connections of the pool a transaction replaces at most.
+	maxLost = 100
+)
+
+// ErrCommitLost says that the connection was lost during a COMMIT, that the context has ended, or that the database does
+// not know the outcome. The database may have committed the transaction.
+var ErrCommitLost = errors.New("no reply to COMMIT")
+
+// NotBusy is an error of a function that Do has called. What it says about locks is about another database.
+type NotBusy struct{ Err error }
+
+// Error returns the text of the error.
+func (e NotBusy) Error() string { return e.Err.Error() }
+
+// Unwrap returns the error.
+func (e NotBusy) Unwrap() error { return e.Err }
+
+// Do calls f in a transaction and commits it. PostgreSQL ends the transaction when it is idle for longer than limit, unless
+// that is 0. Its isolation level is READ COMMITTED, whatever the default of the database is: transactions that lock the same
+// row run one after the other only if each statement sees the committed data.
+//
+// Do repeats the transaction while SQLite is busy.
+//
+// It also repeats it when a prepared statement is misplaced. By default pgx prepares each statement once per
+// connection, and never again. Behind a pooler, its connection to the pooler and that of the pooler to PostgreSQL then
+// know different statements. So the next attempt has a new connection to the pooler, and PostgreSQL forgets its
+// statements. The pool of database/sql can still have other old connections, so that this may take several attempts.
+func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) error) error {
+	for misplaced := 0; ; {
+		err := db.once(ctx, limit, misplaced > 0, f)
+		switch {
+		case db.IsMisplaced(err) && misplaced < maxMisplaced:
+			misplaced++
+		case !db.isBusy(err):
+			return err
+		}
+		if ctxErr := pause.For(ctx, busyWait); ctxErr != nil {
+			return fmt.Errorf("%w: %w", ctxErr, err)
+		}
+	}
+}
+
+// isBusy reports whether SQLite has returned an error instead of waiting for a lock. The drivers have no common error
+// for this.
+func (db DB) isBusy(err error) bool {
+	var other NotBusy
+	return db.SQLite && err != nil && !errors.As(err, &other) &&
+		slices.ContainsFunc([]string{"database is locked", "table is locked", "SQLITE_BUSY"}, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(tx *sql.Tx) error) (err error) {
+	t, err := db.begin(ctx, limit, reset)
+	if err != nil {
+		return err
+	}
+	defer func() { t.close(ctx, err) }()
+	if err := f(t.Tx); err != nil {
+		return err
+	}
+	return t.commit(ctx)
+}
+
+// transaction is a transaction on a connection of its own. All statements are in transactions: behind a pooler such as
+// PgBouncer, a statement with arguments can otherwise be prepared on one connection and executed on another. See DB.Do for
+// drivers that keep prepared statements after a transaction.
+type transaction struct {
+	*sql.Tx
+	db      DB
+	conn    *sql.Conn
+	timeout int // the busy_timeout of the connection before the transaction, in milliseconds; only SQLite has one
+}
+
+// begin begins a transaction. If reset is set, PostgreSQL first forgets the prepared statements of its connection. close
+// must be called.
+//
+// Connections of the pool can be lost, for example after a restart of the database. database/sql replaces them for its
+// other methods, but not for those of sql.Conn.
+func (db DB) begin(ctx context.Context, limit time.Duration, reset bool) (*transaction, error) {
+	for lost := 0; ; lost++ {
+		t, err := db.beginOnce(ctx, limit, reset)
+		if !errors.Is(err, driver.ErrBadConn) || lost == maxLost {
+			return t, err
+		}
+	}
+}
+
+func (db DB) beginOnce(ctx context.Context, limit time.Duration, reset bool) (*transaction, error) {
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &transaction{db: db, conn: conn}
+	isolation := sql.LevelReadCommitted
+	if db.SQLite {
+		isolation = sql.LevelDefault
+		// While SQLite waits for a lock, it ignores ctx. So it does not wait here, and Do tries again.
+		if err := conn.QueryRowContext(ctx, `PRAGMA busy_timeout`).Scan(&t.timeout); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		t.setBusyTimeout(ctx, 0)
+	}
+	t.Tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
+	if err == nil && reset {
+		_, err = t.ExecContext(ctx, deallocate)
+	}
+	if err == nil && !db.SQLite && limit > 0 {
+		_, err = t.ExecContext(ctx, `SELECT set_config('idle_in_transaction_session_timeout', $1, true)`, fmt.Sprint(limit.Milliseconds()))
+	}
+	if err != nil {
+		t.close(ctx, err)
+		return nil, err
+	}
+	return t, nil
+}
+
+// setBusyTimeout sets how long SQLite waits for locks. If that fails, so does the next statement.
+func (t *transaction) setBusyTimeout(ctx context.Context, milliseconds int) {
+	if t.db.SQLite {
+		_, _ = t.conn.ExecContext(context.WithoutCancel(ctx), fmt.Sprintf(`PRAGMA busy_timeout = %d`, milliseconds))
+	}
+}
+
+// close rolls the transaction back if it was not committed, and returns the connection to the pool. err is the error of
+// the transaction. If it is about a misplaced statement, the connection is closed instead, because the driver is wrong
+// about which statements are prepared.
+func (t *transaction) close(ctx context.Context, err error) {
+	if t.Tx != nil {
+		_ = t.Rollback()
+	}
+	if t.db.IsMisplaced(err) {
+		_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
+	}
+	t.setBusyTimeout(ctx, t.timeout)
+	_ = t.conn.Close()
+}
+
+// commit commits the transaction. SQLite first waits until nobody reads, unless the database has a write-ahead log.
+func (t *transaction) commit(ctx context.Context) error {
+	wait := commitTimeout
+	if end, ok := ctx.Deadline(); ok {
+		wait = max(0, min(wait, time.Until(end)))
+	}
+	t.setBusyTimeout(ctx, int(wait.Milliseconds()))
+	if err := ctx.Err(); err != nil {
+		return err // COMMIT was not sent
+	}
+	err := t.Commit()
+	if err != nil && !t.db.SQLite && !isRefused(err) {
+		return fmt.Errorf("%w: %w", ErrCommitLost, err)
+	}
+	return err
+}
+
+// isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
+// unless it is about the connection or the end of the server, or says that the outcome is unknown.
+func isRefused(err error) bool {
+	const completionUnknown = "40003"
+	state := State(err)
+	return errors.Is(err, sql.ErrTxDone) ||
+		state != "" && state != completionUnknown && !strings.HasPrefix(state, "08") && !strings.HasPrefix(state, "57")
+}

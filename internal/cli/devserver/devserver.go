@@ -1,0 +1,169 @@
+// Package devserver is the server of the command eventstore dev: an embedded server or cluster with the settings that
+// most tests want, and HTTP routes that cause faults.
+package devserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/url"
+	"os"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/gate"
+	"github.com/goeventstore/eventstore/internal/base/localcert"
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// Configure gives a server the newest dialect, unless it has one, system projections, and streams over HTTP. With useTLS
+// the server has TLS on every port and checks permissions, and the caller adds a certificate. Otherwise it does neither.
+func Configure(cfg *server.Config, useTLS bool) {
+	if cfg.Dialect == (server.Dialect{}) {
+		names := server.DialectNames()
+		cfg.Dialect, _ = server.ParseDialect(names[len(names)-1]) // the name of a preset is valid
+	}
+	if cfg.HTTP == server.Off { // gRPC needs the port
+		cfg.HTTP = ""
+	}
+	cfg.Dialect.TLS, cfg.NoAuth, cfg.Projections = useTLS, cfg.NoAuth || !useTLS, true
+	cfg.EnableAtomPubOverHTTP = true
+}
+
+// hostWithTLS is the host in the connection string and in gossip of a server with TLS. From Node 25 on, the official client
+// for Node cannot connect to an IP address with TLS.
+const hostWithTLS = "localhost"
+
+// Config has the flags of the command.
+type Config struct {
+	Port    *int           // for gRPC and HTTP; 0 is a free one, and nil the standard one unless it is in use
+	Cluster int            // the number of nodes; 0 is a single server
+	Dialect server.Dialect // the zero value is the newest
+	TLS     bool
+	DB      string
+	Faults  bool // Routes will be used, so the shutdown of a single server does not close Done
+
+	Logger *slog.Logger                                     // may be nil
+	Listen func(network, addr string) (net.Listener, error) // the default is net.Listen
+}
+
+// Server is a running server or cluster. Its addresses never change. Its methods are safe for concurrent use.
+type Server struct {
+	cfg         Config
+	server      server.Config
+	identity    *localcert.Identity // nil without TLS
+	folder      string              // temporary, for the certificate
+	addresses   []string            // of the nodes, for gRPC and HTTP
+	connections *gate.Gate
+	done        <-chan struct{}
+
+	mu                   lock // held during each change. Only a reset holds it while it waits for an election
+	nodes                nodes
+	projections, indexes delay
+	paused, isolated     map[int]bool // by node
+	closed               bool
+}
+
+// lock is a mutex whose holder may wait for a timer. With a sync.Mutex, virtual time would stand still then.
+type lock chan struct{}
+
+func (l lock) Lock()   { l <- struct{}{} }
+func (l lock) Unlock() { <-l }
+
+// Start starts a server, and returns when it accepts appends. Close ends it.
+func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
+	if cfg.Listen == nil {
+		cfg.Listen = net.Listen
+	}
+	s := &Server{cfg: cfg, connections: gate.New(), mu: make(lock, 1), paused: make(map[int]bool), isolated: make(map[int]bool)}
+	s.server = server.Config{
+		Dialect: cfg.Dialect, DB: cfg.DB, Logger: cfg.Logger, Listen: s.connections.Listen(reportPort(cfg.Listen)),
+	}
+	Configure(&s.server, cfg.TLS)
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, s.Close())
+		}
+	}()
+	if cfg.TLS {
+		if s.folder, err = os.MkdirTemp("", "eventstore-dev-"); err == nil {
+			s.identity, err = localcert.New(s.folder)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("generate a certificate: %w", err)
+		}
+		s.server.TLS, s.server.AdvertiseHost = s.identity.Server, hostWithTLS
+	}
+	if err := s.startOnFreePorts(); err != nil { //nolint:contextcheck // it does not wait
+		return nil, err
+	}
+	if !cfg.Faults {
+		s.done = s.nodes.Done()
+	}
+	return s, s.nodes.WaitReady(ctx)
+}
+
+// startNodes starts new nodes, and keeps the old ones if that fails.
+func (s *Server) startNodes() error {
+	started, err := startNodes(s.cfg.Cluster, s.server)
+	if err == nil {
+		s.nodes = started
+	}
+	return err
+}
+
+// ConnectionString returns the connection string for official clients and for eventstore.Connect.
+func (s *Server) ConnectionString() string {
+	hosts := strings.Join(s.addresses, ",")
+	if s.identity == nil {
+		return target.ForOfficialClients(nil, hosts, false, "")
+	}
+	hosts = strings.ReplaceAll(hosts, loopbackIP, hostWithTLS)
+	return target.ForOfficialClients(url.UserPassword("admin", "changeit"), hosts, true, s.identity.CAFile)
+}
+
+// Address returns the address of the first node for gRPC and HTTP, such as 127.0.0.1:2113.
+func (s *Server) Address() string { return s.addresses[0] }
+
+// LeaderURL returns the address of the HTTP API of the leader, or of the first node while there is no leader.
+func (s *Server) LeaderURL() string {
+	leader, _ := s.current().Leader()
+	if s.identity == nil {
+		return "http://" + s.addresses[leader]
+	}
+	return "https://" + s.addresses[leader] + "?" + url.Values{"tlsCA": {s.identity.CAFile}}.Encode()
+}
+
+// current returns the nodes since the last reset.
+func (s *Server) current() nodes {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.nodes
+}
+
+// Done returns a channel that is closed when a single server without Config.Faults was shut down by a client.
+func (s *Server) Done() <-chan struct{} { return s.done }
+
+// Close ends the nodes and removes the certificate.
+func (s *Server) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	return errors.Join(s.closeNodes(), os.RemoveAll(s.folder))
+}
+
+// closeNodes ends the nodes and all faults. The caller has the lock.
+func (s *Server) closeNodes() (err error) {
+	s.connections.Cut() // so that requests that have waited in a pause are not served
+	s.connections.Open()
+	s.projections.end()
+	s.indexes.end()
+	clear(s.paused)
+	clear(s.isolated)
+	if s.nodes != nil {
+		err = s.nodes.Close()
+	}
+	return err
+}

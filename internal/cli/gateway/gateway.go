@@ -1,0 +1,163 @@
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/secure"
+)
+
+// Config has the settings of a gateway. Every field without the word "optional" must be set.
+type Config struct {
+	Target           string // a connection string for gRPC, without a login
+	MaxConnections   int
+	MaxSubscriptions int // of one connection
+
+	TLS    *tls.Config  // optional: the certificate for clients
+	Logger *slog.Logger // optional
+	// Dial is optional. It opens the connections to the server.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+
+	// Gossip is optional. Serve answers GET /gossip on it, and closes it.
+	Gossip net.Listener
+	// AdvertiseHost and AdvertisePort are optional. The gossip has them instead of the address for TCP clients.
+	AdvertiseHost string
+	AdvertisePort int
+}
+
+// Gateway serves TCP clients with one server or cluster.
+type Gateway struct {
+	cfg      Config
+	nodes    *nodes
+	instance uuid.UUID     // in the gossip
+	large    chan struct{} // has a value for each large append that is in memory
+
+	mu     sync.Mutex           // guards warned
+	warned map[string]time.Time // when each warning was last logged
+}
+
+// New returns a gateway. It connects to nothing yet. Its errors are about the target, and never have a password.
+func New(cfg Config) (*Gateway, error) {
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Dial == nil {
+		cfg.Dial = new(net.Dialer).DialContext
+	}
+	n, err := newNodes(&cfg)
+	if err != nil {
+		return nil, err
+	}
+	return &Gateway{cfg: cfg, nodes: n, instance: uuid.New(), large: make(chan struct{}, maxLargeAppends), warned: make(map[string]time.Time)}, nil
+}
+
+const textUnreachable = "the server cannot be reached"
+
+// Check connects to the server once. It returns an error if the target can never work, for example because only one
+// side uses TLS. It only logs other failures, because the server may start later.
+func (g *Gateway) Check(ctx context.Context) error {
+	b, _, err := g.nodes.dial(ctx, nil, nil)
+	switch {
+	case err == nil:
+		client, served := b.Pipe()
+		_ = client.Close()
+		_ = b.Serve(served) //nolint:contextcheck // it only closes the connections
+	case errors.Is(err, conn.ErrRefused), errors.Is(err, cluster.ErrRefused):
+		return err
+	case ctx.Err() == nil:
+		g.warn(ctx, textUnreachable, slog.Any("error", err))
+	}
+	return nil
+}
+
+// acceptPause is how long Serve waits after Accept has failed, for example because the process has too many open files.
+const acceptPause = 100 * time.Millisecond
+
+// errStopping is why sessions end when Serve does.
+var errStopping = errors.New("the gateway stops")
+
+// Serve serves the clients of l until ctx ends. It then closes l, gives pending appends drainTime for their replies,
+// closes all connections and returns nil. It returns an error if somebody else closes l.
+func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
+	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway started",
+		slog.String("listen", l.Addr().String()), slog.Bool("tls", g.cfg.TLS != nil), slog.String("target", g.nodes.options.Target))
+	if g.cfg.TLS != nil {
+		l = secure.Listen(l, secure.AtLeast12(g.cfg.TLS))
+	}
+	running, stop := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, func() { stop(errStopping) })()
+	var goroutines sync.WaitGroup
+	goroutines.Go(func() {
+		<-running.Done()
+		_ = l.Close()
+	})
+	var gossipErr error
+	if gossip := g.cfg.Gossip; gossip != nil {
+		g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gossip started", slog.String("listen", gossip.Addr().String()))
+		goroutines.Go(func() {
+			<-running.Done()
+			_ = gossip.Close()
+		})
+		goroutines.Go(func() {
+			gossipErr = g.accept(running, gossip, &goroutines, func(ctx context.Context, nc net.Conn) { g.serveGossip(ctx, nc, l.Addr()) })
+			stop(errStopping)
+		})
+	}
+	err := g.accept(running, l, &goroutines, g.serve)
+	stop(errStopping)
+	goroutines.Wait()
+	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway stopped")
+	return errors.Join(err, gossipErr)
+}
+
+func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.WaitGroup, serve func(context.Context, net.Conn)) error {
+	slots := make(chan struct{}, g.cfg.MaxConnections) // has a value for each connection
+	for ctx.Err() == nil {
+		nc, err := l.Accept()
+		switch {
+		case err == nil && len(slots) < cap(slots): // only this goroutine adds values
+			slots <- struct{}{}
+			goroutines.Go(func() {
+				serve(ctx, nc)
+				<-slots
+			})
+		case err == nil:
+			g.warn(ctx, "connection refused: too many connections", slog.String("client", nc.RemoteAddr().String()), slog.Int("limit", cap(slots)))
+			_ = nc.Close()
+		case ctx.Err() != nil:
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("accept connections: %w", err)
+		default:
+			g.warn(ctx, "a connection cannot be accepted", slog.Any("error", err))
+			_ = pause.For(ctx, acceptPause)
+		}
+	}
+	return nil
+}
+
+// warnInterval is how often the log has the same warning at most. Clients repeat a failed attempt many times a second.
+const warnInterval = 10 * time.Second
+
+// warn logs a warning, unless it has just done so. message must be a constant.
+func (g *Gateway) warn(ctx context.Context, message string, attributes ...slog.Attr) {
+	g.mu.Lock()
+	due := time.Since(g.warned[message]) >= warnInterval
+	if due {
+		g.warned[message] = time.Now()
+	}
+	g.mu.Unlock()
+	if due {
+		g.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, message, attributes...) //nolint:sloglint // the callers pass constants
+	}
+}

@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/client/target"
+)
+
+const (
+	// maxCalls is how many requests of a client the bridge serves at a time, beside appends and subscriptions. Reads count separately.
+	maxCalls = 16
+	// callBuffer is how many bytes the node may send for one read or subscription before the client takes them.
+	callBuffer = 256 << 10
+)
+
+// nodes finds the node for each new client.
+type nodes struct {
+	options target.Options
+	gossip  *cluster.Gossip        // nil if the target is a single node
+	leader  atomic.Pointer[string] // the leader that a single node has named, or nil
+}
+
+func newNodes(cfg *Config) (*nodes, error) {
+	t, err := target.Parse(cfg.Target)
+	if err != nil {
+		return nil, err
+	}
+	n := new(nodes)
+	o := &n.options
+	o.Target, o.Dial, o.Logger = t.String(), cfg.Dial, cfg.Logger
+	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, target.KeepAlive, target.KeepAlive
+	switch t.Apply(o); {
+	case !o.GRPC:
+		return nil, errors.New("the gateway needs a server with gRPC, such as kurrentdb://host:2113")
+	case o.User != "" || o.Password != "":
+		return nil, errors.New("remove the login: each client sends its own, and the gateway adds no rights")
+	case o.TargetTLS.UserCert != "":
+		return nil, errors.New("remove userCertFile and userKeyFile: every client would get the rights of this user")
+	case o.Preference != cluster.Leader:
+		return nil, errors.New("remove the node preference: the gateway always connects to the leader")
+	case o.ReadOnly:
+		return nil, errors.New("remove readOnly: the gateway passes on writes, and only the server can refuse them")
+	}
+	if o.TargetTLS.On {
+		if o.TLS, err = o.TargetTLS.Config(); err != nil {
+			return nil, err
+		}
+		o.LoadTLS = o.TargetTLS.Loader(o.TLS)
+	}
+	if o.Resolver, err = t.NewResolver(o); err != nil {
+		return nil, err
+	}
+	n.gossip, _ = o.Resolver.(*cluster.Gossip)
+	return n, nil
+}
+
+// dial connects to the leader, as far as it is known, and returns its address. interrupted and log are for the bridge.
+//
+// A leader that a node has named gets a quarter of the timeout. Only the nodes may be able to reach that address, while
+// the target is a load balancer that leads to the leader.
+func (n *nodes) dial(ctx context.Context, interrupted func(error), log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
+	if named := n.leader.Load(); named != nil {
+		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
+		defer cancel()
+		if b, err = n.dialAddr(limited, *named, interrupted, log); err == nil || ctx.Err() != nil {
+			return b, *named, err
+		}
+		n.leader.CompareAndSwap(named, nil)
+		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "the named leader cannot be reached, so the target is dialled", slog.Any("error", err))
+	}
+	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
+		return nil, "", err
+	}
+	if b, err = n.dialAddr(ctx, addr, interrupted, log); err != nil && ctx.Err() == nil && n.gossip != nil {
+		n.gossip.Failed(addr, false)
+	}
+	return b, addr, err
+}
+
+func (n *nodes) dialAddr(ctx context.Context, addr string, interrupted func(error), log *slog.Logger) (*bridge.Bridge, error) {
+	o := &n.options
+	cfg := bridge.Config{
+		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
+		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, Interrupted: interrupted, Logger: log,
+	}
+	if o.LoadTLS != nil {
+		cfg.TLS = o.LoadTLS()
+	}
+	b, err := bridge.Dial(ctx, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: %w", addr, err)
+	}
+	return b, nil
+}
+
+// notLeader records that a node does not lead. leader is the one that it has named, or "".
+func (n *nodes) notLeader(addr, leader string) {
+	switch {
+	case n.gossip != nil:
+		n.gossip.Failed(addr, true)
+	case leader == "":
+		n.leader.Store(nil)
+	default:
+		n.leader.Store(&leader)
+	}
+}

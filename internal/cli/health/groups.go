@@ -1,0 +1,134 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+)
+
+var errUnreadable = errors.New("this user may not read the streams, or the reads have failed or reached their limit")
+
+func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
+	if k.Client != nil {
+		a = a.WithClient(k.Client, k.CallOptions...)
+	}
+	groups, err := a.Groups(ctx)
+	if err != nil {
+		k.fail("Groups", err)
+		return
+	}
+	each(groups, func(g *admin.Group) { k.add(k.checkGroup(ctx, a, g)) })
+}
+
+func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) Item {
+	s := groupSample(g)
+	if hasConsumers(g) && s.mayWait() {
+		k.limited(func() { s.progressed = k.checkpointTime(ctx, g) })
+	}
+	p := keepsUp
+	if hasConsumers(g) {
+		p = k.watch(ctx, &s, func() bool {
+			now, err := groupAgain(ctx, a, g)
+			if err != nil {
+				k.noteUnknown("The progress", &s.Item, err)
+				return false
+			}
+			g, s = &now, groupSample(&now)
+			return true
+		})
+	}
+	item := s.Item
+	if item.Parked == nil {
+		k.noteUnknown("The number of parked messages", &item, errUnreadable)
+	}
+	if *item.Lag > 0 && item.OldestWaiting.IsZero() {
+		k.noteUnknown("The age of the waiting events", &item, errUnreadable)
+	}
+	judgeGroup(&item, g, p)
+	return item
+}
+
+// hasConsumers also counts consumers that take messages over HTTP, and have no connection.
+func hasConsumers(g *admin.Group) bool { return g.Connections > 0 || g.InFlight > 0 }
+
+func judgeGroup(item *Item, g *admin.Group, p pace) {
+	item.setPace(p, "Its consumers are connected but finish no message; look for a handler that hangs or keeps failing.")
+	switch parked := item.Parked != nil && *item.Parked > 0; {
+	case !hasConsumers(g) && item.mayWait():
+		item.set(NoConsumers, true, "No worker takes its events; start one, restart one whose handler hangs, or delete the group.")
+	case item.Problem:
+	case parked:
+		item.set(Parked, true, "Messages were given up on; see why with \"eventstore groups parked\", then replay or discard them.")
+	case !hasConsumers(g):
+		item.set(NoConsumers, false, "No worker is connected, but no event waits yet.")
+	case item.Parked == nil && item.Verdict == OK:
+		item.set(Unknown, false, "It keeps up, but its parked messages could not be counted; check as an administrator.")
+	}
+	if item.Filter != "" {
+		if item.Verdict == OK {
+			item.Verdict = Filtered
+		}
+		item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has a filter (%s): %s.", item.Detail, item.Filter, groupconfig.FilterRisk))
+	}
+}
+
+func groupSample(g *admin.Group) sample {
+	lag, consumers := g.Lag(), g.Connections
+	s := sample{counters: map[string]int64{}, Item: Item{
+		Kind: Group, Name: g.Name, Stream: g.Stream, Filter: g.Filter, Consumers: &consumers,
+		Lag: &lag, LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
+	}}
+	if n, ok := g.Parked(); ok {
+		s.Parked = &n
+	}
+	if most, ok := g.LagAtMost(); !s.LagIsLowerBound {
+		s.counters["lag"] = -lag
+	} else if ok {
+		s.LagAtMost = &most
+	}
+	s.deliveries, s.perCheckpoint = g.Processed, math.MaxInt64
+	if c := &g.Settings; g.Filter == "" { // otherwise the checkpoint also moves without the consumers
+		s.counters["checkpoint"] = counterOf(g.Checkpoint)
+		switch {
+		case c.CheckpointAfter > 0 && c.CheckpointAfter < watchTime:
+			s.perCheckpoint = int64(c.MinCheckpoint)
+		case c.MaxCheckpoint > 0:
+			s.perCheckpoint = int64(c.MaxCheckpoint)
+		}
+	}
+	if strings.Contains(g.Status, "Live") && g.Stream != eventstore.AllStreams && !s.LagIsLowerBound {
+		s.counters["finished"], s.perCheckpoint = g.LastKnown-lag, 0
+	}
+	return s
+}
+
+// checkpointTime returns when a group last stored its checkpoint, or zero.
+func (k *check) checkpointTime(ctx context.Context, g *admin.Group) time.Time {
+	if k.Client == nil || g.Filter != "" {
+		return time.Time{}
+	}
+	e, err := k.Client.ReadEvent(ctx, groupconfig.CheckpointStream(g.Stream, g.Name), eventstore.End, k.readOptions()...)
+	if err != nil {
+		return time.Time{} // the group is watched instead
+	}
+	return e.Original().Created
+}
+
+func groupAgain(ctx context.Context, a *admin.Admin, g *admin.Group) (admin.Group, error) {
+	now, err := a.Group(ctx, g.Stream, g.Name)
+	if errors.Is(err, admin.ErrNotFound) { // real servers have some names only in their list
+		all, _ := a.Groups(ctx)
+		if i := slices.IndexFunc(all, func(o admin.Group) bool { return o.Stream == g.Stream && o.Name == g.Name }); i >= 0 {
+			return all[i], nil
+		}
+	}
+	return now, err
+}

@@ -1,0 +1,90 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
+)
+
+// gossipLimit is how long a leader before version 21.2 gets to send gossip. It never does if it is a single node.
+const gossipLimit = time.Second
+
+// checkNodes adds the nodes that one of them knows. It returns false if they have no leader.
+func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
+	info, err := a.Info(ctx)
+	if err != nil {
+		k.fail("Nodes", err)
+		return true
+	}
+	members, err := k.members(ctx, a, info)
+	if err != nil {
+		k.fail("Nodes", err)
+		return true
+	}
+	if len(members) == 0 {
+		_, addr, _ := strings.Cut(a.URL(), "://")
+		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It sends no gossip, like each single node before version 21.2."})
+		return true
+	}
+	hasLeader := false
+	for i := range members {
+		hasLeader = hasLeader || members[i].Alive && gossipdoc.IsLeader(members[i].State)
+		k.add(nodeItem(&members[i]))
+	}
+	if !hasLeader {
+		k.add(Item{
+			Kind: Node, Name: "cluster", Verdict: NoLeader, Problem: true,
+			Detail: "Nothing can be written until a majority of the nodes run and reach each other; check them and their network.",
+		})
+	}
+	return hasLeader
+}
+
+// members returns the gossip of a node, or nothing if it is a single node that sends none.
+func (k *check) members(ctx context.Context, a *admin.Admin, info admin.Info) ([]admin.Member, error) {
+	var major, minor int
+	_, _ = fmt.Sscanf(info.Version, "%d.%d", &major, &minor) // an unknown version counts as old
+	if major > 21 || major == 21 && minor >= 2 || info.State != "" && !gossipdoc.IsLeader(info.State) {
+		gossip, err := a.Gossip(ctx)
+		return gossip.Members, err
+	}
+	if time.Since(k.noGossip) < memoryTime {
+		return nil, nil
+	}
+	short, cancel := context.WithTimeout(ctx, gossipLimit)
+	defer cancel()
+	gossip, err := a.Gossip(short)
+	var status *admin.StatusError
+	if err != nil && ctx.Err() == nil &&
+		(short.Err() != nil || errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout) {
+		k.noGossip = time.Now()
+		return nil, nil
+	}
+	return gossip.Members, err
+}
+
+func nodeItem(m *admin.Member) Item {
+	item := Item{Kind: Node, Name: net.JoinHostPort(m.ExternalHTTPIP, strconv.Itoa(m.ExternalHTTPPort))}
+	if !m.Alive {
+		item.set(Down, true, "The other nodes cannot reach it; start it, or check its network.")
+		return item
+	}
+	switch m.State {
+	case "Leader", "Master", "Follower", "Slave", "ReadOnlyReplica", "Clone", "Manager":
+		item.set(OK, false, "Its state is %s.", m.State)
+	case "CatchingUp":
+		item.set(Behind, false, "It is copying the log from the leader.")
+	default:
+		item.set(NotReady, true, "Its state is %s; if that lasts, read its log.", m.State)
+	}
+	return item
+}

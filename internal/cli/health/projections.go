@@ -1,0 +1,168 @@
+package health
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/backlog"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+)
+
+// beforeTheLog is the position of a projection of $all that has not handled an event.
+const beforeTheLog = "C:0/P:-1"
+
+// listProjections leaves out queries, which belong to one user and end by themselves.
+func (k *check) listProjections(ctx context.Context, a *admin.Admin) (_ []admin.Projection, ok bool) {
+	list, err := a.Projections(ctx)
+	if err != nil && !errors.Is(err, admin.ErrNotFound) { // the server runs without projections
+		k.fail("Projections", err)
+		return nil, false
+	}
+	return slices.DeleteFunc(list, func(p admin.Projection) bool { return p.Mode == "Transient" }), true
+}
+
+// checkSources finds the consumers of a stream such as $ce-order whose projection has never run. Their lag is 0, because their
+// stream stays empty. It is called when the report has all items.
+func (k *check) checkSources() {
+	inUse := map[string]bool{}
+	for i := range k.report.Items {
+		if item := &k.report.Items[i]; item.Kind == Projection && item.Verdict != Disabled {
+			inUse[item.Name] = true
+		}
+	}
+	for i := range k.report.Items {
+		item := &k.report.Items[i]
+		if p := index.ProjectionOf(item.Stream); p != "" && !inUse[p] && !item.Problem {
+			item.set(NoProjection, true, "Its stream gets no events, because the projection %s does not run; start the server with its system projections, and enable it.", p)
+		}
+	}
+}
+
+func (k *check) checkProjections(ctx context.Context, a *admin.Admin, list []admin.Projection) {
+	each(list, func(p *admin.Projection) { k.add(k.checkProjection(ctx, a, p)) })
+}
+
+func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Projection) Item {
+	isStopped := strings.HasPrefix(p.Status, "Stopped") || strings.HasPrefix(p.Status, "Aborted")
+	isFaulted := strings.Contains(p.Status, "Faulted")
+	switch {
+	case strings.HasPrefix(p.Status, "Completed"):
+		return Item{Kind: Projection, Name: p.Name, Verdict: OK, Detail: "It has completed."}
+	case p.Status == "Stopped" && strings.HasPrefix(p.Name, "$") && (p.Position == "" || p.Position == beforeTheLog):
+		return Item{Kind: Projection, Name: p.Name, Verdict: Disabled, Detail: "This system projection is not in use."}
+	}
+	var s sample
+	k.limited(func() { s = k.projectionSample(ctx, p) })
+	switch {
+	case isFaulted:
+		const most = 300
+		reason, _, _ := strings.Cut(strings.TrimSpace(p.StateReason), "\n")
+		s.set(Faulted, true, "It has failed with %.*q; fix the cause, and run \"eventstore projections enable\".", most, strings.TrimSpace(reason))
+	case isStopped && s.mayWait():
+		s.set(Stopped, true, "Its results are getting out of date; start it with \"eventstore projections enable\".")
+	case isStopped:
+		s.set(Stopped, false, "It does not run, but no event waits yet.")
+	default:
+		pace := k.watch(ctx, &s, func() bool {
+			now, err := a.Projection(ctx, p.Name)
+			if err != nil {
+				k.noteUnknown("The progress", &s.Item, err)
+				return false
+			}
+			s = k.projectionSample(ctx, &now)
+			return true
+		})
+		s.setPace(pace, fmt.Sprintf("Its status is %s, but it handles no events; read the server's log, then disable and enable it.", p.Status))
+	}
+	return s.Item
+}
+
+func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sample {
+	s := sample{Item: Item{Kind: Projection, Name: p.Name}, counters: map[string]int64{"events": p.Events}}
+	sources, err := sourcesOf(p.Position)
+	if len(sources) == 1 {
+		s.Stream = sources[0].Stream
+	}
+	// The position does not pass events for which a projection has no handler. In $all it has their types, but in a stream only
+	// the percentage shows that the projection has seen them.
+	isDone := p.Running() && p.Progress >= 100 && p.Buffered == 0
+	if s.Stream != eventstore.AllStreams {
+		s.counters["permille"] = int64(p.Progress * 10)
+		if isDone {
+			s.Lag = new(int64)
+			return s
+		}
+	}
+	for _, q := range sources {
+		var b backlog.Backlog
+		if b, err = k.count(ctx, q); err != nil {
+			break
+		}
+		s.addBacklog(&b)
+	}
+	if err != nil {
+		s.Item = Item{Kind: Projection, Name: p.Name, Stream: s.Stream}
+		k.noteUnknown("The lag", &s.Item, err)
+	}
+	if isDone && s.OldestWaiting.IsZero() {
+		s.progressed = time.Now()
+	}
+	return s
+}
+
+// sourcesOf returns the events that come after the position of a projection. A position has one of these forms:
+//
+//	C:12/P:12                      all streams
+//	C:12/P:12; opened: 3; paid: 7; all streams, but only these types
+//	$ce-account: 3                 one stream or category
+//	a: 3; b: -1;                   several streams
+func sourcesOf(position string) ([]backlog.Query, error) {
+	unknown := fmt.Errorf("the position %.100q is not understood", position)
+	parts := strings.Split(strings.TrimSuffix(position, "; "), "; ")
+	from, isAll := positionOf(parts[0])
+	if isAll {
+		parts = parts[1:]
+	}
+	var sources []backlog.Query
+	var names []string
+	for _, part := range parts {
+		i := strings.LastIndex(part, ": ")
+		if i <= 0 || strings.HasPrefix(part, "Phase: ") || strings.HasPrefix(part, "(") { // a later phase reads no events
+			return nil, unknown
+		}
+		number, err := strconv.ParseInt(part[i+2:], 10, 64)
+		if err != nil {
+			return nil, unknown
+		}
+		names = append(names, part[:i])
+		sources = append(sources, backlog.Query{Stream: part[:i], From: eventstore.At(max(number+1, 0))})
+	}
+	if !isAll {
+		return sources, nil
+	}
+	q := backlog.Query{Stream: eventstore.AllStreams, From: from, Where: eventstore.ExcludeSystemEvents()}
+	if len(names) > 0 {
+		q.Where = eventstore.EventTypePrefix(names...)
+	}
+	q.Keep = func(e *eventstore.Event) bool { // servers from 20.6 on skip invalid JSON
+		return !index.IsLeftOut(e.Stream, e.Type) && (len(names) == 0 || slices.Contains(names, e.Type)) && (!e.JSON || json.Valid(e.Data))
+	}
+	return []backlog.Query{q}, nil
+}
+
+// positionOf returns the checkpoint after a position in the log.
+func positionOf(text string) (from eventstore.Checkpoint, ok bool) {
+	if text == beforeTheLog {
+		return eventstore.Start, true
+	}
+	ok = strings.HasPrefix(text, "C:") && from.UnmarshalText([]byte("after "+text)) == nil
+	return from, ok
+}

@@ -1,0 +1,106 @@
+package page
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+)
+
+// maxConsumers is how many consumers of a group the browser gets.
+const maxConsumers = 100
+
+// shownGroup is a group for the browser.
+type shownGroup struct {
+	Stream          string    `json:"stream"`
+	Name            string    `json:"name"`
+	Status          string    `json:"status"`
+	Lag             int64     `json:"lag,string"`
+	LagIsLowerBound bool      `json:"lagIsLowerBound,omitempty"`
+	LagAtMost       *int64    `json:"lagAtMost,string,omitempty"`
+	OldestWaiting   time.Time `json:"oldestWaiting,omitzero"`
+	Checkpoint      string    `json:"checkpoint,omitempty"` // the number or position of the last finished event
+	Filter          string    `json:"filter,omitempty"`
+	FilterRisk      string    `json:"filterRisk,omitempty"`
+	Processed       int64     `json:"processed,string"` // the browser computes the rate from it
+	Consumers       int       `json:"consumers"`
+	Parked          string    `json:"parked"` // empty if the number is not known
+	ParkedStream    string    `json:"parkedStream"`
+
+	Connections []shownConsumer `json:"connections,omitempty"` // not in a list
+}
+
+// shownConsumer is an admin.Consumer for the browser.
+type shownConsumer struct {
+	From      string `json:"from"`
+	User      string `json:"user"`
+	InFlight  int    `json:"inFlight"`
+	Slots     int    `json:"slots"`
+	Processed int64  `json:"processed,string"`
+}
+
+func showGroup(g *admin.Group) shownGroup {
+	shown := shownGroup{
+		Stream: g.Stream, Name: g.Name, Status: g.Status, Lag: g.Lag(), LagIsLowerBound: g.LagIsLowerBound(), OldestWaiting: g.OldestWaiting,
+		Filter: cut(g.Filter, maxName), Processed: g.Processed, Consumers: g.Connections, ParkedStream: admin.ParkedStream(g.Stream, g.Name),
+	}
+	if most, ok := g.LagAtMost(); ok && shown.LagIsLowerBound {
+		shown.LagAtMost = &most
+	}
+	if n, ok := g.Parked(); ok {
+		shown.Parked = strconv.FormatInt(n, 10)
+	}
+	if g.Filter != "" {
+		shown.FilterRisk = groupconfig.FilterRisk
+	}
+	if n, ok := g.Checkpoint.Number(); ok {
+		shown.Checkpoint = strconv.FormatInt(n, 10)
+	} else if p, ok := g.Checkpoint.Position(); ok {
+		shown.Checkpoint = p.String()
+	}
+	for _, c := range g.Consumers[:min(len(g.Consumers), maxConsumers)] {
+		shown.Connections = append(shown.Connections, shownConsumer{cut(c.From, maxName), cut(c.User, maxName), c.InFlight, c.Slots, c.Processed})
+	}
+	return shown
+}
+
+// admin returns a client for the HTTP API that also reads streams, both with the login of the request.
+func (h *handler) admin(ctx context.Context, q *request) (*admin.Admin, error) {
+	a, err := h.cfg.Admin(ctx, q.user, q.password)
+	if err != nil {
+		return nil, err
+	}
+	return a.WithClient(q.client, q.option()), nil
+}
+
+func (h *handler) groups(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	all, err := a.Groups(ctx)
+	slices.SortFunc(all, func(a, b admin.Group) int {
+		return cmp.Or(cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Name, b.Name))
+	})
+	shown := make([]shownGroup, len(all))
+	for i := range all {
+		shown[i] = showGroup(&all[i])
+	}
+	return map[string]any{"groups": shown}, err
+}
+
+func (h *handler) group(ctx context.Context, q *request) (any, error) {
+	a, err := h.admin(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	g, err := a.Group(ctx, q.form.Get("stream"), q.form.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	return showGroup(&g), nil
+}

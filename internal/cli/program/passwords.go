@@ -1,0 +1,235 @@
+package program
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"regexp"
+	"slices"
+	"sort"
+	"strconv"
+	"strings"
+
+	"github.com/alecthomas/kong"
+
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/client/target"
+)
+
+// Passwords keeps the passwords of a command line and of variables out of messages. The client never quotes the password
+// of a target. But any code can quote a target that was given as something else, such as a file or a stream, and also a
+// part of it. The zero value knows no passwords.
+type Passwords struct {
+	misplaced []string // in lower case, and also as messages escape them
+	targets   []string // those that were given as targets
+}
+
+// ownVariable matches the names of the variables that the programs read.
+var ownVariable = regexp.MustCompile(`^(GOEVENTSTORE_(URL|PASSWORD)$|CHIEF_|COS_|LOG_|OTEL_EXPORTER_)`)
+
+// FindPasswords looks for passwords in the arguments and the variables of a program. parsed may be nil.
+func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
+	values := slices.Clone(args)
+	inPlace := func(value string) { // its password is often a word such as admin, which messages must keep
+		if i := slices.IndexFunc(values, func(v string) bool { return v == value || strings.HasSuffix(v, "="+value) }); i >= 0 {
+			values = slices.Delete(values, i, i+1)
+		}
+	}
+	for _, pair := range environ {
+		switch name, value, _ := strings.Cut(pair, "="); {
+		case !ownVariable.MatchString(name):
+		case strings.HasSuffix(name, "_PASSWORD"):
+			if slices.Contains(args, value) {
+				p.add(value)
+			}
+		case name == "GOEVENTSTORE_URL" || name == "CHIEF_CONNECT":
+			p.targets = append(p.targets, value)
+			fallthrough
+		default:
+			values = append(values, value)
+		}
+	}
+	if parsed != nil {
+		for _, step := range parsed.Path {
+			switch {
+			case step.Flag != nil && step.Flag.PlaceHolder == "TARGET", step.Positional != nil && step.Positional.Name == "target":
+				p.targets = append(p.targets, parsed.Value(step).String())
+			case step.Flag != nil && step.Flag.PlaceHolder == "URL" && hasClearLogin(parsed.Value(step).String()):
+				inPlace(parsed.Value(step).String())
+			}
+		}
+	}
+	for _, text := range p.targets {
+		// The gateway logs its target, and in kurrentdb://admin:1234 the port is probably a password.
+		if t, _ := target.Parse(text); !strings.HasPrefix(t.Addr, "admin:") && !strings.HasPrefix(t.Addr, "ops:") {
+			inPlace(text)
+		}
+	}
+	for _, value := range values {
+		p.add(secure.FindPassword(value))
+	}
+	return p
+}
+
+// hasClearLogin reports whether a text is a URL in which each parser finds the same password.
+func hasClearLogin(text string) bool {
+	u, err := url.Parse(text)
+	return err == nil && u.User != nil && strings.Count(text, "@") == 1
+}
+
+func (p *Passwords) add(password string) {
+	if password == "" {
+		return
+	}
+	quoted := strconv.Quote(password)
+	for _, form := range []string{password, quoted, strconv.Quote(quoted), fmt.Sprintf("%+q", password), url.PathEscape(password), escapeBytes(password)} {
+		p.misplaced = append(p.misplaced, lower(form))
+	}
+}
+
+// escapeBytes escapes a text as the errors of package time do.
+func escapeBytes(s string) string {
+	var b strings.Builder
+	for i := range len(s) {
+		switch c := s[i]; {
+		case c < ' ' || c >= 0x80:
+			fmt.Fprintf(&b, `\x%02x`, c)
+		case c == '"' || c == '\\':
+			b.WriteByte('\\')
+			fallthrough
+		default:
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
+// lower changes only letters of ASCII, so that each byte keeps its place.
+func lower(s string) string {
+	b := []byte(s)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] += 'a' - 'A'
+		}
+	}
+	return string(b)
+}
+
+// Hide returns an error with the text of err, without passwords.
+func (p Passwords) Hide(err error) error {
+	for _, text := range p.targets {
+		if hidden := target.UnknownHost(text, err); hidden != nil {
+			return hidden
+		}
+	}
+	return errors.New(urlPassword.ReplaceAllStringFunc(p.hide(err.Error()), func(found string) string {
+		if found == "://user:password@" { // an example
+			return found
+		}
+		return urlPassword.ReplaceAllString(found, "$1...@")
+	}))
+}
+
+// urlPassword matches the password of a URL that has come from elsewhere, or that is too short for hide.
+var urlPassword = regexp.MustCompile(`(://[^\s:@/]*:)\S*@`)
+
+// leastPart is the number of bytes from which a part of a password is hidden.
+const leastPart = 4
+
+// hide replaces each sequence of whole words that is a part of a misplaced password.
+func (p Passwords) hide(message string) string {
+	if len(p.misplaced) == 0 {
+		return message
+	}
+	text := lower(message)
+	inWord := func(i int) bool { return 0 < i && i < len(text) && isWordByte(text[i-1]) && isWordByte(text[i]) }
+	var b strings.Builder
+	for i := 0; i < len(text); {
+		n := 0
+		if !inWord(i) && text[i] != '"' { // the quotes of a message stay
+			n = sort.Search(len(text)-i, func(n int) bool {
+				return !slices.ContainsFunc(p.misplaced, func(form string) bool { return strings.Contains(form, text[i:i+n+1]) })
+			})
+		}
+		for n > 0 && (inWord(i+n) || text[i+n-1] == '"' || text[i+n-1] == '\\') {
+			n--
+		}
+		if n < leastPart {
+			b.WriteByte(message[i])
+			i++
+			continue
+		}
+		b.WriteString("...")
+		i += n
+	}
+	return b.String()
+}
+
+func isWordByte(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c >= 0x80 }
+
+// Writer returns a writer for logs. Each write must have whole messages.
+func (p Passwords) Writer(w io.Writer) io.Writer {
+	if len(p.misplaced) == 0 {
+		return w
+	}
+	return hidingWriter{w, p}
+}
+
+type hidingWriter struct {
+	to        io.Writer
+	passwords Passwords
+}
+
+// Write implements io.Writer.
+func (w hidingWriter) Write(b []byte) (int, error) {
+	if _, err := io.WriteString(w.to, w.passwords.hide(string(b))); err != nil {
+		return 0, err
+	}
+	return len(b), nil
+}
+
+var (
+	suggestion = regexp.MustCompile(`, did you mean (one of )?"[\w", -]+"\?$`)
+	plainFlag  = regexp.MustCompile(`^unknown flag (-.|--[a-z-]+)$`)
+	plainWord  = regexp.MustCompile(`^[a-z]+$`)
+)
+
+// IsPlainWord reports whether a name that was not found is one word in lower case. Messages quote no other such name,
+// because it is more likely a password in the wrong place.
+func IsPlainWord(name string) bool { return plainWord.MatchString(name) }
+
+// CheckCommandLine returns the error of the parser in a form that does not quote a stray argument, which may be a
+// password. It also refuses a target as a folder, which would get the password into its name. parsed may be nil.
+func CheckCommandLine(parsed *kong.Context, err error) error {
+	if parsed == nil {
+		return err
+	}
+	if err == nil {
+		for _, flag := range parsed.Flags() {
+			if value := flag.Target.String(); flag.PlaceHolder == "DIR" && strings.Contains(value, "://") && secure.FindPassword(value) != "" {
+				return fmt.Errorf("--%s must be a folder, and not a URL: a target must follow --connect", flag.Name)
+			}
+		}
+		return nil
+	}
+	const hidden = "which is not shown because it may be a password"
+	command := parsed.Selected()
+	if command == nil {
+		command = parsed.Model.Node
+	}
+	text := err.Error()
+	stray, unexpected := strings.CutPrefix(text, "unexpected argument ")
+	hasLogin := slices.ContainsFunc(parsed.Flags(), func(f *kong.Flag) bool { return f.PlaceHolder == "TARGET" })
+	switch {
+	case suggestion.MatchString(text): // it is almost the name of a command or a flag
+		return err
+	case strings.HasPrefix(text, "unknown flag ") && !plainFlag.MatchString(text):
+		return fmt.Errorf("unknown flag, %s: write --flag VALUE as two arguments, and see %s --help", hidden, command.FullPath())
+	case unexpected && len(command.Children) > 0:
+		return fmt.Errorf("unknown command, %s: see %s --help", hidden, command.FullPath())
+	case unexpected && (hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)):
+		return errors.New("unexpected argument, " + hidden + ": want " + command.Summary() + ". Put quotes around a value with blanks")
+	}
+	return err
+}

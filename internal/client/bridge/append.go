@@ -1,0 +1,126 @@
+package bridge
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+const (
+	// maxMessage is the largest request that a server takes. A larger one ends the whole call.
+	maxMessage = 16<<20 - 10_000
+	// partSize is how many bytes of events a part of an append has at most, unless it has only one event.
+	partSize = 256 << 10
+	// partOverhead is at least what a part needs beside its events and the name of its stream.
+	partOverhead = 80
+	// fieldHead is at least what an event needs in a part beside its own fields.
+	fieldHead = 5
+	// maxKeptEvents is the length of the largest list of events that the read loop uses again.
+	maxKeptEvents = 16 << 10
+)
+
+// appendEvents adds an append to the call of its sender.
+func (b *Bridge) appendEvents(f *messages.Frame) error {
+	m := &b.loop.append
+	defer func() { // the events refer to the frame, which may be large
+		if clear(m.Events); cap(m.Events) > maxKeptEvents {
+			m.Events = nil
+		}
+	}()
+	if err := m.Decode(f.Body, &b.loop.names); err != nil {
+		return err
+	}
+	if m.Stream == "" { // from 24.10 on, a node would say that access is denied
+		return errors.New("the append has no stream name")
+	}
+	authorization, err := b.authorizationOf(f)
+	if err != nil {
+		return err
+	}
+	first := rpc.BatchPart{Stream: m.Stream, Number: m.Expected, Timeout: b.cfg.Timeout}
+	if first.Expect, err = expectationOf(m.Expected); err != nil {
+		return err
+	}
+	size, err := checkEvents(m)
+	if err != nil {
+		return err
+	}
+	s := sender{authorization: authorization, needsLeader: m.RequireLeader, chain: b.chainOf(f.Body)}
+	c, number, err := b.enterBatch(s, pendingAppend{f.ID, int64(len(m.Events))}, size+len(m.Stream)+partOverhead)
+	if err != nil {
+		return err
+	}
+	first.ID = correlationID(number)
+	c.requests.add(func(out []byte) []byte { return appendParts(out, first, m.Events) })
+	b.announce(c.requests)
+	return nil
+}
+
+// correlationID returns the id of an append. Servers refuse the zero id, and number is never 0.
+func correlationID(number uint64) (id uuid.UUID) {
+	binary.BigEndian.PutUint64(id[8:], number)
+	return id
+}
+
+// The expected versions of the TCP protocol that are no event numbers.
+const (
+	expectNoStream = -1
+	expectAny      = -2
+	expectExists   = -4
+)
+
+func expectationOf(version int64) (rpc.Expectation, error) {
+	switch {
+	case version >= 0:
+		return rpc.ExpectNumber, nil
+	case version == expectNoStream:
+		return rpc.ExpectNoStream, nil
+	case version == expectAny:
+		return rpc.ExpectAny, nil
+	case version == expectExists:
+		return rpc.ExpectExists, nil
+	}
+	return 0, fmt.Errorf("the expected version %d is not valid", version)
+}
+
+// checkEvents returns the size of the events, or an error if a server would fail on a part of the append. A part that is
+// too large ends the call, and with it the appends of other callers. After an invalid event in the first part, a server
+// replies with BadRequest, and still stores the later parts.
+func checkEvents(m *messages.Append) (total int, err error) {
+	largest, invalid := 0, -1
+	for i := range m.Events {
+		e := &m.Events[i]
+		size := rpc.ProposedSize(e)
+		largest, total = max(largest, size, len(e.Data)+len(e.Metadata)+2*len(e.Type)), total+size+fieldHead
+		if e.ID == uuid.Nil || e.Type == "" {
+			invalid = i
+		}
+	}
+	if size := max(largest, partSize) + len(m.Stream) + partOverhead; size > maxMessage {
+		return 0, fmt.Errorf("%san event and the name of its stream need %d bytes, and gRPC allows %d", TooLarge, size, maxMessage)
+	}
+	if invalid >= 0 && total > partSize { // a server refuses an append with one part properly
+		return 0, fmt.Errorf("event %d of the append has no id or no type", invalid)
+	}
+	return total, nil
+}
+
+// appendParts appends the requests for an append. part has the fields of the first one.
+func appendParts(out []byte, part rpc.BatchPart, events []messages.NewEvent) []byte {
+	for ; !part.Final; part.Expect = 0 {
+		n := min(1, len(events))
+		for size := 0; n < len(events); n++ {
+			if size += rpc.ProposedSize(&events[n-1]) + fieldHead; size+rpc.ProposedSize(&events[n]) > partSize {
+				break
+			}
+		}
+		part.Events, part.Final, events = events[:n], n == len(events), events[n:]
+		out = rpc.EndMessage(part.AppendTo(rpc.BeginMessage(out)), len(out))
+	}
+	return out
+}

@@ -1,0 +1,72 @@
+package bridge
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// failureOf returns the reply for the error of one append. It also returns an error if the node takes no appends now.
+func failureOf(encoded []byte) (messages.Request, error) {
+	var s rpcpb.Status
+	_ = proto.Unmarshal(encoded, &s) // an error that cannot be read becomes a timeout
+	var name string
+	var detail []byte
+	if details := s.GetDetails(); len(details) > 0 {
+		name, detail = details[0].GetTypeUrl(), details[0].GetValue()
+	}
+	switch name = name[strings.LastIndexByte(name, '.')+1:]; name {
+	case "WrongExpectedVersion":
+		var conflict rpcpb.BatchReply_Conflict
+		m := failedAppend(messages.WrongExpectedVersion, textWrongVersion)
+		m.HasCurrent, m.CurrentVersion = proto.Unmarshal(detail, &conflict) == nil && conflict.GetCurrent() != nil, -1
+		if current, ok := conflict.GetCurrent().(*rpcpb.BatchReply_Conflict_CurrentNumber); ok {
+			m.CurrentVersion = int64(current.CurrentNumber)
+		}
+		return m, nil
+	case "StreamDeleted":
+		return failedAppend(messages.StreamDeleted, textDeleted), nil
+	case "AccessDenied":
+		return failedAppend(messages.AccessDenied, textDenied), nil
+	case "MaximumAppendSizeExceeded":
+		var size rpcpb.BatchReply_TooLarge
+		_ = proto.Unmarshal(detail, &size)
+		return refusalOf(fmt.Errorf("%sthe server allows appends of at most %d bytes", TooLarge, size.GetLimit())), nil
+	case "MaximumAppendEventSizeExceeded":
+		return refusalOf(fmt.Errorf("%san event is larger than the server allows", TooLarge)), nil
+	case "BadRequest":
+		var bad rpcpb.BatchReply_BadRequest
+		_ = proto.Unmarshal(detail, &bad)
+		if strings.Contains(bad.GetMessage(), "too big") {
+			return refusalOf(fmt.Errorf("%s%s", TooLarge, bad.GetMessage())), nil
+		}
+		return messages.Raw(messages.BadRequest, []byte(bad.GetMessage())), nil
+	case "Unknown": // it stands only for InvalidTransaction, which says that the events do not fit into a chunk
+		return messages.Raw(messages.BadRequest, []byte(s.GetMessage())), nil
+	}
+	// Servers forget the code of these errors. A leader that resigns may have stored an append that gets one.
+	unavailable := rpc.NewStatus(rpc.Unavailable, s.GetMessage())
+	if kind, _ := kindOf(unavailable); kind != undecided {
+		return failedAppend(messages.CommitTimeout, s.GetMessage()), unavailable
+	}
+	return failedAppend(messages.CommitTimeout, s.GetMessage()), nil
+}
+
+// What servers say over TCP when they refuse an append or a delete.
+const (
+	textWrongVersion = "Wrong expected version."
+	textDeleted      = "Stream is deleted."
+	textDenied       = "Access Denied"
+)
+
+func failedAppend(result messages.OperationResult, text string) *messages.AppendCompleted {
+	return &messages.AppendCompleted{
+		Result: result, Message: text, First: messages.FailedNumber, Last: messages.FailedNumber, HasPosition: true,
+		Prepare: messages.FailedNumber, // as servers send it
+	}
+}

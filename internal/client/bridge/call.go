@@ -1,0 +1,305 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+)
+
+// The paths of the methods.
+const (
+	methodFeatures  = "/event_store.client.server_features.ServerFeatures/GetSupportedMethods"
+	methodScavenge  = "/event_store.client.operations.Operations/StartScavenge"
+	methodRead      = "/event_store.client.streams.Streams/Read"
+	methodAppend    = "/event_store.client.streams.Streams/Append"
+	methodBatch     = "/event_store.client.streams.Streams/BatchAppend"
+	methodDelete    = "/event_store.client.streams.Streams/Delete"
+	methodTombstone = "/event_store.client.streams.Streams/Tombstone"
+	serviceGroups   = "/event_store.client.persistent_subscriptions.PersistentSubscriptions/"
+)
+
+// sender has what differs in the headers of calls.
+type sender struct {
+	authorization string // "" for the token, if the bridge has one
+	needsLeader   bool
+	anonymous     bool   // the call has no token
+	wide          bool   // the call uses node.wide
+	chain         uint64 // see Chained
+}
+
+// call is a gRPC call whose replies are being read. Its functions return one of these errors:
+//
+//	io.EOF       the call has ended with the status OK
+//	*rpc.Status  it has ended with another status
+//	*httpError   it has ended without a status, or this is the cause of its context
+//	errNoReply   its context has ended
+type call struct {
+	b      *Bridge
+	ctx    context.Context //nolint:containedctx // the context of this call
+	link   *link
+	reply  *http.Response
+	buffer []byte
+	pooled *[replyBuffer]byte
+	start  int   // of the bytes in buffer that next has not returned
+	err    error // of reading the body
+	isLong bool  // the buffer may grow to longBuffer
+
+	heardAt atomic.Int64 // Bridge.now at the last bytes of the reply
+}
+
+const (
+	replyBuffer = 32 << 10
+	idleBuffer  = 1 << 10   // for a call that waits most of its time
+	longBuffer  = 256 << 10 // for a call that runs ahead. net/http sends a WINDOW_UPDATE for each read
+	// maxReply has room for an event, and for a link to it. Two of the largest events still fit into a frame.
+	maxReply = 24 << 20
+)
+
+var replyBuffers = sync.Pool{New: func() any { return new([replyBuffer]byte) }}
+
+// The values of headers that all calls share.
+var (
+	headerType     = []string{rpc.ContentType}
+	headerTrailers = []string{"trailers"}
+	headerTrue     = []string{"true"}
+	headerAgent    = []string{"goeventstore"}
+)
+
+// open begins a call with one request. The caller must close the call.
+func (b *Bridge) open(ctx context.Context, s sender, method string, m proto.Message) (*call, error) {
+	encoded, err := rpc.AppendMessage(nil, m)
+	if err != nil {
+		return nil, err
+	}
+	return b.openWith(ctx, s, method, bytes.NewReader(encoded))
+}
+
+// openTwoWay begins a call whose requests come from a queue. It may return only after the first reply, so the queue
+// must get its requests from another goroutine, or have them already. The caller must close the call.
+func (b *Bridge) openTwoWay(ctx context.Context, s sender, method string, requests *queue) (*call, error) {
+	context.AfterFunc(ctx, func() { _ = requests.Close() }) // net/http does not watch ctx while it waits for a request
+	return b.openWith(ctx, s, method, requests)
+}
+
+func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.Reader) (*call, error) {
+	c := &call{b: b, ctx: ctx}
+	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { c.link, _ = got.Conn.(*link) }}
+	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), http.MethodPost, b.node.url+method, body)
+	if err != nil {
+		return nil, err
+	}
+	if method != methodRead && method != methodFeatures && method != rpc.MethodGossip {
+		request.GetBody = nil // with it, net/http repeats a request after PROTOCOL_ERROR, although it may have been carried out
+	}
+	if err := b.setHeaders(ctx, request.Header, s); err != nil {
+		return nil, err
+	}
+	transport := b.node.transport
+	if s.wide {
+		transport = b.node.wide
+	}
+	if c.reply, err = transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
+		return nil, c.failed(errorOfTransport(err))
+	}
+	if err := c.checkHeaders(); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (b *Bridge) setHeaders(ctx context.Context, h http.Header, s sender) error {
+	h["Content-Type"], h["Te"], h["User-Agent"] = headerType, headerTrailers, headerAgent
+	if s.needsLeader {
+		h["Requires-Leader"] = headerTrue
+	}
+	if name := b.name.Load(); name != nil && *name != "" {
+		h["Connection-Name"] = []string{*name}
+	}
+	switch {
+	case s.authorization != "":
+		h["Authorization"] = []string{s.authorization}
+	case b.cfg.Token != nil && !s.anonymous:
+		ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
+		defer cancel()
+		token, err := b.cfg.Token(ctx)
+		switch {
+		case err != nil && ctx.Err() != nil:
+			return errNoReply
+		case err != nil:
+			return rpc.NewStatus(rpc.Unauthenticated, "get the token: "+err.Error())
+		case token == "" || strings.Map(printable, token) != token:
+			return rpc.NewStatus(rpc.Unauthenticated, "the token is empty, or has characters that a header cannot have")
+		}
+		h["Authorization"] = []string{"Bearer " + token}
+	}
+	return nil
+}
+
+// checkHeaders returns an error if the headers of the reply show that the call has failed.
+func (c *call) checkHeaders() error {
+	switch s := rpc.ReadStatus(c.reply.Header); {
+	case s != nil && s.Code != rpc.OK:
+		return c.ended(s)
+	case c.reply.StatusCode != http.StatusOK || !strings.HasPrefix(c.reply.Header.Get("Content-Type"), rpc.ContentType):
+		return c.failed(errorOfStatus(c.reply))
+	}
+	return nil
+}
+
+// ended returns the error for a status.
+func (c *call) ended(s *rpc.Status) error {
+	if s.Code == rpc.OK {
+		return io.EOF
+	}
+	if isInterrupted(s) {
+		c.b.doubt()
+	}
+	return s
+}
+
+// failed returns the error for a call that has ended without a status.
+func (c *call) failed(e *httpError) error {
+	if c.ctx.Err() != nil {
+		return c.canceled()
+	}
+	if e.kind == undecided || e.kind == notReady {
+		c.b.doubt()
+	}
+	return e
+}
+
+// canceled returns the error for a call whose context has ended.
+func (c *call) canceled() error {
+	if cause := asHTTPError(context.Cause(c.ctx)); cause != nil && c.b.ctx.Err() == nil {
+		return cause
+	}
+	return errNoReply
+}
+
+// malformed returns the error for a reply that is not valid.
+func (c *call) malformed(err error) error {
+	return c.failed(interruption(rpc.Internal, "the reply is not valid: "+err.Error()))
+}
+
+// ready reports whether next can return a message without waiting.
+func (c *call) ready() bool {
+	b := c.buffer[c.start:]
+	return len(b) >= rpc.HeadSize && int64(len(b)-rpc.HeadSize) >= int64(binary.BigEndian.Uint32(b[1:]))
+}
+
+// next returns the next message. It is valid until the next call.
+func (c *call) next() ([]byte, error) {
+	for {
+		b, size := c.buffer[c.start:], rpc.HeadSize
+		if len(b) >= rpc.HeadSize {
+			length := binary.BigEndian.Uint32(b[1:])
+			switch size += int(min(length, maxReply)); {
+			case b[0] != 0:
+				return nil, c.malformed(rpc.ErrCompressed)
+			case length > maxReply:
+				return nil, c.malformed(fmt.Errorf("a message has %d bytes, and at most %d are allowed", length, maxReply))
+			case len(b) >= size:
+				c.start += size
+				return b[rpc.HeadSize:size], nil
+			}
+		}
+		if c.err != nil {
+			return nil, c.end()
+		}
+		if c.ctx.Err() != nil { // a read would send WINDOW_UPDATE for the stream that net/http has reset
+			return nil, c.canceled()
+		}
+		c.fill(size)
+	}
+}
+
+// fill reads once. size is that of the next message with its head, as far as it is known. The buffer grows only when it
+// is full, so a server must send data to make the client allocate memory.
+func (c *call) fill(size int) {
+	rest, room, usual := c.buffer[c.start:], cap(c.buffer), replyBuffer
+	if c.isLong {
+		usual = longBuffer
+	}
+	switch {
+	case room == 0:
+		c.pooled = replyBuffers.Get().(*[replyBuffer]byte)
+		c.buffer = c.pooled[:0]
+	case len(rest) == room, len(c.buffer) == room && room < usual, room > usual && len(rest) == 0:
+		c.buffer = append(make([]byte, 0, max(min(size, 8*room), min(2*room, usual))), rest...)
+	case c.start > 0:
+		c.buffer = append(c.buffer[:0], rest...)
+	}
+	n, err := c.reply.Body.Read(c.buffer[len(c.buffer):cap(c.buffer)])
+	c.buffer, c.start, c.err = c.buffer[:len(c.buffer)+n], 0, err
+	if n > 0 {
+		now := c.b.now()
+		c.heardAt.Store(now)
+		c.b.health.heardAt.Store(now)
+	}
+}
+
+// useIdleBuffer makes a call that has read nothing yet begin with a small buffer.
+func (c *call) useIdleBuffer() { c.buffer = make([]byte, 0, idleBuffer) }
+
+// end returns the error of a call whose body has ended.
+func (c *call) end() error {
+	if c.err != io.EOF { //nolint:errorlint // a reader returns it as it is
+		return c.failed(errorOfTransport(c.err))
+	}
+	s := rpc.FinalStatus(c.reply)
+	switch {
+	case s == nil:
+		return c.failed(interruption(rpc.Internal, "the call has ended without a status"))
+	case s.Code == rpc.OK && c.start < len(c.buffer):
+		return c.malformed(errors.New("the call has ended inside a message"))
+	}
+	return c.ended(s)
+}
+
+// close cancels the call if it has not ended.
+func (c *call) close() {
+	_ = c.reply.Body.Close()
+	if c.pooled != nil {
+		replyBuffers.Put(c.pooled)
+	}
+	c.buffer, c.pooled, c.start = nil, nil, 0
+}
+
+// errNoMessage says that a call has ended with the status OK, and without the reply that it must have.
+var errNoMessage = rpc.NewStatus(rpc.Unknown, "the call has ended without a reply")
+
+// unary makes a call with one request and one reply.
+func (b *Bridge) unary(ctx context.Context, s sender, method string, request, reply proto.Message) error {
+	c, err := b.open(ctx, s, method, request)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	for replied := false; ; replied = true {
+		encoded, err := c.next()
+		switch {
+		case errors.Is(err, io.EOF) && replied:
+			return nil
+		case errors.Is(err, io.EOF):
+			return errNoMessage
+		case err != nil:
+			return err
+		}
+		if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(encoded, reply); err != nil {
+			return c.malformed(err)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+func (r *request) deleteStream(ctx context.Context) error {
+	var m pb.DeleteStream
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	if m.GetEventStreamId() == "" { // a node would throw an exception, which leaves open whether it has deleted something
+		return errors.New("the delete has no stream name")
+	}
+	options, err := writeOptions(m.GetEventStreamId(), m.GetExpectedVersion())
+	if err != nil {
+		return err
+	}
+	method := methodDelete
+	if r.needsLeader = m.GetRequireLeader(); m.GetHardDelete() {
+		method = methodTombstone
+	}
+	var reply rpcpb.DeletionReply
+	err = r.unary(ctx, r.sender, method, options, &reply)
+	if mayHideError(err, m.GetEventStreamId()) {
+		err = r.explainDelete(ctx, &m, err)
+	}
+	done := &pb.DeleteStreamCompleted{Result: messages.Success.Enum(), CommitPosition: proto.Int64(-1), PreparePosition: proto.Int64(-1)}
+	var text string
+	switch kind, status := kindOf(err); {
+	case err == nil:
+		if at := reply.GetPosition(); at != nil {
+			done.CommitPosition, done.PreparePosition = proto.Int64(int64(at.GetCommit())), proto.Int64(int64(at.GetPrepare()))
+		}
+		return r.answer(messages.DeleteStreamCompleted, done)
+	case kind == denied:
+		done.Result, text = messages.AccessDenied.Enum(), textDenied
+	case kind == deleted:
+		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
+	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal) && !isUntouched(err):
+		done.Result, text = messages.CommitTimeout.Enum(), Ended+status.Message
+	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
+		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion
+		if current, err := strconv.ParseInt(status.Trailer("actual-version"), 10, 64); err == nil {
+			done.CurrentVersion = &current
+		}
+	default:
+		return err
+	}
+	done.Message = &text
+	return r.answer(messages.DeleteStreamCompleted, done)
+}
+
+// writeOptions returns the request of a delete, or the first one of a call of Append.
+func writeOptions(stream string, version int64) (*rpcpb.WriteRequest, error) {
+	o := &rpcpb.WriteOptions{Stream: streamName(stream)}
+	expect, err := expectationOf(version)
+	switch expect {
+	case rpc.ExpectNumber:
+		o.Expected = &rpcpb.WriteOptions_Number{Number: uint64(version)}
+	case rpc.ExpectNoStream:
+		o.Expected = &rpcpb.WriteOptions_NoStream{}
+	case rpc.ExpectAny:
+		o.Expected = &rpcpb.WriteOptions_Any{}
+	case rpc.ExpectExists:
+		o.Expected = &rpcpb.WriteOptions_Exists{}
+	}
+	return &rpcpb.WriteRequest{Content: &rpcpb.WriteRequest_Options{Options: o}}, err
+}
+
+func streamName(stream string) *rpcpb.StreamName { return &rpcpb.StreamName{Name: []byte(stream)} }

@@ -1,0 +1,326 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+)
+
+// node has the connections to the node. A connection carries 100 calls, and net/http opens another one for more.
+type node struct {
+	cfg       *Config
+	url       string
+	transport *http.Transport
+	wide      *http.Transport // for the large read of Config.ExactPages; it connects at its first call
+	version   version
+	addr      string // for further connections
+
+	mu      sync.Mutex // guards the fields below
+	first   net.Conn   // the connection that connect has made, until net/http takes it
+	sockets map[*socket]struct{}
+	closed  bool
+}
+
+// newNode returns the node of a bridge, without connections.
+func newNode(b *Bridge) *node {
+	cfg := &b.cfg
+	n := &node{cfg: cfg, addr: cfg.Addr, sockets: make(map[*socket]struct{})}
+	n.transport = &http.Transport{
+		Protocols:          new(http.Protocols),
+		DisableCompression: true,
+		MaxConnsPerHost:    1, // it limits the dials at a time; without it, each call that finds no room dials
+		HTTP2: &http.HTTP2Config{
+			SendPingTimeout: cfg.PingInterval, PingTimeout: cfg.PingTimeout, WriteByteTimeout: max(cfg.Timeout, cfg.PingTimeout),
+			MaxReceiveBufferPerStream: cfg.CallBuffer, MaxReadFrameSize: longBuffer,
+		},
+	}
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		nc, err := n.nextConnection(b.ctx) //nolint:contextcheck // the connection outlives the call that needs it
+		if err != nil {
+			b.fail(err)
+			return nil, err
+		}
+		return newLink(b, nc), nil
+	}
+	// net/http treats a link as unencrypted, because it is not a *tls.Conn. The URL keeps https, because nodes check the scheme.
+	n.transport.Protocols.SetUnencryptedHTTP2(true)
+	n.transport.DialContext, n.transport.DialTLSContext = dial, dial
+	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {
+		n.url = "https://" + escapeZone(cfg.Addr)
+	}
+	// A call gets one buffer of bytes in a round trip, and all calls of a connection have the same size of buffer.
+	if cfg.ExactPages {
+		n.wide = n.transport.Clone()
+		n.wide.HTTP2.MaxReceiveBufferPerStream = StreamingBuffer
+	}
+	return n
+}
+
+// escapeZone returns an address as a URL has it. An IPv6 address may have a zone after %.
+func escapeZone(addr string) string { return strings.ReplaceAll(addr, "%", "%25") }
+
+func (n *node) nextConnection(ctx context.Context) (net.Conn, error) {
+	n.mu.Lock()
+	nc := n.first
+	n.first = nil
+	n.mu.Unlock()
+	if nc != nil {
+		return nc, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timeout)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return n.secure(ctx, s)
+}
+
+func (n *node) dial(ctx context.Context) (*socket, error) {
+	nc, err := n.cfg.Dial(ctx, "tcp", n.addr)
+	if err != nil {
+		return nil, err
+	}
+	s := &socket{Conn: nc, node: n}
+	n.mu.Lock()
+	closed := n.closed
+	if !closed {
+		n.sockets[s] = struct{}{}
+	}
+	n.mu.Unlock()
+	if closed {
+		_ = nc.Close()
+		return nil, net.ErrClosed
+	}
+	return s, nil
+}
+
+// secure makes the TLS handshake, if the node has TLS.
+func (n *node) secure(ctx context.Context, s *socket) (net.Conn, error) {
+	if n.cfg.TLS == nil {
+		return s, nil
+	}
+	cfg := secure.AtLeast12(n.cfg.TLS)
+	cfg.NextProtos = []string{"h2"}
+	if cfg.ServerName == "" {
+		cfg.ServerName, _, _ = net.SplitHostPort(n.cfg.Addr)
+	}
+	tc := tls.Client(s, cfg)
+	err := tc.HandshakeContext(ctx)
+	var record tls.RecordHeaderError
+	switch text := secure.ExplainCertificate(err, cfg.ServerName); {
+	case text != "":
+		err = &refusedError{text, err}
+	case errors.As(err, &record):
+		err = &refusedError{"the server does not use TLS on this port; add tls=false to the connection string", err}
+	case err != nil && strings.Contains(err.Error(), "no application protocol"): // the alert of a peer has no exported type
+		err = &refusedError{textNoHTTP2, err}
+	case err != nil:
+		err = fmt.Errorf("TLS handshake (does the server speak TLS on this port?): %w", err)
+	case tc.ConnectionState().NegotiatedProtocol != "h2":
+		err = &refusedError{text: textNoHTTP2}
+	default:
+		return tc, nil
+	}
+	_ = s.Close()
+	return nil, err
+}
+
+// close closes all connections at once. net/http would keep those that have calls.
+func (n *node) close() {
+	n.mu.Lock()
+	sockets := n.sockets
+	n.closed, n.sockets = true, nil
+	n.mu.Unlock()
+	for s := range sockets {
+		_ = s.Conn.Close()
+	}
+	n.transport.CloseIdleConnections()
+	if n.wide != nil {
+		n.wide.CloseIdleConnections()
+	}
+}
+
+// socket is a connection to the node, below TLS.
+type socket struct {
+	net.Conn
+	node     *node
+	greeting atomic.Pointer[[]byte] // the first bytes that the node has sent
+}
+
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.Conn.Read(b)
+	if n > 0 && s.greeting.Load() == nil {
+		greeting := slices.Clone(b[:min(n, 16)])
+		s.greeting.Store(&greeting)
+	}
+	return n, err
+}
+
+func (s *socket) Close() error {
+	s.node.mu.Lock()
+	delete(s.node.sockets, s)
+	s.node.mu.Unlock()
+	return s.Conn.Close()
+}
+
+// connect makes the first connection, and asks for the version of the node.
+func (b *Bridge) connect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
+	defer cancel()
+	n := b.node
+	s, err := n.dial(ctx)
+	if err != nil {
+		return err
+	}
+	n.addr = sameNode(n.addr, s.RemoteAddr())
+	if n.first, err = n.secure(ctx, s); err != nil {
+		return n.explain(ctx, s, err)
+	}
+	var features rpcpb.Features
+	err = b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
+	n.version = parseVersion(features.GetVersion())
+	b.leads.features.Store(severalFeaturesOf(&features))
+	e := asHTTPError(err)
+	switch kind, status := kindOf(err); {
+	case err == nil && n.version.since(22, 10, 0):
+		return nil
+	case err == nil:
+		return &refusedError{text: fmt.Sprintf("the server has the version %.40q, and gRPC needs 22.10 or later; %s", features.GetVersion(), textUseTCP)}
+	case b.ctx.Err() != nil:
+		return n.explain(ctx, s, context.Cause(b.ctx)) //nolint:contextcheck // only the cause is read
+	case kind == noStatus:
+		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
+	case kind == denied, kind == forbidden:
+		return &refusedError{fmt.Sprintf("%v: ask for the version of the server: %v", ErrAccessDenied, err), ErrAccessDenied}
+	case e == nil && status.Code == rpc.Unimplemented:
+		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
+	case e != nil && e.httpStatus == http.StatusRequestHeaderFieldsTooLarge:
+		return &refusedError{"ask for the version of the server: " + err.Error(), err}
+	case e != nil && kind == failed && (e.untouched || e.httpStatus == 0):
+		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
+	case e != nil && kind == undecided && e.httpStatus == 0:
+		return n.explain(ctx, s, err)
+	}
+	return fmt.Errorf("ask for the version of the server: %w", err)
+}
+
+// sameNode returns the address for further connections. A name may stand for all nodes of a cluster, so this is the IP
+// address of the first connection. If that has another port, it leads to a proxy, which needs the name.
+func sameNode(addr string, remote net.Addr) string {
+	_, port, _ := net.SplitHostPort(addr)
+	if tcp, ok := remote.(*net.TCPAddr); ok && strconv.Itoa(tcp.Port) == port && len(tcp.IP) > 0 && !tcp.IP.IsUnspecified() {
+		return tcp.String()
+	}
+	return addr
+}
+
+const (
+	textUseTCP  = "connect to its TCP port with tcp://"
+	textNoHTTP2 = "this port does not speak gRPC, because it has no HTTP/2; servers before 20.6 have only TCP, usually on port 1113"
+)
+
+// explain finds out what the port speaks, after the first connection has failed with err. It sends no credentials.
+func (n *node) explain(ctx context.Context, s *socket, err error) error {
+	var greeting []byte
+	if g := s.greeting.Load(); g != nil {
+		greeting = *g
+	}
+	plain := n.cfg.TLS == nil
+	switch {
+	case ctx.Err() != nil, errors.As(err, new(*tls.CertificateVerificationError)):
+	case plain && len(greeting) > 0 && greeting[0] == 0 && (len(greeting) < 4 || greeting[3] == frameSettings):
+	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && n.speaksHTTP2(ctx): // the node got only a part of the preface
+	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && !n.speaksTLS(ctx):
+		return &refusedError{textNoHTTP2, err}
+	case n.speaksTCP(ctx, nil) || !plain && n.speaksTCP(ctx, n.cfg.TLS):
+		return &refusedError{"this port speaks the TCP protocol and not gRPC; use tcp://, or the HTTP port, which is usually 2113", err}
+	case plain && n.speaksTLS(ctx):
+		return &refusedError{"the server uses TLS on this port; remove tls=false from the connection string", err}
+	case plain && len(greeting) > 0:
+		return &refusedError{fmt.Sprintf("this port does not speak gRPC: its reply begins with %q", greeting), err}
+	}
+	return err
+}
+
+// probeTime is how long explain waits for the reply in another protocol.
+const probeTime = time.Second
+
+func (n *node) speaksTCP(ctx context.Context, cfg *tls.Config) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	c, err := conn.Dial(ctx, conn.Config{
+		Addr: n.cfg.Addr, Dial: n.cfg.Dial, TLS: cfg, Timeout: probeTime, HeartbeatInterval: probeTime, HeartbeatTimeout: probeTime,
+	})
+	if err == nil {
+		c.Close()
+	}
+	return err == nil
+}
+
+// speaksHTTP2 sends the preface again. It returns false only for a reply that is not HTTP/2.
+func (n *node) speaksHTTP2(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return true
+	}
+	defer func() { _ = s.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = s.Close() })()
+	_, _ = s.Write([]byte(preface)) // if it fails, no reply comes
+	var first [1]byte
+	_, _ = s.Read(first[:])
+	return first[0] == 0
+}
+
+func (n *node) speaksTLS(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	s, err := n.dial(ctx)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = s.Close() }()
+	return tls.Client(s, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx) == nil // #nosec G402 -- nothing is sent over it
+}
+
+// refusedError says that dialling the address again is useless.
+type refusedError struct {
+	text  string
+	cause error // may be nil
+}
+
+func (e *refusedError) Error() string { return e.text }
+
+func (e *refusedError) Is(target error) bool { return target == conn.ErrRefused }
+
+func (e *refusedError) Unwrap() error { return e.cause }
+
+// version has the first three numbers of the version of a server.
+type version [3]int
+
+// parseVersion reads a text such as 24.10.4-prerelease. Missing numbers are 0.
+func parseVersion(text string) (v version) {
+	_, _ = fmt.Sscanf(text, "%d.%d.%d", &v[0], &v[1], &v[2])
+	return v
+}
+
+func (v version) since(major, minor, patch int) bool {
+	return slices.Compare(v[:], []int{major, minor, patch}) >= 0
+}

@@ -1,0 +1,205 @@
+package bridge
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+const (
+	// serverPage is how many events a server reads at a time.
+	serverPage = 32
+	// searchWindow is after how many events a search gets a checkpoint.
+	searchWindow = 1024
+)
+
+// filterOf returns the gRPC form of a filter. A subscription gets a checkpoint after each window of events.
+func (b *Bridge) filterOf(m *pb.Filter, window int32) *rpcpb.Filter {
+	e := &rpcpb.Filter_Expression{Prefixes: m.GetData()}
+	switch {
+	case m.GetType() == pb.Filter_Regex && len(m.GetData()) > 0 && m.GetData()[0] != "":
+		e = &rpcpb.Filter_Expression{Regexp: m.GetData()[0]}
+	case len(m.GetData()) == 0 || slices.Contains(m.GetData(), ""): // over TCP it picks every event
+		e = &rpcpb.Filter_Expression{Regexp: "^"}
+	}
+	if b.needsSmallWindow() {
+		window = min(window, serverPage)
+	}
+	f := &rpcpb.Filter{Subject: &rpcpb.Filter_Streams{Streams: e}, Window: &rpcpb.Filter_Max{Max: uint32(max(window, 1))}, Multiplier: 1}
+	if m.GetContext() == pb.Filter_EventType {
+		f.Subject = &rpcpb.Filter_Types{Types: e}
+	}
+	return f
+}
+
+// needsSmallWindow reports whether the node leaves out transactions if the window is larger than its page.
+func (b *Bridge) needsSmallWindow() bool {
+	return !b.Since(23, 10, 2) || b.Since(24, 0, 0) && !b.Since(24, 6, 0)
+}
+
+// explainPattern replaces the error of a node that cannot compile the regular expression of a filter. The client would
+// repeat the request for ever. After BadRequest, ours applies the filter itself. f may be nil.
+func explainPattern(f *rpcpb.Filter, err error) error {
+	pattern := cmp.Or(f.GetStreams().GetRegexp(), f.GetTypes().GetRegexp())
+	switch _, s := kindOf(err); {
+	case s == nil || pattern == "":
+	case s.Message == textException:
+		return fmt.Errorf("the server has failed on a filter with the regular expression %.200q; use the syntax of .NET", pattern)
+	case strings.Contains(s.Message, dotnet.PatternRefused):
+		return errors.New(s.Message)
+	}
+	return err
+}
+
+// errNoSearch makes our client read all events and apply the filter itself.
+var errNoSearch = errors.New(Unsupported + "filters with rare matches on servers before 23.10; read without the filter")
+
+// errSparse ends a filtered read that has been silent for long.
+var errSparse = interruption(rpc.DeadlineExceeded, "the filter has rare matches")
+
+func (r *request) readFiltered(ctx context.Context) error {
+	var m pb.FilteredReadAllEvents
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	p := allPage{AllRead: messages.AllRead{
+		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
+		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
+	}}
+	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
+		return err
+	}
+	p.filter = r.filterOf(m.GetFilter(), searchWindow)
+	reply := messages.FilteredReadAllEventsForwardCompleted
+	if p.index = r.indexOf(p.filter); p.Backward {
+		reply = messages.FilteredReadAllEventsBackwardCompleted
+	}
+	if r.cfg.ExactPages {
+		return r.readAllExactly(ctx, reply, &p, &m)
+	}
+	return r.serveAll(ctx, reply, &p)
+}
+
+// readMatches fills a filtered page forward. A read with a count costs one round trip, and the node stops by itself. But it
+// reports no progress, so it would time out again and again in a long part of the log without a match. There the bridge
+// subscribes instead, and gets checkpoints.
+func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
+	c, canSearch := r.cursor, r.Since(23, 10, 0)                   // earlier nodes have no caught_up
+	if c.searches || canSearch && p.Prepare == 0 && p.Commit > 0 { // the form of most checkpoints
+		return r.searchForward(ctx, p)
+	}
+	if c.call == nil || !r.continues(p.from) {
+		// A caller of a single page may poll from its Next, which should not stay at the last match.
+		if c.logEnd = r.knownLogEnd(); !r.isPartOfRead {
+			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
+				return err
+			}
+		}
+	}
+	switch err := r.readEventsOfAll(ctx, p, false); {
+	case !errors.Is(err, errSparse):
+		if p.end && c.logEnd != endOfAll {
+			p.moveTo(c.logEnd.Marker())
+		}
+		return err
+	case p.events > 0:
+		c.searches = canSearch
+		return nil
+	case !canSearch:
+		return errNoSearch
+	}
+	p.slowAt = r.pageEnd()
+	return r.searchForward(ctx, p)
+}
+
+// afterEvent returns the options of a subscription to the events after one that exists. event is endOfAll if there is
+// no such event. A position without an event would make servers up to 23.10 leave out the next one.
+func afterEvent(event Position, resolve bool, filter *rpcpb.Filter) *readOptions {
+	o := inAll(event, false, resolve)
+	if event == endOfAll {
+		o.GetAll().From = &rpcpb.ReadRequest_All_Start{}
+	}
+	return filtered(o, filter)
+}
+
+// startFor returns the event for afterEvent, for a subscription that needs all events from a position on. The
+// subscription may get some earlier events too, if from is in or right after a transaction.
+func (r *request) startFor(ctx context.Context, from Position) (Position, error) {
+	if from == (Position{}) {
+		return endOfAll, nil
+	}
+	return r.firstEvent(ctx, inAll(from.forServer(), true, false), 1)
+}
+
+// afterCheckpoint returns the position before which the node has examined all events, according to the checkpoint in
+// r.got. A checkpoint in a transaction does not say whether the event there was examined.
+func (r *request) afterCheckpoint() (next Position, ok bool) {
+	at := Position{r.got.Commit, r.got.Prepare}
+	return at.Marker(), at.Prepare == 0 || at.Prepare == at.Commit
+}
+
+// searchForward fills a filtered page from a subscription.
+func (r *request) searchForward(ctx context.Context, p *allPage) error {
+	c := r.cursor
+	if !c.searches {
+		c.closeCall()
+	}
+	c.searches = true
+	_, err := r.fill(ctx, &pageSource{
+		from:     p.from,
+		hasMoved: func() bool { return p.next != p.from },
+		options: func() (o *readOptions, count int64, err error) {
+			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
+				return nil, 0, err
+			}
+			if c.logEnd.before(p.from) {
+				return nil, 0, errNothingToSearch
+			}
+			start, err := r.startFor(ctx, p.from)
+			return afterEvent(start, p.ResolveLinks, p.filter), subscribing, err
+		},
+		visit: func() bool {
+			switch r.got.Content {
+			case rpc.HasEvent:
+				return !p.wants(r.position()) || r.add(p)
+			case rpc.HasCheckpoint:
+				if next, ok := r.afterCheckpoint(); ok {
+					p.moveTo(next)
+				}
+				return p.next == p.from || !r.isFull(p.slowAt)
+			case rpc.HasCaughtUp:
+				p.moveTo(c.logEnd.Marker())
+				p.end = true
+				return false
+			default:
+				return true
+			}
+		},
+	})
+	if errors.Is(err, errNothingToSearch) {
+		p.end, err = true, nil
+	}
+	if p.end {
+		c.closeCall()
+	}
+	return err
+}
+
+var errNothingToSearch = errors.New("the page begins after the last event")
+
+// moveTo says that all events before next were examined. A checkpoint may be before the last event that was sent.
+func (p *allPage) moveTo(next Position) {
+	if p.next.before(next) {
+		p.next = next
+	}
+}

@@ -1,0 +1,326 @@
+package bridge
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// errGroupOnAll is what a TCP server says about a group on $all.
+var errGroupOnAll = rpc.NewStatus(rpc.InvalidArgument, "Persistent subscriptions to $all are only supported over gRPC through gRPC clients")
+
+// changeGroup creates or updates a group.
+func (r *request) changeGroup(ctx context.Context) error {
+	var m pb.CreatePersistentSubscription // an update has the same fields
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
+		return r.answerChange(errGroupOnAll)
+	}
+	stream, settings := streamName(m.GetEventStreamId()), groupSettings(&m)
+	source := &rpcpb.GroupChange_OnStream{Stream: stream, From: &rpcpb.GroupChange_OnStream_Number{Number: uint64(m.GetStartFrom())}}
+	if m.GetStartFrom() == -1 {
+		source.From = &rpcpb.GroupChange_OnStream_End{}
+	}
+	change := &rpcpb.GroupChange{Options: &rpcpb.GroupChange_Options{
+		OldStream: stream, Group: m.GetSubscriptionGroupName(), Settings: settings, Source: &rpcpb.GroupChange_Options_Stream{Stream: source},
+	}}
+	if r.isAll(m.GetEventStreamId()) {
+		all, err := r.startAndFilter(&m)
+		if err != nil {
+			return err
+		}
+		change.Options.OldStream, change.Options.Source = nil, &rpcpb.GroupChange_Options_All{All: all}
+	}
+	if r.command == messages.CreatePersistentSubscription {
+		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
+	}
+	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() { // the node would set another one
+		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, Unsupported+"an update with the strategy "+name+"; delete the group and create it again"))
+	}
+	settings.StrategyName = ""
+	return r.change(ctx, "Update", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
+}
+
+func groupSettings(m *pb.CreatePersistentSubscription) *rpcpb.GroupSettings {
+	strategy := rpcpb.GroupSettings_DispatchToSingle
+	if m.GetPreferRoundRobin() {
+		strategy = rpcpb.GroupSettings_RoundRobin
+	}
+	name := cmp.Or(m.GetNamedConsumerStrategy(), strategy.String())
+	return &rpcpb.GroupSettings{
+		ResolveLinks: m.GetResolveLinkTos(), OldNumber: uint64(m.GetStartFrom()), Statistics: m.GetRecordStatistics(),
+		MaxRetries: m.GetMaxRetryCount(), CheckpointMin: m.GetCheckpointMinCount(), CheckpointMax: m.GetCheckpointMaxCount(),
+		MaxConsumers: m.GetSubscriberMaxCount(), LiveBuffer: m.GetLiveBufferSize(), ReadBatch: m.GetReadBatchSize(), Buffer: m.GetBufferSize(),
+		Strategy: rpcpb.GroupSettings_Strategy(rpcpb.GroupSettings_Strategy_value[name]), StrategyName: name,
+		Timeout:         &rpcpb.GroupSettings_TimeoutMs{TimeoutMs: m.GetMessageTimeoutMilliseconds()},
+		CheckpointAfter: &rpcpb.GroupSettings_CheckpointAfterMs{CheckpointAfterMs: m.GetCheckpointAfterTime()},
+	}
+}
+
+func (r *request) deleteGroup(ctx context.Context) error {
+	var m pb.DeletePersistentSubscription
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	if m.GetEventStreamId() == "$all" && !r.cfg.OwnClient {
+		return r.answerChange(errGroupOnAll)
+	}
+	options := &rpcpb.GroupDelete_Options{
+		Group: m.GetSubscriptionGroupName(), Source: &rpcpb.GroupDelete_Options_Stream{Stream: streamName(m.GetEventStreamId())},
+	}
+	if r.isAll(m.GetEventStreamId()) {
+		options.Source = &rpcpb.GroupDelete_Options_All{}
+	}
+	return r.change(ctx, "Delete", m.GetEventStreamId(), m.GetSubscriptionGroupName(), &rpcpb.GroupDelete{Options: options})
+}
+
+// change calls a method that changes a group, and sends its result.
+func (r *request) change(ctx context.Context, method, stream, group string, m proto.Message) error {
+	err := r.unary(ctx, r.sender, serviceGroups+method, m, &rpcpb.Empty{})
+	if mayHideError(err, stream, group) {
+		err = r.explainChange(ctx, stream, group, err)
+	}
+	return r.answerChange(err)
+}
+
+// answerChange sends the result of creating, updating or deleting a group. The three replies have the same fields and
+// numbers. The result 1 says that the group exists, or that it does not.
+func (r *request) answerChange(err error) error {
+	result, reason := pb.CreatePersistentSubscriptionCompleted_Success, ""
+	switch kind, status := kindOf(err); {
+	case err == nil:
+	case kind == denied:
+		result, reason = pb.CreatePersistentSubscriptionCompleted_AccessDenied, status.Message
+	case kind == failed && (status.Code == rpc.AlreadyExists || status.Code == rpc.NotFound):
+		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
+	case kind == undecided && status.Message != textException, mayBeApplied(err):
+		return r.unknownOutcome(status)
+	case kind == failed, kind == undecided: // the node says textException for settings that it refuses
+		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
+	default:
+		return err
+	}
+	return r.answer(r.command+1, &pb.CreatePersistentSubscriptionCompleted{Result: &result, Reason: &reason})
+}
+
+func (r *request) joinGroup(ctx context.Context) error {
+	var m pb.ConnectToPersistentSubscription
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	s, stream, group := r.subscription, m.GetEventStreamId(), m.GetSubscriptionId()
+	isAll := r.isAll(stream)
+	f := &feed{stream: stream}
+	if isAll {
+		f.stream = ""
+	}
+	f.open = func(ctx context.Context) (*call, error) {
+		c, err := r.openGroup(ctx, stream, group, m.GetAllowedInFlightMessages())
+		if err != nil || s.confirmed {
+			return c, err
+		}
+		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
+		if isAll {
+			end, _ := r.endOf(ctx, f)
+			f.end.Store(end)
+		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
+			f.end.Store(last)
+			confirmation.LastEventNumber = &last
+		}
+		r.confirm(messages.PersistentSubscriptionConfirmation, confirmation)
+		return c, nil
+	}
+	f.push = func() bool {
+		if r.got.Content != rpc.HasEvent || !s.consumer.deliver(r.got.Event.Original()) {
+			return true
+		}
+		at, end := r.position(), r.got.Event.Original().Number
+		if isAll {
+			end = at.Commit
+		}
+		event, link := r.records()
+		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
+				return messages.AppendIndexed(b, 1, event, link)
+			}
+			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
+				b = appendPosition(b, at)
+			}
+			return b
+		})
+		f.end.Store(end)
+		return true
+	}
+	return r.follow(ctx, f)
+}
+
+// openGroup joins a group and waits for the confirmation. The caller must close the call.
+func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
+	s := r.subscription
+	if r.waitForLeavers(ctx); s.confirmed {
+		_ = waitForNode(ctx, time.Now()) // it removes the consumer of the last call. If ctx ends, so does the next one
+	}
+	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
+	if r.isAll(stream) {
+		o.Source = &rpcpb.GroupRead_Options_All{}
+	}
+	first, err := rpc.AppendMessage(nil, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Options_{Options: o}})
+	if err != nil {
+		return nil, err
+	}
+	var acks *queue
+	open := func() (*call, error) {
+		acks = newQueue()
+		acks.sending = first // not through add, so that flush does not wait for it as for an ack
+		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
+	}
+	c, err := open()
+	if mayHideError(err, stream, group) {
+		c, err = r.explainJoin(ctx, stream, group, open)
+	}
+	if err == nil {
+		s.consumer.join(acks, window)
+		s.joined.Store(true)
+	}
+	return c, err
+}
+
+// waitForLeavers waits for the end of the consumers that the client has closed, because a group may have no room for
+// another one before.
+func (r *request) waitForLeavers(ctx context.Context) {
+	r.mu.Lock()
+	all := slices.Collect(maps.Values(r.subscriptions))
+	r.mu.Unlock()
+	for _, s := range all {
+		if s.joined.Load() && s.leaving.Load() {
+			select {
+			case <-s.done:
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// ackCount is how many ids one request has at most, so that it stays below the limits of servers.
+const ackCount = 2000
+
+func (b *Bridge) ack(f *messages.Frame) error {
+	m := &b.loop.ack
+	if cap(m.IDs) > maxCount {
+		m.IDs = nil
+	}
+	if err := m.Decode(f.Body, &b.loop.names); err != nil {
+		return err
+	}
+	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
+		for ids := range slices.Chunk(m.IDs, ackCount) {
+			out = appendAck(out, ids)
+		}
+		return out
+	})
+}
+
+func appendAck(out []byte, ids []uuid.UUID) []byte {
+	return rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
+}
+
+// maxReason is how many bytes of the reason of a nack the node gets.
+const maxReason = 8 << 10
+
+func (b *Bridge) nack(f *messages.Frame) error {
+	var m messages.PersistentNak
+	if err := m.Decode(f.Body, &b.loop.names); err != nil {
+		return err
+	}
+	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
+	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
+		for ids := range slices.Chunk(m.IDs, ackCount) {
+			nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
+			for _, id := range ids {
+				nack.Ids = append(nack.Ids, rpc.NewUUID(id))
+			}
+			out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}}) // the text is valid
+		}
+		return out
+	})
+}
+
+// sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
+// that has ended, as servers do.
+func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte) []byte) error {
+	s := b.findSubscription(f.ID)
+	if s == nil {
+		return nil
+	}
+	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
+	if acks == nil {
+		return nil
+	}
+	if err := acks.waitForRoom(b.ctx); err != nil {
+		return err
+	}
+	acks.add(encode)
+	b.announce(acks)
+	return nil
+}
+
+// ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read when
+// the call is cancelled.
+const ackTime = 50 * time.Millisecond
+
+// waitForAcks waits until the node has had time to read the acks so far. acks may be nil.
+func waitForAcks(ctx context.Context, acks *queue) error {
+	written, err := acks.flush(ctx)
+	if err != nil {
+		return err
+	}
+	return waitForNode(ctx, written)
+}
+
+// waitForNode waits until ackTime after an ack was written.
+func waitForNode(ctx context.Context, written time.Time) error {
+	if age := time.Since(written); age < ackTime && pause.For(ctx, ackTime-age) != nil {
+		return errNoReply
+	}
+	return nil
+}
+
+// waitForGroups waits for the acks of all groups, and for the end of the subscriptions that the client has left. A
+// client pings to know that the node has them.
+func (b *Bridge) waitForGroups(ctx context.Context) error {
+	b.mu.Lock()
+	all := slices.Collect(maps.Values(b.subscriptions))
+	b.mu.Unlock()
+	var last time.Time
+	for _, s := range all {
+		written, err := s.consumer.requests().flush(ctx)
+		if err != nil {
+			return err
+		}
+		if written.After(last) {
+			last = written
+		}
+		if s.leaving.Load() {
+			select {
+			case <-s.done:
+			case <-ctx.Done():
+				return errNoReply
+			}
+		}
+	}
+	return waitForNode(ctx, last)
+}

@@ -1,0 +1,115 @@
+package bridge
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+)
+
+// httpError is the end of a call without a gRPC status: an HTTP status, a reset stream, or a reply that is not valid.
+// It usually comes from a proxy. Its status has the code that the gRPC specification gives it.
+type httpError struct {
+	kind       kind
+	status     rpc.Status
+	httpStatus int  // 0 if the reply had none, or had 200
+	untouched  bool // the node has certainly not carried out the request
+}
+
+func (e *httpError) Error() string { return e.status.Message }
+
+// asHTTPError returns the httpError in err, or nil.
+func asHTTPError(err error) (e *httpError) {
+	_ = errors.As(err, &e)
+	return e
+}
+
+// interruption returns the error for a call that has ended early. The node may have carried out its request.
+func interruption(code rpc.Code, text string) *httpError {
+	return &httpError{kind: undecided, status: rpc.Status{Code: code, Message: text}}
+}
+
+// errorOfStatus returns the error for a reply that is not gRPC.
+func errorOfStatus(reply *http.Response) *httpError {
+	n := reply.StatusCode
+	e := &httpError{kind: failed, httpStatus: n, untouched: n >= http.StatusMultipleChoices && n < http.StatusInternalServerError}
+	code, advice := rpc.Unknown, ""
+	switch n {
+	case http.StatusOK:
+		e.httpStatus, advice = 0, fmt.Sprintf(" and the type %.80q instead of gRPC", reply.Header.Get("Content-Type"))
+	case http.StatusBadRequest:
+		code = rpc.Internal
+	case http.StatusUnauthorized:
+		e.kind, code = unauthenticated, rpc.Unauthenticated
+	case http.StatusForbidden:
+		e.kind, code = forbidden, rpc.PermissionDenied
+	case http.StatusNotFound:
+		code, advice = rpc.Unimplemented, "; check that the proxy routes all gRPC methods to the server"
+	case http.StatusRequestEntityTooLarge: // the earlier requests of a two-way call may have passed
+		e.kind, e.untouched, code, advice = tooLarge, false, rpc.ResourceExhausted, "; raise the proxy's limit for request bodies"
+	case http.StatusRequestHeaderFieldsTooLarge:
+		advice = "; use a shorter token, or raise the limit for request headers"
+	case http.StatusTooManyRequests:
+		e.kind, code = busy, rpc.Unavailable
+	case http.StatusRequestTimeout, statusClientClosed:
+		e.kind, e.untouched, code = undecided, false, rpc.DeadlineExceeded
+	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		e.kind, code = undecided, rpc.Unavailable
+		if n == http.StatusServiceUnavailable && reply.Header.Get("Retry-After") != "" { // a node has not loaded its users
+			e.kind = notReady
+		}
+	case http.StatusNotImplemented, http.StatusHTTPVersionNotSupported:
+		e.untouched = true
+	}
+	name := strings.TrimSpace(fmt.Sprintf("%d %s", n, http.StatusText(n)))
+	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with the HTTP status " + name + advice}
+	return e
+}
+
+// statusClientClosed is what some proxies reply for a call that was canceled on its way.
+const statusClientClosed = 499
+
+// errorOfTransport returns the error for a call that net/http has ended with err. net/http has no exported types for
+// these errors. If their texts change, they become interruptions, which is always safe.
+func errorOfTransport(err error) *httpError {
+	text := err.Error()
+	e := interruption(rpc.Internal, "the call was interrupted: "+text)
+	switch {
+	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
+		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy has reset the call with REFUSED_STREAM"
+	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // the GOAWAY came before the request was written
+		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
+	case strings.Contains(text, "INADEQUATE_SECURITY"):
+		e.kind, e.status.Code = forbidden, rpc.PermissionDenied
+	case strings.Contains(text, "header list larger"):
+		e.kind, e.untouched, e.status.Message = failed, true, "the request headers are larger than the server allows; use a shorter token"
+	}
+	return e
+}
+
+// isInterrupted reports whether the way to the node has ended a call, so that the same call may work again. Some proxies
+// say this with a gRPC status. The errors of a node have the trailer "exception".
+func isInterrupted(err error) bool {
+	kind, s := kindOf(err)
+	switch {
+	case asHTTPError(err) != nil:
+		return kind == undecided || kind == busy
+	case kind != undecided && kind != failed, s.Trailer("exception") != "":
+		return false
+	}
+	return s.Code == rpc.Unavailable || s.Code == rpc.DeadlineExceeded || s.Code == rpc.Canceled || s.Code == rpc.Internal
+}
+
+// mayBeApplied reports whether a proxy has failed on a request that it may have passed on, as with the status 500.
+func mayBeApplied(err error) bool {
+	e := asHTTPError(err)
+	return e != nil && e.kind == failed && !e.untouched
+}
+
+// isUntouched reports whether a request has certainly not reached the node.
+func isUntouched(err error) bool {
+	e := asHTTPError(err)
+	return e != nil && e.untouched
+}

@@ -1,0 +1,122 @@
+package bridge
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+)
+
+// An index is read like $all with a filter, but real nodes differ in these ways:
+//
+//   - Only the prepare position says where a read begins, and a backward read includes the event there.
+//   - The node writes the index after the log, so it can be far behind.
+//   - The node looks up as many entries as the count, at most indexPage. If a scavenge has removed all their events, it reports
+//     the end.
+//   - Events are sorted by their prepare positions, so those of a transaction can come too early.
+
+// indexPage is how many entries of an index a node looks up at a time.
+const indexPage = 2000
+
+// HasIndexes reports whether the version of the node has indexes. They can be switched off.
+func (b *Bridge) HasIndexes() bool { return b.Since(25, 1, 0) }
+
+// indexOf returns the name of the index that the node serves a filter from, or "". f may be nil.
+func (b *Bridge) indexOf(f *rpcpb.Filter) string {
+	if prefixes := f.GetStreams().GetPrefixes(); len(prefixes) == 1 && index.IsName(prefixes[0]) && b.HasIndexes() {
+		return prefixes[0]
+	}
+	return ""
+}
+
+// checkIndex refuses an index on a node that has none, where our client would get no events and no error.
+func (b *Bridge) checkIndex(name string) error {
+	if name == "" || !b.cfg.OwnClient || b.HasIndexes() {
+		return nil
+	}
+	return fmt.Errorf("%sthe index %q on a server before 25.1; %s", Unsupported, name, index.Advice)
+}
+
+// isNoIndex reports whether a status says that an index does not exist.
+func isNoIndex(s *rpc.Status) bool { return s != nil && s.Trailer("exception") == "index-not-found" }
+
+// indexStart returns the position to send for a read of an index from p. The read may begin with events that the page leaves out.
+func indexStart(p Position, backward bool) Position {
+	switch {
+	case p == endOfAll:
+		return p
+	case backward, p.Prepare == 0: // no event before p has a later prepare position, and (C, 0) would be the start
+		return Position{p.Commit, p.Commit}
+	}
+	return p.forServer()
+}
+
+// lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is endOfAll.
+func (r *request) lastOf(ctx context.Context, filter *rpcpb.Filter) (Position, error) {
+	if filter != nil {
+		return r.edgeOf(ctx, filter, true)
+	}
+	last, err := r.firstEvent(ctx, inAll(endOfAll, true, false), 1)
+	if err == nil {
+		r.noteLogEnd(last)
+	}
+	return last, err
+}
+
+// edgeOf returns the position of the first or the last event in an index, or endOfAll.
+func (r *request) edgeOf(ctx context.Context, filter *rpcpb.Filter, last bool) (edge Position, err error) {
+	var from Position
+	if last {
+		from = endOfAll
+	}
+	if edge, err = r.firstEvent(ctx, filtered(inAll(from, last, false), filter), 1); edge != endOfAll || err != nil {
+		return edge, err
+	}
+	return r.firstEvent(ctx, filtered(inAll(from, last, false), filter), indexPage)
+}
+
+// readIndex fills a page of an index. It believes the end only if the event at that end of the index has been read.
+func (r *request) readIndex(ctx context.Context, p *allPage) error {
+	if err := r.readEventsOfAll(ctx, p, false); err != nil || !p.end {
+		return cmp.Or(err, p.disorder)
+	}
+	edge, err := r.edgeOf(ctx, p.filter, !p.Backward)
+	rest := allPage{AllRead: p.AllRead, from: p.from}
+	if p.events > 0 {
+		rest.from = p.next
+	}
+	if err != nil || edge == endOfAll || !rest.wants(edge) {
+		return err
+	}
+	if p.end = false; p.events > 0 {
+		return nil
+	}
+	if err := r.readEventsOfAll(ctx, p, true); err != nil || p.events > 0 {
+		p.end = false
+		return cmp.Or(err, p.disorder)
+	}
+	return fmt.Errorf("the server ends the index %q at C:%d/P:%d although it has further events, because a scavenge has removed %d or more "+
+		"in a row; rebuild the indexes of the server, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
+}
+
+// endsIndexPage reports whether a page of an index must end before the event at a position. The first event of a transaction
+// begins a page, so that a client that prefers the log there has not passed anything.
+func (r *request) endsIndexPage(p *allPage, at Position) bool {
+	c, previous := r.cursor, r.cursor.previous
+	c.previous = at
+	switch {
+	case previous != endOfAll && at.before(previous) != p.Backward:
+		p.disorder = fmt.Errorf("the server has the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
+			p.index, at.Commit, at.Prepare, index.Advice)
+	case at.Commit == at.Prepare || !p.wants(at):
+		return false
+	case p.events == 0 || p.hasTransaction:
+		p.hasTransaction = true
+		return false
+	}
+	c.left = -1 // the call has passed the end of the page
+	return true
+}

@@ -1,0 +1,109 @@
+package bridge
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Over gRPC, a soft-deleted stream looks like one that never existed. TCP reports its last number, and clients need it:
+// with -1 they would write to a deleted stream, or wait for events that never come.
+
+// findStream calls read, which reports whether it has found a stream. If not, findStream returns the last number of the
+// stream, which is -1 if it has never had an event.
+func (r *request) findStream(ctx context.Context, stream string, read func() (bool, error)) (found bool, last int64, err error) {
+	if found, err = read(); found || err != nil || strings.HasPrefix(stream, metadataPrefix) { // nobody can delete metadata
+		return found, -1, err
+	}
+	var certain bool
+	if r.Since(25, 0, 1) || r.Since(24, 10, 5) && !r.Since(25, 0, 0) {
+		last, err = r.lastBySubscribing(ctx, stream)
+		certain = last < 0
+	} else {
+		last, certain, err = r.lastByMetadata(ctx, stream)
+	}
+	if err == nil && !certain { // a stream that was written after the read must not look deleted
+		found, err = read()
+	}
+	return found, last, err
+}
+
+// lastNumber returns the last number of a stream, as the confirmation of a subscription has it.
+func (r *request) lastNumber(ctx context.Context, stream string) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	found, last, err := r.findStream(ctx, stream, func() (bool, error) { return r.readOne(ctx, stream, -1, false, nil) })
+	if kind, _ := kindOf(err); kind == deleted {
+		return messages.DeletedNumber, nil
+	}
+	if found {
+		last = r.got.Number
+	}
+	return last, err
+}
+
+// lastBySubscribing returns the number in caught_up.
+func (r *request) lastBySubscribing(ctx context.Context, stream string) (int64, error) {
+	ended, err := r.read(ctx, inStream(stream, -1, false, false), subscribing, func() bool { return r.got.Content != rpc.HasCaughtUp })
+	if ended {
+		err = errEndedEarly
+	}
+	return r.got.Number, err
+}
+
+var errEndedEarly = rpc.NewStatus(rpc.Aborted, "the server ended a subscription")
+
+const metadataPrefix = "$$"
+
+// lastByMetadata is for servers whose caught_up has no number. certain says that the stream has no metadata, so that it
+// was never deleted.
+func (r *request) lastByMetadata(ctx context.Context, stream string) (last int64, certain bool, err error) {
+	isDeleted := false
+	found, err := r.readOne(ctx, metadataPrefix+stream, -1, false, func() { isDeleted = saysDeleted(r.got.Event.Event.Data) })
+	if kind, _ := kindOf(err); kind != denied && (err != nil || !isDeleted) {
+		return -1, !found, err
+	}
+	last, err = r.lastByAppending(ctx, stream)
+	switch kind, _ := kindOf(err); {
+	case kind == denied && isDeleted:
+		return -1, false, rpc.NewStatus(rpc.FailedPrecondition,
+			Unsupported+"the stream is deleted, and servers before 24.10.5 tell its last number only to users who may write to it")
+	case kind == denied: // nothing says that the stream is deleted
+		return -1, true, nil
+	}
+	return last, false, err
+}
+
+// saysDeleted reports whether metadata are those of a soft-deleted stream. Servers before 4.0 wrote the smaller number.
+func saysDeleted(metadata []byte) bool {
+	var keys map[string]json.RawMessage
+	_ = json.Unmarshal(bytes.TrimPrefix(metadata, []byte("\xef\xbb\xbf")), &keys) // servers ignore other metadata too
+	before := string(keys["$tb"])
+	return before == "9223372036854775807" || before == "2147483647"
+}
+
+// lastByAppending appends no events with a version that no stream has. The refusal has the last number.
+//
+// It needs the leader. A follower would forward the append, and the number could be that of new events which the follower
+// does not have yet. They would look deleted, and a subscription would skip them.
+func (r *request) lastByAppending(ctx context.Context, stream string) (int64, error) {
+	options, _ := writeOptions(stream, 1<<62) // the version is valid
+	var reply rpcpb.WriteReply
+	atLeader := r.sender
+	atLeader.needsLeader = true
+	if err := r.unary(ctx, atLeader, methodAppend, options, &reply); err != nil {
+		return -1, err
+	}
+	switch current := reply.GetConflict().GetCurrent().(type) {
+	case *rpcpb.WriteReply_Conflict_CurrentNumber:
+		return int64(current.CurrentNumber), nil
+	case *rpcpb.WriteReply_Conflict_CurrentNoStream:
+		return -1, nil
+	}
+	return -1, rpc.NewStatus(rpc.FailedPrecondition, "the server does not say the last number of the stream")
+}

@@ -1,0 +1,117 @@
+package bridge
+
+import (
+	"context"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// Nodes write the names of streams and groups into the trailers of some errors. Their web server allows only printable
+// ASCII there, and replies with the HTTP status 500 for other names. The functions in this file find out which error
+// that was. A proxy may send the same status for its own reasons, so they never conclude from a single reply.
+
+// mayHideError reports whether err may stand for an error with one of the names.
+func mayHideError(err error, names ...string) bool {
+	e := asHTTPError(err)
+	if e == nil || e.httpStatus != http.StatusInternalServerError {
+		return false
+	}
+	all := strings.Join(names, "")
+	return strings.Map(printable, all) != all
+}
+
+// checkASCII returns an error unless the node answers a read that has an ASCII name.
+func (r *request) checkASCII(ctx context.Context) error {
+	control := &request{Bridge: r.Bridge, sender: r.sender}
+	_, err := control.readOne(ctx, LeaderQuestion, -1, false, nil)
+	if kind, _ := kindOf(err); kind == denied {
+		return nil
+	}
+	return err
+}
+
+// openAgain repeats a call that may have hidden an error. It returns hidden if the node fails again, although it serves
+// ASCII names. The caller must close the call.
+func (r *request) openAgain(ctx context.Context, open func() (*call, error), name string, hidden error) (*call, error) {
+	if err := r.checkASCII(ctx); err != nil {
+		return nil, err
+	}
+	c, err := open()
+	if mayHideError(err, name) {
+		return nil, hidden
+	}
+	return c, err
+}
+
+// errDeleted is the only error of a read that has a name.
+var errDeleted = rpc.NewStatus(rpc.FailedPrecondition, textDeleted, "exception", "stream-deleted")
+
+// explainDelete returns the hidden error of a delete, or err if the stream shows no reason for one.
+func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err error) error {
+	expected := m.GetExpectedVersion()
+	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
+	switch kind, _ := kindOf(readErr); {
+	case kind == denied:
+		return rpc.NewStatus(rpc.FailedPrecondition, "the stream has another version, or is hard-deleted; "+
+			"for a name that is not ASCII, only users who may read the stream learn which")
+	case readErr != nil:
+		return err
+	case last == messages.DeletedNumber:
+		return errDeleted
+	case expected >= expectNoStream && last != expected, last == -1 && !m.GetHardDelete(): // a soft delete needs a stream
+		return rpc.NewStatus(rpc.FailedPrecondition, textWrongVersion, "exception", "wrong-expected-version", "actual-version", strconv.FormatInt(last, 10))
+	}
+	return err
+}
+
+// groupExists asks the node about a group whose call may have hidden an error.
+func (r *request) groupExists(ctx context.Context, stream, group string) (bool, error) {
+	if err := r.checkASCII(ctx); err != nil {
+		return false, err
+	}
+	info, err := r.groupInfo(ctx, stream, group)
+	return info != nil, err
+}
+
+// The values of the trailer "exception" for groups.
+const (
+	exceptionNoGroup   = "persistent-subscription-does-not-exist"
+	exceptionGroupFull = "maximum-subscribers-reached"
+)
+
+var (
+	errNoGroup   = rpc.NewStatus(rpc.NotFound, "the group does not exist", "exception", exceptionNoGroup)
+	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has no room for another consumer", "exception", exceptionGroupFull)
+)
+
+// explainChange returns the hidden error of creating, updating or deleting a group.
+func (r *request) explainChange(ctx context.Context, stream, group string, err error) error {
+	exists, infoErr := r.groupExists(ctx, stream, group)
+	switch creating := r.command == messages.CreatePersistentSubscription; {
+	case infoErr != nil:
+		return err
+	case creating && exists:
+		return rpc.NewStatus(rpc.AlreadyExists, "the group exists")
+	case !creating && !exists:
+		return errNoGroup
+	}
+	return rpc.NewStatus(rpc.Internal, err.Error()+"; the server cannot send its reason for a name that is not ASCII, so check the settings")
+}
+
+// explainJoin returns the hidden error of joining a group, or the call of another attempt. The caller must close it.
+func (r *request) explainJoin(ctx context.Context, stream, group string, open func() (*call, error)) (*call, error) {
+	exists, err := r.groupExists(ctx, stream, group)
+	if kind, _ := kindOf(err); err != nil && kind != denied {
+		return nil, err
+	}
+	hidden := errNoGroup // the likelier one, for a user who may not ask
+	if exists {
+		hidden = errGroupFull
+	}
+	return r.openAgain(ctx, open, stream+group, hidden)
+}

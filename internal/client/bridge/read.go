@@ -1,0 +1,349 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The limits of a page. The client sees no byte of a page before the bridge has all of it. So the bridge ends a page
+// early that is large or slow, except with Config.ExactPages.
+const (
+	maxCount  = 4096
+	pageBytes = 4 << 20
+	pageTime  = time.Second
+	// cursorPageBytes is for a call that stays open. A further page costs no round trip there, and small ones fit into the
+	// caches of the processor.
+	cursorPageBytes = 240 << 10
+)
+
+// readOptions are the options of a call of Read.
+type readOptions = rpcpb.ReadRequest_Options
+
+// The options that all reads share.
+var (
+	idsAsNumbers = &rpcpb.UUIDForm{Form: &rpcpb.UUIDForm_Halves{}}
+	withNumbers  = &rpcpb.ReadRequest_Control{Compatibility: 1}
+	noFilter     = &rpcpb.ReadRequest_Options_NoFilter{}
+)
+
+// inStream returns the options for a stream. The number -1 is its end.
+func inStream(stream string, from int64, backward, resolve bool) *readOptions {
+	source := &rpcpb.ReadRequest_Stream{Name: streamName(stream), From: &rpcpb.ReadRequest_Stream_Number{Number: uint64(from)}}
+	if from < 0 {
+		source.From = &rpcpb.ReadRequest_Stream_End{}
+	}
+	return &readOptions{Source: &rpcpb.ReadRequest_Options_Stream{Stream: source}, Backward: backward, ResolveLinks: resolve}
+}
+
+// subscribing is the count for a subscription. A read with this count would hang.
+const subscribing = 0
+
+// openRead begins a read of count events, or a subscription. The caller must close the call.
+func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
+	s := r.sender
+	s.wide = r.exact != nil && !r.exact.isSmall
+	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
+	if count == subscribing {
+		o.Extent, s.needsLeader = &rpcpb.ReadRequest_Options_Subscribe{}, false // a follower would end it with Unknown
+	}
+	if o.Selection == nil {
+		o.Selection = noFilter
+	}
+	open := func() (*call, error) { return r.open(ctx, s, methodRead, &rpcpb.ReadRequest{Options: o}) }
+	c, err := open()
+	if err != nil {
+		if stream := string(o.GetStream().GetName().GetName()); mayHideError(err, stream) {
+			return r.openAgain(ctx, open, stream, errDeleted)
+		}
+	}
+	return c, err
+}
+
+// receive decodes the next reply into r.got.
+func (r *request) receive(c *call) error {
+	if r.exact != nil {
+		if err := r.awaitReply(c); err != nil {
+			return err
+		}
+	}
+	encoded, err := c.next()
+	if err != nil {
+		return err
+	}
+	if err := r.got.Decode(encoded, &r.names); err != nil {
+		return c.malformed(err)
+	}
+	if e := &r.got.Event; r.got.Content == rpc.HasEvent && !e.HasEvent && !e.HasLink {
+		r.got.Content = 0
+	}
+	return nil
+}
+
+// read makes a call of Read, and calls visit when r.got has a reply. It cancels the call when visit returns false.
+// ended says that the node has ended it.
+func (r *request) read(ctx context.Context, o *readOptions, count int64, visit func() bool) (ended bool, err error) {
+	c, err := r.openRead(ctx, o, count)
+	if err != nil {
+		return false, err
+	}
+	defer c.close()
+	for {
+		switch err := r.receive(c); {
+		case errors.Is(err, io.EOF):
+			return true, nil
+		case err != nil:
+			return false, err
+		case !visit():
+			return false, nil
+		}
+	}
+}
+
+// records returns the event in r.got and the link to it, as the TCP protocol encodes them. A missing one is nil.
+func (r *request) records() (event, link []byte) {
+	e := &r.got.Event
+	if e.HasEvent {
+		r.event = e.Event.AppendTo(r.event[:0])
+		event = r.event
+	}
+	if e.HasLink {
+		r.link = e.Link.AppendTo(r.link[:0])
+		link = r.link
+	}
+	return event, link
+}
+
+// beginReply drops what r.out has, and begins a frame there.
+func (r *request) beginReply(c messages.Command) {
+	r.out = messages.AppendFrameStart(r.out[:0], c, r.id, nil)
+}
+
+// sendReply sends the frame in r.out.
+func (r *request) sendReply() (err error) {
+	r.returnCursor() // the next request may come at once
+	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
+		return fmt.Errorf("%s%w", TooLarge, err)
+	}
+	r.send(r.out)
+	return nil
+}
+
+// pageTime returns the time after which a page is slow.
+func (r *request) pageTime() time.Duration { return min(pageTime, r.cfg.Timeout/4) }
+
+// pageEnd returns the time from which a page that begins now is slow.
+func (r *request) pageEnd() time.Time { return time.Now().Add(r.pageTime()) }
+
+// isFull reports whether the page in r.out must end. It reads the clock only if the next reply has not arrived yet.
+func (r *request) isFull(end time.Time) bool {
+	return len(r.out) >= pageBytes || r.part.AnySize && r.cursor.id != 0 && len(r.out) >= cursorPageBytes || !r.cursor.call.ready() && time.Until(end) <= 0
+}
+
+// tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream, nodes do not
+// know the position of an event in a transaction.
+func (r *request) tellsPosition() bool {
+	at := r.position()
+	return r.cfg.OwnClient && at.Commit >= 0 && at.Prepare >= 0
+}
+
+// appendEvent appends the event in r.got as the field num.
+func (r *request) appendEvent(b []byte, num protowire.Number) []byte {
+	event, link := r.records()
+	if at := r.position(); r.tellsPosition() {
+		return messages.AppendResolved(b, num, event, link, at.Commit, at.Prepare)
+	}
+	return messages.AppendIndexed(b, num, event, link)
+}
+
+// checkCount returns what a server says about the size of a page.
+func checkCount(count int32) error {
+	if count < 1 || count > maxCount {
+		return rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("the count of a read must be 1 to %d, got %d", maxCount, count))
+	}
+	return nil
+}
+
+func (r *request) readStream(ctx context.Context) error {
+	m := messages.StreamRead{Backward: r.command == messages.ReadStreamEventsBackward}
+	if err := m.Decode(r.body, &r.names); err != nil {
+		return err
+	}
+	if r.needsLeader = m.RequireLeader; r.cfg.ExactPages {
+		return r.readStreamExactly(ctx, &m)
+	}
+	page, err := r.streamPage(ctx, &m)
+	if err != nil {
+		page = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true}
+		switch kind, status := kindOf(err); kind {
+		case deleted:
+			page.Result, page.Last = messages.ReadStreamStreamDeleted, messages.DeletedNumber
+		case denied:
+			page.Result = messages.ReadStreamAccessDenied
+		case failed:
+			page.Result, page.Error = messages.ReadStreamError, status.Message
+		default:
+			return err
+		}
+	}
+	if page.Result != messages.ReadStreamSuccess {
+		r.beginReply(r.command + 1)
+	}
+	page.LastCommit = -1 // gRPC does not say it
+	r.out = page.AppendTo(r.out)
+	return r.sendReply()
+}
+
+// streamPage leaves the events of a page in r.out, and returns its other fields.
+func (r *request) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+	if err := checkCount(m.Count); err != nil {
+		return page, err
+	}
+	if m.From < 0 && !m.Backward {
+		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at the event number %d", m.From))
+	}
+	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
+		page, err = r.readEvents(ctx, m)
+		return page.Result == messages.ReadStreamSuccess, err
+	})
+	if !found {
+		page = messages.StreamPage{Result: messages.ReadStreamNoStream, Next: -1, Last: last, EndOfStream: true}
+	}
+	return page, err
+}
+
+// readEvents is streamPage without the last number of a stream that is not found.
+func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+	r.beginReply(r.command + 1)
+	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
+	following := int64(-1) // the number of the first event after the page, if that has ended the call
+	isEnd, err := r.fill(ctx, &pageSource{
+		from: Position{Commit: m.From},
+		options: func() (*readOptions, int64, error) {
+			return inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), nil
+		},
+		hasMoved: func() bool { return count > 0 },
+		visit: func() bool {
+			switch r.got.Content {
+			case rpc.HasEvent:
+				n := r.got.Event.Original().Number
+				if count == m.Count {
+					following = n
+					return false
+				}
+				r.out, count, number = r.appendEvent(r.out, 1), count+1, n
+				return count < m.Count && !r.isFull(end)
+			case rpc.HasLastNumber:
+				page.Last, hasLast = r.got.Number, true
+			case rpc.HasNotFound:
+				page.Result = messages.ReadStreamNoStream
+			default:
+			}
+			return true
+		},
+	})
+	if err != nil || page.Result != messages.ReadStreamSuccess {
+		return page, err
+	}
+	switch {
+	case hasLast:
+	case r.cursor.id != 0 && count > 0 && !isEnd: // the client keeps the highest number, and a later page has the right one
+		page.Last = number
+	default:
+		var found bool
+		if found, err = r.readOne(ctx, m.Stream, -1, false, nil); err != nil || !found {
+			return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
+		}
+		page.Last, hasLast = r.got.Number, true
+	}
+	switch {
+	case following >= 0:
+		page.Next = following
+		return page, nil // the call has passed this event
+	case m.Backward && (number <= 0 || isEnd): // the node leaves out hidden events, and reads on
+		page.Next, page.EndOfStream = -1, true
+	case m.Backward:
+		page.Next = number - 1
+	case count == 0:
+		page.Next, page.EndOfStream = page.Last+1, true
+	default:
+		page.Next, page.EndOfStream = number+1, hasLast && number >= page.Last
+	}
+	r.endPage(Position{Commit: page.Next})
+	return page, nil
+}
+
+// readOne reads the last event up to a number, which is -1 for the end. It calls take, if that is not nil, while r.got
+// has the event. found says that the stream exists, and r.got.Number is then its last number.
+func (r *request) readOne(ctx context.Context, stream string, number int64, resolve bool, take func()) (found bool, err error) {
+	last, missing := int64(-1), false
+	_, err = r.read(ctx, inStream(stream, number, true, resolve), 1, func() bool {
+		switch r.got.Content {
+		case rpc.HasEvent:
+			if last = r.got.Event.Original().Number; take != nil {
+				take()
+			}
+		case rpc.HasLastNumber:
+			last = r.got.Number
+		case rpc.HasNotFound:
+			missing = true
+		default:
+		}
+		return true
+	})
+	r.got.Number = last
+	return err == nil && !missing, err
+}
+
+func (r *request) readEvent(ctx context.Context) error {
+	var m messages.EventRead
+	if err := m.Decode(r.body, &r.names); err != nil {
+		return err
+	}
+	if m.Number < -1 {
+		return fmt.Errorf("the event number %d is not valid", m.Number)
+	}
+	r.needsLeader = m.RequireLeader
+	result, text := messages.ReadEventNotFound, ""
+	var encoded []byte
+	found, err := r.readOne(ctx, m.Stream, m.Number, m.ResolveLinks, func() {
+		if m.Number == -1 || m.Number == r.got.Event.Original().Number {
+			result, encoded = messages.ReadEventSuccess, r.appendEvent(nil, 2)
+		}
+	})
+	switch kind, status := kindOf(err); {
+	case kind == deleted:
+		result = messages.ReadEventStreamDeleted
+	case kind == denied && r.cfg.ExactPages:
+		result, text = messages.ReadEventAccessDenied, textDenied
+	case kind == denied:
+		result = messages.ReadEventAccessDenied
+	case kind == failed:
+		result, text = messages.ReadEventError, status.Message
+	case err != nil:
+		return err
+	case !found:
+		result = messages.ReadEventNoStream
+	}
+	if r.cfg.ExactPages && (result == messages.ReadEventNotFound || result == messages.ReadEventNoStream) {
+		if result, err = r.resultWithoutEvent(ctx, m.Stream, result); err != nil {
+			return err
+		}
+	}
+	r.beginReply(messages.ReadEventCompleted)
+	if encoded != nil && result == messages.ReadEventSuccess {
+		r.out = append(wire.AppendInt(r.out, 1, int64(result)), encoded...)
+	} else {
+		r.out = messages.AppendEventRead(r.out, result, nil, nil, text)
+	}
+	return r.sendReply()
+}

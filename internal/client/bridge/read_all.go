@@ -1,0 +1,295 @@
+package bridge
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Position is a place in $all.
+type Position struct{ Commit, Prepare int64 }
+
+// endOfAll stands for the end of the log in a request.
+var endOfAll = Position{-1, -1}
+
+func (p Position) before(q Position) bool {
+	return cmp.Or(cmp.Compare(p.Commit, q.Commit), cmp.Compare(p.Prepare, q.Prepare)) < 0
+}
+
+// Marker returns where a forward read of the events after the one at p begins. gRPC does not say where a record ends.
+// So this is a position that no record can have, and that comes before the next event. Only a bridge understands it.
+func (p Position) Marker() Position {
+	switch {
+	case p.Commit == p.Prepare: // not (C, C+1), because clients refuse a commit that is before its prepare
+		return Position{p.Commit + 1, p.Prepare}
+	case p.Prepare > 0 && p.Prepare < p.Commit: // an event of a transaction
+		return Position{p.Commit, p.Prepare + 1}
+	}
+	return p // no event is there
+}
+
+// Marked is the opposite of Marker. It returns false if p has not the form of a marker.
+func (p Position) Marked() (event Position, ok bool) {
+	switch {
+	case p.Prepare >= 0 && p.Commit == p.Prepare+1:
+		return Position{p.Prepare, p.Prepare}, true
+	case p.Prepare > 1 && p.Prepare < p.Commit:
+		return Position{p.Commit, p.Prepare - 1}, true
+	}
+	return p, false
+}
+
+// forServer returns the position to send for p. A server would look for a record at the commit position of a marker. It
+// only compares the prepare position, so the marker for an event of a transaction needs no change.
+func (p Position) forServer() Position {
+	if event, ok := p.Marked(); ok && event.Commit != p.Commit {
+		return event
+	}
+	return p
+}
+
+// position returns the position of the event in r.got.
+func (r *request) position() Position {
+	e := r.got.Event.Original()
+	return Position{e.Commit, e.Prepare}
+}
+
+// inAll returns the options for $all.
+func inAll(from Position, backward, resolve bool) *readOptions {
+	source := &rpcpb.ReadRequest_All{From: &rpcpb.ReadRequest_All_End{}}
+	if from != endOfAll {
+		source.From = &rpcpb.ReadRequest_All_Position{Position: &rpcpb.Position{Commit: uint64(from.Commit), Prepare: uint64(from.Prepare)}}
+	}
+	return &readOptions{Source: &rpcpb.ReadRequest_Options_All{All: source}, Backward: backward, ResolveLinks: resolve}
+}
+
+// filtered adds a filter to the options for $all. filter may be nil.
+func filtered(o *readOptions, filter *rpcpb.Filter) *readOptions {
+	if filter != nil {
+		o.Selection = &rpcpb.ReadRequest_Options_Filter{Filter: filter}
+	}
+	return o
+}
+
+// firstEvent returns the position of the first event of a read, or endOfAll if it has none.
+func (r *request) firstEvent(ctx context.Context, o *readOptions, count int64) (event Position, err error) {
+	event = endOfAll
+	_, err = r.read(ctx, o, count, func() bool {
+		if r.got.Content == rpc.HasEvent {
+			event = r.position()
+		}
+		return count == 1 || event == endOfAll
+	})
+	return event, err
+}
+
+// noteLogEnd is called with the position of the last event in the log.
+func (b *Bridge) noteLogEnd(last Position) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.logEnd.before(last) {
+		b.logEnd = last
+	}
+}
+
+// knownLogEnd returns an event that every later read up to the end of the log passes, or endOfAll.
+func (b *Bridge) knownLogEnd() Position {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.logEnd
+}
+
+// allPage is a page of $all whose events are in request.out.
+type allPage struct {
+	messages.AllRead
+	filter *rpcpb.Filter // nil for all events
+	index  string        // the name of the index that the filter selects, or ""
+
+	from, next Position
+	events     int32
+	slowAt     time.Time
+	end        bool // there are no further events in this direction
+
+	whole *wholePage // the page that this one is a part of, or nil
+
+	// For an index:
+	hasTransaction bool  // the first event is one of a transaction
+	disorder       error // the node has sent events in the wrong order
+}
+
+// add adds the event in r.got to the page. It returns false if the page is complete.
+func (r *request) add(p *allPage) bool {
+	if p.whole != nil {
+		return r.examine(p)
+	}
+	at := r.position()
+	event, link := r.records()
+	r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
+	if p.events, p.next = p.events+1, at; !p.Backward {
+		p.next = at.Marker()
+	}
+	return p.events < p.Count && !r.isFull(p.slowAt)
+}
+
+func (r *request) readAll(ctx context.Context) error {
+	p := allPage{AllRead: messages.AllRead{Backward: r.command == messages.ReadAllEventsBackward}}
+	if err := p.Decode(r.body); err != nil {
+		return err
+	}
+	if r.cfg.ExactPages {
+		return r.readAllExactly(ctx, r.command+1, &p, nil)
+	}
+	return r.serveAll(ctx, r.command+1, &p)
+}
+
+// serveAll reads a page and sends it.
+func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPage) error {
+	r.needsLeader = p.RequireLeader
+	p.from, p.slowAt = Position{p.Commit, p.Prepare}, r.pageEnd()
+	page := messages.AllPage{Commit: p.Commit, Prepare: p.Prepare}
+	r.beginReply(reply)
+	r.out = page.AppendHead(r.out)
+	head := len(r.out)
+	if err := explainPattern(p.filter, r.fillAll(ctx, p)); err != nil {
+		switch kind, status := kindOf(err); kind {
+		case denied:
+			page.Result = messages.ReadAllAccessDenied
+		case failed: // never BadRequest: the client would filter by itself, and find no event of an index
+			if isNoIndex(status) && r.cfg.OwnClient { // it never filters an index itself
+				return fmt.Errorf("%s%q", NoIndex, p.index)
+			}
+			page.Result, page.Error = messages.ReadAllError, status.Message
+		default:
+			return err
+		}
+		r.out, p.next = r.out[:head], endOfAll
+	}
+	r.endPage(p.next)
+	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil // only an empty page can tell the client
+	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
+	if p.filter == nil {
+		r.out = page.AppendTo(r.out)
+		return r.sendReply()
+	}
+	r.out = appendFilteredTail(r.out, &page, p.end)
+	return r.sendReply()
+}
+
+func (r *request) fillAll(ctx context.Context, p *allPage) error {
+	if err := checkCount(p.Count); err != nil {
+		return err
+	}
+	switch p.next = p.from; {
+	case p.from != endOfAll && (p.Commit < p.Prepare || p.Prepare < 0): // a node would throw an exception, which the client retries
+		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
+	case r.cursor.isAtEnd && r.continues(p.from):
+		if p.Backward {
+			p.next = Position{}
+		}
+		return nil
+	case p.Backward:
+		p.next = Position{}
+	case p.from == endOfAll: // the client asks where the log ends
+		last, err := r.lastOf(ctx, nil)
+		p.next, p.end = last.Marker(), true
+		if last == endOfAll {
+			p.next = Position{}
+		}
+		return err
+	case p.filter != nil && p.index == "":
+		return r.readMatches(ctx, p)
+	}
+	if p.index != "" {
+		return r.readIndex(ctx, p)
+	}
+	return r.readEventsOfAll(ctx, p, false)
+}
+
+// readEventsOfAll fills a page from a read with a count, which is large if unlimited is true.
+func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited bool) (err error) {
+	s := pageSource{
+		from:     p.from,
+		hasMoved: func() bool { return p.events > 0 },
+		visit: func() bool {
+			if r.got.Content != rpc.HasEvent {
+				return true
+			}
+			at := r.position()
+			return (p.index == "" || !r.endsIndexPage(p, at)) && (!p.wants(at) || p.events < p.Count && r.add(p))
+		},
+		options: func() (*readOptions, int64, error) {
+			start, count, err := r.startOfRead(ctx, p)
+			if unlimited {
+				count = math.MaxInt32
+			}
+			return filtered(inAll(start, p.Backward, p.ResolveLinks), p.filter), count, err
+		},
+	}
+	if p.filter != nil && p.index == "" && !p.Backward {
+		s.patience = r.pageTime() * 3 / 2
+	}
+	if p.end, err = r.fill(ctx, &s); err == nil && !p.end && p.events == 0 && p.disorder == nil && !unlimited {
+		return r.readEventsOfAll(ctx, p, true) // all events of the call were before the page
+	}
+	return err
+}
+
+// wants reports whether the event at a position belongs to the page, or to a later one.
+func (p *allPage) wants(at Position) bool {
+	if p.Backward {
+		return p.from == endOfAll || at.before(p.from)
+	}
+	return !at.before(p.from)
+}
+
+// startOfRead returns where the read for a page must begin, and how many events it needs.
+func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, count int64, err error) {
+	start, count = p.from, int64(p.Count)
+	switch {
+	case p.index != "":
+		if start = indexStart(p.from, p.Backward); start != endOfAll {
+			count++
+		}
+		return start, count, nil
+	case !p.Backward:
+		if start = p.from.forServer(); start != p.from {
+			count++ // the first event is the marked one, unless a scavenge has removed it
+		}
+	case p.from.Prepare > 0 && p.from.Prepare < p.from.Commit:
+		if start, err = r.eventAfter(ctx, p.from); start != p.from {
+			count = math.MaxInt32 // the events between the two are left out
+		}
+	}
+	if p.filter != nil && r.needsSmallWindow() { // the node's page is no larger than the count, and must not be smaller than the window
+		count = max(count, serverPage)
+	}
+	return start, count, err
+}
+
+// eventAfter returns where a backward read from p must begin. If p is an event of a transaction, a server would skip the
+// rest of the transaction. So the read begins at the next event with another commit position, as it does for a marker.
+// Other positions are those of a TCP page, which servers understand.
+func (r *request) eventAfter(ctx context.Context, p Position) (start Position, err error) {
+	event, isMarker := p.forServer(), p.forServer() != p
+	start, needed := endOfAll, isMarker
+	_, err = r.read(ctx, inAll(event, false, false), math.MaxInt32, func() bool {
+		if r.got.Content != rpc.HasEvent {
+			return true
+		}
+		at := r.position()
+		if needed = needed || at == p; at.Commit > event.Commit {
+			start = Position{at.Commit, at.Commit}
+		}
+		return needed && start == endOfAll
+	})
+	if !needed {
+		return p, err
+	}
+	return start, err
+}

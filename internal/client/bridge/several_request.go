@@ -1,0 +1,187 @@
+package bridge
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// SeveralRequest returns the request AppendStreams. It refuses what a server would store in another way than the caller
+// has written it. If a stream has several parts, only the expected version of the first one is sent.
+func SeveralRequest(parts []messages.Append) (messages.Request, error) {
+	var m rpcpb.SeveralRequest
+	names, ids := make(map[string]string), make(map[uuid.UUID]bool)
+	for _, p := range parts {
+		folded := strings.ToUpper(strings.ToLower(p.Stream))
+		other, known := names[folded]
+		if known && other != p.Stream {
+			return nil, fmt.Errorf("the server takes %.200q and %.200q for one stream: append to them in separate calls", other, p.Stream)
+		}
+		names[folded] = p.Stream
+		switch {
+		case known:
+		case p.Expected != expectAny:
+			m.Checks = append(m.Checks, &rpcpb.SeveralRequest_Check{Stream: &rpcpb.StreamState{Stream: p.Stream, State: p.Expected}})
+		case len(p.Events) == 0:
+			return nil, fmt.Errorf("stream %.200q has no events, and Any checks nothing: leave it out", p.Stream)
+		}
+		for i := range p.Events {
+			e := &p.Events[i]
+			record, err := recordOf(p.Stream, e)
+			if ids[e.ID] { // the server would not recognize a repeated request
+				err = fmt.Errorf("another event has the id %s too: give each event its own", e.ID)
+			}
+			if err != nil {
+				return nil, fmt.Errorf("stream %.200q: events[%d]: %w", p.Stream, i, err)
+			}
+			ids[e.ID], m.Records = true, append(m.Records, record)
+		}
+	}
+	if len(m.Records) == 0 {
+		return nil, errors.New("no stream has an event: to check a version without writing, use Append")
+	}
+	body, err := proto.Marshal(&m)
+	return messages.Raw(AppendStreams, body), err
+}
+
+func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error) {
+	if strings.ContainsFunc(e.Type, func(c rune) bool {
+		return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_.$:-", c)
+	}) {
+		return nil, fmt.Errorf("the type %.100q may have only letters, digits and _.$:- here: use Append for links and other types", e.Type)
+	}
+	schema := &rpcpb.SeveralRecord_Schema{Format: rpcpb.SeveralRecord_Bytes, Name: e.Type}
+	if e.ContentType == 1 {
+		schema.Format = rpcpb.SeveralRecord_Json
+	}
+	properties, err := propertiesOf(e.Metadata, schema)
+	if err != nil {
+		return nil, fmt.Errorf("the metadata would not come back the same: %w", err)
+	}
+	return &rpcpb.SeveralRecord{Id: proto.String(e.ID.String()), Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
+}
+
+// propertiesOf converts metadata. The server has no field for them as bytes, and writes the properties as JSON.
+func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properties []*rpcpb.Property, err error) {
+	if len(metadata) == 0 {
+		return nil, nil
+	}
+	if !utf8.Valid(metadata) || !json.Valid(metadata) || bytes.TrimSpace(metadata)[0] != '{' {
+		return nil, errors.New("they must be a JSON object in UTF-8")
+	}
+	d := valueDecoder{Decoder: json.NewDecoder(bytes.NewReader(metadata)), text: metadata}
+	d.UseNumber()
+	v, err := d.value(0)
+	added := map[string]string{"$schema.name": schema.GetName(), "$schema.format": schema.GetFormat().String()}
+	for _, p := range v.GetObject().GetProperties() {
+		switch key := p.GetKey(); {
+		case strings.TrimSpace(key) == "":
+			return nil, errors.New("a key is blank")
+		case !strings.HasPrefix(key, "$schema."):
+			properties = append(properties, p)
+		case added[key] == "" || added[key] != p.GetValue().GetText(): // a copy of a stored event has the right values
+			return nil, fmt.Errorf("the key %.100q belongs to the server; remove it", key)
+		}
+	}
+	return properties, err
+}
+
+const (
+	// maxDepth is how many levels metadata may have. A server decodes 100 levels of messages, and an object needs three.
+	maxDepth = 20
+	// largeNumber is the number from which a server may write an exponent, which readers cannot decode as an integer.
+	largeNumber = 1e15
+)
+
+// valueDecoder decodes valid JSON, and keeps the order of the keys.
+type valueDecoder struct {
+	*json.Decoder
+	text []byte
+}
+
+// token is Token with a check for half a surrogate pair, which Token replaces.
+func (d valueDecoder) token() (json.Token, error) {
+	start := d.InputOffset()
+	t, err := d.Token()
+	if s, _ := t.(string); strings.ContainsRune(s, utf8.RuneError) && bytes.Contains(bytes.ToLower(d.text[start:d.InputOffset()]), []byte(`\ud`)) {
+		return nil, fmt.Errorf("the text %.100q is not valid Unicode", s)
+	}
+	return t, err
+}
+
+func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
+	t, err := d.token()
+	switch t := t.(type) {
+	case string:
+		return &rpcpb.Value{Kind: &rpcpb.Value_Text{Text: t}}, nil
+	case bool:
+		return &rpcpb.Value{Kind: &rpcpb.Value_Flag{Flag: t}}, nil
+	case json.Number:
+		f, err := t.Float64()
+		if err != nil || math.Abs(f) >= largeNumber || digitsOf(string(t)) != digitsOf(strconv.FormatFloat(f, 'e', -1, 64)) {
+			return nil, fmt.Errorf("the server stores the number %.100s as a float; write it as a string", t)
+		}
+		return &rpcpb.Value{Kind: &rpcpb.Value_Number{Number: f}}, nil
+	case json.Delim:
+		if depth == maxDepth {
+			return nil, fmt.Errorf("they have more than %d levels", maxDepth)
+		}
+		if t == '{' {
+			return d.object(depth + 1)
+		}
+		return d.list(depth + 1)
+	}
+	return &rpcpb.Value{Kind: &rpcpb.Value_Null{}}, err
+}
+
+func (d valueDecoder) object(depth int) (*rpcpb.Value, error) {
+	object, keys := new(rpcpb.Value_Object), make(map[string]bool)
+	for d.More() {
+		t, err := d.token()
+		if err != nil {
+			return nil, err
+		}
+		key, _ := t.(string)
+		if keys[key] {
+			return nil, fmt.Errorf("the key %.100q occurs twice", key)
+		}
+		v, err := d.value(depth)
+		if err != nil {
+			return nil, err
+		}
+		keys[key], object.Properties = true, append(object.Properties, &rpcpb.Property{Key: key, Value: v})
+	}
+	_, err := d.Token()
+	return &rpcpb.Value{Kind: &rpcpb.Value_Object_{Object: object}}, err
+}
+
+func (d valueDecoder) list(depth int) (*rpcpb.Value, error) {
+	list := new(rpcpb.Value_List)
+	for d.More() {
+		v, err := d.value(depth)
+		if err != nil {
+			return nil, err
+		}
+		list.Values = append(list.Values, v)
+	}
+	_, err := d.Token()
+	return &rpcpb.Value{Kind: &rpcpb.Value_List_{List: list}}, err
+}
+
+// digitsOf returns the significant digits of a number.
+func digitsOf(number string) string {
+	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
+	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "-0")
+}

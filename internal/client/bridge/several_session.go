@@ -1,0 +1,139 @@
+package bridge
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The methods for an append to several streams. Servers from 25.1 to 26.0.2 have only AppendSession. It takes one
+// request for each stream, and each request needs events.
+const (
+	serviceSeveral = "kurrentdb.protocol.v2.streams.StreamsService"
+	methodRecords  = "/" + serviceSeveral + "/AppendRecords"
+	methodSession  = "/" + serviceSeveral + "/AppendSession"
+)
+
+// severalFeatures says how a node appends to several streams.
+type severalFeatures struct {
+	method       string // "" if it cannot
+	unicodeTypes bool
+}
+
+func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
+	has := func(method string) bool {
+		return slices.ContainsFunc(features.GetMethods(), func(m *rpcpb.Features_Method) bool {
+			return strings.EqualFold("/"+m.GetService()+"/"+m.GetName(), method)
+		})
+	}
+	switch v := parseVersion(features.GetVersion()); {
+	case has(methodRecords), !has(methodSession) && v.since(26, 1, 0):
+		return &severalFeatures{method: methodRecords, unicodeTypes: v.since(26, 1, 0)}
+	// When an append begins a new chunk of the log, 25.1.0 gives each stream its own transaction position, and indexes
+	// only the events of the last one. So its appends are not atomic.
+	case has(methodSession) && v != version{25, 1, 0}:
+		return &severalFeatures{method: methodSession}
+	}
+	return new(severalFeatures)
+}
+
+// featureError says what a node lacks for an append to several streams. The node has stored nothing.
+type featureError string
+
+func (e featureError) Error() string { return Unsupported + string(e) }
+
+func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(format, args...)) }
+
+// encode returns the body of a call of f.method, for the body of AppendStreams.
+func (f *severalFeatures) encode(request []byte) ([]byte, error) {
+	if f.method == "" {
+		return nil, lacks("atomic appends to several streams on servers before 25.1.1; update the server, preferably to 26.1, or append to each stream")
+	}
+	var m rpcpb.SeveralRequest
+	if !f.unicodeTypes { // so it is for each node with methodSession
+		if err := proto.Unmarshal(request, &m); err != nil {
+			return nil, err
+		}
+	}
+	for _, r := range m.GetRecords() {
+		if name := r.GetSchema().GetName(); strings.ContainsFunc(name, func(c rune) bool { return c > unicode.MaxASCII }) {
+			return nil, lacks("types that are not ASCII, such as %.100q, in an append to several streams on servers before 26.1; update the server, or use Append", name)
+		}
+	}
+	if f.method == methodSession {
+		return encodeSession(&m)
+	}
+	return rpc.EndMessage(append(rpc.BeginMessage(nil), request...), 0), nil
+}
+
+// encodeSession returns all requests of AppendSession. They must be sent as one body of a known length, because the
+// server stores what it has got when the body ends.
+func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
+	var parts []*rpcpb.SessionPart
+	byName := make(map[string]*rpcpb.SessionPart)
+	for _, r := range m.GetRecords() {
+		stream := r.GetStream()
+		p := byName[stream]
+		if p == nil {
+			p = &rpcpb.SessionPart{Stream: stream, Expected: proto.Int64(expectAny)} // without it, an error says 0
+			byName[stream], parts = p, append(parts, p)
+		}
+		if p != parts[len(parts)-1] {
+			return nil, lacks("events for %.200q before and after those of another stream on servers before 26.0.3; "+
+				"update the server, or put the events of each stream together", stream)
+		}
+		r.Stream, p.Records = "", append(p.Records, r)
+	}
+	for _, check := range m.GetChecks() {
+		stream := check.GetStream().GetStream()
+		p := byName[stream]
+		if p == nil {
+			return nil, lacks("checks of streams that get no events, such as %.200q, on servers before 26.0.3; "+
+				"update the server, or give that stream an event too", stream)
+		}
+		p.Expected = proto.Int64(check.GetStream().GetState())
+	}
+	for _, p := range parts {
+		if body, err = rpc.AppendMessage(body, p); err != nil {
+			return nil, err
+		}
+	}
+	return body, nil
+}
+
+// hardDeleted is the state of a hard-deleted stream in a failed check.
+const hardDeleted = -6
+
+// sessionConflict returns the failed checks for an error of AppendSession, which names at most one stream. It returns
+// nil for other errors.
+func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
+	conflict := new(rpcpb.StreamConflict)
+	var err error
+	switch {
+	case reason == "STREAM_REVISION_CONFLICT":
+		err = proto.Unmarshal(detailOf(s, "StreamRevisionConflictErrorDetails"), conflict)
+	case reason == "STREAM_TOMBSTONED": // also for StreamExists and a soft-deleted stream
+		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
+		conflict.Expected, conflict.Actual = expectAny, hardDeleted
+	case reason == "SERVER_MALFUNCTION" && strings.Contains(s.Message, "failed to map error"):
+		// The writer has refused a mix of stored and new events without naming a stream, and the service expects a name.
+	default:
+		return nil
+	}
+	if err != nil || conflict.GetStream() == "" && conflict.GetActual() != hardDeleted {
+		return new(rpcpb.FailedChecks)
+	}
+	return &rpcpb.FailedChecks{Checks: []*rpcpb.FailedChecks_Check{{Conflict: conflict}}}
+}
+
+func (r *request) answerConflict(failed *rpcpb.FailedChecks) error {
+	encoded, _ := proto.Marshal(failed) // its text was decoded, so it is UTF-8
+	return r.answerSeveral(messages.WrongExpectedVersion, encoded)
+}

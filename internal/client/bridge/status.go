@@ -1,0 +1,151 @@
+package bridge
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// The TCP protocol has no results for these refusals. So their texts have a fixed beginning, by which the client knows
+// them.
+const (
+	Unsupported = "not supported over gRPC: "
+	TooLarge    = "too large: "
+	Denied      = "access denied: "
+	// Failed is for a subscription that has failed for another reason than its request, so that a later one may work.
+	Failed = "the subscription has failed: "
+	// NoIndex is for a read of an index that does not exist.
+	NoIndex = "the server has no such index, or its indexes are switched off: "
+	// Ended is for a change whose call has ended without a reply, so that it may be applied.
+	Ended = "the call has ended: "
+)
+
+// ErrAccessDenied is the error of the client with this name. Dial returns it if a proxy denies access.
+var ErrAccessDenied = errors.New("access denied")
+
+// kind says what the end of a call means.
+type kind uint8
+
+const (
+	noStatus  kind = iota // there is no error, or it is from the bridge
+	failed                // the node has refused the request, and its text says why
+	undecided             // the node may have carried out the request
+	unauthenticated
+	denied    // by the node
+	forbidden // by a proxy, which says nothing about the user's permissions for a stream
+	deleted   // the stream is hard-deleted
+	notLeader
+	notReady
+	busy
+	tooLarge
+)
+
+// textException is what a node says for each error that it has not expected, also while it shuts down.
+const textException = "Exception was thrown by handler."
+
+// textLoginFailed is what a node says if it cannot check a login, as when the record of the user has another one. Over
+// TCP that is NotAuthenticated.
+const textLoginFailed = "Internal server error"
+
+// kindOf returns what an error means. The status is nil for noStatus.
+func kindOf(err error) (kind, *rpc.Status) {
+	if err == nil {
+		return noStatus, nil
+	}
+	if e := asHTTPError(err); e != nil {
+		return e.kind, &e.status
+	}
+	var s *rpc.Status
+	if !errors.As(err, &s) {
+		return noStatus, nil
+	}
+	exception, text := s.Trailer("exception"), strings.ToLower(s.Message)
+	switch {
+	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && s.Message == textLoginFailed:
+		return unauthenticated, s
+	case s.Code == rpc.PermissionDenied:
+		return denied, s
+	case exception == "stream-deleted":
+		return deleted, s
+	case exception == "not-leader", s.Code == rpc.Unknown && strings.HasPrefix(text, "no leader info"):
+		return notLeader, s
+	case s.Code == rpc.Unavailable && strings.Contains(text, "not ready"):
+		return notReady, s
+	case s.Code == rpc.Unavailable && strings.Contains(text, "busy"):
+		return busy, s
+	case strings.HasPrefix(exception, "maximum-append"), s.Code == rpc.ResourceExhausted && strings.Contains(text, "exceeds the maximum"):
+		return tooLarge, s
+	case s.Code == rpc.Aborted, s.Code == rpc.DeadlineExceeded, s.Code == rpc.Canceled, s.Code == rpc.Unavailable,
+		s.Code == rpc.ResourceExhausted, s.Message == textException:
+		return undecided, s
+	}
+	return failed, s
+}
+
+// refusalOf returns the reply that stands for an error in place of the proper one.
+//
+// A request that changes something must handle undecided itself. For all others it is NotHandled, and the client tries
+// again.
+func refusalOf(err error) messages.Request {
+	kind, s := kindOf(err)
+	switch kind {
+	case noStatus:
+		return messages.Raw(messages.BadRequest, []byte(err.Error()))
+	case unauthenticated:
+		return messages.Raw(messages.NotAuthenticated, []byte(s.Message))
+	case notLeader:
+		return messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_NotLeader.Enum(), AdditionalInfo: leaderInfo(s)})
+	case notReady, busy, undecided:
+		m := &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}
+		if kind == notReady || kind == undecided && s.Code == rpc.Unavailable { // a client of a cluster looks for another node
+			m.Reason = pb.NotHandled_NotReady.Enum()
+		}
+		if kind == undecided || asHTTPError(err) != nil { // servers send information only about a leader
+			m.AdditionalInfo = []byte(s.Message)
+		}
+		return messages.Of(messages.NotHandled, m)
+	case denied, forbidden:
+		return messages.Raw(messages.BadRequest, []byte(Denied+s.Message))
+	case tooLarge:
+		return messages.Raw(messages.BadRequest, []byte(TooLarge+s.Message))
+	default:
+		return messages.Raw(messages.BadRequest, []byte(s.Message))
+	}
+}
+
+// leaderInfo returns the address of the leader as NotHandled has it, or nil. It is the address for HTTP in all fields.
+func leaderInfo(s *rpc.Status) []byte {
+	host := s.Trailer("leader-endpoint-host")
+	number, err := strconv.ParseUint(s.Trailer("leader-endpoint-port"), 10, 16)
+	if host == "" || err != nil {
+		return nil
+	}
+	port := int32(number)
+	info, _ := proto.Marshal(&pb.LeaderInfo{ // the message has no field that can be wrong
+		ExternalTcpAddress: &host, ExternalTcpPort: &port, ExternalSecureTcpAddress: &host, ExternalSecureTcpPort: &port,
+		HttpAddress: &host, HttpPort: &port,
+	})
+	return info
+}
+
+// unknownOutcome returns the error for a change that may be applied, when its TCP reply cannot express that. The gateway's
+// clients would read any reply as a refusal, so they are left to time out.
+func (b *Bridge) unknownOutcome(s *rpc.Status) error {
+	if !b.cfg.OwnClient {
+		return errNoReply
+	}
+	return errors.New(Ended + s.Message)
+}
+
+// refuse replies to a request that has failed.
+func (b *Bridge) refuse(id messages.ID, err error) {
+	if !errors.Is(err, errNoReply) {
+		b.reply(id, refusalOf(err))
+	}
+}

@@ -1,0 +1,326 @@
+package bridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// subscription is a request with many replies.
+type subscription struct {
+	cancel    context.CancelFunc
+	done      chan struct{} // closed when its call has ended
+	consumer  consumer
+	pushed    atomic.Uint64 // how many frames the client has got after the confirmation
+	joined    atomic.Bool   // a group reads acks
+	confirmed bool          // only for the goroutine of the request
+	leaving   atomic.Bool   // the client has unsubscribed
+}
+
+// startSubscription serves a lasting request in a new goroutine.
+func (r *request) startSubscription(serve func(*request, context.Context) error) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	s := &subscription{cancel: cancel, done: make(chan struct{})}
+	r.subscription = s
+	r.mu.Lock()
+	if previous := r.subscriptions[r.id]; previous != nil {
+		previous.cancel()
+	}
+	r.subscriptions[r.id] = s
+	r.mu.Unlock()
+	r.goroutines.Go(func() {
+		err := serve(r, ctx)
+		cancel()
+		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
+			_ = waitForNode(r.ctx, time.Now()) //nolint:contextcheck // ctx has ended
+		}
+		close(s.done)
+		r.mu.Lock()
+		current := r.subscriptions[r.id] == s
+		if current {
+			delete(r.subscriptions, r.id)
+		}
+		r.mu.Unlock()
+		if current && r.ctx.Err() == nil {
+			r.endSubscription(err)
+		}
+	})
+}
+
+// endSubscription sends the last frame of a subscription.
+func (r *request) endSubscription(err error) {
+	reason := pb.SubscriptionDropped_Unsubscribed // our client subscribes again
+	switch kind, status := kindOf(err); {
+	case r.subscription.leaving.Load():
+	case kind == denied:
+		reason = pb.SubscriptionDropped_AccessDenied
+	case r.keepsSubscription():
+		r.dropKept(err)
+		return
+	case r.subscription.confirmed:
+	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
+		reason = pb.SubscriptionDropped_NotFound
+	case status != nil && status.Trailer("exception") == exceptionGroupFull:
+		reason = pb.SubscriptionDropped_SubscriberMaxCountReached
+	case kind == failed && !isAboutRequest(err):
+		r.refuse(r.id, errors.New(Failed+status.Message))
+		return
+	default:
+		r.refuse(r.id, err)
+		return
+	}
+	var m pb.SubscriptionDropped
+	if reason != m.GetReason() { // servers leave out the default
+		m.Reason = &reason
+	}
+	_ = r.answer(messages.SubscriptionDropped, &m)
+}
+
+// isAboutRequest reports whether an error of the kind failed says that the request is wrong. The others come from a
+// proxy, or from a node that is in trouble.
+func isAboutRequest(err error) bool {
+	_, s := kindOf(err)
+	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
+}
+
+func (b *Bridge) findSubscription(id messages.ID) *subscription {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.subscriptions[id]
+}
+
+func (b *Bridge) unsubscribe(f *messages.Frame) error {
+	b.announce(nil)
+	if s := b.findSubscription(f.ID); s != nil && !s.leaving.Swap(true) {
+		b.goroutines.Go(func() {
+			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
+			defer cancel()
+			_ = waitForAcks(ctx, s.consumer.requests()) // if they are lost, the node delivers the events again
+			s.cancel()
+		})
+	}
+	return nil
+}
+
+// awaitConfirmation reads the first reply of a subscription whose call was opened with these results. It closes the call
+// after an error.
+func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
+	if err != nil {
+		return nil, err
+	}
+	c.useIdleBuffer()
+	if err = r.receive(c); err == nil && r.got.Content == rpc.HasConfirmation {
+		return c, nil
+	}
+	c.close()
+	if kind, _ := kindOf(err); kind != noStatus || errors.Is(err, errNoReply) {
+		return nil, err
+	}
+	return nil, errEndedEarly
+}
+
+// confirm tells the client that the subscription has begun.
+func (r *request) confirm(c messages.Command, m proto.Message) {
+	r.subscription.confirmed = true
+	_ = r.answer(c, m)
+}
+
+// idleKept is the size of the largest buffer that a subscription keeps while it waits.
+const idleKept = 64 << 10
+
+// forward calls push when r.got has a reply, until the call ends or push returns false. It sends the frames that push
+// adds to r.out before it waits.
+func (r *request) forward(c *call, push func() bool) error {
+	flush := func() {
+		r.send(r.out)
+		r.out, r.event, r.link = emptied(r.out, idleKept), emptied(r.event, idleKept), emptied(r.link, idleKept)
+		r.got = rpc.ReadReply{}
+	}
+	defer flush()
+	for {
+		if !c.ready() {
+			flush()
+		}
+		if err := r.receive(c); err != nil {
+			return err
+		}
+		if !push() {
+			return errEndedEarly
+		}
+	}
+}
+
+// pushFrame adds a frame to r.out. appendBody appends its body.
+func (r *request) pushFrame(c messages.Command, appendBody func([]byte) []byte) {
+	r.out, _ = messages.EndFrame(appendBody(messages.AppendFrameStart(r.out, c, r.id, nil)), len(r.out)) // see maxReply
+	r.subscription.pushed.Add(1)
+}
+
+func (r *request) pushEvent() {
+	at := r.position()
+	event, link := r.records()
+	r.pushFrame(messages.StreamEventAppeared, func(b []byte) []byte { return messages.AppendAppeared(b, event, link, at.Commit, at.Prepare) })
+}
+
+// errNoIndex says that the node has refused a subscription to an index.
+var errNoIndex = errors.New("the index cannot be read")
+
+func (r *request) subscribe(ctx context.Context) error {
+	var m pb.FilteredSubscribeToStream // its first two fields are those of SubscribeToStream
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	switch filtered := r.command == messages.FilteredSubscribeToStream; {
+	case !filtered && m.GetEventStreamId() != "":
+		return r.subscribeToStream(ctx, m.GetEventStreamId(), m.GetResolveLinkTos())
+	case !filtered:
+		return r.subscribeToAll(ctx, m.GetResolveLinkTos(), nil)
+	case m.GetEventStreamId() != "":
+		return errors.New(Unsupported + "a filtered subscription to a single stream")
+	}
+	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
+		return err
+	}
+	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
+	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
+	switch kind, status := kindOf(err); {
+	case isNoIndex(status) && r.cfg.OwnClient:
+		return fmt.Errorf("%s%q", NoIndex, r.indexOf(filter))
+	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && r.indexOf(filter) != "":
+		return errNoIndex // after BadRequest a TCP client may filter, and find nothing
+	}
+	return err
+}
+
+func (r *request) subscribeToStream(ctx context.Context, stream string, resolve bool) error {
+	var last int64
+	f := &feed{stream: stream}
+	f.open = func(ctx context.Context) (c *call, err error) {
+		if !r.subscription.confirmed {
+			c, last, err = r.subscribeToEnd(ctx, stream, resolve)
+			f.end.Store(last)
+			return c, err
+		}
+		if last == messages.DeletedNumber {
+			return nil, errDeleted
+		}
+		after := inStream(stream, last, false, resolve)
+		if last < 0 {
+			after.GetStream().From = &rpcpb.ReadRequest_Stream_Start{}
+		}
+		return r.awaitConfirmation(r.openRead(ctx, after, subscribing))
+	}
+	f.push = func() bool {
+		number := r.got.Event.Original().Number
+		if r.got.Content == rpc.HasEvent && number-1 > last && number != messages.DeletedNumber && r.keepsSubscription() {
+			last = r.closeGap(ctx, stream, resolve, last, number)
+		}
+		switch {
+		case r.got.Content != rpc.HasEvent || number <= last:
+		case number > last+1 && number != messages.DeletedNumber: // the client must read the events in between
+			return false
+		default:
+			last = number
+			f.end.Store(last)
+			r.pushEvent()
+		}
+		return true
+	}
+	err := r.follow(ctx, f)
+	if last == messages.DeletedNumber { // for a name that is not ASCII, the node resets the call instead of saying so
+		if r.keepsSubscription() { // the client has the tombstone, and only the client ends the subscription
+			<-ctx.Done()
+		}
+		return errDeleted
+	}
+	return err
+}
+
+// subscribeToEnd subscribes first, and then asks for the last number. In the other order, an event between the two
+// would be neither in the confirmation nor among the new events. The caller must close the call.
+func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve bool) (c *call, last int64, err error) {
+	c, err = r.awaitConfirmation(r.openRead(ctx, inStream(stream, -1, false, resolve), subscribing))
+	switch kind, _ := kindOf(err); {
+	case kind == deleted:
+		last = messages.DeletedNumber
+	case err != nil:
+		return nil, -1, err
+	default:
+		if last, err = r.lastNumber(ctx, stream); err != nil {
+			c.close()
+			return nil, -1, err
+		}
+	}
+	r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), LastEventNumber: &last})
+	return c, last, err
+}
+
+func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter) error {
+	next := endOfAll // the client has all events before it
+	f := new(feed)
+	if r.indexOf(filter) != "" {
+		f.index = filter
+	}
+	f.open = func(ctx context.Context) (*call, error) {
+		start, logEnd, err := r.startOfSubscription(ctx, f, next)
+		if err != nil {
+			return nil, err
+		}
+		c, err := r.awaitConfirmation(r.openRead(ctx, afterEvent(start, resolve, filter), subscribing))
+		if err == nil && !r.subscription.confirmed {
+			if next = start.Marker(); start == endOfAll {
+				next = Position{}
+			}
+			f.end.Store(start.Commit)
+			r.confirm(messages.SubscriptionConfirmation, &pb.SubscriptionConfirmation{LastCommitPosition: &logEnd.Commit})
+		}
+		return c, err
+	}
+	f.push = func() bool {
+		switch got := &r.got; {
+		case got.Content == rpc.HasEvent && !r.position().before(next):
+			next = r.position().Marker()
+			f.end.Store(r.position().Commit)
+			r.pushEvent()
+		case got.Content == rpc.HasCheckpoint:
+			after, ok := r.afterCheckpoint()
+			if !ok || !next.before(after) {
+				break
+			}
+			if next = after; got.Commit == got.Prepare { // others name no event
+				f.end.Store(got.Commit)
+				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte { return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare) })
+			}
+		}
+		return true
+	}
+	return r.follow(ctx, f)
+}
+
+// startOfSubscription returns the event after which a call for $all subscribes. A later call needs the events from next on. For the
+// first call, logEnd is the last event of the log. The client reads the events up to start, so for an index that must be the
+// last one that the index has.
+func (r *request) startOfSubscription(ctx context.Context, f *feed, next Position) (start, logEnd Position, err error) {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
+	defer cancel()
+	if r.subscription.confirmed {
+		start, err = r.startFor(ctx, next)
+		return start, endOfAll, err
+	}
+	if start, err = r.lastOf(ctx, f.index); err != nil || f.index == nil {
+		return start, start, err
+	}
+	logEnd, err = r.lastOf(ctx, nil)
+	return start, logEnd, err
+}

@@ -1,0 +1,90 @@
+package target
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// DefaultHTTPPort is the port of the HTTP API of a server. Nodes also reply to gossip requests there.
+const DefaultHTTPPort = DefaultGossipPort
+
+// HTTPSide says how to reach the HTTP API of a server or a cluster.
+type HTTPSide struct {
+	// Addrs are the host:port of one or more nodes. A request can go to any of them.
+	Addrs []string
+	// TLS is nil for http.
+	TLS *tls.Config
+	// LoadTLS returns the configuration for the next connection, if it can change. It is nil if it cannot.
+	LoadTLS func() *tls.Config
+	// Credentials returns the login and password for requests. Two empty strings make requests anonymous.
+	Credentials func(ctx context.Context) (user, password string, err error)
+	// Token returns a bearer token for requests, which replaces Credentials. It is nil without one.
+	Token func(ctx context.Context) (string, error)
+	// Dial opens network connections.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Timeout is how long one request may take.
+	Timeout time.Duration
+	// Translate returns where to dial an address that a node advertises. It is nil without WithAddressTranslation.
+	Translate func(advertised string) (addr string, err error)
+}
+
+// FromHTTP converts an http:// or https:// URL to a tcp:// or tls:// target with the same host. It returns all other
+// targets unchanged, and false.
+func FromHTTP(s string) (string, bool) {
+	scheme, rest, _ := strings.Cut(s, "://")
+	switch scheme {
+	case "http":
+		return "tcp://" + rest, true
+	case "https":
+		return "tls://" + rest, true
+	}
+	return s, false
+}
+
+// NewHTTPSide returns how to reach the HTTP API for a target and its options. text is what the target was parsed from.
+// For a single TCP node the port is DefaultHTTPPort, unless text is an http:// or https:// URL with another port. The
+// targets for a cluster and for gRPC already have the HTTP port.
+func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
+	_, isHTTP := FromHTTP(text)
+	if strings.HasPrefix(text, "http://") && o.TLS != nil {
+		return HTTPSide{}, transport.Argument("WithTLS needs an https:// URL, got http://")
+	}
+	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply, Token: o.Token, Translate: o.Translate}
+	if side.Credentials == nil {
+		side.Credentials = func(context.Context) (user, password string, err error) { return o.User, o.Password, nil }
+	}
+	if t.Scheme == "tcp" && (!isHTTP || !hasPort(text)) {
+		host, _, err := net.SplitHostPort(t.Addr)
+		if err != nil {
+			return HTTPSide{}, transport.Argument("target: %w", err)
+		}
+		side.Addrs = []string{net.JoinHostPort(host, strconv.Itoa(DefaultHTTPPort))}
+	}
+	config := o.TLS
+	if o.GossipScheme == "https" && config == nil {
+		config = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	if config != nil && o.GossipScheme != "http" {
+		side.TLS = config.Clone()
+		side.TLS.MinVersion = max(side.TLS.MinVersion, tls.VersionTLS12)
+		side.LoadTLS = o.LoadTLS
+	}
+	var err error
+	if side.Token != nil && side.TLS == nil {
+		side.Dial, err = loopbackOnly(side.Addrs, side.Dial)
+	}
+	return side, err
+}
+
+// hasPort reports whether a valid URL has a port.
+func hasPort(s string) bool {
+	u, err := url.Parse(s)
+	return err == nil && u.Port() != ""
+}

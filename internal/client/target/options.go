@@ -1,0 +1,36 @@
+package target
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// KeepAlive is the default for both the interval and the timeout of pings over gRPC, as in the official clients.
+const KeepAlive = 10 * time.Second
+
+// Options has everything that a target and the options of a client can set. An option replaces the setting of the
+// target.
+type Options struct {
+	transport.Config
+	TargetTLS     TLS    // the TLS settings of the target. Config.TLS replaces them
+	GossipScheme  string // "http" or "https". "" means https with TLS and http without
+	Lookup        func(ctx context.Context, host string) ([]string, error)
+	LookupSRV     func(ctx context.Context, name string) ([]*net.SRV, error)
+	RequireLeader *bool // the default for calls. nil means true if the preference is the leader
+}
+
+// Doubling returns pauses that begin with first and double up to 5 s, with a jitter of 50 %. They never end.
+func Doubling(first time.Duration) backoff.BackOff {
+	return backoff.NewExponentialBackOff(
+		backoff.WithInitialInterval(first),
+		backoff.WithMultiplier(2),
+		backoff.WithRandomizationFactor(0.5),
+		backoff.WithMaxInterval(max(first, 5*time.Second)),
+		backoff.WithMaxElapsedTime(0), // the default of the library would end the pauses after 15 minutes
+	)
+}

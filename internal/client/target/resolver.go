@@ -1,0 +1,42 @@
+package target
+
+import (
+	"strings"
+
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// NewResolver returns the resolver for a target. It requests gossip over HTTPS if the client uses TLS, and over HTTP
+// otherwise. The key gossip replaces this choice. The resolver never falls back to the other protocol.
+func (t *Target) NewResolver(o *Options) (cluster.Resolver, error) {
+	if t.isNode() {
+		return cluster.Static(t.Addr), nil
+	}
+	cfg := cluster.Config{
+		Preference: o.Preference, GRPC: o.GRPC, Secure: o.TLS != nil, Timeout: o.GossipTimeout, Translate: o.Translate,
+		Dial: o.Dial, Lookup: o.Lookup, LookupSRV: o.LookupSRV, Logger: o.Logger,
+	}
+	if t.Scheme == "gossip" || strings.Contains(t.Addr, ",") {
+		cfg.Seeds = strings.Split(t.Addr, ",")
+	} else {
+		cfg.DNS = t.Addr
+	}
+	var err error
+	switch {
+	case o.GossipScheme == "http":
+	case o.TLS != nil:
+		cfg.TLS, cfg.LoadTLS = o.TLS, o.LoadTLS
+	case o.GossipScheme == "https":
+		cfg.TLS, err = o.TargetTLS.Config()
+		cfg.LoadTLS = o.TargetTLS.Loader(cfg.TLS)
+	}
+	if err != nil {
+		return nil, err
+	}
+	g, err := cluster.NewGossip(cfg)
+	if err != nil {
+		return nil, transport.Argument("%w", err)
+	}
+	return g, nil
+}

@@ -1,0 +1,49 @@
+package target
+
+import (
+	"context"
+	"net"
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// CheckLogin checks that a client can use its token or its user certificate with the target. For a token without TLS,
+// it limits Dial to this machine.
+func (o *Options) CheckLogin() (err error) {
+	switch {
+	case o.Token != nil && !o.GRPC:
+		return transport.Argument("WithTokenFunc needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+	case o.TargetTLS.UserCert != "" && !o.GRPC:
+		return transport.Argument("key userCertFile needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+	case o.Token != nil && o.TLS == nil:
+		o.Dial, err = loopbackOnly(strings.Split(o.Addr, ","), o.Dial)
+	}
+	return err
+}
+
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// loopbackOnly keeps a token off the network. It checks the addresses of a target, and returns a dial function that
+// checks all others, such as that of a leader.
+func loopbackOnly(addrs []string, dial dialFunc) (dialFunc, error) {
+	for _, addr := range addrs {
+		if err := checkLoopback(addr); err != nil {
+			return nil, err
+		}
+	}
+	return func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if err := checkLoopback(addr); err != nil {
+			return nil, err
+		}
+		return dial(ctx, network, addr)
+	}, nil
+}
+
+func checkLoopback(addr string) error {
+	if err := secure.CheckPlainToken(addr); err != nil {
+		return transport.Argument("WithTokenFunc: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,28 @@
+package target
+
+import (
+	"context"
+	"io"
+	"net"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/internal/client/transport"
+)
+
+// A node on this machine may name a leader on another one.
+func TestATokenWithoutTLSStaysOnThisMachine(t *testing.T) {
+	o := Options{Config: transport.Config{
+		GRPC: true, Addr: "localhost:2113,127.0.0.2:2113,[::1]:2113",
+		Token: func(context.Context) (string, error) { return "t", nil },
+		Dial:  func(context.Context, string, string) (net.Conn, error) { return nil, io.EOF },
+	}}
+	require.NoError(t, o.CheckLogin())
+	_, err := o.Dial(t.Context(), "tcp", "127.0.0.1:2123")
+	require.ErrorIs(t, err, io.EOF)
+	_, err = o.Dial(t.Context(), "tcp", "leader.example:2113")
+	require.ErrorContains(t, err, "only to a loopback address, and not to leader.example:2113")
+	o.Addr += ",localhost.example:2113"
+	require.ErrorIs(t, o.CheckLogin(), transport.ErrArgument)
+}

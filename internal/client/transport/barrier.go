@@ -1,0 +1,87 @@
+package transport
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Probe is a Ping that does not wait for earlier appends.
+type Probe struct{}
+
+// Command implements messages.Request.
+func (Probe) Command() messages.Command { return messages.Ping }
+
+// AppendTo implements messages.Request.
+func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
+
+// stayBehindAppends waits until a call that is not an append cannot overtake earlier appends. A change waits for their
+// results, because servers can reorder requests. A Ping only has to be sent after them, except over gRPC, where calls
+// have no order.
+func (c *Call) stayBehindAppends(ctx context.Context) error {
+	switch c.request.Command() {
+	case messages.Ping:
+		if _, probe := c.request.(Probe); !probe {
+			return c.t.streams.waitFor(ctx, "", !c.t.GRPC)
+		}
+	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
+		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))
+	}
+	return nil
+}
+
+// WaitForAppends waits until the appends to a stream that are pending now have their results. The name "" stands for
+// all streams.
+func (t *Transport) WaitForAppends(ctx context.Context, stream string) error {
+	return t.streams.waitFor(ctx, queueName(stream), false)
+}
+
+func (s *streams) waitFor(ctx context.Context, name string, sentOnly bool) error {
+	t, names, counted := s.t, []string{name}, false
+	last := t.sequence.Load()
+	if name == "" {
+		s.mu.Lock()
+		names = slices.Collect(maps.Keys(s.queues))
+		s.mu.Unlock()
+	}
+	for len(names) > 0 {
+		changed, _ := s.nextChange(names[0], last, sentOnly)
+		if changed == nil {
+			names = names[1:]
+			continue
+		}
+		if !counted && t.live.Load() == nil && t.running.Err() == nil {
+			if t.FailFast || !t.waiting.enter(false) {
+				return t.cannotWait()
+			}
+			counted = true
+			defer t.waiting.leave()
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			_, cause := s.nextChange(names[0], last, sentOnly)
+			return pause.ContextError(ctx, cmp.Or(cause, t.disconnectCause()))
+		}
+	}
+	return nil
+}
+
+// nextChange returns nil if a queue is past the appends up to the sequence number last. Otherwise it returns a channel
+// that is closed when the queue changes, and why the appends are late, if that is known.
+func (s *streams) nextChange(name string, last uint64, sentOnly bool) (changed <-chan struct{}, cause error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.queues[name]
+	if q == nil || q.IsPast(last, sentOnly) && (q.submitting == 0 || q.submitting > last) {
+		return nil, nil
+	}
+	if q.changed == nil {
+		q.changed = make(chan struct{})
+	}
+	return q.changed, q.failure
+}

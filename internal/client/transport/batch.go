@@ -1,0 +1,127 @@
+package transport
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/client/appendqueue"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The methods in this file turn appends into a request, and give them their results. They are called with streams.mu held.
+
+// newRequest returns the request for the n appends from first on: the append itself, or a batch.
+func (q *streamQueue) newRequest(first *entry, n int) *Write {
+	w := first.Owner
+	switch {
+	case n > 1:
+		w = q.newBatch(first, n)
+	case q.IsOvertaken(first):
+		w.mu.Lock()
+		w.unsendable = fmt.Errorf("%w: %w", errOvertaken, w.lastErr)
+		w.mu.Unlock()
+	}
+	w.first, w.appends, w.callers = first, n, n
+	if w.follows = q.Send(n); !w.follows {
+		q.line = line{q.s.t.live.Load(), q.s.t.credentials.Load()}
+	}
+	w.line = q.line
+	q.s.requests++
+	return w
+}
+
+func (q *streamQueue) newBatch(first *entry, n int) *Write {
+	m := first.Owner
+	b := q.s.t.BeginAppend(m.credentials)
+	b.queue, b.sequence, b.admitted = q, m.sequence, true
+	b.Append.Stream, b.Append.Expected, b.Append.RequireLeader = m.Append.Stream, m.Append.Expected, m.Append.RequireLeader
+	b.setHistory(&m.history)
+	for a := first; n > 0; a, n = a.Next(), n-1 {
+		m = a.Owner
+		m.batch, m.offset = b, len(b.Append.Events)
+		b.Append.Events = append(b.Append.Events, m.Append.Events...)
+	}
+	return b
+}
+
+// drop is called for a member whose context has ended. If the batch is certainly not stored, the member fails without
+// MaybeApplied, and the other members get a new batch. Otherwise each further attempt must have the same events, so that
+// the server recognizes it. The batch then needs a copy of the data, which the caller may change from now on.
+//
+// A batch without callers still waits for its reply, because a repeat of one of its events must not overtake it.
+func (q *streamQueue) drop(m *Write) {
+	b := m.batch
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	m.setHistory(&b.history)
+	q.Abandon(&m.entry)
+	b.callers--
+	switch {
+	case b.callers == 0 && !b.awaitsReply && !b.replied:
+		b.abandoned = true
+	case !b.outcomeUnknown && !b.awaitsReply && !b.replied:
+		b.unsendable = errWithdrawn
+	default:
+		for i := range m.Append.Events {
+			e := &b.Append.Events[m.offset+i]
+			e.Data, e.Metadata = slices.Clone(e.Data), slices.Clone(e.Metadata)
+		}
+	}
+}
+
+// resolve ends a request, and gives each of its appends a result or lets it wait again. It returns those with a result,
+// linked by nextSettled. The newest is first, so that a caller that waits for all of them is woken once.
+func (q *streamQueue) resolve(w *Write, err error) (settled *Write) {
+	w.mu.Lock()
+	result, history := w.resultOf(err), w.history
+	w.mu.Unlock()
+	first, n := w.first, w.appends
+	if n > 1 {
+		w.queue = nil
+	} else {
+		w.first = nil
+	}
+	q.s.requests--
+	again := history
+	if again.replied { // the refusal does not count, because another append may be its cause
+		again.attempts, again.replied = again.attempts-1, false
+	}
+	if result.Outcome == appendqueue.Stored { // the appends that are sent again are the part that the stream does not have
+		again.outcomeUnknown = false
+	}
+	var reply messages.AppendCompleted
+	if err == nil {
+		reply, q.failure = w.Completed, nil
+	}
+	q.Resolve(first, n, result, func(a *entry, offset int, v appendqueue.Verdict) {
+		m := a.Owner
+		m.batch = nil
+		switch {
+		case v == appendqueue.Again && m.queue == nil: // abandoned
+			q.Remove(a)
+			return
+		case v == appendqueue.Again:
+			m.setHistory(&again)
+			return
+		case m.queue == nil:
+			return
+		case v == appendqueue.Cut:
+			m.result = errCut
+		case v == appendqueue.Misplaced:
+			m.result, history.outcomeUnknown = errMisplaced, true
+			m.setHistory(&history)
+		default:
+			m.result = err
+		}
+		if m != w {
+			m.setHistory(&history)
+			if m.Completed = reply; reply.Result == messages.Success {
+				m.Completed.First += int64(offset)
+				m.Completed.Last = m.Completed.First + int64(a.Events) - 1
+			}
+		}
+		m.queue, m.nextSettled, settled = nil, settled, m
+		q.s.appends--
+	})
+	return settled
+}

@@ -1,0 +1,444 @@
+package transport
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Call is one request of the client, with its attempts and its result.
+//
+// # States
+//
+// A call is queued while it waits for a connection, sent while it waits for a reply, and delayed while it pauses before
+// the next attempt. An append is held while it, or an earlier one to the same stream, is compared with the stored
+// events. In the end a call is settled. A state in brackets applies when there is no connection.
+//
+//	state    event                                              next state     function
+//	new      Do or Start                                        sent [queued]  submit
+//	queued   there is a new connection                          sent           publish
+//	sent     the reply, or an error from the server             settled        Reply
+//	sent     NotHandled, or the server reports a write timeout  delayed        Reply, retry, delay
+//	sent     the attempt times out, or the connection is lost   sent [queued]  End, retry, submit
+//	sent     the credentials are rejected, and can be renewed   sent [queued]  Reply, renew, submit
+//	sent     the attempt times out before it is written         sent           Unsent
+//	held     the events are stored                              settled        compareAppends
+//	held     they are not found, or cannot be read              sent [queued]  compareAppends, submit
+//	delayed  the pause ends                                     sent [queued]  submitDelayed
+//	delayed  there is a new connection                          sent           queueDelayed, publish
+//	any      Close                                              settled        Close, End
+//
+// A call is settled with an error instead of the next state when retry allows no further attempt, when the request
+// cannot be encoded, or when submit must not queue it. submit queues no call if Config.FailFast is set, and no new call
+// if the queue is full. An append with Any or StreamExists is held instead of sent if the server may have stored it
+// already. Later appends to the same stream are held with it; see repeated.
+//
+// The roles that only some calls have are types of their own: Write for an append, page for the read of a page, and
+// async for a call without a goroutine that waits.
+//
+// A queued call is in Transport.queue, a sent one in the table of a connection, a delayed one in Transport.delayed, and
+// a held one in Transport.repeated. The goroutine that removes the call from there makes the next step, so there is
+// only one at a time.
+//
+// When the context of a call ends, the call is abandoned. Do returns at once. After that, nothing reads memory of the
+// caller, such as the data of events. A held append may still be compared, because the Call has the event ids. A
+// goroutine that finds an abandoned call drops it.
+type Call struct {
+	t            *Transport
+	request      messages.Request
+	credentials  []byte           // nil for those that the client has at each attempt
+	replyCommand messages.Command // the command of the reply; 0 for any
+	repeatable   bool             // the request may be sent again although the server may have carried it out; see replyTo
+
+	// Untimed removes the timeout of an attempt.
+	Untimed bool
+
+	// OnlyOn is optional. With a result of Session.Connection, the call fails with conn.ErrLost instead of using a later
+	// connection.
+	OnlyOn int64
+
+	// Stream is the stream of a request that does not name it, such as a commit. It is optional.
+	Stream string
+
+	// Answer is the reply to any other request. Its body belongs to the caller, or until Recycle, if Page was called
+	// with a buffer.
+	Answer messages.Reply
+	page   page
+
+	sequence   uint64
+	prev, next *Call  // neighbours in the queue
+	write      *Write // the append that the call is part of, or nil
+
+	mu        sync.Mutex // guards the fields up to history
+	abandoned bool
+	ticket    conn.Ticket
+	sentWith  []byte // the credentials of the last attempt
+	history
+
+	waits     backoff.BackOff // nil before the first pause
+	startedAt time.Time       // only if isTimed
+	took      time.Duration   // only if isTimed
+	async     async
+
+	// The result is written before a value is sent to done. An async call sends the value only if a goroutine waits for
+	// it.
+	done chan struct{} // has room for the one value, so that the read loop never waits
+	err  error
+}
+
+// AnyConnection is the value of Call.OnlyOn that allows every connection.
+const AnyConnection int64 = 0
+
+// history says what has happened to the attempts of a call.
+type history struct {
+	conn           *conn.Conn // of the last attempt
+	attempts       int
+	awaitsReply    bool       // the last attempt has no reply yet
+	replied        bool       // the last attempt has a reply, which may not have reached the caller yet
+	outcomeUnknown bool       // the server may have carried out an earlier attempt, and no reply says whether
+	sentAfter      time.Time  // see SentAfter
+	lastErr        error      // why the last attempt has failed
+	received       int        // bytes in the body of the reply
+	extensions     int        // how often the timeout was extended, because the request was not written yet
+	renewed        bool       // the last attempt had credentials that the call has just got from Config.Supply
+	comparedOn     *conn.Conn // the append may be sent again on this connection; see repeated
+	comparisons    int        // how often it was compared with the stored events since the last attempt
+}
+
+// setHistory gives c the history of another call.
+func (c *Call) setHistory(h *history) {
+	c.mu.Lock()
+	c.history, c.ticket = *h, 0 // no ticket, so that cancelling c does not cancel the other call
+	c.mu.Unlock()
+}
+
+// Begin returns a new call for a request. credentials is nil for those of the client.
+func (t *Transport) Begin(r messages.Request, credentials []byte) *Call {
+	c := t.calls.Get().(*Call)
+	c.request, c.credentials = r, credentials
+	c.replyCommand, c.repeatable = replyTo(r.Command())
+	return c
+}
+
+// Recycle allows the transport to use a settled call again. The caller must not use the call any more, and may keep
+// only the body of the reply.
+func (c *Call) Recycle() {
+	if c.reset() {
+		c.t.calls.Put(c)
+	}
+}
+
+// reset prepares a settled call for another request. It returns false if another goroutine may still use the call.
+func (c *Call) reset() bool {
+	c.mu.Lock() // sendOn may still hold the lock, although the reply has arrived
+	defer c.mu.Unlock()
+	if c.abandoned || c.async.stopWatching != nil {
+		return false
+	}
+	c.request, c.credentials, c.sentWith, c.waits, c.err = nil, nil, nil, nil, nil
+	c.Answer, c.page, c.Untimed, c.Stream, c.history, c.ticket = messages.Reply{}, page{}, false, "", history{}, 0
+	c.OnlyOn = AnyConnection
+	c.async.reset()
+	return true
+}
+
+// Do sends the request and waits until the call is settled or ctx ends.
+func (c *Call) Do(ctx context.Context) (err error) {
+	t := c.t
+	defer t.LeavePage(c.page.room)
+	if t.ReadOnly && mayChange(c.request.Command()) {
+		return ErrReadOnly
+	}
+	if c.isTimed() {
+		ctx = c.reportStart(ctx)
+		defer func() {
+			c.took = time.Since(c.startedAt)
+			c.reportEnd(ctx, err)
+		}()
+	}
+	if c.write == nil { // EnterAppend has checked the credentials of an append
+		if err := t.checkCallCredentials(ctx, t.credentialsFor(c.credentials)); err != nil {
+			return err
+		}
+		if err := c.stayBehindAppends(ctx); err != nil {
+			return err
+		}
+	}
+	c.send(ctx)
+	select {
+	case <-c.done:
+		return c.err
+	case <-ctx.Done():
+	}
+	last := c.cancel()
+	select {
+	case <-c.done: // it was settled at the same time
+		return c.err
+	default:
+	}
+	if last == nil { // it was never sent
+		last = c.t.disconnectCause()
+	}
+	return pause.ContextError(ctx, last)
+}
+
+// send gives a new call its sequence number and submits it. An append may have to wait for earlier ones first.
+func (c *Call) send(ctx context.Context) {
+	if c.write != nil {
+		c.write.enqueue(ctx)
+		return
+	}
+	c.sequence = c.t.sequence.Add(1)
+	c.t.submit(c)
+}
+
+// submit sends a call on the present connection, or queues it for the next one.
+func (t *Transport) submit(c *Call) {
+	if live := t.live.Load(); live != nil && c.sendOn(live) {
+		return
+	}
+	var refused error
+	t.mu.Lock()
+	// publish holds the lock while it sends the queue and stores the connection. So there either is a connection now,
+	// or publish will find the call in the queue.
+	switch live := t.live.Load(); {
+	case t.closed:
+		refused = ErrClosed
+	case live != nil && c.sendOn(live):
+	case c.isAbandoned(): // cancel would not find it in the queue any more
+	case t.FailFast:
+		refused = c.disconnected(t.state.Err)
+	case !t.queue.insert(c, c.write != nil && c.write.admitted || c.wasSent()):
+		refused = ErrQueueFull
+	default:
+		c.watchContext() // the call may stay in the queue for long
+	}
+	t.mu.Unlock()
+	if refused != nil {
+		c.finish(refused)
+	}
+}
+
+func (c *Call) wasSent() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.attempts > 0
+}
+
+func (c *Call) isAbandoned() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.abandoned
+}
+
+// lastFailure returns why the last attempt has failed, or nil.
+func (c *Call) lastFailure() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lastErr
+}
+
+// disconnected returns the error of a call that must not wait for a connection. It has the error of the last attempt,
+// or cause if there was no attempt.
+func (c *Call) disconnected(cause error) error {
+	return disconnected{cmp.Or(c.lastFailure(), cause)}
+}
+
+// sendOn makes an attempt on a connection. It returns false if the connection has ended and the call must be sent on
+// another one. It returns true if the call was sent, is held, is abandoned, or will be settled because its request
+// cannot be sent.
+func (c *Call) sendOn(on *conn.Conn) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.abandoned {
+		return true
+	}
+	if c.OnlyOn != AnyConnection && c.OnlyOn != c.t.connection.Load() {
+		c.finishLater(conn.ErrLost)
+		return true
+	}
+	credentials := c.t.credentialsFor(c.credentials)
+	if w := c.write; w != nil {
+		if c.t.hold(w, on) {
+			return true
+		}
+		if err := w.refusal(on); err != nil {
+			c.finishLater(err)
+			return true
+		}
+	}
+	c.conn, c.ticket, c.sentWith = on, on.NextTicket(), credentials
+	c.attempts++
+	c.awaitsReply = true
+	err := on.Call(c.ticket, c.request, c.sentWith, c, c.Untimed)
+	if err == nil {
+		return true
+	}
+	c.attempts--
+	c.awaitsReply = false
+	if on.Err() != nil {
+		return false
+	}
+	c.finishLater(tooLarge(err))
+	return true
+}
+
+// finishLater is finish for a goroutine that holds a lock. finish needs the locks to send the next append.
+func (c *Call) finishLater(err error) { c.t.Workers.Go(func() { c.finish(err) }) }
+
+// finish settles the call. The goroutine that makes the next step calls it once. The end of the context may settle an
+// async call at the same time.
+func (c *Call) finish(err error) {
+	if c.write != nil {
+		c.t.streams.finish(c.write, err)
+		return
+	}
+	c.wake(err)
+}
+
+// wake passes the result to the caller.
+func (c *Call) wake(err error) {
+	if c.async.ctx != nil {
+		c.finishAsync(err)
+		return
+	}
+	c.err = err
+	c.done <- struct{}{}
+}
+
+// cancel abandons the call, and removes it from wherever it is. It returns why the last attempt has failed.
+func (c *Call) cancel() (last error) {
+	c.mu.Lock()
+	c.abandoned = true
+	on, ticket := c.conn, c.ticket
+	c.mu.Unlock()
+	if on != nil {
+		on.Forget(ticket)
+	}
+	t := c.t
+	t.mu.Lock()
+	t.queue.remove(c)
+	if timer := t.delayed[c]; timer != nil {
+		delete(t.delayed, c)
+		if timer.Stop() {
+			t.Workers.Done()
+		}
+	}
+	t.mu.Unlock()
+	if c.write != nil {
+		t.streams.remove(c.write)
+	}
+	return c.lastFailure()
+}
+
+// largeReply is the size from which a caller needs more time for a reply than it costs to let the caller run first.
+const largeReply = 32 << 10
+
+// Reply implements conn.Waiter. The read loop calls it.
+func (c *Call) Reply(command messages.Command, body []byte) {
+	c.mu.Lock()
+	c.awaitsReply, c.replied = false, true
+	c.received = len(body)
+	on := c.conn
+	c.mu.Unlock()
+	if command == messages.BadRequest && c.t.GRPC && bytes.HasPrefix(body, []byte(bridge.Ended)) {
+		c.retry(callEnded(string(body)), true, true)
+		return
+	}
+	if err := c.t.refusal(command, body); err != nil {
+		switch command {
+		case messages.NotHandled:
+			if on != c.t.replaced.Load() { // otherwise the client would leave the node that it has just found
+				c.t.reportHint(err)
+			}
+			c.retry(err, false, true)
+		case messages.NotAuthenticated:
+			c.renew(err)
+		default:
+			c.finish(err)
+		}
+		return
+	}
+	if c.replyCommand != 0 && command != c.replyCommand && !refusesFilter(c.request.Command(), command) {
+		c.finishUnknown(fmt.Errorf("%w %s to %s", ErrProtocol, command, c.request.Command()))
+		return
+	}
+	if c.repeatsPage(len(body)) {
+		c.t.submit(c)
+		return
+	}
+	if c.write != nil {
+		c.write.decode(body)
+		return
+	}
+	c.Answer = messages.Reply{Command: command, Body: append(c.page.buffer, body...)}
+	c.finish(nil)
+	if len(body) >= largeReply {
+		runtime.Gosched() // without this, the caller would wait until the read loop has read the next reply
+	}
+}
+
+// finishUnknown settles the call with an error that does not say whether the server has carried out the request.
+func (c *Call) finishUnknown(err error) {
+	c.mu.Lock()
+	c.outcomeUnknown = true
+	c.mu.Unlock()
+	c.finish(err)
+}
+
+// Failure returns what the caller needs for the error of the call, which failed with err.
+func (c *Call) Failure(err error) Failure {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	addr := ""
+	if c.conn != nil {
+		addr = c.conn.Addr()
+	}
+	f := newFailure(addr, c.attempts, err)
+	// The context may have ended after the reply had arrived, and before the caller was woken.
+	missedReply := c.replied && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
+	f.Unknown = mayChange(c.request.Command()) && (c.outcomeUnknown || c.awaitsReply || missedReply)
+	return f
+}
+
+// isTimed reports whether the time of the call is needed. Reading the clock would slow down other calls.
+func (c *Call) isTimed() bool { return c.t.Observer.CallEnded != nil || c.page.Page != nil }
+
+// reportStart calls the observer at the start of the call. It returns the context for the rest of the call.
+func (c *Call) reportStart(ctx context.Context) context.Context {
+	if c.startedAt = time.Now(); c.t.Observer.CallStarted == nil {
+		return ctx
+	}
+	return c.t.Observer.CallStarted(ctx, c.request)
+}
+
+func (c *Call) reportEnd(ctx context.Context, err error) {
+	if c.t.Observer.CallEnded == nil {
+		return
+	}
+	end := CallEnd{Took: c.took, Err: err}
+	if c.write != nil {
+		end.Sent = c.write.countBytes()
+	} else if b, err := c.request.AppendTo(nil); err == nil {
+		end.Sent = len(b)
+	}
+	c.mu.Lock()
+	end.Attempts, end.Received = c.attempts, c.received
+	if c.conn != nil {
+		end.Addr = c.conn.Addr()
+	}
+	c.mu.Unlock()
+	c.t.Observer.CallEnded(ctx, c.request, end)
+}

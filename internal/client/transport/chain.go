@@ -1,0 +1,113 @@
+package transport
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Chain sends appends to any streams in their order, on one connection, without waiting for replies. It sends each one
+// once, and none after the first failure. The caller limits how many are in flight, and repeats those that have failed.
+// One goroutine at a time may use a Chain.
+type Chain struct {
+	t           *Transport
+	conn        *conn.Conn // nil if there was no connection
+	credentials []byte
+	id          uint64
+
+	broken  atomic.Bool
+	replies atomic.Int64
+	changed chan struct{} // has room for one value, which the connection sends when a link has its result
+}
+
+// Link is an append of a chain. Its exported fields are set when Wait has returned nil.
+type Link struct {
+	Stored   bool  // false says only that the server has not confirmed it
+	Position int64 // of its last event in the log. It is not positive if the server does not say it
+
+	chain    *Chain
+	conflict bool  // the server has refused the expected version
+	reply    int64 // the first reply of the chain has the number 1
+	done     atomic.Bool
+}
+
+// Chain returns a chain on the present connection.
+func (s Session) Chain() *Chain {
+	c := &Chain{
+		t: s.t, conn: s.t.live.Load(), credentials: s.t.credentialsFor(s.credentials), id: s.t.sequence.Add(1),
+		changed: make(chan struct{}, 1),
+	}
+	c.broken.Store(c.conn == nil || s.err != nil || s.t.ReadOnly)
+	return c
+}
+
+// Broken reports whether the chain sends no further appends.
+func (c *Chain) Broken() bool {
+	return c.broken.Load() || c.t.live.Load() != c.conn || c.t.draining.Load()
+}
+
+// Send sends an append to the leader, unless the chain is broken. It does not keep m.
+func (c *Chain) Send(m *messages.Append) *Link {
+	if c.Broken() {
+		l := &Link{chain: c}
+		l.End(nil)
+		return l
+	}
+	return c.send(m)
+}
+
+func (c *Chain) send(m *messages.Append) *Link {
+	l := &Link{chain: c}
+	m.RequireLeader = true
+	var r messages.Request = m
+	if c.t.GRPC {
+		r = bridge.Chained{Append: m, Chain: c.id}
+	}
+	if err := c.conn.Call(c.conn.NextTicket(), r, c.credentials, l, false); err != nil {
+		l.End(err)
+	}
+	return l
+}
+
+// Done reports whether Wait would return at once.
+func (l *Link) Done() bool { return l.done.Load() }
+
+// Wait waits for the reply, for the timeout of the client or for the end of the connection. It fails only when ctx ends.
+func (l *Link) Wait(ctx context.Context) error {
+	for !l.Done() {
+		select {
+		case <-l.chain.changed:
+		case <-ctx.Done():
+			return pause.ContextError(ctx, nil)
+		}
+	}
+	return nil
+}
+
+// Reply implements conn.Waiter.
+func (l *Link) Reply(command messages.Command, body []byte) {
+	var m messages.AppendCompleted
+	if l.reply = l.chain.replies.Add(1); command == messages.WriteEventsCompleted && m.Decode(body) == nil {
+		l.Stored, l.Position, l.conflict = m.Result == messages.Success, m.Commit, m.Result == messages.WrongExpectedVersion
+	}
+	l.End(nil)
+}
+
+// End implements conn.Waiter.
+func (l *Link) End(error) {
+	if !l.Stored {
+		l.chain.broken.Store(true)
+	}
+	l.done.Store(true)
+	select {
+	case l.chain.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Unsent implements conn.Patient. The connection ends if the server reads nothing.
+func (*Link) Unsent(conn.Ticket, *conn.UnsentError) bool { return true }

@@ -1,0 +1,162 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/goeventstore/eventstore/cluster"
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// dialNext gets credentials and an address, and dials the address. It returns the address also with an error, or "" if
+// there is none.
+func (t *Transport) dialNext(ctx context.Context) (*conn.Conn, string, error) {
+	if err := t.supplyCredentials(ctx); err != nil {
+		return nil, "", err
+	}
+	askedAt := time.Now()
+	addr, err := t.resolve(ctx)
+	if err != nil {
+		return nil, "", err
+	}
+	if t.members != nil {
+		return t.dialMember(ctx, addr, askedAt, t.resolve)
+	}
+	c, err := t.dialAddr(ctx, addr, addr)
+	return c, addr, err
+}
+
+func (t *Transport) currentTLS() *tls.Config {
+	if t.LoadTLS == nil {
+		return t.TLS
+	}
+	return t.LoadTLS()
+}
+
+// refusedError makes an error of a resolver match conn.ErrRefused.
+type refusedError struct{ error }
+
+func (e refusedError) Is(target error) bool { return target == conn.ErrRefused }
+
+func (e refusedError) Unwrap() error { return e.error }
+
+func (t *Transport) resolve(ctx context.Context) (string, error) {
+	if t.members == nil { // a cluster has timeouts of its own
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, t.Timeout)
+		defer cancel()
+	}
+	addr, err := t.Resolver.Resolve(ctx)
+	switch {
+	case errors.Is(err, cluster.ErrRefused):
+		return "", refusedError{err}
+	case err == nil && addr == "":
+		return "", errors.New("the resolver returned no address")
+	}
+	return addr, err
+}
+
+// reportFailure reports to the resolver of a cluster that connecting has failed or, with connected, that a connection
+// was lost.
+func (t *Transport) reportFailure(addr string, connected bool) {
+	if t.members != nil && addr != "" {
+		t.members.Failed(addr, connected)
+	}
+}
+
+// dialMember dials a node of a cluster. findMember names the node, and was last called at askedAt. While the dial takes
+// its time, dialMember calls findMember again, once in each GossipTimeout. When that names another node, dialMember
+// gives up the first one and dials the other. So a node that accepts connections but hangs does not delay the client.
+// The returned address is the last one dialled.
+func (t *Transport) dialMember(
+	ctx context.Context, addr string, askedAt time.Time, findMember func(context.Context) (string, error),
+) (*conn.Conn, string, error) {
+	for {
+		dialing, cancel := context.WithCancel(ctx)
+		replacement := make(chan string, 1) // gets at most one address, and is then closed
+		go func() {
+			defer close(replacement)
+			// Do not ask sooner than GossipTimeout after the last request, whose reply may have been outdated already.
+			for pause.For(dialing, time.Until(askedAt.Add(t.GossipTimeout))) == nil {
+				askedAt = time.Now()
+				t.reportFailure(addr, true) // otherwise outdated gossip could name this node again
+				if next, err := findMember(dialing); err == nil && next != addr {
+					replacement <- next
+					cancel()
+					return
+				}
+			}
+		}()
+		c, err := t.dialAdvertised(dialing, addr)
+		cancel()
+		next, found := <-replacement
+		if err == nil {
+			return c, addr, nil
+		}
+		if ctx.Err() == nil {
+			t.reportFailure(addr, false)
+		}
+		if !found || ctx.Err() != nil {
+			return nil, addr, err
+		}
+		addr = next
+	}
+}
+
+// dialAdvertised dials an address that a node advertises, and calls Config.Translate before.
+func (t *Transport) dialAdvertised(ctx context.Context, addr string) (*conn.Conn, error) {
+	if t.Translate == nil {
+		return t.dialAddr(ctx, addr, addr)
+	}
+	translated, err := t.Translate(addr)
+	if err != nil {
+		return nil, fmt.Errorf("connect to %s: refused by WithAddressTranslation: %w", addr, err)
+	}
+	c, err := t.dialAddr(ctx, addr, translated)
+	if err != nil && translated != addr {
+		err = fmt.Errorf("%w (translated to %s)", err, translated)
+	}
+	return c, err
+}
+
+// dialAddr connects to the node with the address addr, which is reached at the address to.
+func (t *Transport) dialAddr(ctx context.Context, addr, to string) (*conn.Conn, error) {
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) { return t.Dial(ctx, network, to) }
+	begun := time.Now()
+	cfg := conn.Config{
+		Addr:              addr,
+		Dial:              dial,
+		TLS:               t.currentTLS(),
+		Name:              t.Name,
+		Timeout:           t.Timeout,
+		HeartbeatInterval: t.HeartbeatInterval,
+		HeartbeatTimeout:  t.HeartbeatTimeout,
+		Logger:            t.Logger,
+	}
+	if t.GRPC {
+		cfg.Dial, cfg.TLS = t.bridgeDialer(dial, to, cfg.TLS), nil
+	}
+	if report := t.Observer.Heartbeat; report != nil {
+		cfg.OnHeartbeat = func(roundTrip time.Duration) { report(addr, roundTrip) }
+	}
+	if report := t.Observer.Late; report != nil {
+		cfg.OnLate = func(command messages.Command, size int) { report(addr, command, size) }
+	}
+	c, err := conn.Dial(ctx, cfg)
+	if err == nil {
+		if err = t.checkCredentials(ctx, c, t.Credentials()); err != nil {
+			c.Close()
+			c, err = nil, fmt.Errorf("connect to %s: %w", addr, err)
+		}
+	}
+	if t.Observer.Dialed != nil {
+		t.Workers.CallFrom(ctx, func() { t.Observer.Dialed(addr, time.Since(begun), err) })
+	}
+	return c, err
+}

@@ -1,0 +1,220 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+// The root package exports and documents these errors.
+var (
+	ErrClosed           = errors.New("the client is closed")
+	ErrRetriesExhausted = errors.New("no attempts left")
+	ErrOverflow         = errors.New("more replies than the window holds")
+	ErrArgument         = errors.New("invalid argument")
+	ErrTooLarge         = errors.New("too large")
+	ErrQueueFull        = errors.New("too many waiting calls")
+	ErrDisconnected     = errors.New("not connected")
+	ErrReadOnly         = errors.New("the client is read-only")
+	ErrProtocol         = errors.New("unexpected reply")
+	ErrNotAuthenticated = errors.New("not authenticated")
+	ErrNotReady         = errors.New("the server is not ready")
+	ErrBusy             = errors.New("the server is too busy")
+	ErrNotLeader        = errors.New("the node is not the leader")
+	ErrServerReadOnly   = errors.New("the node is read-only")
+)
+
+// ErrBadRequest matches the errors that Errors.Refused returns.
+var ErrBadRequest = errors.New("bad request")
+
+// ErrMayPass matches the ErrBadRequest of a subscription whose request is not the cause, so that a later one may work.
+var ErrMayPass = errors.New("the failure may pass")
+
+// Argument returns an ErrArgument with a text.
+func Argument(format string, args ...any) error {
+	return fmt.Errorf("%w: %w", ErrArgument, fmt.Errorf(format, args...))
+}
+
+// refusal returns the error for a reply that the server sends instead of the proper one. It returns nil for all other
+// replies.
+func (t *Transport) refusal(command messages.Command, body []byte) error {
+	switch command {
+	case messages.NotAuthenticated:
+		return fmt.Errorf("%w: %q", ErrNotAuthenticated, body)
+	case messages.BadRequest:
+		return t.Errors.Refused(string(body))
+	case messages.NotHandled:
+		return notHandled(body)
+	}
+	return nil
+}
+
+func notHandled(body []byte) error {
+	var m pb.NotHandled
+	if err := (messages.Reply{Command: messages.NotHandled, Body: body}).Unmarshal(&m); err != nil {
+		return fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	switch m.GetReason() {
+	case pb.NotHandled_NotReady:
+		return withReason(ErrNotReady, m.GetAdditionalInfo())
+	case pb.NotHandled_TooBusy:
+		return withReason(ErrBusy, m.GetAdditionalInfo())
+	case pb.NotHandled_NotLeader:
+		return newLeaderHint(ErrNotLeader, m.GetAdditionalInfo())
+	case pb.NotHandled_IsReadOnly:
+		return newLeaderHint(ErrServerReadOnly, m.GetAdditionalInfo())
+	}
+	return fmt.Errorf("%w: NotHandled with reason %d", ErrProtocol, m.GetReason())
+}
+
+// withReason adds the text with which a bridge says why a call has ended. Servers send none.
+func withReason(err error, reason []byte) error {
+	if len(reason) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %.300q", err, reason)
+}
+
+// isNotHandled reports whether err stands for NotHandled. The server has then not carried out the request.
+func isNotHandled(err error) bool {
+	return errors.Is(err, ErrNotReady) || errors.Is(err, ErrBusy) || errors.Is(err, ErrNotLeader) || errors.Is(err, ErrServerReadOnly)
+}
+
+// ResultTimeout returns an ErrTimeout for the results of a write that do not say whether it was stored. It returns nil
+// for all others.
+func ResultTimeout(r messages.OperationResult, message string) error {
+	switch r {
+	case messages.PrepareTimeout, messages.CommitTimeout, messages.ForwardTimeout:
+		if strings.HasPrefix(message, bridge.Ended) {
+			return callEnded(message)
+		}
+		return &shortError{fmt.Sprintf("timeout: the server replied %s", r), conn.ErrTimeout}
+	}
+	return nil
+}
+
+// callEnded returns the error for a text that begins with bridge.Ended.
+func callEnded(text string) error {
+	return &shortError{fmt.Sprintf("no reply, because %s%.300q", bridge.Ended, strings.TrimPrefix(text, bridge.Ended)), conn.ErrTimeout}
+}
+
+// tooLarge adds ErrTooLarge to an error about the size of a frame.
+func tooLarge(err error) error {
+	if errors.Is(err, messages.ErrFrameTooLarge) {
+		return fmt.Errorf("%w: %w", ErrTooLarge, err)
+	}
+	return err
+}
+
+// connectError is the error of Connect when its time is over, or when further attempts are useless. It wraps the last
+// failure of each address.
+type connectError struct {
+	addr     string // Failure.Addr, which the text does not repeat
+	failures failures
+	ctxErr   error // the error of the context, if no failure matches it
+	tcpHint  bool  // the servers may be of a version that accepts TCP only with an option
+}
+
+// tcpHint follows the error of a port that refuses connections.
+const tcpHint = "; servers from 20.6 on accept TCP only with the option EnableExternalTcp (24.x: EventStore:TcpPlugin:EnableExternalTcp)"
+
+// Error returns the failures, one in each line. It does not mention that the time is over, because that is not the
+// reason.
+func (e *connectError) Error() string {
+	var texts []string
+	hinted := -1 // the text that gets the hint
+	for _, f := range e.failures {
+		text := strings.TrimPrefix(f.err.Error(), "connect to "+e.addr+": ")
+		if f.addr == e.addr {
+			text = strings.ReplaceAll(text, ": "+e.addr+": ", ": ")
+		}
+		if slices.Contains(texts, text) { // the last attempt has failed like an earlier one
+			continue
+		}
+		if e.tcpHint && hinted < 0 && f.addr != "" && errors.Is(f.err, syscall.ECONNREFUSED) { // without an address, gossip has failed
+			hinted = len(texts)
+		}
+		texts = append(texts, text)
+	}
+	if hinted >= 0 {
+		texts[hinted] += tcpHint
+	}
+	text := strings.Join(texts, "\n")
+	if e.ctxErr == nil || errors.Is(e.ctxErr, context.DeadlineExceeded) {
+		return text
+	}
+	return fmt.Sprintf("%v (last failure: %s)", e.ctxErr, text)
+}
+
+// Unwrap returns the failures and the error of the context.
+func (e *connectError) Unwrap() []error {
+	errs := make([]error, 0, len(e.failures)+1)
+	if e.ctxErr != nil {
+		errs = append(errs, e.ctxErr)
+	}
+	for _, f := range e.failures {
+		errs = append(errs, f.err)
+	}
+	return errs
+}
+
+// failures has the last error of each address, in the order of the first errors. If the last attempt ran out of time,
+// its error is at the end.
+type failures []failure
+
+type failure struct {
+	addr string
+	err  error
+}
+
+func (f *failures) set(addr string, err error) {
+	for i := range *f {
+		if (*f)[i].addr == addr {
+			(*f)[i].err = err
+			return
+		}
+	}
+	*f = append(*f, failure{addr, err})
+}
+
+// newFailure describes a failed operation. The text of its error does not repeat the address.
+func newFailure(addr string, attempts int, err error) Failure {
+	if repeated := ": " + addr + ": "; addr != "" && strings.Contains(err.Error(), repeated) {
+		err = &shortError{strings.Replace(err.Error(), repeated, ": ", 1), err}
+	}
+	return Failure{Addr: addr, Attempts: attempts, Err: err}
+}
+
+// shortError has a text of its own instead of that of the error that it wraps.
+type shortError struct {
+	text string
+	err  error
+}
+
+func (e *shortError) Error() string { return e.text }
+
+func (e *shortError) Unwrap() error { return e.err }
+
+// disconnected is the error of a call that must not wait for a connection. It matches ErrDisconnected and conn.ErrLost.
+type disconnected struct{ cause error }
+
+func (e disconnected) Error() string {
+	if e.cause == nil {
+		return ErrDisconnected.Error()
+	}
+	return fmt.Sprintf("%v: %v", ErrDisconnected, e.cause)
+}
+
+func (e disconnected) Is(target error) bool {
+	return target == ErrDisconnected || target == conn.ErrLost
+}
+
+func (e disconnected) Unwrap() error { return e.cause }

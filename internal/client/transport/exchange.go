@@ -1,0 +1,507 @@
+package transport
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// Window limits the frames that an Exchange holds until Recv returns them. A single frame may be larger than Bytes if
+// the exchange holds no others.
+type Window struct{ Frames, Bytes int }
+
+// Exchange is a request with many replies, such as that of a subscription. It gets every frame with its correlation id.
+// Recv first returns all frames that arrived before the end, and then the error. An exchange ends with its connection,
+// and the owner must open a new one.
+//
+// Recv is for one goroutine at a time. The other methods are safe for concurrent use.
+//
+// # States
+//
+//	state    event                                       next   error
+//	opening  a reply                                     open
+//	opening  NotHandled                                  ended  ErrNotReady, ErrBusy, ErrNotLeader, ErrServerReadOnly
+//	opening  no reply within Config.Timeout              ended  conn.ErrTimeout
+//	opening  ctx ends                                    ended  the error of ctx
+//	any      the server sends BadRequest                 ended  ErrBadRequest
+//	any      the server sends NotAuthenticated           ended  ErrNotAuthenticated
+//	open     the same, and Config.Supply may have others ended  conn.ErrLost
+//	open     NotHandled                                  ended  conn.ErrLost
+//	any      the window is full                          ended  ErrOverflow
+//	any      a reply is larger than a frame may be       ended  ErrTooLarge
+//	any      the connection is lost                      ended  conn.ErrLost
+//	any      Close, of the exchange or of the transport  ended  ErrClosed
+//
+// While an exchange is opening, Open returns the errors in the lines with "opening" and conn.ErrLost, or tries again
+// with a new exchange. Recv returns all other errors, and Err has the first one.
+type Exchange struct {
+	t           *Transport
+	conn        *conn.Conn
+	ticket      conn.Ticket
+	credentials []byte
+	renewable   bool // the credentials come from Config.Supply
+	window      Window
+	arrived     chan struct{}         // has room for one value, which the read loop sends when Recv should look again
+	err         atomic.Pointer[error] // why the exchange has ended
+
+	// Only Recv uses these fields:
+	out   *frames // returned one by one; nil without frames
+	last  []byte  // a copy of the body that Recv returned last, if that has emptied out
+	taken counter
+
+	// Only the read loop uses these fields:
+	received counter
+	// seen is the value of taken when the window last seemed full. Loading taken for each frame would slow down both
+	// goroutines.
+	seen struct{ frames, bytes int64 }
+
+	mu sync.Mutex // guards in
+	in *frames    // filled by the read loop, and taken by Recv when out is empty; nil without frames
+}
+
+// counter counts frames and their bytes. Only one goroutine changes it, and any may read it.
+type counter struct{ frames, bytes atomic.Int64 }
+
+func (c *counter) add(frames, bytes int) {
+	c.frames.Store(c.frames.Load() + int64(frames))
+	c.bytes.Store(c.bytes.Load() + int64(bytes))
+}
+
+// frames has the commands and bodies of several frames. The bodies share one slice.
+type frames struct {
+	commands []messages.Command
+	ends     []int // where the bodies end in bytes
+	bytes    []byte
+	next     int                   // index of the next frame to return
+	handle   *weak.Pointer[frames] // points to this buffer
+}
+
+// unusedFrames has the buffers that no exchange needs now. So an idle exchange keeps no memory of a burst, and a busy one
+// allocates little. The pool has only their handles, so that the first garbage collection after a burst frees them.
+var unusedFrames sync.Pool
+
+// newFrames returns an empty buffer.
+func newFrames() *frames {
+	for handle := unusedFrames.Get(); handle != nil; handle = unusedFrames.Get() {
+		if f := handle.(*weak.Pointer[frames]).Value(); f != nil {
+			return f
+		}
+	}
+	f := new(frames)
+	handle := weak.Make(f)
+	f.handle = &handle
+	return f
+}
+
+const (
+	maxKeptFrames = 1 << 20 // the largest buffer in unusedFrames, which an exchange may take for a single frame
+	maxLastBody   = 4 << 10 // the largest body in Exchange.last
+)
+
+// releaseOut ends the use of out, whose frames are all returned.
+func (x *Exchange) releaseOut() {
+	if f := x.out; f != nil && cap(f.bytes) <= maxKeptFrames {
+		f.commands, f.ends, f.bytes, f.next = f.commands[:0], f.ends[:0], f.bytes[:0], 0
+		unusedFrames.Put(f.handle)
+	}
+	x.out = nil
+}
+
+func (f *frames) empty() bool { return f == nil || f.next == len(f.commands) }
+
+func (f *frames) body(i int) []byte {
+	start := 0
+	if i > 0 {
+		start = f.ends[i-1]
+	}
+	return f.bytes[start:f.ends[i]:f.ends[i]]
+}
+
+// open is Open for a session whose credentials are valid.
+func (s *Session) open(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
+	t, credentials := s.t, s.credentials
+	operation := "open " + r.Command().String()
+	var err error
+	switch {
+	case w.Frames < 1 || w.Bytes < 1:
+		err = Argument("a window of %d frames and %d bytes: want at least 1 of each", w.Frames, w.Bytes)
+	case t.ReadOnly && mayChange(r.Command()):
+		err = ErrReadOnly
+	default:
+		err = t.checkCallCredentials(ctx, credentials)
+	}
+	if err != nil {
+		return nil, t.Errors.Failed(operation, Failure{Err: err})
+	}
+	_, repeatable := replyTo(r.Command())
+	waits := t.Backoff()
+	renewed := false
+	for attempt := 1; ; attempt++ {
+		x, err := t.openOnce(ctx, r, w, credentials)
+		if err == nil && errors.Is(x.Err(), ErrNotAuthenticated) && !renewed {
+			if renewed, err = t.renewCredentials(ctx, credentials); err != nil {
+				return nil, t.Errors.Failed(operation, newFailure(x.Addr(), attempt, fmt.Errorf("%w: %w", x.Err(), err)))
+			}
+			if renewed {
+				credentials = t.Credentials()
+				continue
+			}
+		}
+		if err == nil {
+			return x, nil
+		}
+		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+			err = pause.ContextError(ctx, err) // there is no further attempt, because ctx has ended
+		}
+		addr := ""
+		if x != nil {
+			addr = x.Addr()
+		}
+		failure := newFailure(addr, attempt, err)
+		if s.AfterTimeout != nil && ctx.Err() == nil && errors.Is(err, conn.ErrTimeout) {
+			if err := s.AfterTimeout(ctx); err != nil {
+				failure.Err = err
+				return nil, t.Errors.Failed(operation, failure)
+			}
+		}
+		notHandled := isNotHandled(err)
+		lost := errors.Is(err, conn.ErrLost) || errors.Is(err, conn.ErrTimeout)
+		again := notHandled || lost && repeatable
+		if !again || ctx.Err() != nil || t.MaxAttempts > 0 && attempt >= t.MaxAttempts {
+			failure.Unknown = x != nil && !notHandled && mayChange(r.Command())
+			return nil, t.Errors.Failed(operation, failure)
+		}
+		if notHandled {
+			t.reportHint(err)
+			if err := t.sleepOn(ctx, waits, x.conn); err != nil {
+				failure.Err = fmt.Errorf("%w: %w", err, failure.Err)
+				return nil, t.Errors.Failed(operation, failure)
+			}
+		}
+	}
+}
+
+// sleepOn waits for the next interval of waits, to give the server of a connection time. It returns early when the
+// transport has another connection.
+func (t *Transport) sleepOn(ctx context.Context, waits backoff.BackOff, from *conn.Conn) error {
+	d := waits.NextBackOff()
+	if d == backoff.Stop {
+		return errNoMoreWaits
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	for {
+		t.mu.Lock()
+		changed, moved := t.changed, t.live.Load() != from
+		t.mu.Unlock()
+		if moved {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-timer.C:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// openOnce makes one attempt. If it returns an exchange with an error, the exchange has ended.
+func (t *Transport) openOnce(ctx context.Context, r messages.Request, w Window, credentials []byte) (*Exchange, error) {
+	if t.draining.Load() {
+		return nil, ErrClosed
+	}
+	c, err := t.waitForConnection(ctx)
+	if err != nil {
+		return nil, err
+	}
+	x := &Exchange{t: t, conn: c, ticket: c.NextTicket(), credentials: credentials, window: w, arrived: make(chan struct{}, 1)}
+	x.renewable = t.Supply != nil && bytes.Equal(credentials, t.Credentials())
+	if err := c.Open(x.ticket, r, credentials, x); err != nil {
+		switch {
+		case errors.Is(err, conn.ErrClosed):
+			return nil, ErrClosed
+		case c.Err() != nil:
+			return x, err
+		}
+		return nil, tooLarge(err)
+	}
+	timer := time.NewTimer(t.Timeout)
+	defer timer.Stop()
+	select {
+	case <-x.arrived:
+		err = x.firstError()
+	case <-timer.C:
+		err = conn.ErrTimeout
+	case <-ctx.Done():
+		err = pause.ContextError(ctx, nil)
+	}
+	if err != nil {
+		_ = x.Close()
+		return x, err
+	}
+	return x, nil
+}
+
+// firstError returns the error of an exchange whose first reply is NotHandled, or whose connection was lost before any
+// reply.
+func (x *Exchange) firstError() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if !x.in.empty() {
+		if x.in.commands[0] == messages.NotHandled {
+			return notHandled(x.in.body(0))
+		}
+		x.signal() // Recv must find the reply
+		return nil
+	}
+	if err := x.Err(); errors.Is(err, conn.ErrLost) {
+		return err
+	}
+	x.signal()
+	return nil
+}
+
+func (x *Exchange) signal() {
+	select {
+	case x.arrived <- struct{}{}:
+	default:
+	}
+}
+
+// Reply implements conn.Waiter. Only the read loop of the connection may call it.
+func (x *Exchange) Reply(command messages.Command, body []byte) {
+	x.Replies([]messages.Frame{{Command: command, Body: body}})
+}
+
+// Replies implements conn.Many. Only the read loop of the connection may call it. It stores frames that arrived
+// together in one step, so that a waiting Recv wakes up only once.
+func (x *Exchange) Replies(all []messages.Frame) {
+	var err error
+	var full, dismissed bool
+	n, size := 0, 0
+	for ; n < len(all); n++ {
+		f := &all[n]
+		isLater := n > 0 || x.received.frames.Load() > 0
+		if f.Command != messages.NotHandled || isLater { // Open handles the first one
+			err = x.t.refusal(f.Command, f.Body)
+		}
+		// The server refuses a later frame, such as an acknowledgement, because the password has changed or because it
+		// shuts down. It still has the subscription, and would go on to send messages to it.
+		dismissed = isLater && (f.Command == messages.NotAuthenticated || f.Command == messages.NotHandled)
+		switch {
+		case dismissed && f.Command == messages.NotHandled:
+			x.t.reportHint(err)
+			err = fmt.Errorf("%w: %s: %w", conn.ErrLost, x.Addr(), err)
+		case dismissed && x.renewable: // opening the exchange again gets the new password
+			err = fmt.Errorf("%w: %s: the server no longer accepts the credentials", conn.ErrLost, x.Addr())
+		}
+		if full = x.isFull(n, size, len(f.Body)); err == nil && full {
+			err = ErrOverflow
+		}
+		if err != nil {
+			break
+		}
+		size += len(f.Body)
+	}
+	x.store(all[:n], size)
+	switch {
+	case dismissed:
+		x.end(err, true, nil) // without credentials, because the server may refuse them
+	case full:
+		x.end(err, true, x.currentCredentials())
+	case err != nil:
+		x.end(err, false, nil)
+	}
+}
+
+// store keeps frames for Recv.
+func (x *Exchange) store(all []messages.Frame, size int) {
+	if len(all) == 0 || x.Err() != nil {
+		return // the exchange has ended meanwhile
+	}
+	x.received.add(len(all), size)
+	x.mu.Lock()
+	first := x.in == nil
+	if first {
+		x.in = newFrames()
+	}
+	x.in.bytes = slices.Grow(x.in.bytes, size)
+	for i := range all {
+		x.in.commands = append(x.in.commands, all[i].Command)
+		x.in.bytes = append(x.in.bytes, all[i].Body...)
+		x.in.ends = append(x.in.ends, len(x.in.bytes))
+	}
+	x.mu.Unlock()
+	if first { // Recv waits only when there was no frame
+		x.signal()
+	}
+}
+
+// isFull reports whether the window has no room for one more frame of size bytes. frames and bytes are what has arrived
+// just before it and is not counted in x.received yet.
+func (x *Exchange) isFull(frames, bytes, size int) bool {
+	for again := false; ; again = true {
+		held := x.received.frames.Load() - x.seen.frames + int64(frames)
+		full := held >= int64(x.window.Frames) || held > 0 && x.received.bytes.Load()-x.seen.bytes+int64(bytes)+int64(size) > int64(x.window.Bytes)
+		if !full || again {
+			return full
+		}
+		x.seen.frames, x.seen.bytes = x.taken.frames.Load(), x.taken.bytes.Load()
+	}
+}
+
+// End implements conn.Waiter. Only the connection may call it.
+func (x *Exchange) End(err error) {
+	switch {
+	case errors.Is(err, conn.ErrClosed):
+		err = ErrClosed
+	case errors.Is(err, conn.ErrAnswerTooLarge):
+		err = tooLarge(err)
+	}
+	x.end(err, false, nil)
+}
+
+// end ends the exchange, and keeps the first error. If unsubscribe is true, it asks the server to stop sending.
+func (x *Exchange) end(err error, unsubscribe bool, credentials []byte) {
+	if x.err.CompareAndSwap(nil, &err) && x.conn.Forget(x.ticket) && unsubscribe {
+		// If this fails, the connection has ended, and the server has removed the subscription.
+		_ = x.conn.Send(x.ticket, messages.Raw(messages.UnsubscribeFromStream, nil), credentials)
+	}
+	x.signal()
+}
+
+// Recv returns the next frame, and waits for it until ctx ends. The exchange stays open when ctx ends. The body is
+// valid until the next call of Recv.
+func (x *Exchange) Recv(ctx context.Context) (messages.Reply, error) {
+	var one [1]messages.Reply
+	_, err := x.RecvMany(ctx, one[:])
+	r := one[0]
+	if err == nil && x.out.empty() && len(r.Body) <= maxLastBody { // the next Recv may come much later
+		x.last = append(x.last[:0], r.Body...)
+		r.Body = slices.Clip(x.last)
+		x.releaseOut()
+	}
+	return r, err
+}
+
+// RecvMany returns all frames that have arrived, as far as they fit into the slice. It waits for the first one only.
+func (x *Exchange) RecvMany(ctx context.Context, into []messages.Reply) (n int, err error) {
+	if x.out.empty() {
+		if err := x.wait(ctx); err != nil {
+			return 0, err
+		}
+	}
+	size := 0
+	for ; n < len(into) && !x.out.empty(); n++ {
+		into[n] = messages.Reply{Command: x.out.commands[x.out.next], Body: x.out.body(x.out.next)}
+		size += len(into[n].Body)
+		x.out.next++
+	}
+	x.taken.add(n, size)
+	return n, nil
+}
+
+// wait waits until out has a frame.
+func (x *Exchange) wait(ctx context.Context) error {
+	for {
+		if ctx.Err() != nil {
+			return pause.ContextError(ctx, nil)
+		}
+		x.releaseOut()
+		err := x.Err() // must be read before in, which then has all frames that arrived before the end
+		x.mu.Lock()
+		x.in, x.out = nil, x.in
+		x.mu.Unlock()
+		if !x.out.empty() {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-x.arrived:
+		case <-ctx.Done():
+			return pause.ContextError(ctx, nil)
+		}
+	}
+}
+
+// Held returns how many frames are waiting for Recv.
+func (x *Exchange) Held() int {
+	taken := x.taken.frames.Load() // must be read first, because it is never larger than received
+	return int(x.received.frames.Load() - taken)
+}
+
+// Send sends a request with the correlation id of the exchange. It does not wait for a reply, and does not repeat the
+// request.
+func (x *Exchange) Send(ctx context.Context, r messages.Request) error {
+	if err := x.sendError(ctx); err != nil {
+		return err
+	}
+	return tooLarge(x.conn.Send(x.ticket, r, x.currentCredentials()))
+}
+
+// Queue is Send for a caller that calls Flush next. Unlike Flush, it can be called with a lock held.
+func (x *Exchange) Queue(ctx context.Context, r messages.Request) error {
+	if err := x.sendError(ctx); err != nil {
+		return err
+	}
+	return tooLarge(x.conn.Queue(x.ticket, r, x.currentCredentials()))
+}
+
+// currentCredentials returns the credentials for the next request.
+func (x *Exchange) currentCredentials() []byte {
+	if x.renewable {
+		return x.t.Credentials()
+	}
+	return x.credentials
+}
+
+// sendError returns why the exchange cannot send, or nil.
+func (x *Exchange) sendError(ctx context.Context) error {
+	if ctx.Err() != nil {
+		return pause.ContextError(ctx, nil)
+	}
+	return x.Err()
+}
+
+// Flush writes the queued requests. It writes them at once if that is possible without waiting.
+func (x *Exchange) Flush() { x.conn.Flush() }
+
+// Err returns why the exchange has ended, or nil. Recv may still return frames that arrived before the end.
+func (x *Exchange) Err() error {
+	if err := x.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Addr returns the address of the server.
+func (x *Exchange) Addr() string { return x.conn.Addr() }
+
+// Heard returns when the last byte arrived on the connection, whether it belongs to this exchange or not.
+func (x *Exchange) Heard() time.Time { return x.conn.Heard() }
+
+// Numbers32 reports whether the server is older than 3.9.4. Its event numbers have 32 bits, and
+// messages.DeletedNumber32 is the number of a tombstone.
+func (x *Exchange) Numbers32() bool { return x.conn.Numbers32() }
+
+// Close ends the exchange, and asks the server to stop sending. It does not wait for a reply.
+func (x *Exchange) Close() error {
+	x.end(ErrClosed, true, x.currentCredentials())
+	return nil
+}

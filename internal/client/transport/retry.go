@@ -1,0 +1,243 @@
+package transport
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/cenkalti/backoff/v4"
+
+	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// replyTo returns the command of the reply to a request, or 0 for any. repeatable says that the request can be sent
+// again when the result of an earlier attempt is unknown. Such a request changes nothing, or the server recognizes the
+// ids of its events.
+func replyTo(c messages.Command) (reply messages.Command, repeatable bool) {
+	switch c {
+	case messages.Ping:
+		return messages.Pong, true
+	case messages.WriteEvents:
+		return messages.WriteEventsCompleted, true
+	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
+		messages.ReadAllEventsForward, messages.ReadAllEventsBackward, messages.FilteredReadAllEventsForward,
+		bridge.GetGroupInfo:
+		return c + 1, true
+	case messages.FilteredReadAllEventsBackward:
+		return messages.FilteredReadAllEventsBackwardCompleted, true
+	case messages.Authenticate:
+		return messages.Authenticated, true
+	case messages.IdentifyClient:
+		return messages.ClientIdentified, true
+	case messages.SubscribeToStream, messages.FilteredSubscribeToStream, messages.ConnectToPersistentSubscription:
+		return 0, true // the request of an exchange, which starts again on another connection
+	case messages.TransactionStart, messages.TransactionWrite, messages.TransactionCommit, messages.DeleteStream,
+		messages.CreatePersistentSubscription, messages.DeletePersistentSubscription, messages.UpdatePersistentSubscription,
+		messages.ScavengeDatabase, bridge.AppendStreams:
+		return c + 1, false
+	}
+	return 0, false
+}
+
+// mayChange reports whether a request may change what the server has stored.
+func mayChange(c messages.Command) bool {
+	_, repeatable := replyTo(c)
+	return !repeatable || c == messages.WriteEvents
+}
+
+// End implements conn.Waiter. The attempt has timed out, or the connection has ended.
+func (c *Call) End(err error) {
+	switch {
+	case errors.Is(err, conn.ErrClosed):
+		c.finishUnknown(ErrClosed)
+	case errors.Is(err, conn.ErrAnswerTooLarge):
+		if err = tooLarge(err); c.shrinkPage(err) {
+			c.retry(err, true, false)
+			return
+		}
+		c.finishUnknown(err)
+	default:
+		c.shrinkPage(err)
+		c.retry(err, true, false)
+	}
+}
+
+// Unsent implements conn.Patient. The attempt has timed out before its request was written. Sending the request again
+// would only add to what must be written, so the call goes on waiting. The extension counts as an attempt.
+func (c *Call) Unsent(ticket conn.Ticket, err *conn.UnsentError) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ticket != ticket || c.abandoned {
+		return true // the Call was recycled, and has another request now
+	}
+	c.extensions++
+	limit := c.t.MaxAttempts
+	if limit > 0 && c.attempts+c.extensions > limit {
+		return false
+	}
+	c.lastErr = err
+	return true
+}
+
+// retry makes another attempt, if that is allowed. With wait it pauses first, to give the server time. unknown says
+// that the server may have carried out the last attempt.
+func (c *Call) retry(cause error, unknown, wait bool) {
+	c.mu.Lock()
+	c.awaitsReply, c.replied, c.renewed = false, false, false
+	c.lastErr = cause
+	if unknown {
+		c.outcomeUnknown, c.comparedOn, c.comparisons = true, nil, 0
+		if c.sentAfter.IsZero() {
+			c.sentAfter = time.Now().Add(-time.Duration(1+c.extensions) * c.t.Timeout)
+		}
+	}
+	attempts, abandoned, from := c.attempts+c.extensions, c.abandoned, c.conn
+	c.mu.Unlock()
+	calls, withdraw := c.interrupt(cause)
+	switch limit := c.t.MaxAttempts; {
+	case abandoned:
+	case calls == 0:
+		c.finish(errWithdrawn)
+	case c.expired():
+		c.finish(pause.ContextError(c.async.ctx, cause))
+	case unknown && !c.repeatable:
+		c.finish(cause)
+	case limit > 0 && attempts >= limit:
+		c.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, cause))
+	case withdraw:
+		c.reportRetry(calls, attempts, 0, cause)
+		c.finish(errWithdrawn)
+	case wait:
+		c.delay(calls, attempts, cause, from)
+	default:
+		c.reportRetry(calls, attempts, 0, cause)
+		c.t.submit(c)
+	}
+}
+
+// interrupt is streams.interrupt for any call.
+func (c *Call) interrupt(cause error) (calls int, withdraw bool) {
+	if c.write == nil {
+		return 1, false
+	}
+	return c.t.streams.interrupt(c.write, cause)
+}
+
+// renew is called when the server has rejected the credentials. If these are the client's, and the client can get
+// others, it makes another attempt. A call fails when credentials are rejected that it has just got from Config.Supply.
+func (c *Call) renew(cause error) {
+	t := c.t
+	c.mu.Lock()
+	rejected := c.sentWith
+	isCurrent := bytes.Equal(rejected, t.Credentials())
+	possible := t.Supply != nil && c.credentials == nil && (!c.renewed || !isCurrent)
+	if possible {
+		c.replied, c.lastErr = false, cause
+	}
+	c.mu.Unlock()
+	if !possible {
+		c.finish(cause)
+		return
+	}
+	if calls, withdraw := c.interrupt(cause); withdraw || calls == 0 {
+		c.finish(errWithdrawn)
+		return
+	}
+	t.Workers.Go(func() {
+		var err error
+		hasOthers := !isCurrent
+		if isCurrent {
+			hasOthers, err = t.renewCredentials(t.running, rejected)
+		}
+		switch {
+		case err != nil:
+			err = fmt.Errorf("%w: %w", cause, err)
+		case hasOthers:
+			err = t.checkCallCredentials(t.running, t.Credentials())
+		default:
+			err = cause
+		}
+		switch {
+		case t.running.Err() != nil:
+			c.finish(ErrClosed)
+		case err != nil:
+			c.finish(err)
+		default:
+			c.mu.Lock()
+			c.renewed = c.renewed || isCurrent
+			c.mu.Unlock()
+			t.submit(c)
+		}
+	})
+}
+
+// reportRetry calls the observer once for each of the calls that share the request.
+func (c *Call) reportRetry(calls, attempts int, after time.Duration, cause error) {
+	if c.t.Observer.Retried == nil {
+		return
+	}
+	for range calls {
+		c.t.Observer.Retried(c.request.Command(), attempts, after, cause)
+	}
+}
+
+// delay makes another attempt after the next interval of the backoff. If the transport has another connection by now,
+// it makes the attempt at once, because only the server of the old connection needs time. publish does the same for
+// calls that are delayed already.
+func (c *Call) delay(calls, attempts int, cause error, from *conn.Conn) {
+	t := c.t
+	if c.waits == nil {
+		c.waits = t.Backoff()
+	}
+	d := c.waits.NextBackOff()
+	if d == backoff.Stop {
+		c.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, cause))
+		return
+	}
+	c.reportRetry(calls, attempts, d, cause)
+	t.Logger.Warn("retrying a call",
+		slog.String("command", c.request.Command().String()), slog.Duration("after", d), slog.Any("err", cause))
+	t.mu.Lock()
+	closed, moved := t.closed, t.live.Load() != from
+	if !closed && !moved {
+		t.Workers.Add(1)
+		t.delayed[c] = time.AfterFunc(d, func() { t.submitDelayed(c) })
+	}
+	t.mu.Unlock()
+	switch {
+	case closed:
+		c.finish(ErrClosed)
+	case moved:
+		t.submit(c)
+	}
+}
+
+// submitDelayed is called by the timer of a delayed call.
+func (t *Transport) submitDelayed(c *Call) {
+	defer t.Workers.Done()
+	t.mu.Lock()
+	_, delayed := t.delayed[c]
+	delete(t.delayed, c)
+	t.mu.Unlock()
+	if delayed {
+		t.submit(c)
+	}
+}
+
+// queueDelayed moves the delayed calls to the queue, for a new connection. It is called with mu held.
+func (t *Transport) queueDelayed() {
+	for c, timer := range t.delayed {
+		if !timer.Stop() {
+			continue // submitDelayed is running already, and waits for mu
+		}
+		delete(t.delayed, c)
+		t.Workers.Done()
+		t.queue.insert(c, true)
+		c.watchContext()
+	}
+}

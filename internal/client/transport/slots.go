@@ -1,0 +1,80 @@
+package transport
+
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// Enter takes a slot for an operation, which may consist of several calls. It waits while Config.MaxInFlight operations
+// are in flight. A nested operation is part of one that has a slot. It takes no slot, and is also allowed during
+// Shutdown.
+func (t *Transport) Enter(ctx context.Context, nested bool) error {
+	switch {
+	case ctx.Err() != nil:
+		return pause.ContextError(ctx, nil)
+	case nested:
+		return nil
+	case t.draining.Load():
+		return ErrClosed
+	}
+	return slotError(ctx, t.inFlight.acquire(ctx, 1))
+}
+
+// TryEnter takes a slot if one is free, and does not wait.
+func (t *Transport) TryEnter() bool { return !t.draining.Load() && t.inFlight.tryAcquire(1) }
+
+// Leave gives back the slot of Enter.
+func (t *Transport) Leave(nested bool) {
+	if !nested {
+		t.inFlight.release(1)
+	}
+}
+
+// EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
+// not occupy a slot that a read could use.
+func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
+	w.size = int64(w.countBytes())
+	return t.EnterWrite(ctx, w.credentials, w.size)
+}
+
+// EnterWrite is EnterAppend for any request with n bytes of events.
+func (t *Transport) EnterWrite(ctx context.Context, credentials []byte, n int64) error {
+	switch {
+	case t.ReadOnly:
+		return ErrReadOnly
+	case ctx.Err() != nil:
+		return pause.ContextError(ctx, nil)
+	case t.draining.Load():
+		return ErrClosed
+	}
+	if err := t.checkCallCredentials(ctx, t.credentialsFor(credentials)); err != nil {
+		return err
+	}
+	if err := t.bytes.acquire(ctx, n); err != nil {
+		return slotError(ctx, err)
+	}
+	if err := t.Enter(ctx, false); err != nil {
+		t.bytes.release(n)
+		return err
+	}
+	return nil
+}
+
+// LeaveAppend gives back what EnterAppend has taken.
+func (t *Transport) LeaveAppend(w *Write) { t.LeaveWrite(w.size) }
+
+// LeaveWrite gives back what EnterWrite has taken.
+func (t *Transport) LeaveWrite(n int64) {
+	t.inFlight.release(1)
+	t.bytes.release(n)
+}
+
+// slotError returns the error of an operation that got no slot.
+func slotError(ctx context.Context, err error) error {
+	if err == nil || errors.Is(err, ErrQueueFull) {
+		return err
+	}
+	return pause.ContextError(ctx, nil)
+}

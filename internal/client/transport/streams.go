@@ -1,0 +1,341 @@
+package transport
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/appendqueue"
+)
+
+// streams has a queue for each stream with pending appends. Package appendqueue makes the decisions. This file has the
+// lock and the timer, and submits the requests.
+type streams struct {
+	t *Transport
+
+	mu     sync.Mutex // guards the fields below, and all queues
+	server appendqueue.Server
+	queues map[string]*streamQueue
+	unused []*streamQueue // for other streams, so that an append allocates nothing
+
+	gathering []*streamQueue // they wait for the timer
+	timer     *time.Timer    // runs while gathering is not empty
+
+	disconnected bool
+	appends      int64 // in all queues, without abandoned ones
+	requests     int64 // that are under way
+	counted      int64 // what countWaiting has added to Transport.waiting
+}
+
+// streamQueue has the pending appends to one stream.
+type streamQueue struct {
+	appendqueue.Queue[*Write]
+	s    *streams
+	name string
+
+	submitting uint64        // the sequence number of the request that sendAndUnlock submits, or 0
+	gathering  bool          // the queue is in streams.gathering
+	watched    bool          // its appends may wait for long, so their contexts are watched
+	line       line          // of the last request that follows no other
+	failure    error         // why the last attempt has failed, or nil
+	changed    chan struct{} // made by waitFor, and closed by the next change
+}
+
+// gatherTime is how long an append waits for further ones at most, if it need not wait for a reply.
+const gatherTime = time.Millisecond
+
+// MetadataPrefix begins the name of the stream that has the metadata of another stream.
+const MetadataPrefix = "$$"
+
+// queueName returns the name of the queue for a stream. A stream and its metadata share a queue, so that a change of
+// the metadata stays behind earlier appends.
+func queueName(stream string) string { return strings.TrimPrefix(stream, MetadataPrefix) }
+
+// add sends a new append, or lets it wait in the queue of its stream.
+func (s *streams) add(w *Write) {
+	name := queueName(w.Append.Stream)
+	s.mu.Lock()
+	q := s.queues[name]
+	isFirst := q == nil
+	switch {
+	case isFirst:
+		q = s.newQueue(name)
+	case s.disconnected && (s.t.FailFast || !s.t.waiting.enter(false)):
+		s.mu.Unlock()
+		w.wake(s.t.cannotWait())
+		return
+	case s.disconnected:
+		s.counted++
+	}
+	w.sequence = s.t.sequence.Add(1)
+	w.queue, w.entry.Sequence = q, w.sequence
+	q.Add(&w.entry)
+	s.appends++
+	if isFirst {
+		q.newRequest(&w.entry, 1)
+		s.mu.Unlock()
+		s.t.submit(&w.Call)
+		return
+	}
+	if w.admitted = true; q.watched || s.disconnected {
+		w.watchContext()
+	}
+	q.sendAndUnlock()
+}
+
+func (s *streams) newQueue(name string) (q *streamQueue) {
+	if n := len(s.unused); n > 0 {
+		q, s.unused = s.unused[n-1], s.unused[:n-1]
+	} else {
+		q = new(streamQueue)
+	}
+	q.Server, q.s, q.name = &s.server, s, name
+	s.queues[name] = q
+	return q
+}
+
+// cannotWait returns the error of a new call that must not wait for a connection.
+func (t *Transport) cannotWait() error {
+	if t.FailFast {
+		return disconnected{t.disconnectCause()}
+	}
+	return ErrQueueFull
+}
+
+// finish is called when a request has its result. It sends the next request before it wakes the callers, so that the
+// server does not wait for them.
+func (s *streams) finish(w *Write, err error) {
+	s.mu.Lock()
+	q, isBatch := w.queue, w.appends > 1
+	if q == nil { // it is abandoned
+		s.mu.Unlock()
+		return
+	}
+	settled := q.resolve(w, err)
+	q.watched = q.watched && err != nil
+	q.sendAndUnlock()
+	if isBatch {
+		w.Recycle()
+	}
+	for settled != nil {
+		m := settled
+		settled = m.nextSettled
+		m.wake(m.result)
+	}
+}
+
+// interrupt is called before a request gets another attempt. It settles the async appends whose contexts have ended. It
+// returns how many appends the request has left, and whether it must be withdrawn instead.
+func (s *streams) interrupt(w *Write, cause error) (appends int, withdraw bool) {
+	var expired []*Write
+	s.mu.Lock()
+	if q := w.queue; q != nil {
+		q.failure = cause
+		q.watch()
+		for a, n := w.first, w.appends; n > 0; a, n = a.Next(), n-1 {
+			if a.Owner.queue != nil && a.Owner.expired() {
+				expired = append(expired, a.Owner)
+			}
+		}
+		appends, withdraw = w.callers-len(expired), q.Interrupt(w.first, w.appends)
+	}
+	s.mu.Unlock()
+	for _, m := range expired {
+		m.expire()
+	}
+	return appends, withdraw
+}
+
+// remove takes an abandoned append out of its queue. The other members of its batch go on.
+func (s *streams) remove(w *Write) {
+	s.mu.Lock()
+	q, b := w.queue, w.batch
+	if q == nil {
+		s.mu.Unlock()
+		return
+	}
+	q.abandon(w)
+	isEmpty := b != nil && b.isAbandoned()
+	if isEmpty {
+		q.resolve(b, context.Canceled)
+	}
+	q.sendAndUnlock()
+	if isEmpty {
+		_ = b.cancel()
+	}
+}
+
+func (q *streamQueue) abandon(w *Write) {
+	w.queue = nil
+	q.s.appends--
+	switch {
+	case w.batch != nil:
+		q.drop(w)
+		return
+	case w.first != nil:
+		q.s.requests--
+	case q.failure != nil: // its error will say why it has waited
+		w.mu.Lock()
+		w.lastErr = q.failure
+		w.mu.Unlock()
+	}
+	q.Remove(&w.entry)
+}
+
+// maxSends is how many requests a caller or the read loop sends for others. A new goroutine sends the rest.
+const maxSends = 64
+
+// sendAndUnlock sends the requests that may be sent now, and unlocks streams.mu. It does not hold the lock while it
+// submits a request. Only one goroutine at a time sends, so that the requests stay in order.
+func (q *streamQueue) sendAndUnlock() {
+	s := q.s
+	for sent := 0; q.submitting == 0; sent++ {
+		w := q.next()
+		if w == nil {
+			q.removeOrGather()
+			break
+		}
+		q.submitting = w.sequence
+		if sent == maxSends {
+			s.t.Workers.Go(func() {
+				q.submit(w)
+				q.sendAndUnlock()
+			})
+			break
+		}
+		s.countWaiting()
+		s.mu.Unlock()
+		q.submit(w)
+	}
+	if q.changed != nil {
+		close(q.changed)
+		q.changed = nil
+	}
+	s.countWaiting()
+	s.mu.Unlock()
+}
+
+// submit submits a request, and then locks streams.mu.
+func (q *streamQueue) submit(w *Write) {
+	q.s.t.submit(&w.Call)
+	q.s.mu.Lock()
+	q.submitting = 0
+}
+
+// next returns the request that is to be sent now, or nil. It leaves out appends whose contexts have ended.
+func (q *streamQueue) next() *Write {
+	for {
+		first, n := q.Plan()
+		if n == 0 {
+			return nil
+		}
+		if !q.dropExpired(first, n) {
+			return q.newRequest(first, n)
+		}
+	}
+}
+
+func (q *streamQueue) dropExpired(a *entry, n int) (dropped bool) {
+	for ; n > 0; n-- {
+		w := a.Owner
+		a = a.Next()
+		select {
+		case <-w.ctxDone:
+			dropped = true
+			q.abandon(w)
+			if w.async.ctx != nil { // Do watches the context itself
+				w.wake(pause.ContextError(w.async.ctx, w.lastFailure()))
+			}
+		default:
+		}
+	}
+	return dropped
+}
+
+// removeOrGather is called when the queue has nothing to send. It removes an empty queue, and starts the timer if appends
+// gather.
+func (q *streamQueue) removeOrGather() {
+	switch s := q.s; {
+	case q.First() == nil && q.name != "":
+		delete(s.queues, q.name)
+		*q = streamQueue{s: s, gathering: q.gathering, changed: q.changed}
+		s.unused = append(s.unused, q)
+	case !q.gathering && q.Gathers():
+		q.gathering = true
+		if s.gathering = append(s.gathering, q); len(s.gathering) == 1 {
+			s.t.Workers.Add(1)
+			s.timer = time.AfterFunc(gatherTime, s.endGathering)
+		}
+	}
+}
+
+// endGathering is called by the timer.
+func (s *streams) endGathering() {
+	defer s.t.Workers.Done()
+	s.mu.Lock()
+	queues := s.gathering
+	s.gathering = nil
+	for _, q := range queues {
+		q.gathering = false
+		q.Due()
+		q.sendAndUnlock()
+		s.mu.Lock()
+	}
+	s.mu.Unlock()
+}
+
+// close stops the timer, so that Close does not wait for it.
+func (s *streams) close() {
+	s.mu.Lock()
+	stopped := s.timer != nil && s.timer.Stop()
+	s.mu.Unlock()
+	if stopped {
+		s.endGathering()
+	}
+}
+
+// watch makes the end of their contexts settle the async appends.
+func (q *streamQueue) watch() {
+	for a := q.First(); a != nil && !q.watched; a = a.Next() {
+		if w := a.Owner; w.queue != nil {
+			w.watchContext()
+		}
+	}
+	q.watched = true
+}
+
+// updateServer is called before the transport uses a new connection, and when it learns more about the server.
+func (s *streams) updateServer() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.server = s.t.describeServer()
+	s.t.batches.Store(s.server.Batches)
+}
+
+// setDisconnected says whether the transport has no connection. The appends may then wait for a long time.
+func (s *streams) setDisconnected(disconnected bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.disconnected = disconnected
+	s.countWaiting()
+	if disconnected {
+		for _, q := range s.queues {
+			q.watch()
+		}
+	}
+}
+
+// countWaiting makes Transport.waiting count each append while there is no connection. Transport.queue counts only one
+// for each request.
+func (s *streams) countWaiting() {
+	var n int64
+	if s.disconnected {
+		n = max(0, s.appends-s.requests)
+	}
+	if n != s.counted {
+		s.t.waiting.n.Add(n - s.counted)
+		s.counted = n
+	}
+}

@@ -1,0 +1,202 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+)
+
+// ErrMoreReadable says that users could read something in the copy that they cannot read in the source.
+var ErrMoreReadable = errors.New("the copy would be more readable than the source")
+
+// readers returns the roles that may read a stream, or its metadata, on a server with these default access lists.
+func readers(defaults *access.Settings, stream string, own *access.List, right access.Right) []string {
+	if own[right] != nil {
+		return own[right]
+	}
+	return defaults.Of(stream)[right]
+}
+
+// gained returns a role that has a permission after a move, but not before. It returns "" if there is none.
+func gained(before, after []string) string {
+	for _, role := range after {
+		if role != eventstore.RoleAdmins && !slices.Contains(before, eventstore.RoleAll) && !slices.Contains(before, role) {
+			return role
+		}
+	}
+	return ""
+}
+
+func (o others) defaults() *access.Settings {
+	return access.ParseSettings([]byte(o[access.SettingsStream].Data))
+}
+
+// readTarget reads the streams of the server that decide who may read the copy.
+func (t *serverSink) readTarget(ctx context.Context, p *plan) error {
+	names := []string{access.SettingsStream, "$$" + eventstore.AllStreams, policySettings, "$policies"}
+	names = append(names, systemProjections...)
+	last := make([]eventstore.ResolvedEvent, len(names))
+	err := eachIndex(ctx, len(names), func(ctx context.Context, i int) (err error) {
+		last[i], err = t.last(ctx, names[i])
+		return err
+	})
+	p.target = make(others)
+	for i := range last {
+		if last[i].Event != nil {
+			p.target.add(last[i].Event)
+		}
+	}
+	// If only administrators may read the streams of the server, the user is one.
+	t.unknown = errors.Is(err, eventstore.ErrAccessDenied)
+	t.admin = err == nil && gained(nil, p.target.defaults().Of(access.SettingsStream)[access.Read]) == ""
+	if t.unknown {
+		return nil
+	}
+	return err
+}
+
+// checkAccess refuses a round that would let a user read more than before.
+func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
+	streams := p.round
+	if rules := fmt.Sprint(p.others[access.SettingsStream], p.target); rules != t.checkedRules {
+		t.checkedRules, streams = rules, p.streams
+	}
+	reasons, protected := p.openedByDefaults(streams)
+	if t.unknown && reasons != nil {
+		reasons = []string{"the source has default access lists, and the user may not read those of the target: use an administrator"}
+	}
+	if policies := p.others[policySettings]; policies.Data != "" && !p.target.has(policies) {
+		reasons = append(reasons, "the source has authorization policies, and the target has none or others: set them there first")
+	}
+	if t.protected = cmp.Or(t.protected, protected); t.protected != "" && len(streams) > 0 {
+		found, err := t.openedByServer(ctx, p, t.protected)
+		if err != nil {
+			return err
+		}
+		reasons = append(reasons, found...)
+	}
+	for _, o := range p.protections() {
+		if p.categoriesDiffer() && strings.HasPrefix(o.Stream, scope.CategoryPrefix) {
+			reasons = append(reasons, fmt.Sprintf("%s has its own access list, but $by_category has another rule on the target: change the rule first", o.Stream))
+			break
+		}
+	}
+	for _, reason := range reasons {
+		if p.AcceptAccess {
+			p.noteWith(fmt.Sprintf("%v: %s", ErrMoreReadable, reason))
+		} else {
+			p.refuse(fmt.Errorf("%w: %s", ErrMoreReadable, reason))
+		}
+	}
+	return nil
+}
+
+// openedByDefaults compares who may read $all and some streams under the default access lists of both sides. It also
+// returns one of the streams that not everybody may read.
+func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected string) {
+	from, to := p.others.defaults(), p.target.defaults()
+	ofAll := func(o others, defaults *access.Settings) []string {
+		own := rulesOf([]byte(o[eventstore.AllStreams].Metadata)).ACL
+		return readers(defaults, eventstore.AllStreams, &own, access.Read)
+	}
+	if role := gained(ofAll(p.others, from), ofAll(p.target, to)); role != "" && p.othersKnown {
+		reasons = append(reasons, fmt.Sprintf("the role %q may read $all, and so each event, only on the target: remove that permission", role))
+	}
+	for _, s := range streams {
+		if s.err != nil || s.from.hard {
+			continue
+		}
+		own := rulesOf(s.from.metadata).ACL
+		if !slices.Contains(readers(from, s.name, &own, access.Read), eventstore.RoleAll) {
+			protected = s.name
+		}
+		for _, right := range []access.Right{access.Read, access.MetaRead} {
+			if role := gained(readers(from, s.name, &own, right), readers(to, s.name, &own, right)); role != "" {
+				return append(reasons, fmt.Sprintf("the default access lists of the target let the role %q read %q or its metadata, and those "+
+					"of the source do not: append the last event of $settings to the target first", role, s.name)), s.name
+			}
+		}
+	}
+	return reasons, protected
+}
+
+// checksLinks reports whether the server checks the access list of an event that is read through a link. Servers from 20.6
+// on do not.
+func (s Server) checksLinks(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	since20, err := s.Client.Transport().KnowsFilters(ctx)
+	return !since20, err
+}
+
+// openedByLinks finds the links through which everybody could read a protected stream, but only in the sink.
+func (t *serverSink) openedByLinks(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
+	if checks, err := t.checksLinks(ctx); checks || err != nil {
+		return nil, err
+	}
+	var running, added []string
+	for _, definition := range linkingProjections {
+		if name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) == runs {
+			if running = append(running, name); p.othersKnown && !p.others.projection(definition).Enabled {
+				added = append(added, name)
+			}
+		}
+	}
+	const unchecked = "unlike the source, the target does not check the access list of an event that is read through a link"
+	switch {
+	case p.checksLinks && len(running) > 0:
+		reasons = append(reasons, fmt.Sprintf("%s, so everybody may read %q through the streams of %s: disable these projections, or "+
+			"protect their streams with eventstore streams acl after the copy", unchecked, protected, strings.Join(running, ", ")))
+	case len(added) > 0:
+		reasons = append(reasons, fmt.Sprintf("only the target runs %s, and everybody may read %q through these links: disable that",
+			strings.Join(added, ", "), protected))
+	}
+	defaults := p.others.defaults()
+	for _, s := range p.linked {
+		own, other := rulesOf(s.from.metadata).ACL, rulesOf(s.linkedBy.from.metadata).ACL
+		if p.checksLinks && gained(readers(defaults, s.name, &own, access.Read), readers(defaults, s.linkedBy.name, &other, access.Read)) != "" {
+			return append(reasons, fmt.Sprintf("%s, so the readers of %q may read %q: protect the former in the source", unchecked, s.linkedBy.name, s.name)), nil
+		}
+	}
+	return reasons, nil
+}
+
+// openedByServer finds the features of the target that bypass the access list of a stream.
+func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected string) (reasons []string, err error) {
+	if reasons, err = t.openedByLinks(ctx, p, protected); err != nil {
+		return nil, err
+	}
+	if t.checkedLogins {
+		return reasons, nil
+	}
+	t.checkedLogins = true
+	open, err := t.acceptsAnybody(ctx)
+	if source, isServer := p.From.(*serverSource); open && isServer {
+		var before bool
+		before, err = source.acceptsAnybody(ctx)
+		open = !before
+	}
+	if open {
+		reasons = append(reasons, fmt.Sprintf("the target does not check logins, so everybody may read %q: start it with authentication", protected))
+	}
+	return reasons, err
+}
+
+// acceptsAnybody reports whether the server runs without authentication. It reads with a login that does not exist.
+func (s Server) acceptsAnybody(ctx context.Context) (bool, error) {
+	s.Calls = eventstore.As("eventstore-copy-"+uuid.NewString(), "probe")
+	_, err := s.last(ctx, access.SettingsStream)
+	if errors.Is(err, eventstore.ErrNotAuthenticated) || errors.Is(err, eventstore.ErrAccessDenied) {
+		return false, nil
+	}
+	return err == nil, err
+}

@@ -1,0 +1,142 @@
+package transfer
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+)
+
+// Group is a group and the place where it continues. Export files have it in this form.
+type Group struct {
+	groupconfig.Settings
+
+	Next    int64               `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
+	Handled *Handled            `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
+	Where   *groupconfig.Filter `json:"where,omitempty"`   // for $all
+	// Parked has what the parked messages point to, by their numbers, if they point into the stream of a projection.
+	Parked map[int64]*ParkedLink `json:"parked,omitempty"`
+}
+
+// group is what a run knows about a group of the source.
+type group struct {
+	Group // without Handled and Parked
+
+	// For $all and the stream of a projection, a server has the checkpoint at, and a file has reader. Both are zero for the start.
+	at     eventstore.Checkpoint
+	reader *reader
+
+	parked *parked // may be nil
+	err    error   // why it is not copied
+}
+
+// groupPlan is what a run knows about the groups.
+type groupPlan struct {
+	groups  []*group
+	columns columns // of their readers
+}
+
+// groupKey returns the name under which servers know a group.
+func groupKey(stream, name string) string { return stream + "::" + name }
+
+func (g *Group) key() string { return groupKey(g.Stream, g.Name) }
+
+// groupStream returns the name of a stream of the group with a key.
+func groupStream(key, suffix string) string { return groupconfig.Prefix + key + suffix }
+
+// mayBeOfGroup reports whether the name of a stream can be that of a stream of a selected group. Streams and groups can both
+// have :: in their names, so only the list of groups tells for sure.
+func (p *plan) mayBeOfGroup(name string) bool {
+	key, ok := strings.CutPrefix(name, groupconfig.Prefix)
+	for i := 0; ok && i < len(key); i++ {
+		if strings.HasPrefix(key[i:], "::") && p.Select.HasGroupsOf(key[:i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// wantsParked reports whether a run keeps the messages in a stream.
+func (p *plan) wantsParked(name string) bool {
+	return p.Groups && strings.HasSuffix(name, groupconfig.ParkedSuffix) && !scope.Matches(p.Select.Exclude, name) && p.mayBeOfGroup(name)
+}
+
+const (
+	noteGroupsOff    = "groups are left out, with their checkpoints and parked messages"
+	noteGroupOrphans = "these streams belong to no group, and are not copied"
+	noteGroupRuns    = "a group is in use on the target, so it keeps its position there: if that was only a test, delete it on the target and repeat the command"
+	noteGroupTaken   = "a group exists on the target already, and gets the settings and the position of the source"
+	noteGroupExtra   = "the target has groups that the source does not have, which stay"
+	noteGroupRemoved = "the source has deleted groups that an earlier copy has created, so they are deleted on the target too"
+	noteGroupRepeat  = "a group gets some events again, because their order differs on the target, or the source no longer lists them"
+	noteGroupLeft    = "a group is not copied"
+	noteGroupLinks   = "this older export does not say which events the parked messages of these groups point to, " +
+		"so a replay may deliver other events: export again, or check the messages before a replay"
+)
+
+// addGroup adds a group of the source to the plan, if it is selected.
+func (p *plan) addGroup(g *group) {
+	p.sawName(g.Stream)
+	p.sawName(groupStream(g.key(), groupconfig.ParkedSuffix))
+	switch {
+	case !p.Select.HasGroupsOf(g.Stream):
+	case !p.Groups:
+		p.noteEach(noteGroupsOff, g.key())
+	default:
+		if scope.OfServer(g.Stream) && !scope.Renumbered(g.Stream) {
+			g.fail(fmt.Errorf("the target has other events in its stream: exclude %s, and create the group yourself", g.Stream))
+		}
+		if g.parked != nil {
+			g.parked.expire()
+		}
+		p.groups = append(p.groups, g)
+	}
+}
+
+// noteOrphan names a stream with content whose name is like that of a stream of a group, but which no group has.
+func (p *plan) noteOrphan(name string) {
+	if !strings.HasSuffix(name, groupconfig.CopiedSuffix) && !scope.Matches(p.Select.Exclude, name) &&
+		(p.mayBeOfGroup(name) || p.Select.All() && !strings.Contains(name, "::")) {
+		p.noteEach(noteGroupOrphans, name)
+	}
+}
+
+// fail records the first reason why the group is not copied. err may be nil.
+func (g *group) fail(err error) {
+	if g.err == nil {
+		g.err = err
+	}
+}
+
+func (p *plan) summarizeGroups(r *Report) {
+	for _, g := range p.groups {
+		switch {
+		case g.err != nil && p.InUse: // the streams can move with fewer permissions, and before the projections of the target run
+			r.Notes = append(r.Notes, fmt.Sprintf("%s: %v (%q)", noteGroupLeft, g.err, g.key()))
+		case g.err != nil:
+			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
+		default:
+			if r.Groups++; g.Where != nil {
+				r.Notes = append(r.Notes, fmt.Sprintf("the group %q of %s has a server-side filter (%s), and may have lost events: %s",
+					g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
+			}
+		}
+	}
+}
+
+// groupsByStream returns the groups that can be copied and whose streams have other numbers in a copy, in lists for each stream.
+func (p *plan) groupsByStream() (lists [][]*group) {
+	list := make(map[string]int)
+	for _, g := range p.groups {
+		if g.err != nil || !scope.Renumbered(g.Stream) {
+			continue
+		}
+		if _, known := list[g.Stream]; !known {
+			list[g.Stream], lists = len(lists), append(lists, nil)
+		}
+		lists[list[g.Stream]] = append(lists[list[g.Stream]], g)
+	}
+	return lists
+}

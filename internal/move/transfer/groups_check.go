@@ -1,0 +1,285 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+	"github.com/goeventstore/eventstore/persistent"
+)
+
+const pinnedByCorrelation = string(persistent.StrategyPinnedByCorrelation)
+
+// tolerate makes a group fail for an error that concerns only this group, and returns each other error.
+func (g *group) tolerate(err error) error {
+	var refused *eventstore.ServerError
+	if errors.Is(err, eventstore.ErrAccessDenied) || errors.Is(err, eventstore.ErrStreamDeleted) || errors.As(err, &refused) {
+		g.fail(err)
+		return nil
+	}
+	return err
+}
+
+// checkGroups finds the groups that the sink cannot take. It stores nothing.
+func (t *serverSink) checkGroups(ctx context.Context, p *plan) error {
+	if !p.Groups {
+		return nil
+	}
+	if t.copies == nil || slices.ContainsFunc(p.groups, func(g *group) bool { return g.err == nil && !t.copyOf(g.Stream, g.Name).inspected }) {
+		if err := t.inspectGroups(ctx, p, false); err != nil {
+			return err
+		}
+	}
+	for _, g := range p.groups {
+		if g.err == nil {
+			g.fail(t.checkGroup(ctx, p, g))
+		}
+	}
+	return ctx.Err()
+}
+
+// copyOf returns what the server has under the name of a group.
+func (t *serverSink) copyOf(stream, name string) *groupCopy {
+	key := groupKey(stream, name)
+	if t.copies[key] == nil {
+		t.copies[key] = &groupCopy{stream: stream, name: name, parked: newParked()}
+	}
+	return t.copies[key]
+}
+
+// inspectGroups reads the selected groups of the server, and what it has under the names of those of the source. Without again,
+// it reads each only once.
+func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) error {
+	if t.copies == nil {
+		t.copies = make(map[string]*groupCopy)
+		if from, isServer := p.From.(*serverSource); isServer {
+			e, err := from.first(ctx, eventstore.AllStreams, eventstore.Start)
+			if err != nil {
+				return err
+			}
+			if e != nil {
+				t.source = e.Event.ID
+			}
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	stored, err := groupconfig.Read(limited, t.Client, t.calls())
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		for _, g := range p.groups {
+			g.fail(fmt.Errorf("read the groups of the target: %w: use an administrator of the target, or leave out the groups", eventstore.ErrAccessDenied))
+		}
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for _, c := range t.copies {
+		if c.inspected = c.inspected && !again; !c.inspected {
+			c.group = nil
+		}
+	}
+	for i, g := range stored {
+		if p.Select.HasGroupsOf(g.Stream) && !t.copyOf(g.Stream, g.Name).inspected {
+			t.copyOf(g.Stream, g.Name).group = &stored[i]
+		}
+	}
+	sources := make(map[*groupCopy]*group)
+	for _, g := range p.groups {
+		sources[t.copyOf(g.Stream, g.Name)] = g
+	}
+	open := slices.DeleteFunc(slices.Collect(maps.Values(t.copies)), func(c *groupCopy) bool { return c.inspected })
+	err = eachIndex(ctx, len(open), func(ctx context.Context, i int) error {
+		g := sources[open[i]]
+		if g == nil {
+			g = new(group) // a group that cannot be read stays
+		}
+		return g.tolerate(t.inspectGroup(ctx, open[i]))
+	})
+	for _, c := range t.leftovers(p) {
+		if key := groupKey(c.stream, c.name); c.group != nil && t.removes(p, c) {
+			p.noteEach(noteGroupRemoved, key)
+		} else if c.group != nil {
+			p.noteEach(noteGroupExtra, key)
+		}
+	}
+	return err
+}
+
+// leftovers returns what the server has of selected groups that the source does not have.
+func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
+	others := maps.Clone(t.copies)
+	for _, g := range p.groups {
+		delete(others, g.key())
+	}
+	for _, key := range slices.Sorted(maps.Keys(others)) {
+		list = append(list, others[key])
+	}
+	return list
+}
+
+// removes reports whether a run deletes what it has copied of a group that the source has deleted since.
+func (t *serverSink) removes(p *plan, c *groupCopy) bool {
+	return !p.InUse && c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source && !c.used(nil) &&
+		(c.group == nil || c.ours() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().GRPC()))
+}
+
+func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
+	if s := p.byName[g.Stream]; s != nil && s.err != nil {
+		return errors.New("its stream is not copied")
+	}
+	if g.Stream == eventstore.AllStreams && !t.Client.Transport().GRPC() {
+		return errors.New("only gRPC can create a group on $all: connect to the target with kurrentdb://, or exclude $all")
+	}
+	c := t.copyOf(g.Stream, g.Name)
+	what, err := t.decide(p, c, g)
+	switch {
+	case err != nil:
+		return err
+	case what == keep:
+		p.noteEach(noteGroupRuns, g.key())
+		return nil
+	case c.group != nil && !c.ours():
+		p.noteEach(noteGroupTaken, g.key())
+	}
+	for _, check := range []func(context.Context, *plan, *group) error{t.checkManaging, t.checkSettings, t.checkFilter, t.checkProjection} {
+		if err := check(ctx, p, g); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// once remembers the result of a question to the server.
+func (t *serverSink) once(ctx context.Context, question string, ask func(context.Context) error) error {
+	if _, asked := t.answers[question]; !asked {
+		if t.answers == nil {
+			t.answers = make(map[string]error)
+		}
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		t.answers[question] = ask(ctx)
+	}
+	return t.answers[question]
+}
+
+// checkManaging finds out whether the user may create the group and write its streams. It deletes a group that does not exist.
+func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error {
+	stream := "eventstore-copy"
+	if g.Stream == eventstore.AllStreams {
+		stream = g.Stream
+	}
+	err := t.once(ctx, "manage "+stream, func(ctx context.Context) error {
+		return groupconfig.Send(ctx, t.Client, groupconfig.Removal(stream, "eventstore-copy-"+uuid.NewString()), nil, t.calls())
+	})
+	if err == nil && !t.admin {
+		names := []string{groupStream(g.key(), groupconfig.CopiedSuffix)}
+		if parked := groupStream(g.key(), groupconfig.ParkedSuffix); g.parked != nil {
+			names = append(names, parked, streammeta.Prefix+parked)
+		}
+		for i := 0; err == nil && i < len(names); i++ {
+			err = t.once(ctx, "write "+names[i], func(ctx context.Context) error { return t.probe(ctx, names[i], size{}) })
+		}
+	}
+	switch {
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		return fmt.Errorf("%w: use an administrator of the target, or leave out the groups", err)
+	case err != nil && g.Stream == eventstore.AllStreams:
+		return fmt.Errorf("the target cannot have groups on $all: %w: use a server from 22.10 on, or exclude $all", err)
+	}
+	return err
+}
+
+// checkSettings knows which settings servers refuse. They check settings only in requests that store them.
+func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error {
+	const remedy = ": update the group in the source"
+	for _, n := range []int64{
+		g.MessageTimeout, g.CheckpointAfter, int64(g.LiveBuffer), int64(g.Buffer), int64(g.MaxRetries), int64(g.ReadBatch),
+		int64(g.CheckpointMin), int64(g.CheckpointMax), int64(g.MaxSubscribers),
+	} {
+		if n < math.MinInt32 || n > math.MaxInt32 {
+			return fmt.Errorf("its settings must have 32 bits, got %d", n)
+		}
+	}
+	switch persistent.Strategy(g.forTarget().Strategy) {
+	case persistent.StrategyRoundRobin, persistent.StrategyDispatchToSingle, persistent.StrategyPinned, persistent.StrategyPinnedByCorrelation:
+	default:
+		return fmt.Errorf("servers do not know its strategy %q%s", g.Strategy, remedy)
+	}
+	switch {
+	case g.Stream == "", g.Next < 0:
+		return fmt.Errorf("it needs a stream and a next event from 0 on, got %d", g.Next)
+	case g.LiveBuffer < 0, g.ReadBatch < 0 && g.Stream == eventstore.AllStreams:
+		return fmt.Errorf("its live buffer and its read batch must not be negative, got %d and %d%s", g.LiveBuffer, g.ReadBatch, remedy)
+	case g.ReadBatch < g.Buffer && g.Strategy != pinnedByCorrelation:
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	from206, err := t.Client.Transport().KnowsFilters(ctx)
+	switch from206 = from206 || t.Client.Transport().GRPC(); {
+	case err != nil:
+		return err
+	case from206 && g.ReadBatch >= g.Buffer:
+		return fmt.Errorf("the target needs a read batch that is less than the buffer of %d, got %d%s", g.Buffer, g.ReadBatch, remedy)
+	case !from206 && g.Strategy == pinnedByCorrelation:
+		return fmt.Errorf("servers before 20.6 do not know its strategy %s%s", g.Strategy, remedy)
+	}
+	return nil
+}
+
+// checkFilter lets the server compile the filter of a group, for a read that finds nothing.
+func (t *serverSink) checkFilter(ctx context.Context, _ *plan, g *group) error {
+	if g.Where == nil {
+		return nil
+	}
+	if g.Stream != eventstore.AllStreams {
+		return errors.New("only a group on $all can have a filter")
+	}
+	return t.once(ctx, "filter "+g.Where.String(), func(ctx context.Context) error {
+		end, err := t.end(ctx, eventstore.AllStreams)
+		if err == nil {
+			_, err = t.page(ctx, eventstore.AllStreams, end, 1, g.Where.Where())
+		}
+		if err != nil {
+			return fmt.Errorf("the target does not accept its filter: %w", err)
+		}
+		return nil
+	})
+}
+
+// checkProjection finds out whether the server writes the stream of the group as the source does.
+func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) error {
+	if scope.KindOf(g.Stream).Fate != scope.Projected {
+		return nil
+	}
+	if g.Stream == metadataLinks && (!g.at.IsStart() || g.reader != nil) {
+		return fmt.Errorf("a copy has other metadata events, so its position cannot be translated: exclude %s", g.Stream)
+	}
+	definition := projectionOf(g.Stream)
+	name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
+	if definition == byCategory && p.categoriesDiffer() {
+		return fmt.Errorf("%s has another rule on the target, so the group would get other events: change the rule to %q, or exclude %s",
+			name, p.others.categoryRule(), g.Stream)
+	}
+	switch state := t.runsProjection(ctx, p, definition); {
+	case state == runs:
+	case state == perhaps:
+		p.noteEach("these groups need a projection, and the target does not show whether it runs: "+
+			"check that, or connect to the target with kurrentdb://", g.key())
+	case g.at.IsStart() && g.reader == nil && (g.parked == nil || len(g.parked.messages) == 0):
+		p.noteEach("these groups get no events until the system projections of the target run", g.key())
+	default:
+		return fmt.Errorf("the projection %s does not run on the target: enable it, or exclude %s", name, g.Stream)
+	}
+	return nil
+}

@@ -1,0 +1,220 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+)
+
+// GroupPart continues the record of the group before it, which would be too long for one line.
+type GroupPart struct {
+	Handled *Handled              `json:"handled,omitempty"`
+	Parked  map[int64]*ParkedLink `json:"parked,omitempty"`
+}
+
+// partSize is how many bytes the record of a group or a part may have, if each byte of its texts needs six in JSON.
+const partSize = 32 << 20
+
+// addGroups writes the groups, each after the stream of its parked messages. It reads the stream of several groups only once.
+func (t *fileSink) addGroups(ctx context.Context, p *plan) error {
+	if slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
+		return ErrIncomplete
+	}
+	for _, g := range p.groups {
+		if !scope.Renumbered(g.Stream) {
+			if err := t.addGroup(g, nil); err != nil {
+				return err
+			}
+		}
+	}
+	for _, list := range p.groupsByStream() {
+		from, isServer := p.From.(*serverSource)
+		if !isServer {
+			return fmt.Errorf("%w: groups on %s need a server as the source or the target", errors.ErrUnsupported, list[0].Stream)
+		}
+		slices.SortStableFunc(list, func(a, b *group) int {
+			order, _ := a.at.Compare(b.at)
+			return order
+		})
+		source, k := from.cursor(list[0].Stream, eventstore.Start), newMarker(&p.Select)
+		for _, g := range list {
+			var handled *Handled
+			if !g.at.IsStart() {
+				handled = &k.Handled
+				if _, err := source.each(ctx, func(e *eventstore.ResolvedEvent) bool {
+					if at, _, _ := origin(e); passed(e, g.at) || at.Compare(p.upTo) > 0 {
+						return false
+					}
+					if m := k.peek(e); !from.isCut(p, e, m) {
+						k.add(m)
+					}
+					return true
+				}); err != nil {
+					return err
+				}
+			}
+			if err := t.addGroup(g, handled); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (t *fileSink) addGroup(g *group, handled *Handled) error {
+	if err := t.addParked(g); err != nil {
+		return err
+	}
+	parts := []GroupPart{{}}
+	size := 0
+	// room returns the part that has room for some more text.
+	room := func(texts ...string) *GroupPart {
+		need := 64
+		for _, text := range texts {
+			need += 6 * len(text)
+		}
+		if size += need; size > partSize {
+			parts, size = append(parts, GroupPart{}), need
+		}
+		part := &parts[len(parts)-1]
+		if handled != nil && part.Handled == nil {
+			part.Handled = newHandled()
+		}
+		return part
+	}
+	room(g.Stream, g.Name, g.Where.String())
+	if handled != nil {
+		for name, number := range handled.Streams {
+			room(name).Handled.Streams[name] = number
+		}
+		for id := range handled.Links {
+			room(id).Handled.Links[id] = true
+		}
+	}
+	for i := 0; g.parked != nil && i < len(g.parked.messages); i++ {
+		if m := g.parked.messages[i]; m.raw != nil && m.raw.to != nil {
+			part := room(m.raw.to.Data, m.raw.to.Metadata)
+			if part.Parked == nil {
+				part.Parked = make(map[int64]*ParkedLink)
+			}
+			part.Parked[m.number] = m.raw.to
+		}
+	}
+	record := g.Group
+	record.Handled, record.Parked = parts[0].Handled, parts[0].Parked
+	t.counted.Groups++
+	err := t.add(&Record{Group: &record})
+	for i := 1; err == nil && i < len(parts); i++ {
+		t.counted.More++
+		err = t.add(&Record{More: &parts[i]})
+	}
+	return err
+}
+
+// addParked writes the parked messages of a group as a stream.
+func (t *fileSink) addParked(g *group) error {
+	k := g.parked
+	if k == nil || k.soft || k.hard || k.last < 0 && len(k.metadata) == 0 {
+		return nil
+	}
+	first := k.last + 1 - int64(len(k.messages)) // the numbers of a stream in a file have no gaps
+	r := &State{Stream: groupStream(g.key(), groupconfig.ParkedSuffix), First: first, Last: k.last, LastID: k.lastID}
+	if r.MetadataBase64 = k.metadataBefore(first); utf8.Valid(r.MetadataBase64) {
+		r.Metadata, r.MetadataBase64 = string(r.MetadataBase64), nil
+	}
+	t.counted.Streams++
+	err := t.add(&Record{State: r})
+	for i := 0; err == nil && i < len(k.messages); i++ {
+		m := k.messages[i]
+		m.number = first + int64(i)
+		t.counted.Events++
+		err = t.add(&Record{Event: &eventstore.Event{
+			Stream: r.Stream, Number: m.number, ID: m.ID, Type: m.Type, JSON: m.JSON, Data: m.Data, Metadata: m.Metadata, Created: m.created,
+		}})
+	}
+	return err
+}
+
+// fileGroups collects the groups of a file.
+type fileGroups struct {
+	groups []*group
+	parked map[string]*parked
+}
+
+// add takes a record if it belongs to a group, and reports whether it does.
+func (f *fileGroups) add(p *plan, r *Record) bool {
+	switch {
+	case r.State != nil && scope.KindOf(r.State.Stream).Fate == scope.OfGroups:
+		k := newParked()
+		k.state, _ = r.State.state()
+		if k.run = r.State.First; f.parked == nil {
+			f.parked = make(map[string]*parked)
+		}
+		f.parked[r.State.Stream] = k
+		p.sawName(r.State.Stream)
+	case r.Event != nil && f.parked[r.Event.Stream] != nil:
+		if k := f.parked[r.Event.Stream]; r.Event.Type != scope.FillerType && p.wantsParked(r.Event.Stream) {
+			k.messages = append(k.messages, newMessage(r.Event))
+		}
+	case r.Group != nil:
+		g := &group{Group: *r.Group}
+		if g.Handled, g.Parked = nil, nil; g.Next == math.MinInt64 { // earlier releases wrote this after a hard delete
+			g.Next = 0
+		}
+		if name := groupStream(g.key(), groupconfig.ParkedSuffix); p.wantsParked(name) {
+			g.parked = f.parked[name]
+		}
+		f.groups = append(f.groups, g)
+		g.extend(p, &GroupPart{r.Group.Handled, r.Group.Parked})
+	case r.More != nil:
+		f.groups[len(f.groups)-1].extend(p, r.More)
+	default:
+		return false
+	}
+	return true
+}
+
+func (g *group) extend(p *plan, part *GroupPart) {
+	if part.Handled != nil && p.Groups && p.Select.HasGroupsOf(g.Stream) {
+		if g.reader == nil {
+			g.reader = new(reader)
+		}
+		if p.columns == nil {
+			p.columns = make(columns)
+		}
+		g.reader.add(p.columns, part.Handled)
+	}
+	for number, to := range part.Parked {
+		if k := g.parked; k != nil {
+			if i := k.find(number); i < len(k.messages) && k.messages[i].number == number && k.messages[i].raw != nil {
+				k.messages[i].raw.to = to
+			}
+		}
+	}
+}
+
+// finish adds the groups to the plan, at the end of the file.
+func (f *fileGroups) finish(p *plan) {
+	for _, g := range f.groups {
+		p.addGroup(g)
+		delete(f.parked, groupStream(g.key(), groupconfig.ParkedSuffix))
+	}
+	for _, g := range p.groups {
+		if g.parked != nil && slices.ContainsFunc(g.parked.messages, func(m *message) bool { return m.raw != nil && m.raw.to == nil }) {
+			p.noteEach(noteGroupLinks, g.key())
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.parked)) {
+		if k := f.parked[name]; k.run <= k.last {
+			p.noteOrphan(name)
+		}
+	}
+}

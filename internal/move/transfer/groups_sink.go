@@ -1,0 +1,213 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/persistent"
+)
+
+// groupSink is what a server that is the sink has of its groups.
+type groupSink struct {
+	copies      map[string]*groupCopy  // by their keys
+	translators map[string]*translator // by their streams
+	source      uuid.UUID              // see copyRecord
+	projections map[string]projecting  // see runsProjection
+	answers     map[string]error       // see once
+}
+
+// followGroups does all that takes longer for a larger database: it translates checkpoints, and stores parked messages. The
+// groups are created at the end, because a group with a filter moves by itself.
+func (t *serverSink) followGroups(ctx context.Context, p *plan) error {
+	if len(p.groups) == 0 {
+		return nil
+	}
+	p.begin("preparing groups")
+	for definition, state := range t.projections {
+		if state == perhaps && t.hasLinks(ctx) {
+			t.projections[definition] = runs
+		}
+	}
+	if _, err := t.prepareGroups(ctx, p, false); err != nil {
+		return err
+	}
+	if !p.InUse && slices.ContainsFunc(p.groups, func(g *group) bool { return g.err != nil }) {
+		return ErrIncomplete // before the writers are stopped
+	}
+	return nil
+}
+
+// addGroups makes the groups of the server those of the source, after the last round.
+func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
+	if len(p.groups)+len(t.copies) == 0 {
+		return nil
+	}
+	step := p.begin("creating groups")
+	if err := t.inspectGroups(ctx, p, true); err != nil {
+		return err
+	}
+	for _, g := range p.groups {
+		if g.err == nil {
+			g.fail(t.checkGroup(ctx, p, g))
+		}
+	}
+	places, err := t.prepareGroups(ctx, p, true)
+	if err != nil {
+		return err
+	}
+	step.Done.Store(0)
+	step.Total.Store(int64(len(p.groups)))
+	err = t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
+		defer step.Done.Add(1)
+		if what, _ := t.decide(p, c, g); what == keep {
+			return nil
+		}
+		return t.storeGroup(ctx, g, c, places[g].Checkpoint)
+	})
+	for _, g := range p.groups {
+		if places[g].Repeated > 0 && g.err == nil {
+			p.note(noteGroupRepeat, g.key())
+		}
+	}
+	if err != nil {
+		return err
+	}
+	leftovers := slices.DeleteFunc(t.leftovers(p), func(c *groupCopy) bool { return !t.removes(p, c) })
+	return eachIndex(ctx, len(leftovers), func(ctx context.Context, i int) error {
+		if err := t.deleteGroup(ctx, leftovers[i]); err != nil {
+			return fmt.Errorf("delete the group %q of %q, which the source has deleted: %w", leftovers[i].name, leftovers[i].stream, err)
+		}
+		return nil
+	})
+}
+
+// eachGroup calls f side by side for the groups that have not failed. An error of f makes its group fail.
+func (t *serverSink) eachGroup(ctx context.Context, p *plan, f func(context.Context, *group, *groupCopy) error) error {
+	err := eachIndex(ctx, len(p.groups), func(ctx context.Context, i int) error {
+		if g := p.groups[i]; g.err == nil {
+			g.fail(f(ctx, g, t.copies[g.key()]))
+		}
+		return nil
+	})
+	if ctx.Err() != nil {
+		return pause.ContextError(ctx, nil)
+	}
+	return err
+}
+
+// prepareGroups stores the parked messages of the groups, and returns the places of those whose streams have other numbers.
+func (t *serverSink) prepareGroups(ctx context.Context, p *plan, last bool) (map[*group]Place, error) {
+	places := t.placeGroups(ctx, p, last)
+	t.placeLinks(ctx, p, last)
+	return places, t.eachGroup(ctx, p, func(ctx context.Context, g *group, c *groupCopy) error {
+		what, err := t.decide(p, c, g)
+		if err == nil && what == replace {
+			err = t.deleteGroup(ctx, c)
+		}
+		untranslated := func(m *message) bool { return m.raw != nil && m.raw.to != nil && m.raw.copied == nil }
+		switch {
+		case err != nil:
+			return err
+		case what == keep && (c.used(g.parked) || p.InUse && !c.recorded), g.parked != nil && slices.ContainsFunc(g.parked.messages, untranslated):
+			return nil
+		}
+		return t.storeParked(ctx, p, c, g.parked)
+	})
+}
+
+// storeGroup creates or updates a group, so that it begins where that of the source has stopped.
+func (t *serverSink) storeGroup(ctx context.Context, g *group, c *groupCopy, place eventstore.Checkpoint) error {
+	start, err := t.startAt(ctx, g, c, place)
+	if err != nil || c.group != nil && c.group.From == start && c.equals(g) && c.ours() {
+		return err
+	}
+	command, conflict, where := messages.CreatePersistentSubscription, persistent.ErrGroupExists, g.Where.Where()
+	c.record.Starts = []string{start.String()}
+	if c.group != nil {
+		command, conflict, where = messages.UpdatePersistentSubscription, persistent.ErrGroupNotFound, eventstore.Filter{}
+		c.record.Starts = append(c.record.Starts, c.group.From.String())
+	}
+	if err := t.writeRecord(ctx, c); err != nil {
+		return err
+	}
+	if c.group == nil && c.checkpoint { // a deleted group has left it behind, and the new one would continue there
+		if err := t.deleteStream(ctx, c.streamOf(groupconfig.CheckpointSuffix)); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	settings := g.forTarget()
+	return groupconfig.Send(ctx, t.Client, groupconfig.Change(command, &settings, start, where), conflict, t.calls())
+}
+
+// startAt returns the start of a group as servers store it: Start, or at an event.
+func (t *serverSink) startAt(ctx context.Context, g *group, c *groupCopy, place eventstore.Checkpoint) (start eventstore.Checkpoint, err error) {
+	if g.Stream != eventstore.AllStreams {
+		next := g.Next
+		if last, ok := place.Number(); ok && scope.Renumbered(g.Stream) && !place.IsStart() {
+			next = last + 1
+		}
+		return groupconfig.ParseStart(fmt.Sprint(next))
+	}
+	for recorded := false; !place.IsStart(); recorded = true {
+		switch e, err := t.first(ctx, g.Stream, place); {
+		case err != nil:
+			return start, err
+		case e != nil:
+			return eventstore.AtPosition(e.Position), nil
+		case recorded:
+			return start, fmt.Errorf("$all of the target has no event %v", place)
+		}
+		if err := t.writeRecord(ctx, c); err != nil { // a group cannot begin after the last event of $all
+			return start, err
+		}
+	}
+	return start, nil
+}
+
+// deleteGroup deletes a group with its checkpoint and its parked messages.
+func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
+	if c.group != nil {
+		limited, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		if err := groupconfig.Send(limited, t.Client, groupconfig.Removal(c.stream, c.name), nil, t.calls()); err != nil {
+			return err
+		}
+	} else if len(c.parked.messages) > 0 {
+		if err := t.deleteStream(ctx, c.streamOf(groupconfig.ParkedSuffix)); err != nil {
+			return err
+		}
+	}
+	c.group = nil
+	// The reply does not wait for the deletes of the two streams.
+	for deadline := time.Now().Add(patience); ; {
+		if err := t.inspectGroup(ctx, c); err != nil || len(c.parked.messages) == 0 {
+			c.record.Starts = nil
+			return errors.Join(err, t.writeRecord(ctx, c))
+		}
+		if time.Now().After(deadline) {
+			return errors.New("the target has deleted the group, but not its parked messages")
+		}
+		if err := pause.For(ctx, followEvery/4); err != nil {
+			return err
+		}
+	}
+}
+
+func (t *serverSink) deleteStream(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_, err := t.Client.Delete(ctx, name, eventstore.Any, t.calls())
+	return err
+}

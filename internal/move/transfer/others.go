@@ -1,0 +1,137 @@
+package transfer
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// Other is a stream of the server that is left behind, or that decides who may read the copy. Export files have it in this
+// form. It never has the data of users.
+type Other struct {
+	Stream   string `json:"stream"`
+	Data     string `json:"data,omitempty"`     // of its last event, for the default access lists, policies and system projections
+	Metadata string `json:"metadata,omitempty"` // for $all and the streams of system projections
+}
+
+// others has what a server has of such streams, by their names.
+type others map[string]Other
+
+func (o others) sorted() []Other {
+	return slices.SortedFunc(maps.Values(o), func(a, b Other) int { return strings.Compare(a.Stream, b.Stream) })
+}
+
+const (
+	policySettings = "$authorization-policy-settings"
+	byCategory     = scope.ProjectionPrefix + "$by_category"
+	byEventType    = scope.ProjectionPrefix + "$by_event_type"
+
+	// projectedMetadata is what a system projection writes when it creates a stream, whatever the stream had before.
+	projectedMetadata = `{"$acl":{"$r":"$all","$mr":"$all"}}`
+)
+
+// The streams with the definitions of the system projections that write links to events, and of all of them.
+var (
+	linkingProjections = []string{byCategory, byEventType, scope.ProjectionPrefix + "$by_correlation_id", scope.ProjectionPrefix + "$streams"}
+	systemProjections  = append([]string{scope.ProjectionPrefix + "$stream_by_category"}, linkingProjections...)
+)
+
+// assumeEnabled records that the system projections run, unless the server has their definitions. The embedded server stores
+// none, and starts all of them together.
+func (o others) assumeEnabled() {
+	if o[byCategory].Data != "" {
+		return
+	}
+	for _, name := range systemProjections {
+		o[name] = Other{Stream: name, Data: cmp.Or(o[name].Data, `{"enabled":true}`)}
+	}
+}
+
+// add records an event of a stream whose events are not copied.
+func (o others) add(e *eventstore.Event) {
+	name, isMetadata := streamOf(e)
+	other, kind := Other{Stream: name}, scope.KindOf(name)
+	if kind.Fate == scope.Projected && (!isMetadata || string(e.Data) == projectedMetadata) {
+		o.assumeEnabled()
+	}
+	switch {
+	case isMetadata && (kind.Fate == scope.Projected || name == eventstore.AllStreams):
+		metadata, _ := harmless(e.Data, e.JSON)
+		if other.Metadata = string(streammeta.WithTruncateBefore(metadata, 0)); kind.Fate == scope.Projected && sameRules(metadata, []byte(projectedMetadata)) {
+			delete(o, name)
+			return
+		}
+	case isMetadata:
+		return
+	case kind == scope.Settings, kind == scope.Policies, slices.Contains(systemProjections, name):
+		other.Data = string(e.Data)
+	case kind.Fate != scope.LeftBehind,
+		kind == scope.Definitions && e.Type != "$ProjectionUpdated",                           // the note names the projection, not each of its streams
+		e.Number == 0 && (name == scope.UserPrefix+"admin" || name == scope.UserPrefix+"ops"): // each server creates them
+		return
+	}
+	other.Stream = strings.Clone(name)
+	o[other.Stream] = other
+}
+
+// projection is the definition of a system projection.
+type projection struct {
+	Query   string
+	Enabled bool
+}
+
+func (o others) projection(stream string) (p projection) {
+	_ = json.Unmarshal([]byte(o[stream].Data), &p) // a server without projections has no definitions
+	return p
+}
+
+// categoryRule returns how $by_category finds the category in the name of a stream.
+func (o others) categoryRule() string {
+	if rule := strings.Join(strings.Fields(o.projection(byCategory).Query), " "); rule != "" {
+		return rule
+	}
+	return "first -"
+}
+
+// account names what the source has, and the sink will not have.
+func (p *plan) account() {
+	for _, o := range p.others.sorted() {
+		switch kind := scope.KindOf(o.Stream); {
+		case kind == scope.Users:
+			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.UserPrefix))
+		case kind == scope.Definitions:
+			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
+		case o.Stream == eventstore.AllStreams && !p.target.has(o):
+			p.noteWith("the access list of $all is not copied: set it on the target with eventstore streams acl '$all'")
+		case kind.Fate == scope.LeftBehind && !p.target.has(o):
+			p.noteEach(kind.Note, o.Stream)
+		}
+	}
+	if p.categoriesDiffer() {
+		p.noteEach("the rule of $by_category is not copied, so $ce- streams have other events on the target: "+
+			"change the rule there to that of the source, and reset the projection", p.others.categoryRule())
+	}
+}
+
+// has reports whether a server has the same of a stream as another one.
+func (o others) has(other Other) bool {
+	own, found := o[other.Stream]
+	return found && own.Data+own.Metadata != "" &&
+		streammeta.Same([]byte(own.Data), []byte(other.Data)) && streammeta.Same([]byte(own.Metadata), []byte(other.Metadata))
+}
+
+// categoriesDiffer reports whether $by_category puts a stream into another category on the sink than in the source.
+func (p *plan) categoriesDiffer() bool {
+	return p.others[byCategory].Data != "" && p.others.categoryRule() != p.target.categoryRule()
+}
+
+// sawName records which excluded names the source has.
+func (p *plan) sawName(name string) {
+	p.unmatched = slices.DeleteFunc(p.unmatched, func(pattern string) bool { return scope.Matches([]string{pattern}, name) })
+}

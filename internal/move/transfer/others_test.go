@@ -1,0 +1,112 @@
+package transfer_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/server"
+)
+
+// importJob exports the source to a slice, and returns the job that imports it.
+func importJob(t *testing.T, to, from side) transfer.Job {
+	t.Helper()
+	j := job(to, from)
+	j.From = exported(t, from).source()
+	return j
+}
+
+func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
+	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+		names := []string{"a-1", "$keys-1", "$of-a-future-server", "$stats-127.0.0.1:2113", "$scavenges-1", "$policies"}
+		for i := range 5 {
+			names = append(names, fmt.Sprint("$connectors/", i))
+			from.addUser(fmt.Sprint("üser", i))
+			from.put(fmt.Sprint("$projections-report", i), "$ProjectionUpdated", `{}`)
+		}
+		from.add(names...)
+		from.setMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
+		from.define("$by_category", "last\r\n_", true)
+		said := notes(move())
+		for _, name := range names {
+			copied, err := to.StreamExists(t.Context(), name)
+			require.NoError(t, err)
+			require.Equal(t, scope.KindOf(name).Fate == scope.Copied, copied, name)
+			if scope.KindOf(name).Fate == scope.LeftBehind {
+				require.Contains(t, said, fmt.Sprintf("%q", name))
+			}
+		}
+		for _, want := range []string{
+			`"üser0", "üser1", "üser2", "üser3", "üser4")`, `"report0", "report1", "report2", "report3", "report4")`, `the access list of $all is not copied`,
+			`no server is known to write them ("$keys-1", "$of-a-future-server")`, `the rule of $by_category is not copied`, `("last _")`,
+		} {
+			require.Contains(t, said, want)
+		}
+		require.NotContains(t, said, "$stats")
+	})
+}
+
+func TestAnImportWithoutSuchLinesRemindsOfUsersAndDefaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := newSide(t, "4.1"), sideWith(t, server.Config{})
+		from.add("a-1")
+		require.Contains(t, notes(run(t, importJob(t, to, from))), "neither users nor default access lists")
+	})
+}
+
+func sideWith(t *testing.T, config server.Config) side {
+	t.Helper()
+	s := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.WithServer(config))
+	return side{s.Client(t), t, s}
+}
+
+func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		with, without := newSide(t, "23.10"), sideWith(t, server.Config{})
+		with.add("a-1")
+		synctest.Wait()
+		j := job(without, with)
+		j.DryRun = true
+		require.Regexp(t, `does not show whether these system projections run.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
+		j = job(without, with)
+		j.ToHTTP = without.server.Admin(t)
+		require.Regexp(t, `run only in the source.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
+
+		without.add("salary-1")
+		without.setMetadata("salary-1", `{"$acl":{"$r":"hr"}}`)
+		requireRefused(t, with, func() transfer.Job { return job(with, without) }, `through the streams of $by_category`)
+	})
+}
+
+func TestAnExcludedNameThatMatchesNothingIsNamed(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "b-1", "c-1")
+		for _, j := range []transfer.Job{job(to, from), importJob(t, to, from)} {
+			j.Select.Exclude = []string{"b-*", "c", "c-1", "d-*", eventstore.AllStreams}
+			require.Contains(t, notes(run(t, j)), `excluded names ("c", "d-*")`)
+		}
+	})
+}
+
+func TestDeletesKeepTheirPlace(t *testing.T) {
+	eachMove(t, func(t *testing.T, to, from side, move func() transfer.Report) {
+		from.add("soft-1", "hard-1", "a-1")
+		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.add("a-1")
+		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		from.add("a-1")
+		move()
+		var order []string
+		for r, err := range to.ReadAll(t.Context(), eventstore.Start, eventstore.RawLinks(), eventstore.StreamPrefix("a-", "hard-", "$$soft-")) {
+			require.NoError(t, err)
+			order = append(order, r.Event.Stream)
+		}
+		require.Equal(t, []string{"$$soft-1", "a-1", "$$soft-1", "a-1", "hard-1", "a-1"}, order, "the first one hides the filler")
+	})
+}

@@ -1,0 +1,134 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// parked is what one side has of the stream with the parked messages of a group.
+type parked struct {
+	state
+
+	messages []*message // those that a replay would deliver
+	changes  int        // counts the changes of the messages and the metadata
+}
+
+// message is a parked message, which is a link.
+type message struct {
+	eventstore.EventData
+
+	number  int64
+	created time.Time
+	raw     *rawLink // for a link into the stream of a projection
+}
+
+// rawLink is a link into the stream of a projection, where the target has other numbers. A group parks such links if it does
+// not resolve them.
+type rawLink struct {
+	stream string
+	number int64
+	to     *ParkedLink // nil if it is not known
+	copied []byte      // the data of the message in the sink, or nil if they are not known yet
+}
+
+// ParkedLink is the link of a projection that a parked message points to. It is empty if the source has lost it.
+type ParkedLink struct {
+	Data     string `json:"data,omitempty"`
+	Metadata string `json:"metadata,omitempty"`
+}
+
+func newParked() *parked { return &parked{state: noStream} }
+
+// add records the next event of the stream or of its metadata.
+func (k *parked) add(e *eventstore.Event, isMetadata bool) {
+	if k.changes++; !isMetadata && !isTombstone(e) {
+		k.messages = k.messages[:k.find(e.Number)] // $all can have the rest of a cut append
+		if e.Type != scope.FillerType {
+			k.messages = append(k.messages, newMessage(e))
+		}
+	}
+	k.apply(e, isMetadata)
+	k.hide(k.firstByRules())
+}
+
+func newMessage(e *eventstore.Event) *message {
+	m := &message{number: e.Number, created: e.Created}
+	m.EventData = eventstore.EventData{
+		ID: e.ID, Type: strings.Clone(e.Type), JSON: e.JSON, Data: bytes.Clone(e.Data), Metadata: bytes.Clone(e.Metadata),
+	}
+	if stream, number, ok := parseLink(e.Type, e.Data); ok && scope.KindOf(stream).Fate == scope.Projected && number != nowhere {
+		m.raw = &rawLink{stream: stream, number: number}
+	}
+	return m
+}
+
+// find returns how many messages are before a number.
+func (k *parked) find(number int64) int {
+	return sort.Search(len(k.messages), func(i int) bool { return k.messages[i].number >= number })
+}
+
+// hide drops the messages before a number.
+func (k *parked) hide(number int64) {
+	if n := k.find(number); n > 0 {
+		clear(k.messages[:n])
+		k.messages, k.changes = k.messages[n:], k.changes+1
+	}
+}
+
+// expire drops the messages that are older than $maxAge.
+func (k *parked) expire() {
+	if age := rulesOf(k.metadata).MaxAge; age > 0 {
+		oldest := time.Unix(time.Now().Unix()-age, 0)
+		if i := slices.IndexFunc(k.messages, func(m *message) bool { return !m.created.Before(oldest) }); i >= 0 {
+			k.hide(k.messages[i].number)
+		} else {
+			k.hide(k.last + 1)
+		}
+	}
+}
+
+// firstNumber returns the number of the first message, or of the next one if there is none.
+func (k *parked) firstNumber() int64 {
+	if len(k.messages) > 0 {
+		return k.messages[0].number
+	}
+	return k.last + 1
+}
+
+// metadataBefore returns the metadata for a copy of the stream whose first message has a number.
+func (k *parked) metadataBefore(first int64) []byte {
+	if rulesOf(k.metadata).TruncateBefore == first {
+		return k.metadata
+	}
+	return streammeta.WithTruncateBefore(k.metadata, first)
+}
+
+// read adds what a server has stored since the last call.
+func (k *parked) read(ctx context.Context, s Server, name string) error {
+	metadata, err := s.last(ctx, streammeta.Prefix+name)
+	if err != nil {
+		return err
+	}
+	if e := metadata.Event; e != nil && e.Version() != k.version {
+		k.soft = false // the last event is the truth
+		k.add(e, true)
+	}
+	_, err = s.cursor(name, eventstore.At(k.last+1)).each(ctx, func(e *eventstore.ResolvedEvent) bool {
+		k.add(e.Event, false)
+		return true
+	})
+	if truncated := rulesOf(k.metadata).TruncateBefore; err == nil && !k.soft && truncated > k.last+1 {
+		var page eventstore.Page
+		page, err = s.page(ctx, name, eventstore.End, 1, eventstore.Backward())
+		k.last = max(k.last, min(page.Last, truncated-1))
+	}
+	return err
+}

@@ -1,0 +1,100 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+)
+
+// nowhere is an event number that no stream has.
+const nowhere = math.MaxInt32 - 1
+
+// rawLinks returns the links into streams of projections that the groups have parked, and that lack something.
+func (p *plan) rawLinks(lacks func(*rawLink) bool) (links []*rawLink) {
+	for _, g := range p.groups {
+		if g.err != nil || g.parked == nil {
+			continue
+		}
+		for _, m := range g.parked.messages {
+			if m.raw != nil && lacks(m.raw) {
+				links = append(links, m.raw)
+			}
+		}
+	}
+	return links
+}
+
+// readLinks reads what the parked links into streams of projections point to.
+func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
+	links := p.rawLinks(func(l *rawLink) bool { return l.to == nil })
+	return eachIndex(ctx, len(links), func(ctx context.Context, i int) error {
+		l := links[i]
+		page, err := f.page(ctx, l.stream, eventstore.At(max(l.number, 0)), 1)
+		if err != nil {
+			return fmt.Errorf("read the parked event %d@%s: %w", l.number, l.stream, err)
+		}
+		if l.to = new(ParkedLink); len(page.Events) > 0 {
+			if e := page.Events[0].Event; e.Number == l.number && e.Type == linkType {
+				l.to.Data, l.to.Metadata = string(e.Data), string(e.Metadata)
+			}
+		}
+		return nil
+	})
+}
+
+// findLinks finds the links of the server for the same events as some links of one stream in the source. If it has none,
+// a parked message points to the event itself, as it does for a group that resolves links.
+func (t *serverSink) findLinks(ctx context.Context, p *plan, stream string, links []*rawLink) error {
+	k, wanted := newMarker(&p.Select), make(map[mark][]*rawLink)
+	markOf := func(l *rawLink) mark { return k.ofLink(linkType, []byte(l.to.Data), []byte(l.to.Metadata)) }
+	for _, l := range links {
+		if m := markOf(l); l.copied == nil && (p.copies(m) || m.matters() && !m.isEvent()) { // a hidden event cannot be replayed
+			wanted[m] = append(wanted[m], l)
+		}
+	}
+	slices.SortFunc(links, func(a, b *rawLink) int { return cmp.Compare(a.number, b.number) })
+	target, x, ended := t.cursor(stream, eventstore.Start), t.translators[stream], false
+	for _, l := range links {
+		m := markOf(l)
+		if wanted[m] != nil && !ended {
+			if x != nil {
+				target.skipTo(x.anchors[x.anchorBefore(eventstore.At(l.number))].target)
+			}
+			var err error
+			if ended, err = target.each(ctx, func(e *eventstore.ResolvedEvent) bool {
+				found := k.ofLink(e.Event.Type, e.Event.Data, e.Event.Metadata)
+				for _, same := range wanted[found] {
+					same.copied = fmt.Appendf(nil, "%d@%s", e.Event.Number, stream)
+				}
+				delete(wanted, found)
+				return wanted[m] != nil
+			}); err != nil {
+				return err
+			}
+		}
+		switch {
+		case l.copied != nil:
+		case p.copies(m) && scope.Renumbered(stream) && stream != metadataLinks && t.projections[projectionOf(stream)] != stopped && !p.categoriesDiffer():
+			return behind(stream, m)
+		case l.to.Data == "":
+			l.copied = fmt.Appendf(nil, "%d@%s", nowhere, stream)
+		default:
+			l.copied = []byte(l.to.Data)
+		}
+	}
+	return nil
+}
+
+// copy returns the message for the sink.
+func (m *message) copy() eventstore.EventData {
+	e := m.EventData
+	if m.raw != nil && m.raw.copied != nil {
+		e.Data = m.raw.copied
+	}
+	return e
+}

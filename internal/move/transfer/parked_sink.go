@@ -1,0 +1,107 @@
+package transfer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// common returns how many of the last messages of a copy are the first ones of the source.
+func common(copied, source []*message) int {
+	if len(source) == 0 {
+		return 0
+	}
+	i := slices.IndexFunc(copied, func(m *message) bool { return m.ID == source[0].ID })
+	if i < 0 || len(copied)-i > len(source) {
+		return 0
+	}
+	for j, m := range copied[i:] {
+		if want := source[j].copy(); m.ID != want.ID || !bytes.Equal(m.Data, want.Data) {
+			return 0
+		}
+	}
+	return len(copied) - i
+}
+
+// storeParked gives the copy of a group the parked messages of the source. It hides the others, as a replay does. The messages
+// keep their numbers unless the server has used those already.
+func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, source *parked) error {
+	if source == nil {
+		source = newParked()
+	}
+	if c.stored == source && c.changes == [2]int{source.changes, c.parked.changes} {
+		return nil
+	}
+	name, to := admin.ParkedStream(c.stream, c.name), c.parked
+	kept := common(to.messages, source.messages)
+	lacking := source.messages[kept:]
+	if len(lacking) > 0 && (to.soft || rulesOf(to.metadata).TruncateBefore > to.last+1) {
+		if err := t.findLast(ctx, name, to); err != nil {
+			return err
+		}
+	}
+	first := max(to.last+1, source.firstNumber())
+	if kept > 0 {
+		first = to.messages[len(to.messages)-kept].number
+	}
+	metadata := source.metadataBefore(first)
+	unused := len(source.messages)+len(to.messages) == 0 && (source.soft || to.soft || sameRules(metadata, to.metadata) && first == to.last+1)
+	if !unused && (len(lacking) > 0 || first > to.last+1 || !streammeta.Same(metadata, to.metadata)) {
+		c.record.FirstParked, c.record.LastParked = first, max(first-1, to.last)+int64(len(lacking))
+		if len(source.messages) > 0 {
+			c.record.LastParkedID = source.messages[len(source.messages)-1].ID
+		}
+		if err := t.writeRecord(ctx, c); err != nil {
+			return err
+		}
+		if err := t.writeParked(ctx, p, name, to, first, metadata, lacking); err != nil {
+			return err
+		}
+		if source.expire(); len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
+			if rulesOf(metadata).MaxAge == 0 {
+				return errors.New("its parked messages have changed on the target during the copy: repeat the command")
+			}
+		}
+	}
+	c.stored, c.changes = source, [2]int{source.changes, to.changes}
+	return nil
+}
+
+// findLast finds the last number of a stream that shows no event. Not every server tells it, so findLast appends a filler.
+func (t *serverSink) findLast(ctx context.Context, name string, to *parked) error {
+	limited, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	filler := eventstore.EventData{ID: uuid.New(), Type: scope.FillerType}
+	written, err := t.Client.AppendOne(limited, name, eventstore.Any, filler, t.calls())
+	if err == nil {
+		to.add(&eventstore.Event{Number: int64(written.Last), ID: filler.ID, Type: filler.Type}, false)
+	}
+	return err
+}
+
+// writeParked writes the metadata, the fillers before first, and then some messages. It reads them back into to.
+func (t *serverSink) writeParked(ctx context.Context, p *plan, name string, to *parked, first int64, metadata []byte, messages []*message) error {
+	s := &stream{name: name, from: noStream, to: to.state, first: first}
+	s.from.metadata = metadata
+	exact := &plan{Job: &Job{Progress: p.Progress}} // InUse does not apply to a group that no consumer has used
+	if err := t.prepare(ctx, exact, s); err != nil {
+		return err
+	}
+	events := make([]eventstore.EventData, len(messages))
+	for i, m := range messages {
+		events[i] = m.copy()
+	}
+	if err := t.appendAll(ctx, exact, name, max(first, to.last+1), events); err != nil {
+		return err
+	}
+	to.last = max(to.last, first-1)
+	return to.read(ctx, t.Server, name)
+}

@@ -1,0 +1,89 @@
+package transfer_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/typed"
+)
+
+func TestARepeatedCopyOfACategoryHidesAnErasedKey(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		move := func() []string {
+			j := job(to, from)
+			j.Select.Category, j.InUse = "person", true
+			r := run(t, j)
+			require.Equal(t, from.shown("person-7"), to.shown("person-7"))
+			return r.Notes
+		}
+		keys := typed.StreamKeys(from.Client, "person")
+		_, err := keys.Key(t.Context(), "7")
+		require.NoError(t, err)
+		require.Empty(t, move())
+		require.NoError(t, keys.Erase(t.Context(), "7"))
+		require.Contains(t, move()[0], "scavenge the target too")
+	})
+}
+
+func TestARepeatedRunReplacesTheMetadataThatItHasWritten(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "a-1")
+		for _, metadata := range []string{`{"$acl":{"$r":"bank"}}`, `{"$maxCount":1}`, `{}`} {
+			run(t, job(to, from))
+			from.setMetadata("a-1", metadata)
+		}
+		run(t, job(to, from))
+		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+	})
+}
+
+func TestAStreamThatTheUserMayNotReadDoesNotStopACategory(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		require.NoError(t, from.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		from.setMetadata(eventstore.AllStreams, `{"$acl":{"$r":"app"}}`)
+		from.setMetadata("a-1", `{"$acl":{"$r":"bank"},"$maxAge":60}`)
+		from.add("a-1", "a-2")
+		j := job(to, from)
+		j.From = transfer.FromServer(transfer.Server{Client: from.Client, Calls: eventstore.As("app", "secret")})
+		j.Select.Category, j.InUse = "a", true
+		r, err := transfer.Run(t.Context(), j)
+		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorIs(t, errors.Join(r.Errors...), eventstore.ErrAccessDenied)
+		require.Equal(t, from.shown("a-2"), to.shown("a-2"))
+	})
+}
+
+func TestALongFirstRoundHasNotCaughtUp(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1")
+		j, stop := job(to, from), make(chan struct{})
+		var rounds []bool
+		j.Stop = stop
+		j.OnPlan = func(transfer.Report) { time.Sleep(time.Minute) }
+		j.OnRound = func(caughtUp bool) {
+			if rounds = append(rounds, caughtUp); caughtUp {
+				close(stop)
+			}
+		}
+		run(t, j)
+		require.Equal(t, []bool{false, true}, rounds)
+	})
+}
+
+func TestAServerIsRecognizedOverAnotherProtocol(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := newSide(t, "23.10"), newSide(t, "23.10")
+		from.add("a-1")
+		time.Sleep(time.Second)
+		run(t, job(to, from))
+		require.False(t, transfer.Same(t.Context(), to.end(), from.end()))
+		require.True(t, transfer.Same(t.Context(), from.overGRPC().end(), from.end()))
+	})
+}

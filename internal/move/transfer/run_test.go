@@ -1,0 +1,275 @@
+package transfer_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/admin"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/move/transfer"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+func TestTheOrderOfAllIsKept(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "b-1", "a-1", "a-1", "c-1", "b-1", "a-1")
+		run(t, job(to, from))
+		require.Len(t, to.written(), 7)
+		require.Equal(t, from.written(), to.written())
+	})
+}
+
+// written returns the events of programs in the order of $all.
+func (s side) written() (ids []string) {
+	for r, err := range s.ReadAll(s.t.Context(), eventstore.Start, eventstore.EventTypePrefix("added"), eventstore.RawLinks()) {
+		require.NoError(s.t, err)
+		ids = append(ids, r.Event.ID.String())
+	}
+	return ids
+}
+
+func TestDeletedAndExpiredEventsDoNotReachTheTarget(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("old-1", "cut-1", "soft-1", "hard-1")
+		from.setMetadata("old-1", `{"$maxAge":5}`)
+		time.Sleep(6 * time.Second)
+		from.add("old-1", "cut-1")
+		require.NoError(t, from.TruncateBefore(t.Context(), "cut-1", 1))
+		from.must(from.Delete(t.Context(), "soft-1", eventstore.Any))
+		from.must(from.HardDelete(t.Context(), "hard-1", eventstore.Any))
+		want := from.written()[4:]
+		_, err := from.Scavenge(t.Context())
+		require.NoError(t, err)
+
+		before, dry := to.position(), job(to, from)
+		dry.DryRun = true
+		planned := run(t, dry)
+		require.Equal(t, before, to.position(), "a dry run stores nothing")
+		require.Equal(t, []int64{4, 2, 2, 3}, []int64{int64(planned.Streams), int64(planned.Deleted), planned.Events, planned.Fillers})
+		require.Contains(t, planned.Notes[0], "$maxAge")
+
+		run(t, job(to, from))
+		require.Equal(t, want, to.written())
+		for _, name := range []string{"old-1", "cut-1", "soft-1", "hard-1"} {
+			require.Equal(t, from.shown(name), to.shown(name), name)
+		}
+	})
+}
+
+func TestAHardDeleteAfterACopiedSoftDeleteIsCopied(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1")
+		from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+		run(t, job(to, from))
+		from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		run(t, job(to, from))
+		require.Equal(t, []string{"hard-deleted"}, to.shown("a-1"))
+	})
+}
+
+func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
+	for reason, prepare := range map[string]func(t *testing.T, to, from side){
+		"an event differs": func(_ *testing.T, to, _ side) { to.add("a-1") },
+		"an event differs in both": func(t *testing.T, to, from side) { // a delete must not remove the events of others
+			to.add("a-1")
+			from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
+		},
+		"the target has other events": func(t *testing.T, to, from side) {
+			run(t, job(to, from))
+			to.add("a-1")
+		},
+		"would show it again": func(t *testing.T, to, from side) {
+			run(t, job(to, from))
+			to.must(to.Delete(t.Context(), "a-1", eventstore.Any))
+		},
+		"has deleted the event 0": func(t *testing.T, to, from side) {
+			run(t, job(to, from))
+			require.NoError(t, to.TruncateBefore(t.Context(), "a-1", 1))
+		},
+		"its own metadata": func(_ *testing.T, to, _ side) { to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
+		"which the copy would replace": func(t *testing.T, to, from side) {
+			from.setMetadata("a-1", `{"$acl":{"$r":"$all"}}`)
+			run(t, job(to, from))
+			to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
+		},
+		"deleted this stream for ever": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
+		"shows events again": func(t *testing.T, to, from side) {
+			from.setMetadata("a-1", `{"$tb":1}`)
+			run(t, job(to, from))
+			from.setMetadata("a-1", `{}`)
+		},
+		"cannot be compared": func(t *testing.T, to, from side) {
+			to.add("a-1")
+			from.setMetadata("a-1", `{"$tb":1}`)
+			_, err := from.Scavenge(t.Context())
+			require.NoError(t, err)
+		},
+		"1100001 bytes": func(t *testing.T, _, from side) {
+			from.must(from.AppendOne(t.Context(), "a-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 1_100_000)}))
+			from.must(from.AppendOne(t.Context(), "fits-1", eventstore.Any, eventstore.EventData{Type: "t", Data: make([]byte, 300_000)}))
+		},
+	} {
+		withTwo(t, func(t *testing.T, to, from side) {
+			from.add("a-1", "a-1")
+			prepare(t, to, from)
+			from.add("b-1")
+			before := to.position()
+			r, err := transfer.Run(t.Context(), job(to, from))
+			require.ErrorIs(t, err, transfer.ErrRefused, reason)
+			require.Len(t, r.Errors, 1)
+			require.ErrorContains(t, r.Errors[0], reason)
+			require.Equal(t, before, to.position(), reason)
+
+			rest := job(to, from)
+			rest.Select.Exclude = []string{"a-*"}
+			run(t, rest)
+			require.Equal(t, from.shown("b-1"), to.shown("b-1"))
+		})
+	}
+}
+
+// The target confirms an append, but stores other data.
+func TestVerificationFindsAChangedEvent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := newSide(t, "4.1"), newSide(t, "4.1")
+		from.add("a-1")
+		e, err := from.LastEvent(t.Context(), "a-1")
+		require.NoError(t, err)
+		j := job(to, from)
+		j.OnPlan = func(transfer.Report) {
+			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.Event.ID, Type: "added", JSON: true, Data: []byte("2")}))
+		}
+		r, err := transfer.Run(t.Context(), j)
+		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorContains(t, errors.Join(r.Errors...), "differs")
+	})
+}
+
+// An append of a killed run arrives after the next run has read the target.
+func TestEventsThatArriveDuringARunAreStoredOnce(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "a-1", "a-1", "a-1", "a-1")
+		first, err := from.ReadEvent(t.Context(), "a-1", eventstore.Start)
+		require.NoError(t, err)
+		j := job(to, from)
+		j.OnPlan = func(transfer.Report) {
+			e := first.Event
+			to.must(to.AppendOne(t.Context(), "a-1", eventstore.NoStream, eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: e.Data}))
+		}
+		run(t, j)
+		require.Equal(t, from.written(), to.written())
+	})
+}
+
+func TestAScavengeDuringARunIsAnError(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		from.add("a-1", "a-1", "a-1")
+		j := job(to, from)
+		j.OnPlan = func(transfer.Report) {
+			from.setMetadata("a-1", `{"$tb":2}`)
+			_, err := from.Scavenge(t.Context())
+			require.NoError(t, err)
+		}
+		r, err := transfer.Run(t.Context(), j)
+		require.ErrorIs(t, err, transfer.ErrIncomplete)
+		require.ErrorContains(t, errors.Join(r.Errors...), "has removed the event 0")
+		run(t, job(to, from))
+		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
+	})
+}
+
+// Some servers leave events of transactions out of $all.
+func TestAnEventThatAllLacksIsAnError(t *testing.T) {
+	for _, number := range []int64{1, 2} {
+		withTwo(t, func(t *testing.T, to, from side) {
+			tx, err := from.StartTransaction(t.Context(), "a-1", eventstore.NoStream)
+			require.NoError(t, err)
+			event := func() eventstore.EventData { return eventstore.JSONEvent("added", 1) }
+			require.NoError(t, tx.Write(t.Context(), []eventstore.EventData{event(), event(), event()}))
+			from.must(tx.Commit(t.Context()))
+			time.Sleep(time.Second)
+			from.add("b-1")
+			from.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+				var page pb.ReadAllEventsCompleted
+				if f.Command != messages.ReadAllEventsForwardCompleted || proto.Unmarshal(f.Body, &page) != nil {
+					return eventstoretest.Pass
+				}
+				page.Events = slices.DeleteFunc(page.Events, func(e *pb.ResolvedEvent) bool { return e.GetEvent().GetEventNumber() == number })
+				body, _ := proto.Marshal(&page)
+				return eventstoretest.Replace(f.Command, body)
+			})
+			r, err := transfer.Run(t.Context(), job(to, from))
+			require.ErrorIs(t, err, transfer.ErrRefused)
+			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("lacks the event ", number))
+		})
+	}
+}
+
+func TestARunEndsWhenTheTargetDoesNotReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, from := newSide(t, "4.1"), newSide(t, "4.1")
+		from.add("a-1")
+		var lost atomic.Int64
+		to.server.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			if f.Command == messages.WriteEvents {
+				lost.Add(1)
+				return eventstoretest.Drop
+			}
+			return eventstoretest.Pass
+		})
+		_, err := transfer.Run(t.Context(), job(to, from))
+		require.Error(t, err)
+		require.Positive(t, lost.Load())
+	})
+}
+
+func TestAStreamThatHasMovedIsNotDeleted(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		require.NoError(t, to.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		from.add("a-1", "a-2", "a-3", "a-4", "a-4")
+		from.setMetadata("a-4", `{"$tb":1}`)
+		var want [][]string
+		for range 2 {
+			for _, user := range []eventstore.CallOption{eventstore.As("app", "secret"), nil} { // app may not read $all
+				j := job(to, from)
+				j.To, j.Select.Category, j.InUse = transfer.ToServer(transfer.Server{Client: to.Client, Calls: user}), "a", true
+				require.Equal(t, 4, run(t, j).Streams)
+			}
+			if want == nil {
+				require.Equal(t, from.shown("a-4"), to.shown("a-4"))
+				to.add("a-3")
+				want = [][]string{to.shown("a-1"), to.shown("a-2"), to.shown("a-3")}
+				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				from.must(from.HardDelete(t.Context(), "a-2", eventstore.Any))
+			}
+		}
+		require.Equal(t, want, [][]string{to.shown("a-1"), to.shown("a-2"), to.shown("a-3")})
+	})
+}
+
+func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
+	withTwo(t, func(t *testing.T, to, from side) {
+		_, err := transfer.Run(t.Context(), job(to, from))
+		require.ErrorIs(t, err, transfer.ErrNothing)
+		require.NoError(t, from.server.Admin(t).CreateUser(t.Context(), admin.NewUser{Login: "app", FullName: "App", Password: "secret"}))
+		require.NoError(t, from.SetSystemSettings(t.Context(), eventstore.SystemSettings{UserStreams: &eventstore.ACL{Read: []string{"app"}}}))
+		from.add("a-1")
+		synctest.Wait()
+		j := job(to, from)
+		j.AcceptAccess = true
+		r := run(t, j)
+		require.Equal(t, 1, r.Streams)
+		require.Contains(t, notes(r), "default access lists of the server are not copied")
+		require.Contains(t, notes(r), `users are not copied: create them on the target ("app")`)
+	})
+}

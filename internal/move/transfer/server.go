@@ -1,0 +1,189 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// patience is how long one call may take. The client repeats it during this time, so a server can be started again.
+const patience = time.Minute
+
+// Server is a client with the options for each of its calls.
+type Server struct {
+	Client *eventstore.Client
+	Calls  eventstore.CallOption // may be nil
+}
+
+// calls returns the options of a call. Reads go to the leader, because a follower can miss the last events.
+func (s Server) calls() eventstore.CallOption {
+	if s.Calls == nil {
+		return eventstore.RequireLeader(true)
+	}
+	return eventstore.Options(eventstore.RequireLeader(true), s.Calls)
+}
+
+// page reads a page without resolving links. A stream that does not exist or is soft-deleted has an empty one.
+func (s Server) page(ctx context.Context, stream string, from eventstore.Checkpoint, count int, opts ...eventstore.ReadOption) (eventstore.Page, error) {
+	return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
+		return s.Client.ReadPage(ctx, stream, from, count, append(opts, s.calls(), eventstore.RawLinks())...)
+	})
+}
+
+// patiently reads a page with a time limit.
+func patiently(ctx context.Context, read func(context.Context) (eventstore.Page, error)) (eventstore.Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	page, err := read(ctx)
+	if errors.Is(err, eventstore.ErrStreamNotFound) {
+		page.End, err = true, nil
+	}
+	return page, err
+}
+
+// last returns the last event of a stream. Its field Event is nil if there is none.
+func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEvent, error) {
+	for from := eventstore.End; ; {
+		page, err := s.page(ctx, stream, from, 1, eventstore.Backward())
+		if len(page.Events) > 0 {
+			return page.Events[0], err
+		}
+		if err != nil || page.End {
+			return eventstore.ResolvedEvent{}, err
+		}
+		from = page.Next
+	}
+}
+
+// Same reports whether two clients reach the same database, under whatever addresses. It has the same first and last
+// event at the same positions, with the same times. It returns false if a user may not read $all.
+func Same(ctx context.Context, to, from Server) bool {
+	has := func(at eventstore.Checkpoint, want *eventstore.ResolvedEvent) bool {
+		page, _ := to.page(ctx, eventstore.AllStreams, at, 1)
+		if len(page.Events) == 0 || want.Event == nil {
+			return false
+		}
+		got := &page.Events[0]
+		return got.Position == want.Position && got.Event.ID == want.Event.ID && got.Event.Created.Sub(want.Event.Created).Abs() < time.Millisecond
+	}
+	first, _ := from.page(ctx, eventstore.AllStreams, eventstore.Start, 1)
+	if len(first.Events) == 0 || !has(eventstore.Start, &first.Events[0]) { // then positions of one are not valid in the other
+		return false
+	}
+	last, _ := from.last(ctx, eventstore.AllStreams)
+	return has(eventstore.AtPosition(last.Position), &last)
+}
+
+// errEnough ends a read without an error.
+var errEnough = errors.New("enough")
+
+// read calls f for the events of a stream up to its end, or until f returns an error.
+func (s Server) read(
+	ctx context.Context, stream string, from eventstore.Checkpoint, f func(*eventstore.ResolvedEvent) error, opts ...eventstore.ReadOption,
+) error {
+	pages := s.Client.Pager(stream, 0, append(opts, s.calls(), eventstore.RawLinks())...)
+	defer pages.Close()
+	for {
+		page, err := patiently(ctx, func(ctx context.Context) (eventstore.Page, error) { return pages.Read(ctx, from) })
+		for i := 0; err == nil && i < len(page.Events); i++ {
+			err = f(&page.Events[i])
+		}
+		if errors.Is(err, errEnough) {
+			return nil
+		}
+		if err != nil || page.End {
+			return err
+		}
+		from = page.Next
+	}
+}
+
+// span is a part of the log of a server. The zero value is the empty part at its start.
+type span struct {
+	from eventstore.Checkpoint
+	end  eventstore.Position // of its last event
+	time time.Time           // of this event
+	any  bool                // it is not empty
+}
+
+// next returns the part of the log from the end of another part to the present end.
+func (s Server) next(ctx context.Context, before span) (span, error) {
+	next := span{from: before.from, end: before.end}
+	if before.any {
+		next.from = eventstore.AfterPosition(before.end)
+	}
+	last, err := s.last(ctx, eventstore.AllStreams)
+	if err != nil || last.Event == nil {
+		return next, err
+	}
+	if !next.from.IsStart() && last.Position.Compare(before.end) < 0 {
+		return next, fmt.Errorf("the log ends at %v, but it has reached %v before: the server has lost events", last.Position, before.end)
+	}
+	next.time = last.Event.Created
+	next.end, next.any = last.Position, next.from.IsStart() || last.Position != before.end
+	return next, nil
+}
+
+// scan calls f for the events in a part of the log. It may leave out those that are not selected. step may be nil.
+func (s Server) scan(ctx context.Context, part span, selection *scope.Selection, step *Step, f func(*eventstore.ResolvedEvent) error) error {
+	if !part.any {
+		return nil
+	}
+	begin, _ := part.from.Position()
+	if step != nil {
+		step.Total.Store(part.end.Commit - begin.Commit)
+	}
+	return s.read(ctx, eventstore.AllStreams, part.from, func(e *eventstore.ResolvedEvent) error {
+		if e.Position.Compare(part.end) > 0 {
+			return errEnough
+		}
+		if step != nil {
+			step.Events.Add(1)
+			step.Done.Store(e.Position.Commit - begin.Commit)
+		}
+		return f(e)
+	}, selection.Filter())
+}
+
+// streamOf returns the stream that an event belongs to, and whether the event is its metadata.
+func streamOf(e *eventstore.Event) (name string, isMetadata bool) {
+	return strings.CutPrefix(e.Stream, streammeta.Prefix)
+}
+
+// workers is how many streams are read or written at the same time.
+const workers = 256
+
+// each calls f for the streams side by side, until a call fails.
+func each(ctx context.Context, streams []*stream, f func(context.Context, *stream) error) error {
+	return eachIndex(ctx, len(streams), func(ctx context.Context, i int) error { return f(ctx, streams[i]) })
+}
+
+// eachIndex is each for the numbers from 0 to n-1.
+func eachIndex(ctx context.Context, n int, f func(context.Context, int) error) error {
+	if n == 1 {
+		return f(ctx, 0)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var next atomic.Int64
+	var running sync.WaitGroup
+	for range min(workers, n) {
+		running.Go(func() {
+			for i := int(next.Add(1)); i <= n && ctx.Err() == nil; i = int(next.Add(1)) {
+				if err := f(ctx, i-1); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	return context.Cause(ctx)
+}

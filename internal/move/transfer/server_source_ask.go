@@ -1,0 +1,188 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+
+	"github.com/google/uuid"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// $all does not say what a stream shows. It has hidden events, it can have events of an append that was never completed,
+// and some servers leave out events of transactions. So a survey ends with a read of each stream that has changed.
+
+// answer is what the source shows of a stream, a moment after the survey.
+type answer struct {
+	known   bool  // the user may read the stream, and it is not hard-deleted
+	found   bool  // it is not soft-deleted
+	first   int64 // the first event that can be read, or one beyond the last
+	last    int64 // -1 if the server does not say it
+	lastID  uuid.UUID
+	changed bool  // $all has an event of the stream after the survey
+	next    int64 // the lowest number of such an event, or -1
+}
+
+// repeat is an event number that $all has more than once. A cluster before 23.10 can keep the first events of an append when
+// its leader fails. They are in $all, but not in the stream, so the next append gets the same numbers.
+type repeat struct {
+	position eventstore.Position // of the last event with this number
+	id       uuid.UUID           // of that event
+	shown    uuid.UUID           // of the event that the stream has, or Nil if it is hidden
+}
+
+func (s *stream) addRepeat(r *eventstore.ResolvedEvent) {
+	if s.repeats == nil {
+		s.repeats = make(map[int64]*repeat)
+	}
+	if s.repeats[r.Event.Number] = (&repeat{position: r.Position, id: r.Event.ID}); r.Event.Number == s.from.last {
+		s.from.lastID = r.Event.ID
+	}
+}
+
+// has reports whether an event of $all is the one that the stream has under its number.
+func (s *stream) has(r *eventstore.ResolvedEvent) bool {
+	switch twice := s.repeats[r.Event.Number]; {
+	case twice == nil:
+		return r.Event.Number <= s.from.last
+	case twice.shown == uuid.Nil, twice.shown == twice.id:
+		return r.Position == twice.position
+	default:
+		return r.Event.ID == twice.shown
+	}
+}
+
+// askAll sets the first and the last event of each stream of the round to those that the source shows.
+func (f *serverSource) askAll(ctx context.Context, p *plan) error {
+	if len(p.round) == 0 {
+		return nil
+	}
+	step := p.begin("reading the streams of the source")
+	step.Total.Store(int64(len(p.round)))
+	answers := make([]answer, len(p.round))
+	err := eachIndex(ctx, len(p.round), func(ctx context.Context, i int) error {
+		defer step.Done.Add(1)
+		step.Events.Add(1)
+		return f.ask(ctx, p.round[i], &answers[i])
+	})
+	if err != nil {
+		return err
+	}
+	// Programs keep writing. The rest of $all says which answers are about a later moment than the survey.
+	later, err := f.next(ctx, f.part)
+	if err != nil {
+		return err
+	}
+	err = f.scan(ctx, later, &p.Select, nil, func(r *eventstore.ResolvedEvent) error {
+		name, isMetadata := streamOf(r.Event)
+		if s := p.byName[name]; s != nil && s.inRound {
+			a := &answers[s.index]
+			if a.changed = true; !isMetadata && (a.next < 0 || r.Event.Number < a.next) {
+				a.next = r.Event.Number
+			}
+		}
+		return nil
+	})
+	for i, s := range p.round {
+		s.settleEnd(&answers[i])
+		s.settleFirst(&answers[i])
+	}
+	return err
+}
+
+func (f *serverSource) ask(ctx context.Context, s *stream, a *answer) error {
+	if *a = (answer{first: s.from.last + 1, last: -1, next: -1}); s.from.hard {
+		return nil
+	}
+	err := f.readEnds(ctx, s, a)
+	var refused *eventstore.ServerError
+	switch {
+	case errors.Is(err, eventstore.ErrStreamDeleted):
+	case errors.Is(err, eventstore.ErrAccessDenied) && rulesOf(s.from.metadata).MaxAge == 0: // $all has the rest
+	case errors.Is(err, eventstore.ErrAccessDenied):
+		s.fail("%w", err)
+	case errors.As(err, &refused):
+		s.fail("the source cannot read the stream, so check its metadata: %w", err)
+	default:
+		a.known = true
+		return err
+	}
+	return nil
+}
+
+func (f *serverSource) readEnds(ctx context.Context, s *stream, a *answer) error {
+	read := func(from eventstore.Checkpoint, opts ...eventstore.ReadOption) (eventstore.Page, error) {
+		return patiently(ctx, func(ctx context.Context) (eventstore.Page, error) {
+			page, err := f.Client.ReadPage(ctx, s.name, from, 1, append(opts, f.calls(), eventstore.RawLinks())...)
+			a.found = a.found || err == nil
+			return page, err
+		})
+	}
+	end, err := read(eventstore.End, eventstore.Backward())
+	if a.last = end.Last; err != nil || len(end.Events) == 0 { // events are hidden from the first one on
+		return err
+	}
+	if a.lastID, a.first = end.Events[0].Event.ID, 0; s.from.version != eventstore.NoStream || s.from.run > 0 {
+		begin, err := read(eventstore.Start)
+		if a.first = s.from.last + 1; len(begin.Events) > 0 {
+			a.first = begin.Events[0].Event.Number
+		} else if err == nil && !begin.End {
+			err = f.read(ctx, s.name, begin.Next, func(r *eventstore.ResolvedEvent) error {
+				a.first = r.Event.Number
+				return errEnough
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for number, twice := range s.repeats {
+		page, err := read(eventstore.At(number))
+		if err != nil {
+			return err
+		}
+		if len(page.Events) > 0 && page.Events[0].Event.Number == number {
+			twice.shown = page.Events[0].Event.ID
+		}
+	}
+	return nil
+}
+
+// settleEnd corrects the last event of a stream.
+func (s *stream) settleEnd(a *answer) {
+	from := &s.from
+	switch {
+	case a.next >= 0 && a.next <= from.last: // the events from there on were the rest of an append that was cut
+		from.last, from.lastID = a.next-1, uuid.Nil
+	case !a.known, !a.found && (from.soft || a.changed), a.last < 0 && a.found:
+	case a.last > from.last && a.next != from.last+1:
+		// See docs/maintainers/protocol.md, "Faults that lose events".
+		s.fail("$all of the source lacks the event %d: if that is so in the next run too, update the server", from.last+1)
+	case a.last < from.last, a.last == from.last && a.lastID != uuid.Nil:
+		from.last, from.lastID = a.last, a.lastID
+	}
+	from.run = min(from.run, from.last+1)
+}
+
+// settleFirst sets the first event of a stream that can be read.
+func (s *stream) settleFirst(a *answer) {
+	from := &s.from
+	byRules, expires := from.first(), rulesOf(from.metadata).MaxAge > 0
+	switch s.first = min(a.first, from.last+1); {
+	case !a.known && !expires, a.changed && from.soft:
+		s.first = byRules
+	case a.changed && !expires: // then the answer can hide more than the survey
+		s.first = min(s.first, byRules)
+	case a.changed, !a.known, from.last < 0:
+	case s.first < from.firstByRules(): // for example, a server before 4.0 ignores numbers of more than 32 bits
+		from.soft, from.ignored, from.metadata = false, true, withoutRetention(from.metadata)
+	case from.soft && a.found && rulesOf(from.metadata).TruncateBefore == streammeta.Deleted32:
+		// From 4.0 on, this number is only a large $tb. The next one cannot be taken for a delete.
+		from.soft, from.metadata = false, streammeta.WithTruncateBefore(from.metadata, streammeta.Deleted32+1)
+	}
+	if s.first < from.run {
+		s.fail("$all of the source lacks the event %d, but has events before it: if a scavenge has removed it, truncate the stream before %d",
+			from.run-1, from.run)
+	}
+}

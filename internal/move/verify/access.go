@@ -1,0 +1,136 @@
+package verify
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/access"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+const policySettings = "$authorization-policy-settings"
+
+// permissions has what decides who may read the streams of a server that have no access list of their own.
+type permissions struct {
+	defaults *access.Settings
+	ofAll    access.List
+	policies []byte
+}
+
+func (d *side) readPermissions(ctx context.Context) (p permissions, err error) {
+	data := map[string]*[]byte{access.SettingsStream: new([]byte), policySettings: &p.policies, streammeta.Prefix + eventstore.AllStreams: nil}
+	err = parallel(ctx, manyReads, slices.Collect(maps.Keys(data)), func(ctx context.Context, name string) error {
+		switch e, _, err := d.final(ctx, name); {
+		case e == nil:
+			return err
+		case data[name] == nil:
+			p.ofAll = metadataOf(e.Event).rules().ACL
+		default:
+			*data[name] = e.Event.Data
+		}
+		return nil
+	})
+	p.defaults = access.ParseSettings(*data[access.SettingsStream])
+	return p, err
+}
+
+// readers returns the roles that have a permission on a stream with an access list.
+func (p *permissions) readers(stream string, own *access.List, right access.Right) []string {
+	if own[right] != nil {
+		return own[right]
+	}
+	return p.defaults.Of(stream)[right]
+}
+
+// newReader returns a role that is among the readers of the target, but not of the source, or "".
+func newReader(from, to []string) string {
+	i := slices.IndexFunc(to, func(role string) bool { return role != eventstore.RoleAdmins && !slices.Contains(from, role) })
+	if i < 0 || slices.Contains(from, eventstore.RoleAll) {
+		return ""
+	}
+	return to[i]
+}
+
+// compareDefaults reports default access lists and policies that let a user read more on the target.
+func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
+	if v.AcceptAccess {
+		return nil
+	}
+	var both [2]permissions
+	err := parallel(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
+		both[d.index], err = d.readPermissions(ctx)
+		return err
+	})
+	if err != nil {
+		return v.noteRefused(err, "the default access lists are not verified")
+	}
+	const advice = "; correct that, or pass --accept access"
+	from, to := &both[source], &both[target]
+	if role := newReader(from.readers(eventstore.AllStreams, &from.ofAll, access.Read), to.readers(eventstore.AllStreams, &to.ofAll, access.Read)); role != "" {
+		v.add(r, eventstore.AllStreams, differs("the role %q may read it only on the target"+advice, role))
+	}
+	if len(from.policies) > 0 && !streammeta.Same(from.policies, to.policies) {
+		v.add(r, policySettings, differs("the source has authorization policies, and the target has none or others"+advice))
+	}
+	for _, s := range v.streams {
+		for _, right := range []access.Right{access.Read, access.MetaRead} {
+			role := newReader(from.defaults.Of(s.name)[right], to.defaults.Of(s.name)[right])
+			if t := &s.in[source]; role != "" && s.inSource && t.metadata.rules().ACL[right] == nil && !t.hard {
+				v.add(r, access.SettingsStream, differs("the role %q may read %q or its metadata only on the target"+advice, role, s.name))
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// noteRefused adds a note for a read that the user may not make, and returns any other error.
+func (v *Verifier) noteRefused(err error, what string) error {
+	p, other := refused(err)
+	if other != nil || p.kind != isUnreadable {
+		return err
+	}
+	v.notes.add(what+", because "+p.text, "")
+	return nil
+}
+
+// ofProjection is what a system projection writes when it creates a stream.
+var ofProjection = &metadata{data: []byte(`{"$acl":{"$r":"$all","$mr":"$all"}}`), obeyed: true}
+
+func (d *side) recordProjected(name string, m *metadata) {
+	if differentKey(ofProjection, m) == "" {
+		delete(d.projected, name)
+	} else {
+		d.projected[strings.Clone(name)] = m
+	}
+}
+
+// compareProjected compares the metadata that users have set on the streams of projections, such as the access list of
+// $ce-salary. Their $tb is not copied, because the links get other numbers.
+func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
+	for _, name := range slices.Sorted(maps.Keys(v.to.projected)) {
+		if v.from.projected[name] == nil {
+			v.notes.add("only the target has its own metadata on streams of projections", quote(name))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(v.from.projected)) {
+		want, got := v.from.projected[name], v.to.projected[name]
+		if v.to.blind {
+			var err error
+			if got, err = v.to.readMetadata(ctx, name); err != nil {
+				p, err := refused(err)
+				if v.add(r, "stream "+quote(name), p); err != nil {
+					return err
+				}
+				continue
+			}
+		}
+		if key := differentKey(want, got); key != "" {
+			v.add(r, "stream "+quote(name), differs("its metadata differ in %s", key))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,279 @@
+package verify
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+const (
+	noteGroupLater    = "groups have changed in the source since they were copied: stop their consumers, and repeat the command"
+	noteGroupRuns     = "groups have their own checkpoint on the target, which differs from that in the source: if that was only a test, delete them there and repeat the copy"
+	noteGroupOnly     = "the target has groups that the source does not have"
+	noteGroupPosition = "the positions of groups are not verified, because "
+)
+
+type groupKey struct{ stream, name string }
+
+func keyOf(g *groupconfig.Group) groupKey { return groupKey{g.Stream, g.Name} }
+
+func (k groupKey) String() string { return fmt.Sprintf("group %q of %q", k.name, k.stream) }
+
+func (k groupKey) parked() string {
+	return groupconfig.Prefix + k.stream + "::" + k.name + groupconfig.ParkedSuffix
+}
+
+// creation is the moment at which a group was created. A group that begins at the end, and has no checkpoint, begins there.
+type creation struct {
+	position eventstore.Position
+	last     int64 // the last event of its stream at that moment
+	exact    bool  // otherwise a scavenge may have removed an earlier moment
+}
+
+// creations has the groups in one event of a stream that stores groups.
+type creations struct {
+	next int64 // the number of the next event
+	of   map[groupKey]creation
+}
+
+func (v *Verifier) recordGroups(d *side, r *eventstore.ResolvedEvent) error {
+	groups, err := groupconfig.Decode(r.Event)
+	if err != nil {
+		return &readError{d, err}
+	}
+	before, now := cmp.Or(d.creations[r.Event.Stream], new(creations)), &creations{r.Event.Number + 1, make(map[groupKey]creation)}
+	for i := range groups {
+		key := keyOf(&groups[i])
+		c, known := before.of[key]
+		if !known {
+			c = creation{position: r.Position, last: -1, exact: r.Event.Number == before.next}
+			if s := v.byName[key.stream]; s != nil {
+				c.last = s.in[d.index].last
+			}
+		}
+		now.of[key] = c
+	}
+	d.creations[strings.Clone(r.Event.Stream)] = now
+	return nil
+}
+
+func (d *side) creationOf(key groupKey) (creation, bool) {
+	for _, list := range d.creations {
+		if c, known := list.of[key]; known {
+			return c, true
+		}
+	}
+	return creation{}, false
+}
+
+// readGroups returns the selected groups of a server.
+func (v *Verifier) readGroups(ctx context.Context, d *side) ([]groupconfig.Group, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	groups, err := groupconfig.Read(ctx, d.client)
+	if err != nil {
+		return nil, &readError{d, err}
+	}
+	return slices.DeleteFunc(groups, func(g groupconfig.Group) bool { return !v.Select.HasGroupsOf(g.Stream) }), nil
+}
+
+// stamp changes whenever a group changes.
+type stamp struct {
+	settings                   string
+	checkpoint, parked, replay int64 // the numbers of the last ones
+}
+
+func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, err error) {
+	s.settings = fmt.Sprint(g.Settings, g.From, g.Filter)
+	parked := keyOf(g).parked()
+	last := map[string]*int64{groupconfig.CheckpointStream(g.Stream, g.Name): &s.checkpoint, parked: &s.parked, streammeta.Prefix + parked: &s.replay}
+	err = parallel(ctx, len(last), slices.Collect(maps.Keys(last)), func(ctx context.Context, stream string) (err error) {
+		_, *last[stream], err = d.final(ctx, stream)
+		return err
+	})
+	return s, err
+}
+
+// RememberGroups records the state of the groups of the source. Call it before the last round of a copy. After then can tell
+// a group that has changed since from one that was copied wrong. Without that call, or if it fails, each is the latter. It
+// may be called during After.
+func (v *Verifier) RememberGroups(ctx context.Context) {
+	if !v.Groups {
+		return
+	}
+	groups, err := v.readGroups(ctx, v.from)
+	stamps := make([]stamp, len(groups))
+	err = cmp.Or(err, parallel(ctx, manyReads, indexes(groups), func(ctx context.Context, i int) (err error) {
+		stamps[i], err = v.from.readStamp(ctx, &groups[i])
+		return err
+	}))
+	if err == nil {
+		byKey := make(map[groupKey]stamp, len(groups))
+		for i := range groups {
+			byKey[keyOf(&groups[i])] = stamps[i]
+		}
+		v.remembered.Store(&byKey)
+	}
+}
+
+func indexes[T any](items []T) []int {
+	list := make([]int, len(items))
+	for i := range list {
+		list[i] = i
+	}
+	return list
+}
+
+// group is a group of the source.
+type group struct {
+	groupKey
+
+	in       [2]*groupconfig.Group // that of the target is nil if it has none
+	places   [2]place
+	problem  *problem // in its settings or its parked messages
+	skipped  string   // an event that the source has not handled, and that the target does not deliver
+	repeated string   // one that the source has handled, and that the target delivers again
+}
+
+// compareGroups compares the groups. Its cost depends on their number and on their parked messages.
+func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
+	if !v.Groups {
+		return nil
+	}
+	var stored [2][]groupconfig.Group
+	err := parallel(ctx, 2, []*side{v.from, v.to}, func(ctx context.Context, d *side) (err error) {
+		stored[d.index], err = v.readGroups(ctx, d)
+		return err
+	})
+	if err != nil {
+		return v.groupsRefused(r, err)
+	}
+	r.Groups = len(stored[source])
+	groups, byKey := make([]*group, r.Groups), make(map[groupKey]*group)
+	for i := range groups {
+		g := &group{groupKey: keyOf(&stored[source][i])}
+		g.in[source], groups[i], byKey[g.groupKey] = &stored[source][i], g, g
+	}
+	for i := range stored[target] {
+		key := keyOf(&stored[target][i])
+		if s := v.byName[key.stream]; byKey[key] != nil {
+			byKey[key].in[target] = &stored[target][i]
+		} else if v.alone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
+			v.add(r, key.String(), differs("only the target has it; delete it there, or pass --no-groups"))
+		} else {
+			v.notes.add(noteGroupOnly, key.String())
+		}
+	}
+	err = parallel(ctx, manyGroups, groups, func(ctx context.Context, g *group) (err error) {
+		if g.problem, err = v.compareGroup(ctx, g); err != nil {
+			g.problem, err = refused(err)
+		}
+		return err
+	})
+	if err == nil {
+		err = v.comparePositionsInLog(ctx, groups)
+	}
+	for _, g := range groups {
+		if err == nil {
+			err = v.addGroup(ctx, r, g)
+		}
+	}
+	return err
+}
+
+// manyGroups is how many groups are compared at the same time.
+const manyGroups = 64
+
+// groupsRefused handles an error of reading the groups. It is no problem if the log of the source has none.
+func (v *Verifier) groupsRefused(r *Report, err error) error {
+	p, err := refused(err)
+	for _, list := range v.from.creations {
+		for key := range list.of {
+			if v.Select.HasGroupsOf(key.stream) {
+				v.add(r, "the list of groups", p)
+				return err
+			}
+		}
+	}
+	if err == nil {
+		v.notes.add("the source has no groups, and those of the target are not verified, because "+p.text, "")
+	}
+	return err
+}
+
+func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error) {
+	from, to := g.in[source], g.in[target]
+	switch {
+	case to == nil:
+		return behind("the target does not have it"), nil
+	case from.Filter.String() != to.Filter.String():
+		return differs("its filter is %s on the target, and %s in the source", cmp.Or(to.Filter.String(), "none"), cmp.Or(from.Filter.String(), "none")), nil
+	}
+	want, got := reflect.ValueOf(effective(from)), reflect.ValueOf(effective(to))
+	for i := range want.NumField() {
+		if !want.Field(i).Equal(got.Field(i)) {
+			return differs("its setting %s is %#v on the target, and %#v in the source", want.Type().Field(i).Tag.Get("json"), got.Field(i), want.Field(i)), nil
+		}
+	}
+	if p, err := v.findPlaces(ctx, g); p != nil || err != nil {
+		return p, err
+	}
+	return v.compareParked(ctx, g)
+}
+
+// effective returns the settings of a group with one value for each meaning.
+func effective(g *groupconfig.Group) groupconfig.Settings {
+	const never = math.MaxInt32
+	s := g.Settings
+	s.ResolveLinks = s.ResolveLinks && g.Filter == nil // a copy creates a filtered group with raw links
+	s.MessageTimeout = cmp.Or(s.MessageTimeout, never)
+	s.CheckpointAfter = cmp.Or(s.CheckpointAfter, never)
+	return s
+}
+
+// addGroup adds the problem of a group to the report, or a note if a consumer or the server explains it.
+func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
+	p, harmless := g.problem, false
+	switch {
+	case p != nil:
+	case g.skipped != "":
+		p = differs("on the target it skips %s, which it has not handled in the source; if only a test has used it there, delete it", g.skipped)
+	case g.repeated != "" && g.places[source].exact:
+		p, harmless = behind("on the target it gets %s again, which it has handled in the source", g.repeated), true
+	default:
+		return nil
+	}
+	// A copy leaves a group alone that runs on the target. With a filter, its checkpoint moves even without a consumer.
+	if g.problem == nil && g.places[target].stored && (!v.alone || harmless && g.in[target].Filter != nil) {
+		v.notes.add(noteGroupRuns, g.String())
+		return nil
+	}
+	if remembered := v.remembered.Load(); remembered != nil && p.kind != isUnreadable {
+		now, err := v.from.readStamp(ctx, g.in[source])
+		if err != nil {
+			return err
+		}
+		before := (*remembered)[g.groupKey]
+		explained := before.settings != now.settings || harmless && before.checkpoint != now.checkpoint ||
+			g.problem != nil && (before.parked != now.parked || before.replay != now.replay)
+		if explained && (harmless || !v.Stopped) {
+			v.notes.add(noteGroupLater, g.String())
+			return nil
+		}
+		if explained {
+			p = behind("%s; it has changed in the source during the last round", p.text)
+		}
+	}
+	v.add(r, g.String(), p)
+	return nil
+}

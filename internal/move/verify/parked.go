@@ -1,0 +1,104 @@
+package verify
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+)
+
+const linkType = "$>"
+
+// parseLink returns the event that a link points to. The number is -1 if the text is no link.
+func parseLink(text string) (stream string, number int64) {
+	digits, stream, _ := strings.Cut(text, "@")
+	number, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil || stream == "" {
+		return "", -1
+	}
+	return stream, number
+}
+
+// readParked returns what the parked messages of a group point to, as NUMBER@STREAM. A link into the stream of a projection
+// has another number on each server, so it is followed. A message that is no link is named by its id.
+func (d *side) readParked(ctx context.Context, key groupKey) (messages []string, err error) {
+	var indirect []int
+	err = d.open(key.parked(), eventstore.Start).each(ctx, func(r *eventstore.ResolvedEvent) error {
+		text := r.Event.ID.String()
+		if r.Event.Type == linkType {
+			text = string(r.Event.Data)
+			if stream, number := parseLink(text); number >= 0 && scope.KindOf(stream).Fate == scope.Projected {
+				indirect = append(indirect, len(messages))
+			}
+		}
+		if r.Event.Type == scope.FillerType {
+			text = "a filler"
+		}
+		messages = append(messages, text)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return messages, parallel(ctx, manyGroups, indirect, func(ctx context.Context, i int) error {
+		stream, number := parseLink(messages[i])
+		link, _, err := d.first(ctx, stream, eventstore.At(number))
+		if link != nil && link.Event.Number == number && link.Event.Type == linkType {
+			messages[i] = string(link.Event.Data)
+		}
+		return err
+	})
+}
+
+// replays reports whether a parked message of a group has an event that a copy can have.
+func (v *Verifier) replays(g *group, message string) bool {
+	name, number := parseLink(message)
+	if s := v.byName[name]; s != nil {
+		return s.has(number) || number > s.in[source].last && s.in[source].deleted == 0
+	}
+	return number < 0 && !strings.HasPrefix(message, "-1@") || number >= 0 && !scope.OfServer(name) && !scope.Renumbered(g.stream)
+}
+
+// compareParked compares the events that a replay of the parked messages of a group would deliver.
+func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error) {
+	if scope.Matches(v.Select.Exclude, g.parked()) {
+		return nil, nil
+	}
+	surplus, count := make(map[string]int), 0 // of the source, and of both servers
+	var own [2]*metadata
+	for _, d := range []*side{v.to, v.from} {
+		messages, err := d.readParked(ctx, g.groupKey)
+		if err == nil && len(messages) > 0 {
+			own[d.index], err = d.readMetadata(ctx, g.parked())
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, message := range messages {
+			if !v.replays(g, message) {
+				continue
+			}
+			count++
+			if surplus[message] += [...]int{source: 1, target: -1}[d.index]; surplus[message] == 0 {
+				delete(surplus, message)
+			}
+		}
+	}
+	messages := slices.Sorted(maps.Keys(surplus))
+	extra := slices.IndexFunc(messages, func(message string) bool { return surplus[message] < 0 })
+	lacking := slices.IndexFunc(messages, func(message string) bool { return surplus[message] > 0 })
+	switch used := g.places[target].stored && !v.alone; {
+	case extra >= 0 && !used:
+		return differs("only the target has the parked message %.200q", messages[extra]), nil
+	case lacking >= 0:
+		return behind("the target lacks the parked message %.200q", messages[lacking]), nil
+	case used:
+	case count > 0 && differentKey(own[source], own[target]) != "":
+		return differs("the metadata of its parked messages differ in %s", differentKey(own[source], own[target])), nil
+	}
+	return nil, nil
+}

@@ -1,0 +1,327 @@
+package verify
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
+)
+
+// stream is what is known about one selected stream.
+type stream struct {
+	name   string
+	in     [2]trace
+	unread int64 // about how many bytes of its events are not compared yet, on both servers together
+	// twice has the event numbers that a log has more than once. A cluster before 23.10 can keep the first events of an
+	// append in $all when its leader fails. They are not in the stream, so the next append gets the same numbers.
+	twice map[int64]bool
+
+	// At the last comparison, both servers have shown the same events from first to last. It is empty if first > last.
+	first, last int64
+	problem     *problem
+
+	inSource bool // the source has the stream, or has had it
+	changed  bool // it is in Verifier.changed
+	later    bool // it is in Verifier.later
+}
+
+func newStream(name string, inSource bool) stream {
+	return stream{name: name, in: [2]trace{{last: -1}, {last: -1}}, last: -1, inSource: inSource}
+}
+
+// has reports whether both servers show an event number.
+func (s *stream) has(number int64) bool { return s.first <= number && number <= s.last }
+
+// A page has at most 4 MiB. So that few such pages are in memory, only fewReads long streams are compared at the same time.
+const (
+	eventOverhead = 128
+	longStream    = 256 << 10
+	fewReads      = 8
+)
+
+// SampleSize is how many short streams a round of a copy reads although they are equal in the logs, and how many although
+// they are deleted in both. A read of such a stream costs more than copying it, and can only find that $all of the source is
+// wrong about its end. The copy asks the source about that too. Run reads each stream.
+const SampleSize = 250
+
+func beyondSample(count *int) bool {
+	*count++
+	return *count > SampleSize
+}
+
+// compareChanged compares the streams that have changed, and then finds those that have changed again meanwhile.
+func (v *Verifier) compareChanged(ctx context.Context) error {
+	var short, long []*stream
+	var done atomic.Int64
+	var equal, deleted int
+	for _, s := range v.changed {
+		switch {
+		case !v.alone && s.equalInLogs() && (beyondSample(&equal) || s.unread > longStream):
+			v.events.Add(s.in[source].last - s.last)
+			s.first, s.last, s.problem = 0, s.in[source].last, nil
+		case !v.alone && s.deletedInLogs() && beyondSample(&deleted):
+			s.first, s.problem = math.MaxInt64, nil
+		case s.unread > longStream:
+			long = append(long, s)
+		default:
+			short = append(short, s)
+		}
+	}
+	compare := func(ctx context.Context, s *stream) (err error) {
+		if s.problem, err = v.compareStream(ctx, s); err != nil {
+			s.problem, err = refused(err)
+		}
+		v.show(startOfStreams, startOfOrder, done.Add(1), int64(len(short)+len(long)))
+		return err
+	}
+	if err := parallel(ctx, manyReads, short, compare); err != nil {
+		return err
+	}
+	if err := parallel(ctx, fewReads, long, compare); err != nil {
+		return err
+	}
+	v.failed = slices.DeleteFunc(v.failed, func(s *stream) bool { return s.changed })
+	for _, s := range v.changed {
+		if s.changed, s.unread = false, 0; s.problem != nil {
+			v.failed = append(v.failed, s)
+		}
+	}
+	if v.changed = nil; v.alone { // a copy may be running
+		if err := v.findLater(ctx, v.to); err != nil {
+			return err
+		}
+	}
+	return v.findLater(ctx, v.from)
+}
+
+// view is what one server shows of a stream.
+type view struct {
+	*cursor
+
+	metadata *metadata
+	first    int64 // the first event that it shows, or -1
+}
+
+func (w *view) softDeleted() bool { return w.presence == notFound && w.metadata.softDeleted() }
+
+// compareStream returns the first difference in a stream.
+func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, error) {
+	from := &view{v.from.open(s.name, eventstore.Start), s.in[source].metadata, -1}
+	to := &view{v.to.open(s.name, eventstore.Start), s.in[target].metadata, -1}
+	defer from.close()
+	defer to.close()
+	if v.to.blind {
+		var err error
+		if to.metadata, err = v.to.readMetadata(ctx, s.name); err != nil {
+			p, err := refused(err)
+			if err != nil {
+				return nil, err
+			}
+			v.notes.add("the metadata of streams are not verified, because "+p.text, quote(s.name))
+			to.metadata = from.metadata
+		}
+	}
+	// Only metadata can hide events that were equal.
+	if s.last >= 0 && from.metadata == nil && to.metadata == nil {
+		from.skipTo(s.last)
+		to.skipTo(s.last)
+	} else if s.last >= 0 {
+		from.single, to.single = true, true
+	}
+	inEvents, err := v.compareEvents(ctx, s, from, to)
+	if err != nil || !s.inSource || inEvents != nil && inEvents.firm {
+		return inEvents, err
+	}
+	for _, w := range []*view{to, from} {
+		if err := w.findLast(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	return compareEnds(from, to, inEvents), nil
+}
+
+// compareEvents compares the events that both servers show. It goes on after an event that only one of them shows, so that
+// a stream that changes all the time is not left to the last round.
+func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view) (p *problem, err error) {
+	known := *s
+	previous := int64(-2) // the last equal event
+	defer func() {
+		if previous < 0 {
+			s.first = math.MaxInt64
+		}
+	}()
+	if from.from.IsStart() {
+		s.first = math.MaxInt64
+	}
+	hidden := int64(-1) // the last event that only the source has shown
+	for {
+		// The target is first, because its events are younger. So what has expired there has expired in the source too.
+		got, err := to.next(ctx)
+		if err != nil {
+			return nil, err
+		}
+		want, err := from.next(ctx)
+		if s.inSource = s.inSource || want != nil; err != nil || !s.inSource {
+			return nil, err
+		}
+		switch {
+		case got == nil:
+			if want != nil && to.first < 0 {
+				hidden = want.Number
+			}
+			return v.checkHidden(ctx, s, hidden, p)
+		case want == nil || got.Number < want.Number:
+			p = cmp.Or(p, onlyInTarget(got, from, to))
+			next := known.last + 1 // an earlier round has seen the events before it
+			if want != nil {
+				next = min(next, want.Number)
+			}
+			to.skipTo(max(next, got.Number+1))
+		case want.Number < got.Number:
+			hidden = want.Number
+			from.take()
+		default:
+			if field := differentField(want, got); field != "" {
+				previous = -2
+				p = differs("the event %d has %s on the target", got.Number, field)
+				p.firm = true
+				return p, nil
+			}
+			if previous != got.Number-1 && (previous >= 0 || got.Number < s.first) {
+				s.first = got.Number
+			}
+			if previous = got.Number; known.has(previous) {
+				previous = known.last
+			} else {
+				v.events.Add(1)
+			}
+			s.last = max(s.last, previous)
+			from.skipTo(previous + 1)
+			to.skipTo(previous + 1)
+		}
+	}
+}
+
+// next returns the head of the stream, or nil.
+func (w *view) next(ctx context.Context) (*eventstore.Event, error) {
+	r, err := w.head(ctx)
+	if r == nil {
+		return nil, err
+	}
+	if w.last = max(w.last, r.Event.Number); w.first < 0 {
+		w.first = r.Event.Number
+	}
+	return r.Event, nil
+}
+
+// differentField says how two events with the same number differ. It never quotes their data.
+func differentField(want, got *eventstore.Event) string {
+	switch {
+	case got.Type == scope.FillerType && want.Type != scope.FillerType:
+		return "a filler in its place"
+	case got.ID != want.ID:
+		return "another id"
+	case got.Type != want.Type:
+		return "another type"
+	case got.JSON != want.JSON:
+		return "another JSON flag"
+	case !bytes.Equal(got.Data, want.Data):
+		return "other data"
+	case !bytes.Equal(got.Metadata, want.Metadata):
+		return "other metadata"
+	}
+	return ""
+}
+
+// onlyInTarget returns the problem of an event that the source does not show, or nil if it has expired sooner there.
+func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
+	switch {
+	case e.Type == scope.FillerType:
+		return differs("the target shows the filler %d", e.Number)
+	case from.metadata.rules().MaxAge > 0 && to.metadata.rules().MaxAge > 0:
+		return nil
+	}
+	return &problem{kind: kindOfChange(from, to), text: "the target shows the event " + itoa(e.Number) + ", and the source does not"}
+}
+
+// checkHidden returns the problem of an event that the source has shown, and the target has not. p has precedence.
+func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *problem) (*problem, error) {
+	if number < 0 || p != nil {
+		return p, nil
+	}
+	if s.in[source].metadata.rules().MaxAge > 0 {
+		if still, err := v.from.shows(ctx, s.name, number); !still {
+			return nil, err
+		}
+	}
+	return differs("the source shows the event %d, and the target does not", number), nil
+}
+
+// findLast finds the last number of a stream that was not read to its end, or that shows no event.
+func (w *view) findLast(ctx context.Context, s *stream) error {
+	if w.presence == hardDeleted || w.last >= 0 && w.ended && len(w.events) == 0 || w.presence == notFound && !w.metadata.softDeleted() {
+		return nil
+	}
+	e, last, err := w.side.final(ctx, s.name)
+	if w.last = max(w.last, last); e != nil {
+		w.last = max(w.last, e.Event.Number)
+	} else if w.last < 0 {
+		w.last = s.in[w.side.index].last
+	}
+	return err
+}
+
+// compareEnds returns the most telling difference in a stream. inEvents is the first one in its events, or nil.
+func compareEnds(from, to *view, inEvents *problem) *problem {
+	switch {
+	case from.presence == hardDeleted && to.presence == hardDeleted:
+		return nil
+	case from.presence == hardDeleted:
+		return behind("it is hard-deleted in the source, but not on the target")
+	case to.presence == hardDeleted:
+		return differs("it is hard-deleted on the target, but not in the source")
+	case to.last > from.last:
+		return differs("the target has further events: its last one is %d, and that of the source is %d", to.last, from.last)
+	case to.last < from.last && to.last < 0:
+		return behind("the target does not have it")
+	case to.last < from.last:
+		return behind("the target lacks the events from %d to %d", to.last+1, from.last)
+	case from.softDeleted() && !to.softDeleted() && from.last >= 0: // newer servers do not store the delete of an empty stream
+		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted in the source, but not on the target"}
+	case to.softDeleted() && !from.softDeleted():
+		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted on the target, but not in the source"}
+	}
+	if key := differentKey(from.metadata, to.metadata); key != "" {
+		return &problem{kind: kindOfChange(from, to), text: "its metadata differ in " + key}
+	}
+	if inEvents != nil || from.softDeleted() {
+		return inEvents
+	}
+	// A copy raises $tb to hide fillers and expired events. Beyond the end of the stream, it would hide future events.
+	want, got := from.metadata.rules().TruncateBefore, to.metadata.rules().TruncateBefore
+	if got < want && !to.metadata.quotes(from.metadata) || got > max(want, from.last+1) {
+		return &problem{kind: kindOfChange(from, to), text: "its metadata differ in " + streammeta.KeyTruncateBefore}
+	}
+	return nil
+}
+
+// copyLag is how long after the source has replaced metadata a running copy may still write the old ones.
+const copyLag = 10 * time.Second
+
+// kindOfChange guesses from the times of the metadata whether the source has changed them after they were copied. Either
+// kind fails the verification.
+func kindOfChange(from, to *view) kind {
+	switch want, got := from.metadata, to.metadata; {
+	case want == nil:
+	case got == nil, want.created > got.created, want.replaces && want.created > got.created-int64(copyLag):
+		return isBehind
+	}
+	return isDifferent
+}

@@ -1,0 +1,227 @@
+// Package verify compares a copy with its source. It shares no state with the code that copies, and writes nothing.
+//
+// A round has four steps:
+//
+//  1. It reads what is new in $all of both servers. That tells which streams have changed, and their metadata (log.go).
+//  2. It reads these streams on both servers, and compares what they show (stream.go, metadata.go). See SampleSize.
+//  3. It reads the rest of $all of the source. A stream that has changed there is left to the next round.
+//  4. It reads the new parts of both logs side by side, to compare their order (order.go).
+//
+// The last round also compares the groups, and who may read the copy. The first round reads everything, and each later one
+// only what was written since. If a server no longer has the event at which its log ended, the next round is a first one.
+// Memory grows with the number of streams, and by 64 bytes for each 64 KiB of the log.
+package verify
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/move/scope"
+)
+
+// Options say what the target must have.
+type Options struct {
+	Select       scope.Selection
+	Groups       bool // the groups on the selected streams, with their parked messages
+	Unordered    bool // $all may have another order
+	AcceptAccess bool // the default access lists of the target may let users read more
+	Stopped      bool // the writers have stopped before the last round of a copy, so a later event is an error
+}
+
+// Progress has counters that another goroutine may read during a round. The zero value counts nothing.
+type Progress struct {
+	Events      *atomic.Int64 // that are read in the log of the source
+	Done, Total *atomic.Int64
+}
+
+// Round describes a round of a copy.
+type Round struct {
+	UpTo     eventstore.Position // the target must have what the log of the source has up to here
+	Last     bool                // it must have the groups too
+	Progress Progress
+}
+
+// Verifier compares two servers. Use either Run or, for each round of a copy, After. After an error it is of no further use.
+type Verifier struct {
+	Options
+
+	from, to *side
+	byName   map[string]*stream
+	streams  []*stream // in the order in which the logs have them
+	changed  []*stream // since they were last compared
+	failed   []*stream // those with a problem
+	later    []*stream // those that a server has changed after the part of its log that is read
+	newest   *stream   // the one that the source has changed last
+	order    order
+	events   atomic.Int64 // that are equal
+
+	alone      bool                               // no copy has said how far the target must be
+	remembered atomic.Pointer[map[groupKey]stamp] // see RememberGroups
+	progress   Progress
+	notes      notes
+}
+
+// New returns a verifier for a copy on the server to. The user of from needs permission to read $all.
+func New(to, from *eventstore.Client, o Options) *Verifier {
+	return &Verifier{Options: o, from: newSide(source, from), to: newSide(target, to), byName: make(map[string]*stream), order: newOrder()}
+}
+
+const (
+	// settleTime is how long a server gets for a write that follows another one by itself, and a copy to catch up.
+	settleTime = 300 * time.Millisecond
+	// maxCatchUps is how many more rounds Run makes while a server keeps changing.
+	maxCatchUps = 5
+)
+
+// Run compares the present state of both servers. Writers and a copy may be running. The error is ErrDiffers, ErrBehind or
+// ErrUnreadable if the report has problems.
+func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
+	v.alone = true
+	v.setProgress(progress)
+	for catchUps := 0; ; catchUps++ {
+		if err := v.readLogs(ctx, nil); err != nil {
+			return Report{}, err
+		}
+		if len(v.changed) == 0 && catchUps > 0 {
+			break
+		}
+		if err := v.compareChanged(ctx); err != nil {
+			return Report{}, err
+		}
+		if len(v.failed)+len(v.later) == 0 || catchUps == maxCatchUps {
+			break
+		}
+		if err := pause.For(ctx, settleTime); err != nil {
+			return Report{}, err
+		}
+	}
+	r, err := v.conclude(ctx, true)
+	if err == nil {
+		err = v.checkSelection(&r)
+	}
+	return r, err
+}
+
+// After compares what has changed on either server since its last call. Its errors are those of Run.
+func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
+	v.setProgress(round.Progress)
+	if err := v.readLogs(ctx, &round.UpTo); err != nil {
+		return Report{}, err
+	}
+	if len(v.changed) > 0 || round.Last {
+		if err := v.compareChanged(ctx); err != nil {
+			return Report{}, err
+		}
+	}
+	if slices.ContainsFunc(v.failed, func(s *stream) bool { return !s.later }) {
+		// A write to a soft-deleted stream makes the source write new metadata a moment later.
+		if err := pause.For(ctx, settleTime); err != nil {
+			return Report{}, err
+		}
+		if err := v.findLater(ctx, v.from); err != nil {
+			return Report{}, err
+		}
+	}
+	return v.conclude(ctx, round.Last)
+}
+
+// conclude compares what is not about a single stream, and returns the report of a round.
+func (v *Verifier) conclude(ctx context.Context, last bool) (Report, error) {
+	var r Report
+	if err := v.compareOrder(ctx); err != nil {
+		return r, err
+	}
+	for _, s := range v.failed {
+		if s.problem.firm || !s.later {
+			v.add(&r, "stream "+quote(s.name), s.problem)
+		}
+	}
+	v.add(&r, eventstore.AllStreams, v.order.problem)
+	if last {
+		for _, compare := range []func(context.Context, *Report) error{v.compareDefaults, v.compareProjected, v.compareGroups, v.checkEnds} {
+			if err := compare(ctx, &r); err != nil {
+				return r, err
+			}
+		}
+		v.count(&r)
+	}
+	v.progress.Done.Store(endOfRound) // the last compared event is seldom the last one of the log
+	r.Events, r.Notes = v.events.Load(), v.notes.list()
+	return r, r.err()
+}
+
+// checkEnds reports what has happened to the servers during the last round.
+func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
+	for _, d := range []*side{v.from, v.to} {
+		if lost, err := d.findEnd(ctx); err != nil {
+			return err
+		} else if lost {
+			v.add(r, d.String(), differs("it has lost events during the verification"))
+		}
+	}
+	for _, s := range v.later {
+		switch {
+		case v.alone:
+			v.add(r, "stream "+quote(s.name), behind("it is still being written"))
+		case v.Stopped:
+			v.add(r, "stream "+quote(s.name), behind("the source has changed it after the last round: the writers were not stopped"))
+		default:
+			v.notes.add(noteLater, quote(s.name))
+		}
+	}
+	return nil
+}
+
+func (v *Verifier) count(r *Report) {
+	for _, s := range v.streams {
+		if s.inSource {
+			r.Streams++
+		} else if !s.later {
+			v.notes.add(noteOnlyTarget, quote(s.name))
+		}
+	}
+}
+
+// checkSelection returns an error if a selected name is not in the source, where a comparison would find no difference.
+func (v *Verifier) checkSelection(r *Report) error {
+	for _, name := range v.Select.Streams {
+		if s := v.byName[name]; v.Select.Has(name) && (s == nil || !s.inSource) {
+			return fmt.Errorf("%w: the source does not have the stream %q", ErrNothing, name)
+		}
+	}
+	prefix := v.Select.Category + "-"
+	if v.Select.Category != "" && !slices.ContainsFunc(v.streams, func(s *stream) bool { return s.inSource && strings.HasPrefix(s.name, prefix) }) {
+		return fmt.Errorf("%w: the source has no stream that begins with %q", ErrNothing, prefix)
+	}
+	if r.Streams+r.Groups == 0 {
+		return fmt.Errorf("%w: the source has no streams, or all of them are excluded", ErrNothing)
+	}
+	return nil
+}
+
+// The shares of the steps of a round in its progress.
+const (
+	startOfSource  = 0
+	startOfTarget  = 2_000
+	startOfStreams = 4_000
+	startOfOrder   = 7_000
+	endOfRound     = 10_000
+)
+
+func (v *Verifier) setProgress(p Progress) {
+	if v.progress = p; p.Total == nil {
+		v.progress = Progress{new(atomic.Int64), new(atomic.Int64), new(atomic.Int64)}
+	}
+	v.progress.Total.Store(endOfRound)
+}
+
+// show sets the progress within the step that has the share from start to end.
+func (v *Verifier) show(start, end, done, total int64) {
+	v.progress.Done.Store(start + (end-start)*min(done, total)/max(total, 1))
+}

@@ -1,0 +1,72 @@
+package access
+
+import (
+	"slices"
+
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+)
+
+// Right is a right on a stream.
+type Right uint8
+
+// The rights on a stream. MetaRead and MetaWrite are those on its metadata.
+const (
+	Read Right = iota
+	Write
+	Delete
+	MetaRead
+	MetaWrite
+	rights // the number of rights
+)
+
+// AllStreams is the name of the whole log in rights.
+const AllStreams = "$all"
+
+// Roles with a special meaning.
+const (
+	roleAll    = "$all" // in an access list: everybody, even anonymous users
+	RoleAdmins = "$admins"
+	RoleOps    = "$ops"
+)
+
+// List has the roles for each right. For a nil list, the defaults apply. An empty list leaves the right to
+// administrators.
+type List [rights][]string
+
+// aclKeys has the keys of $acl by right.
+var aclKeys = [rights]string{"$r", "$w", "$d", "$mr", "$mw"}
+
+// Parse reads the value of $acl. If a key occurs twice, the last one counts. An unknown key makes the list invalid.
+func (a *List) Parse(r *dotnet.JSONReader) bool {
+	*a = List{}
+	if !r.Is(dotnet.Object) {
+		return false
+	}
+	for r.Is(dotnet.Member) {
+		of := slices.Index(aclKeys[:], r.Text)
+		if of < 0 || !parseRoles(r, &a[of]) {
+			return false
+		}
+	}
+	return r.Kind == dotnet.ObjectEnd
+}
+
+// parseRoles reads a role or an array of roles.
+func parseRoles(r *dotnet.JSONReader, list *[]string) bool {
+	if !r.Next() {
+		return false
+	}
+	switch r.Kind {
+	case dotnet.Text:
+		*list = []string{r.Text}
+		return true
+	case dotnet.Array:
+		*list = []string{}
+		for r.Is(dotnet.Text) {
+			*list = append(*list, r.Text)
+		}
+		return r.Kind == dotnet.ArrayEnd
+	default:
+		return false
+	}
+}

@@ -1,0 +1,76 @@
+package access
+
+import (
+	"strings"
+
+	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+)
+
+// SettingsStream has the default access lists in its last event.
+const SettingsStream = "$settings"
+
+// Settings has the access lists for streams without their own. It never changes.
+type Settings struct {
+	user, system List
+}
+
+// BuiltInSettings are the defaults if $settings has no lists.
+var BuiltInSettings = &Settings{user: forAll(roleAll), system: forAll(RoleAdmins)}
+
+// forAll returns a list that gives all rights to one role.
+func forAll(role string) (a List) {
+	for r := range a {
+		a[r] = []string{role}
+	}
+	return a
+}
+
+// Of returns the list for a stream.
+func (d *Settings) Of(stream string) *List {
+	if strings.HasPrefix(stream, "$") {
+		return &d.system
+	}
+	return &d.user
+}
+
+// ParseSettings reads the data of an event of $settings. One value of the wrong type makes all of it invalid. Whether
+// the event is marked as JSON does not matter.
+func ParseSettings(data []byte) *Settings {
+	var given Settings
+	if !given.parse(dotnet.NewJSONReader(data)) {
+		return BuiltInSettings
+	}
+	given.user.complete(&BuiltInSettings.user)
+	given.system.complete(&BuiltInSettings.system)
+	return &given
+}
+
+func (d *Settings) parse(r *dotnet.JSONReader) bool {
+	if !r.Is(dotnet.Object) {
+		return false
+	}
+	for r.Is(dotnet.Member) {
+		var ok bool
+		switch r.Text {
+		case "$userStreamAcl":
+			ok = d.user.Parse(r)
+		case "$systemStreamAcl":
+			ok = d.system.Parse(r)
+		default:
+			ok = r.SkipValue()
+		}
+		if !ok {
+			return false
+		}
+	}
+	return r.Kind == dotnet.ObjectEnd
+}
+
+// complete takes the missing rights from another list.
+func (a *List) complete(from *List) {
+	for r := range a {
+		if a[r] == nil {
+			a[r] = from[r]
+		}
+	}
+}

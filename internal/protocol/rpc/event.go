@@ -1,0 +1,124 @@
+package rpc
+
+import (
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// The keys of the map that each event has, and the two content types that servers send.
+const (
+	keyType        = "type"
+	keyContentType = "content-type"
+	keyCreated     = "created"
+	typeJSON       = "application/json"
+	typeBytes      = "application/octet-stream"
+)
+
+// ticksAt1970 is where the times of gRPC begin. Those of TCP begin in the year 1.
+var ticksAt1970 = messages.Ticks(time.Unix(0, 0))
+
+// Record is a stored event with its position.
+type Record struct {
+	messages.EventRecord
+	Commit, Prepare int64
+}
+
+// Event is the message rpcpb.Event.
+type Event struct {
+	HasEvent, HasLink bool // a link whose target does not exist has no event
+	Event, Link       Record
+	Commit            int64 // the position of the link, or else of the event; -1 for none
+	HasRetries        bool
+	Retries           int32
+}
+
+// AppendTo appends the event as the field 1, which is its place in the replies to reads and to consumers. textIDs says
+// that ids are written as text.
+func (e *Event) AppendTo(b []byte, textIDs bool) []byte {
+	var event, link recordForm
+	size := 2 // of no position
+	if e.Commit >= 0 {
+		size = wire.SizeInt(e.Commit)
+	}
+	if e.HasEvent {
+		event.measure(&e.Event, textIDs)
+		size += wire.SizeText(event.size)
+	}
+	if e.HasLink {
+		link.measure(&e.Link, textIDs)
+		size += wire.SizeText(link.size)
+	}
+	if e.HasRetries {
+		size += wire.SizeInt(int64(e.Retries))
+	}
+	b = wire.AppendHead(b, 1, size)
+	if e.HasEvent {
+		b = event.appendTo(b, 1, &e.Event, textIDs)
+	}
+	if e.HasLink {
+		b = link.appendTo(b, 2, &e.Link, textIDs)
+	}
+	if e.Commit >= 0 {
+		b = wire.AppendInt(b, 3, e.Commit)
+	} else {
+		b = wire.AppendHead(b, 4, 0)
+	}
+	if e.HasRetries {
+		b = wire.AppendInt(b, 5, int64(e.Retries))
+	}
+	return b
+}
+
+// recordForm has what is needed twice to encode a record: for its size, and for its bytes.
+type recordForm struct {
+	size    int
+	created [20]byte // as decimal text
+	digits  int
+}
+
+func (f *recordForm) measure(r *Record, textIDs bool) {
+	f.digits = len(strconv.AppendInt(f.created[:0], r.Created-ticksAt1970, 10))
+	f.size = sizeUUID(r.ID, textIDs) + wire.SizeText(wire.SizeText(len(r.Stream))) +
+		wire.SizeInt(r.Number) + wire.SizeInt(r.Prepare) + wire.SizeInt(r.Commit) +
+		sizeEntry(keyType, len(r.Type)) + sizeEntry(keyContentType, len(contentType(r.ContentType))) + sizeEntry(keyCreated, f.digits) +
+		wire.SizeText(len(r.Metadata)) + wire.SizeText(len(r.Data))
+}
+
+func (f *recordForm) appendTo(b []byte, num protowire.Number, r *Record, textIDs bool) []byte {
+	b = appendUUID(wire.AppendHead(b, num, f.size), 1, r.ID, textIDs)
+	b = appendStream(b, 2, r.Stream)
+	b = wire.AppendInt(wire.AppendInt(wire.AppendInt(b, 3, r.Number), 4, r.Prepare), 5, r.Commit)
+	b = appendEntry(b, 6, keyType, r.Type)
+	b = appendEntry(b, 6, keyContentType, contentType(r.ContentType))
+	b = appendEntry(b, 6, keyCreated, f.created[:f.digits])
+	return wire.AppendBytes(wire.AppendBytes(b, 7, r.Metadata), 8, r.Data)
+}
+
+// contentType returns the text for the content type of the TCP protocol.
+func contentType(number int32) string {
+	if number == 1 {
+		return typeJSON
+	}
+	return typeBytes
+}
+
+// appendStream appends an rpcpb.StreamName as the field num.
+func appendStream(b []byte, num protowire.Number, stream string) []byte {
+	return wire.AppendString(wire.AppendHead(b, num, wire.SizeText(len(stream))), 3, stream)
+}
+
+// sizeEntry returns the size of the field that appendEntry appends for a value of n bytes.
+func sizeEntry(key string, n int) int {
+	return wire.SizeText(wire.SizeText(len(key)) + wire.SizeText(n))
+}
+
+// appendEntry appends an entry of the map in the field num.
+func appendEntry[T string | []byte](b []byte, num protowire.Number, key string, value T) []byte {
+	b = wire.AppendHead(b, num, wire.SizeText(len(key))+wire.SizeText(len(value)))
+	return append(wire.AppendHead(wire.AppendString(b, 1, key), 2, len(value)), value...)
+}

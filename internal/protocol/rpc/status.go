@@ -1,0 +1,135 @@
+package rpc
+
+import (
+	"encoding/base64"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+)
+
+// Code says how a call has ended.
+type Code int32
+
+// The codes of gRPC.
+const (
+	OK Code = iota
+	Canceled
+	Unknown
+	InvalidArgument
+	DeadlineExceeded
+	NotFound
+	AlreadyExists
+	PermissionDenied
+	ResourceExhausted
+	FailedPrecondition
+	Aborted
+	OutOfRange
+	Unimplemented
+	Internal
+	Unavailable
+	DataLoss
+	Unauthenticated
+)
+
+// Status is the end of a call.
+type Status struct {
+	Code     Code
+	Message  string
+	Trailers []string // names and values in turn; official clients tell errors apart by the trailer "exception"
+	Details  []*rpcpb.Status_Detail
+}
+
+// NewStatus returns a status. trailers has names and values in turn.
+func NewStatus(code Code, message string, trailers ...string) *Status {
+	return &Status{Code: code, Message: message, Trailers: trailers}
+}
+
+// Error implements error.
+func (s *Status) Error() string { return fmt.Sprintf("gRPC status %d: %s", s.Code, s.Message) }
+
+// maxValue bounds a header that has a text of the client, such as the name of a stream. Clients drop a reply whose
+// headers have more than 8 KiB.
+const maxValue = 1 << 10
+
+// Write adds the status to a header. Each name gets a prefix, which is http.TrailerPrefix after the first message.
+func (s *Status) Write(h http.Header, prefix string) {
+	h[prefix+"Grpc-Status"] = []string{strconv.Itoa(int(s.Code))}
+	if s.Message != "" {
+		h[prefix+"Grpc-Message"] = []string{escape(s.Message, true)}
+	}
+	for i := 0; i+1 < len(s.Trailers); i += 2 {
+		h[prefix+http.CanonicalHeaderKey(s.Trailers[i])] = []string{strings.TrimSpace(escape(s.Trailers[i+1], false))}
+	}
+	if len(s.Details) > 0 {
+		whole := &rpcpb.Status{Code: int32(s.Code), Message: strings.ToValidUTF8(s.Message, "?"), Details: s.Details}
+		encoded, _ := proto.Marshal(whole) // it fails only for a text that is not UTF-8
+		h[prefix+"Grpc-Status-Details-Bin"] = []string{base64.RawStdEncoding.EncodeToString(encoded)}
+	}
+}
+
+// escape writes each byte that a header cannot have as %XX, and cuts a long text. percent says whether % is escaped too.
+func escape(text string, percent bool) string {
+	var b strings.Builder
+	for _, r := range text {
+		if b.Len() >= maxValue {
+			break
+		}
+		if r >= ' ' && r <= '~' && (r != '%' || !percent) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, c := range []byte(string(r)) {
+			_, _ = fmt.Fprintf(&b, "%%%02X", c)
+		}
+	}
+	return b.String()
+}
+
+// ReadStatus returns the status in the headers or the trailers of a reply, or nil if they have none.
+func ReadStatus(h http.Header) *Status {
+	code, err := strconv.ParseInt(h.Get("Grpc-Status"), 10, 32)
+	if err != nil {
+		return nil //nolint:nilerr // a header without a number is no status
+	}
+	s := &Status{Code: Code(code), Message: h.Get("Grpc-Message")}
+	if s.Code == OK {
+		return s
+	}
+	if text, err := url.PathUnescape(s.Message); err == nil {
+		s.Message = text
+	}
+	for name := range h {
+		s.Trailers = append(s.Trailers, strings.ToLower(name), h.Get(name))
+	}
+	var whole rpcpb.Status
+	encoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(h.Get("Grpc-Status-Details-Bin"), "="))
+	if err == nil && proto.Unmarshal(encoded, &whole) == nil {
+		s.Details = whole.GetDetails()
+	}
+	return s
+}
+
+// Trailer returns the value of the trailer with a name in lower case, or "".
+func (s *Status) Trailer(name string) string {
+	for i := 0; i+1 < len(s.Trailers); i += 2 {
+		if s.Trailers[i] == name {
+			return s.Trailers[i+1]
+		}
+	}
+	return ""
+}
+
+// FinalStatus returns the status of a reply whose body was read to its end, or nil. A reply without messages may have it
+// in its headers.
+func FinalStatus(reply *http.Response) *Status {
+	if s := ReadStatus(reply.Trailer); s != nil {
+		return s
+	}
+	return ReadStatus(reply.Header)
+}
