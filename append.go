@@ -30,7 +30,7 @@ const maxEventSize = 16<<20 - 10_000
 // NoStream, and a hard-deleted one also with Any.
 //
 // "All or none" has one limit: a cluster before 23.10 can keep only the first events when its leader fails.
-// docs/appending.md says what follows from that.
+// docs/reference/appends.md says what follows from that.
 //
 // Events without an id get one. When there is no reply, the client sends the append again with the same ids. With
 // NoStream or an event number as the expected version, the events are stored once. With Any and StreamExists, the

@@ -21,7 +21,7 @@ type PendingWrite struct {
 //
 // Pending appends to one stream share requests. Those that succeed are stored in the order of the calls. The exception
 // is appends with Any or StreamExists whose event ids the caller has chosen: a retry, or a server from 20.6 on, can change
-// their order among each other. Appends to different streams can overtake each other. docs/appending.md has the details.
+// their order among each other. Appends to different streams can overtake each other. docs/reference/appends.md has the details.
 //
 // Do not change the events or their data before Wait has returned the result.
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {

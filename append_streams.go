@@ -34,7 +34,7 @@ type StreamAppend struct {
 //
 // The server stores metadata as a JSON object, and adds the keys $schema.name and $schema.format. Metadata that would
 // change in another way are an ErrArgument. So are links, and names of streams that differ only in case.
-// docs/appending.md lists the rules.
+// docs/reference/appends.md lists the rules.
 //
 // AppendStreams first waits for the results of the earlier appends of this client to these streams. When there is no
 // reply, it looks for the events in the streams before it sends them again. If it cannot tell whether they are stored,

@@ -17,7 +17,7 @@
 //
 // # Packages
 //
-// To store events that depend on earlier ones (docs/writing.md of the repository compares them):
+// To store events that depend on earlier ones (docs/how-to/choose-a-write-api.md of the repository compares them):
 //
 //   - eventsrc computes values (aggregates) from events, and stores events that depend on these values. Its storages are
 //     a server, bbolt, PostgreSQL, SQLite and DynamoDB.
@@ -25,7 +25,7 @@
 //     atomicstore/atomicgrpc offers this over gRPC.
 //   - The module chief processes commands over gRPC, with rules in any language.
 //
-// To receive events (docs/choosing.md compares them):
+// To receive events (docs/reference/subscriptions.md compares them):
 //
 //   - subscription delivers the events of a stream, first the stored ones and then new ones: a catch-up subscription.
 //   - listener calls a handler for each event of a stream, and stores a checkpoint.

@@ -154,7 +154,7 @@ func WithMaxInFlight(n int) Option { return option(func(o *options) { o.MaxInFli
 func WithMaxInFlightBytes(n int) Option { return option(func(o *options) { o.MaxInFlightBytes = n }) }
 
 // WithBatches sets whether pending appends to one stream may share a request, which makes them several times faster.
-// A cluster before 23.10 can keep only the first part of a request when its leader fails. docs/appending.md says when
+// A cluster before 23.10 can keep only the first part of a request when its leader fails. docs/reference/appends.md says when
 // to use this option. Default: yes with a single node, and with a cluster whose gossip reports 23.10 or later.
 func WithBatches(yes bool) Option { return option(func(o *options) { o.Batches = &yes }) }
 

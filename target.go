@@ -31,7 +31,7 @@ type Target struct {
 	TLS bool
 	// User and Password are the credentials of the client. Without any, requests are anonymous.
 	User, Password string
-	// Settings are the keys after the question mark, such as {"timeout": "2s"}. docs/settings.md lists them.
+	// Settings are the keys after the question mark, such as {"timeout": "2s"}. docs/reference/settings.md lists them.
 	// ParseTarget translates the keys of other clients to these.
 	Settings map[string]string
 }
@@ -49,7 +49,7 @@ type Target struct {
 //	kurrentdb://[user:password@]host[:port],...        a cluster by the addresses of some nodes
 //	kurrentdb+discover://[user:password@]name[:port]   a cluster by its DNS name
 //
-// Settings follow after a question mark, such as tcp://node?name=billing&maxAttempts=3. docs/settings.md lists them. A
+// Settings follow after a question mark, such as tcp://node?name=billing&maxAttempts=3. docs/reference/settings.md lists them. A
 // connection string of the .NET client is a target too, such as "ConnectTo=tcp://node:1113; HeartbeatTimeout=500".
 // Errors never contain the password.
 func ParseTarget(s string) (Target, error) {

@@ -77,7 +77,7 @@
 //	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
 //	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
 //
-// All faults work but those of Server.Intercept. See docs/official-clients.md.
+// All faults work but those of Server.Intercept. See docs/how-to/official-clients.md.
 //
 // # Virtual time
 //

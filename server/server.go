@@ -60,7 +60,7 @@ type Config struct {
 	// log is in memory, and lost when the server ends.
 	//
 	// If the file of the log is removed, replaced or shortened while the server runs, the server ends, and Close returns
-	// an error that wraps ErrLogRemoved. docs/backup.md says how to go on.
+	// an error that wraps ErrLogRemoved. docs/how-to/restore.md says how to go on.
 	DB string
 	// Secure is a second address, for TCP clients with TLS. It needs Config.TLS. By default there is no such address.
 	Secure string

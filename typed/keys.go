@@ -102,7 +102,7 @@ func (m *memoryKeys) Erase(_ context.Context, person string) error {
 //
 // Erase appends an event and truncates the stream before it. So the stream shows that there was a key, and data whose key
 // was never there give ErrKeyMissing. The key stays in $all and on the disk until a scavenge removes it.
-// docs/typed-events.md says when each version of the server does so.
+// docs/reference/typed.md says when each version of the server does so.
 func StreamKeys(c *eventstore.Client, prefix string) Keys { return &streamKeys{c, prefix} }
 
 type streamKeys struct {

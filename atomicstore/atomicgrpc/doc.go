@@ -13,6 +13,6 @@
 // A message to the client has all events of a scope, and at most 4 MiB, which gRPC clients accept by default. A client that
 // accepts more sends the number of bytes in the header max-receive-bytes. Do not set grpc.MaxSendMsgSize of the server below that.
 //
-// A request beyond a limit gets a result with failed, and the stream stays open. docs/atomic-store.md lists all such cases for
+// A request beyond a limit gets a result with failed, and the stream stays open. docs/how-to/atomic-store.md lists all such cases for
 // the authors of clients.
 package atomicgrpc

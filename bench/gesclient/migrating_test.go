@@ -2,7 +2,7 @@ package main
 
 import "github.com/jdextraze/go-gesclient/client"
 
-// The code with go-gesclient in docs/migrating.md. It is only compiled.
+// The code with go-gesclient in docs/how-to/migrate.md. It is only compiled.
 func _(conn client.Connection, apply func([]byte), event *client.EventData) error {
 	version := client.ExpectedVersion_NoStream
 	for next, end := 0, false; !end; {

@@ -1,4 +1,4 @@
-# An image of eventstore serve for tests, see docs/container.md. GoReleaser builds it from a folder that has the program
+# An image of eventstore serve for tests, see docs/how-to/container.md. GoReleaser builds it from a folder that has the program
 # for Linux. No instruction runs a program, so one machine builds both architectures without emulation.
 
 FROM scratch AS folders

@@ -8,12 +8,12 @@
 //
 // eventstore help lists the commands, and eventstore help COMMAND their flags. The manual has the rest:
 //
-//   - docs/command.md: the client, its variables and its exit codes
-//   - docs/status.md: status
-//   - docs/test-server.md: dev
-//   - docs/embedded-server.md: serve
-//   - docs/moving.md: copy, export, import and translate
-//   - docs/backup.md: backup and salvage
-//   - docs/gateway.md: gateway
-//   - docs/page.md: page
+//   - docs/reference/cli.md: the client, its variables and its exit codes
+//   - docs/how-to/incidents.md: status
+//   - docs/how-to/test-server.md: dev
+//   - docs/reference/embedded-server.md: serve
+//   - docs/how-to/move-data.md: copy, export, import and translate
+//   - docs/how-to/restore.md: backup and salvage
+//   - docs/how-to/gateway.md: gateway
+//   - docs/reference/web-ui.md: page
 package main

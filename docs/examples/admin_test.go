@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
-// The code of admin.md.
+// The code of how-to/admin.md.
 
 func _(ctx context.Context) error {
 	a, err := admin.New("kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem")

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of appending.md.
+// The code of reference/appends.md.
 
 func _(ctx context.Context, client *eventstore.Client, withdrawn, deposited eventstore.EventData) ([]eventstore.WriteResult, error) {
 	results, err := client.AppendStreams(ctx, []eventstore.StreamAppend{

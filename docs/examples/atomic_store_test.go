@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of atomic-store.md.
+// The code of how-to/atomic-store.md.
 
 type (
 	LotEvent  interface{ lotEvent() }

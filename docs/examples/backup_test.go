@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of backup.md.
+// The code of how-to/restore.md.
 
 func _(ctx context.Context, srv *server.Server, file *os.File) error {
 	if err := srv.Backup(ctx, file); err != nil {

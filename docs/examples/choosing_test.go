@@ -22,7 +22,7 @@ var errBalanceTooLow = errors.New("the balance is too low")
 // Change is the data of an event of an account.
 type Change struct{ Amount int }
 
-// The code of choosing.md.
+// The code of reference/subscriptions.md.
 
 func _(ctx context.Context, client *eventstore.Client) error {
 	for e, err := range client.ReadStream(ctx, "account-7", eventstore.Start) {

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The code of cluster.md.
+// The code of how-to/clusters.md.
 func Example_addressTranslation() {
 	ctx := context.Background()
 

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of embedded-server.md.
+// The code of reference/embedded-server.md.
 func Example_serverInAProgram() {
 	ctx := context.Background()
 

@@ -14,7 +14,7 @@ import (
 
 var errOrderExists = errors.New("the order exists")
 
-// The code of errors.md.
+// The code of reference/errors.md.
 func _(ctx context.Context, client *eventstore.Client, event eventstore.EventData) error {
 	result, err := client.AppendOne(ctx, "order-7", eventstore.NoStream, event)
 	switch {
@@ -33,7 +33,7 @@ func _(ctx context.Context, client *eventstore.Client, event eventstore.EventDat
 
 // The page has every error that the packages export.
 func TestThePageOfErrorsIsComplete(t *testing.T) {
-	text := page(t, "errors.md")
+	text := page(t, "reference/errors.md")
 	for _, file := range []string{"eventstore", "listener", "persistent"} {
 		api := page(t, "../api/"+file+".txt")
 		for _, name := range regexp.MustCompile(`(?m)^var (Err\w+) error$`).FindAllStringSubmatch(api, -1) {

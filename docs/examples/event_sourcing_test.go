@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of event-sourcing.md.
+// The code of reference/eventsrc.md.
 
 // Account is computed from the events.
 type Account struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// The code of feeding.md. The example examples/search runs a feed.
+// The code of how-to/feeds.md. The example examples/search runs a feed.
 
 func _(
 	ctx context.Context, client *eventstore.Client, accounts *eventsrc.View[AccountEvent, Account], index feed.Index[feed.Value[Account]],

@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The code of indexes.md.
+// The code of how-to/indexes.md.
 
 func _(ctx context.Context, client *eventstore.Client, store listener.Store, handle listener.Handler) error {
 	l, err := listener.New(client, listener.Config{

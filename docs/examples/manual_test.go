@@ -53,7 +53,7 @@ func pages(t *testing.T) []string {
 	return names
 }
 
-// The code of each page is also in a test file of this folder. To change one, change both. The code of observability.md
+// The code of each page is also in a test file of this folder. To change one, change both. The code of how-to/observability.md
 // is in plugin/otel, which is a module of its own, and the programs of the README have their own test.
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
@@ -73,7 +73,7 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		compiled.WriteString(unindented(page(t, "examples/"+file)) + "\n")
 	}
 	for _, name := range pages(t) {
-		if name == "observability.md" || name == "../README.md" {
+		if name == "how-to/observability.md" || name == "../README.md" {
 			continue
 		}
 		for _, block := range codeBlock.FindAllStringSubmatch(page(t, name), -1) {
@@ -175,7 +175,7 @@ func TestTheHeadingsThatCommentsCiteExist(t *testing.T) {
 
 // The pages about the commands serve and dev have a row for each flag.
 func TestThePagesHaveTheFlagsOfTheServers(t *testing.T) {
-	for command, name := range map[string]string{"serve": "embedded-server.md", "dev": "test-server.md"} {
+	for command, name := range map[string]string{"serve": "reference/embedded-server.md", "dev": "how-to/test-server.md"} {
 		help, err := exec.CommandContext(t.Context(), "go", "run", "../../cmd/eventstore", command, "--help").Output()
 		require.NoError(t, err)
 		flag := regexp.MustCompile(`--[a-z-]+`)

@@ -19,7 +19,7 @@ var (
 	correctBalance = updateBalance
 )
 
-// The code of read-models.md.
+// The code of reference/listener.md.
 
 func _(ctx context.Context, client *eventstore.Client) error {
 	l, err := listener.New(client, listener.Config{

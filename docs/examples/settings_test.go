@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The code of settings.md.
+// The code of reference/settings.md.
 func Example_targets() {
 	ctx := context.Background()
 	const target = "tcp://admin:changeit@127.0.0.1:1113"

@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// The code of testing.md.
+// The code of reference/eventstoretest.md.
 
 func TestAnOrderIsStored(t *testing.T) {
 	client := eventstoretest.Run(t).Client(t)

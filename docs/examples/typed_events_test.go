@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// The code of typed-events.md.
+// The code of reference/typed.md.
 
 type (
 	AccountEvent interface{ accountEvent() }

@@ -17,7 +17,7 @@ var (
 	bill            = func(context.Context, eventstore.ResolvedEvent) error { return nil }
 )
 
-// The code of workers.md.
+// The code of reference/persistent.md.
 
 func _(ctx context.Context, client *eventstore.Client) error {
 	settings := persistent.DefaultSettings()

@@ -1,5 +1,5 @@
 // Command booking reserves the rooms of a hotel. A reservation that the guest does not confirm is released after 15 minutes.
-// docs/booking.md explains the program.
+// docs/how-to/booking.md explains the program.
 //
 //	go run -C examples/booking .                # starts the embedded server
 //	go run -C examples/booking . -data /tmp/b   # keeps the events and the calendar in a folder

@@ -4,5 +4,5 @@
 //	telemetry := eventstoreotel.New()
 //	client, err := eventstore.Connect(ctx, target, eventstore.WithHooks(telemetry))
 //
-// The page docs/observability.md of the repository lists the spans, metrics and attributes.
+// The page docs/how-to/observability.md of the repository lists the spans, metrics and attributes.
 package eventstoreotel

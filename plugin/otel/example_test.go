@@ -80,7 +80,7 @@ func Example() {
 	// process order-placed
 }
 
-// The excerpts of docs/observability.md. They are compiled and not run: their server is a real one.
+// The excerpts of docs/how-to/observability.md. They are compiled and not run: their server is a real one.
 
 func ExampleNew() {
 	ctx := context.Background()

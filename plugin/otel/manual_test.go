@@ -20,7 +20,7 @@ import (
 
 func manual(t *testing.T) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "observability.md"))
+	b, err := os.ReadFile(filepath.Join("..", "..", "docs", "how-to", "observability.md"))
 	require.NoError(t, err)
 	return string(b)
 }

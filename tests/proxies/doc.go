@@ -2,7 +2,7 @@
 // workers. The application is busy and idle for long enough to reach each timeout, and the proxy is reloaded in the middle.
 //
 // TestBehindAProxy uses a proxy in memory and virtual time. TestBehindRealProxies uses nginx and HAProxy, both with
-// their default limits and with the configurations of docs/proxy.md. It takes three minutes:
+// their default limits and with the configurations of docs/how-to/proxy.md. It takes three minutes:
 //
 //	.ci/run full proxies
 package proxies

@@ -93,10 +93,10 @@ type setup struct {
 	timesOut     bool // the proxy ends calls
 }
 
-// fromManual returns the block of docs/proxy.md whose language is the name of the program.
+// fromManual returns the block of docs/how-to/proxy.md whose language is the name of the program.
 func (p program) fromManual(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/proxy.md")
+	page, err := os.ReadFile("../../docs/how-to/proxy.md")
 	require.NoError(t, err)
 	_, block, found := strings.Cut(string(page), "```"+p.name+"\n")
 	require.True(t, found)

@@ -31,7 +31,7 @@
 //	chief scavenge [--address HOST:PORT]
 //
 // Both are for the folder of a running chief serve --db, which must have the variable CHIEF_MANAGER_ADDRESS. The page
-// docs/backup.md explains them. Like readside, they have flags for TLS.
+// docs/how-to/restore.md explains them. Like readside, they have flags for TLS.
 //
 // # import
 //

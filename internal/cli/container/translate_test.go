@@ -206,7 +206,7 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 }
 
 func TestTheManualHasTheTable(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/container.md")
+	text, err := os.ReadFile("../../../docs/how-to/container.md")
 	require.NoError(t, err)
 	effects := map[string]effect{"supported": supported, "ignored": ignored, "refused": refused, "refused with TLS": refusedIfSecure}
 	documented, want := make(map[string]effect), make(map[string]effect)

@@ -47,7 +47,7 @@ func (s *Server) routes() []route {
 	}
 }
 
-// Routes returns the handler of the fault routes, which docs/test-server.md describes. It needs a listener of its own,
+// Routes returns the handler of the fault routes, which docs/how-to/test-server.md describes. It needs a listener of its own,
 // which the faults do not affect.
 func (s *Server) Routes() http.Handler {
 	mux := http.NewServeMux()

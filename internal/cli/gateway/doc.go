@@ -1,5 +1,5 @@
 // Package gateway lets TCP clients in any language use a server that has only gRPC. It accepts connections and runs a
-// bridge for each. docs/gateway.md describes it for operators.
+// bridge for each. docs/how-to/gateway.md describes it for operators.
 //
 // A session stands between the socket and the bridge. It checks each request against the limits, and changes the few
 // replies that only our own client would understand. The gateway never repeats a request, and has no login of its own.

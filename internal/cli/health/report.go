@@ -60,7 +60,7 @@ const (
 	Listener   Kind = "listener"
 )
 
-// The verdicts. docs/status.md explains them.
+// The verdicts. docs/how-to/incidents.md explains them.
 const (
 	OK           = "ok"
 	Behind       = "behind"

@@ -1,4 +1,4 @@
-// Package page serves a web page that shows the status, streams, events and groups of a server. docs/page.md describes it.
+// Package page serves a web page that shows the status, streams, events and groups of a server. docs/reference/web-ui.md describes it.
 //
 // The folder files has the HTML, CSS and JavaScript. The JavaScript calls the routes below /api/. Each of them makes a
 // bounded number of requests to the server, with the login of its session. Live views ask again each second, so that the

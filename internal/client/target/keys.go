@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/cluster"
 )
 
-// key is a setting of a target. docs/settings.md lists all keys, which a test compares.
+// key is a setting of a target. docs/reference/settings.md lists all keys, which a test compares.
 type key struct {
 	name string
 	set  func(o *Options, value string) error

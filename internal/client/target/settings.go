@@ -55,7 +55,7 @@ func (t *Target) setNamed(name, value string) error {
 		if t.isGRPC() {
 			names = append(names, officialKeyNames()...)
 		}
-		return fmt.Errorf("%w (docs/settings.md lists all keys)", unknownKey(name, names))
+		return fmt.Errorf("%w (docs/reference/settings.md lists all keys)", unknownKey(name, names))
 	}
 	return t.set(k, value)
 }

@@ -13,12 +13,12 @@ import (
 
 var code = regexp.MustCompile("`([^`]+)`")
 
-// tables reads docs/settings.md and docs/migrating.md: by heading, the rows of the table there.
+// tables reads docs/reference/settings.md and docs/how-to/migrate.md: by heading, the rows of the table there.
 func tables(t *testing.T) map[string][][]string {
 	t.Helper()
-	settings, err := os.ReadFile("../../../docs/settings.md")
+	settings, err := os.ReadFile("../../../docs/reference/settings.md")
 	require.NoError(t, err)
-	migrating, err := os.ReadFile("../../../docs/migrating.md")
+	migrating, err := os.ReadFile("../../../docs/how-to/migrate.md")
 	require.NoError(t, err)
 	found := make(map[string][][]string)
 	heading := ""
@@ -106,9 +106,9 @@ func TestDocumentedTargetsAreValid(t *testing.T) {
 	}
 }
 
-// The targets in docs/cluster.md are valid, and the settings exist.
+// The targets in docs/how-to/clusters.md are valid, and the settings exist.
 func TestGuideToClustersIsValid(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/cluster.md")
+	b, err := os.ReadFile("../../../docs/how-to/clusters.md")
 	require.NoError(t, err)
 	source, err := os.ReadFile("../../../options.go")
 	require.NoError(t, err)

@@ -1,3 +1,3 @@
 // Package clients tests the embedded server with the official clients for Go and Node. It has the tests of
-// docs/official-clients.md.
+// docs/how-to/official-clients.md.
 package clients

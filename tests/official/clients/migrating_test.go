@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// followOrders is the code with the official client in docs/migrating.md.
+// followOrders is the code with the official client in docs/how-to/migrate.md.
 func followOrders(ctx context.Context, client *kurrentdb.Client, commit, prepare uint64, handle func(*kurrentdb.RecordedEvent) error) error {
 	sub, err := client.SubscribeToAll(ctx, kurrentdb.SubscribeToAllOptions{
 		From:   kurrentdb.Position{Commit: commit, Prepare: prepare},
@@ -35,7 +35,7 @@ func followOrders(ctx context.Context, client *kurrentdb.Client, commit, prepare
 	}
 }
 
-// The table of checkpoints in docs/migrating.md: from the same number or position, both clients begin with the same event.
+// The table of checkpoints in docs/how-to/migrate.md: from the same number or position, both clients begin with the same event.
 func TestCheckpointsOfTheOfficialClientCarryOver(t *testing.T) {
 	ctx := t.Context()
 	srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.NoAuth())

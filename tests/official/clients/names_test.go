@@ -124,7 +124,7 @@ func namesIn(cell string) (names []string) {
 }
 
 func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/migrating.md")
+	page, err := os.ReadFile("../../../docs/how-to/migrate.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), namesHeading)
 	require.True(t, found)
@@ -162,6 +162,6 @@ func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
 		}
 	}
 	for _, name := range official {
-		assert.True(t, mapped[name], "docs/migrating.md does not map %s", name)
+		assert.True(t, mapped[name], "docs/how-to/migrate.md does not map %s", name)
 	}
 }

@@ -45,7 +45,7 @@ func TestTheCommandWithNode(t *testing.T) {
 	t.Setenv("PATH", folder+string(filepath.ListSeparator)+os.Getenv("PATH"))
 
 	t.Run("the test of the manual", func(t *testing.T) {
-		page, test := read(t, "../../../docs/official-clients.md"), read(t, "order.test.js")
+		page, test := read(t, "../../../docs/how-to/official-clients.md"), read(t, "order.test.js")
 		require.Contains(t, page, "```js\n"+test+"```\n", "change the page and order.test.js together")
 
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)

@@ -174,7 +174,7 @@ func TestBadInputWritesNothing(t *testing.T) {
 // The step wrappers of .ci/run runs the files with the examples.
 func TestTheExamplesOfTheWrappersAreTested(t *testing.T) {
 	tested := text(t, repository, "tests/wrappers/example.test.mjs") + text(t, repository, "tests/wrappers/test_example.py")
-	pages, err := fs.Glob(repository, "docs/*.md")
+	pages, err := fs.Glob(repository, "docs/*/*.md")
 	require.NoError(t, err)
 	block, usesWrapper := regexp.MustCompile("(?s)```(?:js|python)\n(.*?)```"), regexp.MustCompile(`goeventstore|await start\([{)]|\(eventstore\)`)
 	count := 0
