@@ -244,7 +244,6 @@ var table = []row{
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
 	{pkg: "bench/gesclient/scenarios"},
 	{pkg: "bench/official", imports: []string{"bench/contend"}},
-	{pkg: "bench/servercost", imports: []string{".", "bench/canned", "bench/contend", "server", "messages", "internal/testkit/memnet"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/app/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
