@@ -9,9 +9,9 @@ import (
 )
 
 // The code of reference/settings.md.
-func Example_targets() {
+func Example_connectionStrings() {
 	ctx := context.Background()
-	const target = "tcp://admin:changeit@127.0.0.1:1113"
+	const connString = "tcp://admin:changeit@127.0.0.1:1113"
 
 	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem&timeout=2s")
 	if err != nil {
@@ -19,7 +19,7 @@ func Example_targets() {
 	}
 	_ = client.Close()
 
-	bulk, err := eventstore.Connect(ctx, target, eventstore.WithName("bulk load"), eventstore.WithMaxInFlightBytes(16<<20))
+	bulk, err := eventstore.Connect(ctx, connString, eventstore.WithName("bulk load"), eventstore.WithMaxInFlightBytes(16<<20))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func TestTheTableOfKeysIsComplete(t *testing.T) {
 	source, err := os.ReadFile("../../../options.go")
 	require.NoError(t, err)
 	documented := make(map[string]bool)
-	for _, row := range tables(t)["Keys of a target"] {
+	for _, row := range tables(t)["Settings"] {
 		name := strings.Trim(row[0], "`")
 		require.NotNil(t, keyNamed(name), name)
 		documented[name] = true
@@ -99,7 +99,9 @@ func TestSettingsOfExtremeAreDocumented(t *testing.T) {
 }
 
 func TestDocumentedTargetsAreValid(t *testing.T) {
-	for _, row := range tables(t)["Targets"] {
+	rows := tables(t)["Schemes"]
+	require.NotEmpty(t, rows)
+	for _, row := range rows {
 		target, err := Parse(strings.Trim(row[0], "`"))
 		require.NoError(t, err)
 		require.Equal(t, strings.Replace(strings.Trim(row[0], "`"), ":password@", ":xxxxx@", 1), target.String())
