@@ -28,6 +28,8 @@ const (
 	writeCompat = testenv.Compat
 	// compatFolder has one file for each version of the real server and each protocol.
 	compatFolder = "../../testdata/compat"
+	// compatPage is the page of the manual that lists the results, relative to the root of the repository.
+	compatPage = "docs/reference/server-versions.md"
 )
 
 // The results of a test. After "skipped: " comes the reason.
@@ -165,13 +167,13 @@ func serverInfo(httpURL string) (info admin.Info, err error) {
 }
 
 // testedCommit returns the short name of the commit of a clone. It adds "-dirty" if files differ from the commit.
-// Earlier results and the README do not count, because a run and the next step change them.
+// Earlier results and compatPage do not count, because a run and the next step change them.
 func testedCommit(clone string) (string, error) {
 	commit, err := git(clone, "rev-parse", "--short", "HEAD")
 	if err != nil {
 		return "", err
 	}
-	changed, err := git(clone, "status", "--porcelain", "--", ".", ":!testdata/compat", ":!README.md")
+	changed, err := git(clone, "status", "--porcelain", "--", ".", ":!testdata/compat", ":!"+compatPage)
 	if err != nil {
 		return "", err
 	}
@@ -248,16 +250,10 @@ func (c *compat) write(folder string) error {
 	return os.WriteFile(filepath.Join(folder, c.fileName()), append(text, '\n'), 0o600)
 }
 
-// row returns the row of the table in the README. It names each commit that has results in the file.
+// row returns the row of the table in compatPage.
 func (c *compat) row() string {
-	var commits []string
-	for _, run := range c.Runs {
-		if !slices.Contains(commits, run.Commit) {
-			commits = append(commits, run.Commit)
-		}
-	}
-	return fmt.Sprintf("| [%s](testdata/compat/%s) | %s | %d | %d | %d | %s |",
-		c.Server, c.fileName(), c.Protocol, c.Passed, c.Failed, c.Skipped, strings.Join(commits, ", "))
+	return fmt.Sprintf("| [%s](../../testdata/compat/%s) | %s | %d | %d | %d |",
+		c.Server, c.fileName(), c.Protocol, c.Passed, c.Failed, c.Skipped)
 }
 
 // versionNumbers returns the numbers of a version or of the name of a file, so that 4.1.4 is sorted before 20.10.5.
@@ -271,15 +267,15 @@ func versionNumbers(file string) (numbers []int) {
 	return numbers
 }
 
-// The README must list all results in testdata/compat, also those with failed tests.
-func TestServersOfTheREADME(t *testing.T) {
+// The manual must list all results in testdata/compat, also those with failed tests.
+func TestTheManualListsTheTestedServers(t *testing.T) {
 	if writeCompat.Get() != "" {
 		t.Skip("NOT COMPARED: this run writes the files that the test compares")
 	}
 	files, err := filepath.Glob(filepath.Join(compatFolder, "*.json"))
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
-	rows := []string{"| server | protocol | passed | failed | skipped | tested commit |", "|---|---|---|---|---|---|"}
+	rows := []string{"| Server | Protocol | Passed | Failed | Skipped |", "|---|---|---|---|---|"}
 	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) })
 	for _, file := range files {
 		c, err := readCompat(file)
@@ -300,7 +296,7 @@ func TestServersOfTheREADME(t *testing.T) {
 		}
 		rows = append(rows, c.row())
 	}
-	const file = "../../README.md"
+	const file = "../../" + compatPage
 	page, err := os.ReadFile(file)
 	require.NoError(t, err)
 	const begin, end = "<!-- testdata/compat -->\n", "<!-- end -->\n"
@@ -342,13 +338,14 @@ func TestARunRecordsItsCommit(t *testing.T) {
 	_, err = git(clone, "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgSign=false",
 		"commit", "--allow-empty", "--message", "first")
 	require.NoError(t, err)
-	require.NoError(t, os.MkdirAll(filepath.Join(clone, "testdata", "compat"), 0o750))
 	for _, c := range []struct{ changed, want string }{
 		{"testdata/compat/4.1.4.json", `^[0-9a-f]{7,}$`},
-		{"README.md", `^[0-9a-f]{7,}$`},
+		{compatPage, `^[0-9a-f]{7,}$`},
 		{"client.go", `^[0-9a-f]{7,}-dirty$`},
 	} {
-		require.NoError(t, os.WriteFile(filepath.Join(clone, c.changed), nil, 0o600))
+		file := filepath.Join(clone, c.changed)
+		require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o750))
+		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		commit, err := testedCommit(clone)
 		require.NoError(t, err)
 		require.Regexp(t, c.want, commit, c.changed)

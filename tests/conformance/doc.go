@@ -9,7 +9,7 @@
 //
 // GOEVENTSTORE_TEST_CLUSTER names a real cluster, and GOEVENTSTORE_TEST_CLUSTER_CTL a program that kills and starts its
 // nodes. If GOEVENTSTORE_TEST_COMPAT is set, a run against a real server writes its results to testdata/compat. The
-// README shows these results.
+// manual shows these results in docs/reference/server-versions.md.
 //
 // TestReplay sends the requests from recordings of real servers to the embedded server, and compares all fields of
 // the replies. The recordings are in testdata/captures. The file manifest.tsv there says how each recording is
