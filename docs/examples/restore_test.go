@@ -11,7 +11,7 @@ import (
 
 func _(ctx context.Context, srv *server.Server, file *os.File) error {
 	if err := srv.Backup(ctx, file); err != nil {
-		return err // the copy is not complete
+		return err // the backup is incomplete
 	}
 	return file.Sync()
 }
