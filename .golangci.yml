@@ -102,6 +102,7 @@ linters:
     sloglint:
       attr-only: true
       context: scope
+      forbidden-keys: [error] # the key of an error is err
       key-naming-case: snake
       no-global: all
       static-msg: true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"time"
 
 	"github.com/goeventstore/eventstore/cluster"
@@ -156,6 +157,10 @@ func (c *Client) Stats() Stats {
 		Reconnects: s.Reconnects, LateFrames: s.LateFrames, RoundTrip: s.RoundTrip,
 	}
 }
+
+// Logger returns the logger that the client writes to: the one set with [WithLogger], or the default described there.
+// Listeners, subscriptions and other packages that use the client log to it too. It is never nil.
+func (c *Client) Logger() *slog.Logger { return c.transport.Logger }
 
 // Ping sends a request that does nothing, and waits for the reply. It is queued and repeated like every other call.
 // It is sent after all appends that were made before it.

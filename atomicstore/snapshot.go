@@ -49,7 +49,7 @@ func versionOf[S, E any](events *typed.Registry[E]) snapshotVersion {
 
 func (s *scopes[E, S]) snapshotStream(scope string) string { return s.snapshots + "-" + scope }
 
-func (s *scopes[E, S]) logger() *slog.Logger { return s.server.Client.Transport().Logger() }
+func (s *scopes[E, S]) logger() *slog.Logger { return s.server.Client.Logger() }
 
 // foundSnapshot says what the last snapshot of a scope is good for. At most one field is set.
 type foundSnapshot[S any] struct {

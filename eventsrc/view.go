@@ -248,10 +248,10 @@ func (v *View[E, A]) warn(ctx context.Context, operation, key string, err error)
 // defaultLogger returns the default of ViewConfig.Logger.
 func defaultLogger(events Storage, snapshots SnapshotStorage) *slog.Logger {
 	if s, ok := events.(clientStorage); ok {
-		return s.Client.Transport().Logger()
+		return s.Client.Logger()
 	}
 	if s, ok := snapshots.(clientSnapshots); ok {
-		return s.client.Transport().Logger()
+		return s.client.Logger()
 	}
 	return transport.DefaultLogger()
 }

@@ -279,7 +279,7 @@ func (f *Feed) repeat(ctx context.Context, step string, do func() error) {
 			return
 		}
 		if due, since := reminder.Due(); due {
-			cmp.Or(f.cfg.Listener.Logger, f.client.Transport().Logger()).LogAttrs(ctx, slog.LevelWarn, "a feed has a problem and tries again",
+			cmp.Or(f.cfg.Listener.Logger, f.client.Logger()).LogAttrs(ctx, slog.LevelWarn, "a feed has a problem and tries again",
 				slog.String("feed", f.cfg.Listener.Name), slog.String("step", step), slog.Time("since", since), slog.Any("err", err))
 		}
 		if pause.For(ctx, waits.NextBackOff()) != nil {

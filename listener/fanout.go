@@ -147,7 +147,7 @@ func (f *Fanout) Run(ctx context.Context) error {
 	if err := unlessEnded(ctx, whileOpen(ctx, f.client, f.run)); err != nil {
 		cause = f.wrap(err)
 		if due, _ := f.failures.Due(); due { // a program may call Run again at once
-			logEnd(f.client.Transport().Logger(), cause)
+			logEnd(f.client.Logger(), cause)
 		}
 		f.failures.Over()
 		return cause
@@ -190,7 +190,7 @@ func (f *Fanout) run(ctx context.Context) error {
 			return err
 		}
 		if due, since := reminder.Due(); due {
-			f.client.Transport().Logger().WarnContext(ctx, "a fan-out has lost its subscription and subscribes again",
+			f.client.Logger().WarnContext(ctx, "a fan-out has lost its subscription and subscribes again",
 				slog.String("stream", f.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 		}
 		if pause.For(ctx, waits.NextBackOff()) != nil {
@@ -332,7 +332,7 @@ func (f *Fanout) waitForRoom(ctx context.Context) error {
 		case <-f.hasRoom:
 		case <-f.blocked.C:
 			if due, since := f.reminder.Due(); due {
-				f.client.Transport().Logger().WarnContext(ctx, "a fan-out waits for a consumer that takes no events",
+				f.client.Logger().WarnContext(ctx, "a fan-out waits for a consumer that takes no events",
 					slog.String("stream", f.cfg.Stream), slog.Int64("consumers", f.waiting.Load()), slog.Time("since", since))
 			}
 			f.blocked.Reset(hangTime)

@@ -204,5 +204,5 @@ func (l *Listener) noteNoCheckpoint(ctx context.Context, err error) {
 		level = slog.LevelWarn
 	}
 	l.cfg.Logger.LogAttrs(ctx, level, "a listener begins without a checkpoint", slog.String("listener", l.cfg.Name),
-		slog.String("from", l.cfg.From.String()), slog.Any("reason", err))
+		slog.String("from", l.cfg.From.String()), slog.Any("err", err))
 }

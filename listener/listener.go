@@ -233,7 +233,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	}
 	cfg.CallOptions = slices.Concat(cfg.Call, cfg.CallOptions)
 	if cfg.Logger == nil {
-		cfg.Logger = c.Transport().Logger()
+		cfg.Logger = c.Logger()
 	}
 	l := &Listener{client: c, cfg: cfg, filter: filter, savePause: savePause, status: Status{Checkpoint: cfg.From}}
 	l.replaySlot = make(chan struct{}, 1)

@@ -109,7 +109,7 @@ func (s *streamStore) uncoverLast(ctx context.Context, stream string) (eventstor
 	if _, err := s.client.SetMetadata(ctx, stream, m.Version, m); err != nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 		return 0, fmt.Errorf("the $maxAge of %v hides the checkpoint in stream %q, remove it from the metadata: %w", age, stream, err)
 	}
-	s.client.Transport().Logger().WarnContext(ctx, "removed the $maxAge of a stream with a checkpoint, because it has hidden the checkpoint",
+	s.client.Logger().WarnContext(ctx, "removed the $maxAge of a stream with a checkpoint, because it has hidden the checkpoint",
 		slog.String("stream", stream), slog.Duration("max_age", age))
 	return page.Version(), nil
 }

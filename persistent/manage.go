@@ -38,7 +38,7 @@ func (t target) isAll() bool { return t.stream == eventstore.AllStreams }
 
 // logger returns the logger of the client with some attributes, and then the names of the group.
 func (t target) logger(first ...any) *slog.Logger {
-	return t.client.Transport().Logger().With(append(first, slog.String("stream", t.stream), slog.String("group", t.group))...)
+	return t.client.Logger().With(append(first, slog.String("stream", t.stream), slog.String("group", t.group))...)
 }
 
 func (t target) check(s *Settings) error {

@@ -55,7 +55,7 @@ func (s *Subscription) checkHistory(ctx context.Context) error {
 	}
 	if s.reported != s.trail.Mark {
 		s.reported = s.trail.Mark
-		s.client.Transport().Logger().WarnContext(ctx, "a subscription has found other events before its checkpoint", slog.Any("err", err))
+		s.client.Logger().WarnContext(ctx, "a subscription has found other events before its checkpoint", slog.Any("err", err))
 		s.notify(NoticeBeyond, err)
 	}
 	return ctx.Err() // OnNotice may have ended it, to get no further event

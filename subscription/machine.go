@@ -225,7 +225,7 @@ func (s *Subscription) handleAbsentStream(readErr error) {
 	if s.absent != kind {
 		s.absent = kind
 		if reason != nil {
-			s.client.Transport().Logger().Warn("waiting for the first event of a stream", slog.Any("err", reason))
+			s.client.Logger().Warn("waiting for the first event of a stream", slog.Any("err", reason))
 		}
 		s.notify(kind, reason)
 	}

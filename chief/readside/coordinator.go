@@ -65,7 +65,7 @@ func (c *coordinator) step(ctx context.Context) error {
 
 // logHalted names the shards that are paused or stopped, because a new start does not continue them.
 func (c *coordinator) logHalted(ctx context.Context, a *agreement) {
-	log := c.client.Transport().Logger()
+	log := c.client.Logger()
 	for _, id := range c.processes.self.Sides {
 		var paused, stopped []int
 		for number := range c.cfg.Shards {
@@ -205,7 +205,7 @@ func (c *coordinator) report(ctx context.Context, err error) {
 		return
 	}
 	c.reported = time.Now()
-	c.client.Transport().Logger().LogAttrs(ctx, slog.LevelWarn, "the read sides cannot share the work with other processes, and try again", slog.Any("error", err))
+	c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "the read sides cannot share the work with other processes, and try again", slog.Any("err", err))
 }
 
 // savedCheckpoint returns where a shard is.

@@ -202,8 +202,8 @@ func (w *worker) log(ctx context.Context, level slog.Level, message string, f *f
 	if f.Entity != "" {
 		attributes = append(attributes, slog.String("entity", f.Entity), slog.Int("revision", int(f.Revision)))
 	}
-	attributes = append(attributes, slog.String("error", f.Error))
-	w.client.Transport().Logger().LogAttrs(ctx, level, message, append(attributes, more...)...) //nolint:sloglint // the callers have constants
+	attributes = append(attributes, slog.String("err", f.Error))
+	w.client.Logger().LogAttrs(ctx, level, message, append(attributes, more...)...) //nolint:sloglint // the callers have constants
 }
 
 // errorText returns the text of an error without the prefix of gRPC. It is short enough to be stored.

@@ -209,7 +209,7 @@ func TestResumeAndRestartAfterARepair(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, skipped)
 		p.stop()
-		require.Contains(t, log.String(), `msg="a read side skips an event" read_side=skips shard=1 entity=ann revision=2 error="the database refuses the event"`)
+		require.Contains(t, log.String(), `msg="a read side skips an event" read_side=skips shard=1 entity=ann revision=2 err="the database refuses the event"`)
 		require.Contains(t, log.String(), `msg="a read handler fails, and gets the event again" read_side=accounts`)
 		require.NotContains(t, log.String(), "listener")
 	})

@@ -80,7 +80,7 @@ func (p *processes) logWaits(ctx context.Context) {
 		}
 	}
 	p.mu.Unlock()
-	log := p.client.Transport().Logger()
+	log := p.client.Logger()
 	for _, other := range others {
 		about := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.heard.Add(p.ttl)).Round(p.ttl/100).String())}
 		if other.isLogged {
@@ -159,7 +159,7 @@ func (p *processes) say(ctx context.Context, ended bool) error {
 	written, err := p.client.AppendOne(ctx, p.stream, eventstore.Any, eventstore.JSONEvent("process", self))
 	if err == nil && int64(written.Last) < p.next {
 		p.next = int64(written.Last)
-		p.client.Transport().Logger().LogAttrs(ctx, slog.LevelWarn,
+		p.client.Logger().LogAttrs(ctx, slog.LevelWarn,
 			"EventStore has lost events, as after the restore of a backup: the read models may have results of them", slog.String("stream", p.stream))
 	}
 	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {

@@ -335,7 +335,7 @@ func TestCommandsPrintNoWarningsOfTheClient(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	require.NoError(t, to.withClient(t.Context(), streams{}, func(c *eventstore.Client) error {
-		c.Transport().Logger().Warn("a warning")
+		c.Logger().Warn("a warning")
 		return nil
 	}))
 	require.Empty(t, log.String())

@@ -317,3 +317,10 @@ func TestMessagesWithAndWithoutTheClient(t *testing.T) {
 	require.NoError(t, c.Call(c.NextTicket(), echo("again"), nil, got, false))
 	require.Equal(t, "Pong again", <-got)
 }
+
+// The texts of exported names do not cover this, because Transport returns a type of an internal package.
+func TestLoggerOfTheTransport(t *testing.T) {
+	_, client := connect(t)
+	require.NotNil(t, client.Logger())
+	require.Same(t, client.Logger(), client.Transport().Logger())
+}

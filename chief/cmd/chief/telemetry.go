@@ -50,7 +50,7 @@ func newTelemetry(ctx context.Context, s *settings, log *slog.Logger) (t telemet
 		return t, nil
 	}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		log.LogAttrs(ctx, slog.LevelWarn, "telemetry was not sent", slog.Any("error", err))
+		log.LogAttrs(ctx, slog.LevelWarn, "telemetry was not sent", slog.Any("err", err))
 	}))
 	var forSpans []otlptracegrpc.Option
 	if security := collectorTLS("TRACES", log); security != nil {

@@ -70,7 +70,7 @@ func (c *Compactor) Run(ctx context.Context) {
 		case errors.Is(err, eventstore.ErrClosed), ctx.Err() != nil:
 			return
 		case err != nil && !errors.Is(err, errOutdated) && c.isDue("failure"):
-			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction has failed, and tries again", slog.Any("error", err))
+			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction has failed, and tries again", slog.Any("err", err))
 		}
 	}
 }
@@ -288,7 +288,7 @@ func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, err
 
 var leader = eventstore.RequireLeader(true)
 
-func (c *Compactor) log() *slog.Logger { return c.client.Transport().Logger() }
+func (c *Compactor) log() *slog.Logger { return c.client.Logger() }
 
 // isDue reports whether it is time to log a topic again.
 func (c *Compactor) isDue(topic string) bool {

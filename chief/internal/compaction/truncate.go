@@ -52,7 +52,7 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 		case errors.Is(err, eventstore.ErrStreamDeleted), before.SoftDeleted():
 			return nil
 		case errors.Is(err, eventstore.ErrMetadata):
-			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction leaves out an entity until its metadata is repaired", slog.Any("error", err))
+			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction leaves out an entity until its metadata is repaired", slog.Any("err", err))
 			return nil
 		case err != nil:
 			return err

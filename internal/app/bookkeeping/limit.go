@@ -18,7 +18,7 @@ func Limit(ctx context.Context, c *eventstore.Client, stream string, count int64
 		_, err = c.SetMetadata(ctx, stream, m.Version, m, opts...)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) { // another writer was first
-		c.Transport().Logger().LogAttrs(ctx, slog.LevelWarn, "cannot limit the length of a stream",
+		c.Logger().LogAttrs(ctx, slog.LevelWarn, "cannot limit the length of a stream",
 			slog.String("stream", stream), slog.Any("err", err))
 	}
 }

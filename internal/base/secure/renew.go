@@ -75,7 +75,7 @@ func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) 
 func (r *Renewable[T]) Current(log *slog.Logger) T {
 	value, err := r.renew()
 	if err != nil && log != nil {
-		log.Warn("the files for TLS cannot be used, so the previous ones stay in use: complete the renewal", slog.Any("error", err))
+		log.Warn("the files for TLS cannot be used, so the previous ones stay in use: complete the renewal", slog.Any("err", err))
 	}
 	return value
 }

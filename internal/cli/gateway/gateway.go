@@ -76,7 +76,7 @@ func (g *Gateway) Check(ctx context.Context) error {
 	case errors.Is(err, conn.ErrRefused), errors.Is(err, cluster.ErrRefused):
 		return err
 	case ctx.Err() == nil:
-		g.warn(ctx, textUnreachable, slog.Any("error", err))
+		g.warn(ctx, textUnreachable, slog.Any("err", err))
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.W
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept connections: %w", err)
 		default:
-			g.warn(ctx, "a connection cannot be accepted", slog.Any("error", err))
+			g.warn(ctx, "a connection cannot be accepted", slog.Any("err", err))
 			_ = pause.For(ctx, acceptPause)
 		}
 	}

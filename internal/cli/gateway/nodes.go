@@ -73,7 +73,7 @@ func (n *nodes) dial(ctx context.Context, interrupted func(error), log *slog.Log
 			return b, *named, err
 		}
 		n.leader.CompareAndSwap(named, nil)
-		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "the named leader cannot be reached, so the target is dialled", slog.Any("error", err))
+		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "the named leader cannot be reached, so the target is dialled", slog.Any("err", err))
 	}
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err

@@ -82,13 +82,13 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	_, err := s.peekHead()
 	if stop(); err != nil {
 		if !errors.Is(err, io.EOF) && ctx.Err() == nil {
-			g.warn(ctx, "connection closed before its first frame", client, slog.Any("error", err))
+			g.warn(ctx, "connection closed before its first frame", client, slog.Any("err", err))
 		}
 		return
 	}
 	if s.bridge, s.node, err = g.nodes.dial(s.ctx, s.end, g.cfg.Logger.With(client)); err != nil { //nolint:contextcheck // s.ctx is made from ctx
 		if s.ctx.Err() == nil {
-			g.warn(ctx, textUnreachable, client, slog.Any("error", err))
+			g.warn(ctx, textUnreachable, client, slog.Any("err", err))
 		}
 		return
 	}

@@ -45,9 +45,9 @@ func (r *request) resumes(ctx context.Context, f *feed, err error, failures int)
 	}
 	switch {
 	case !resumes && f.end.Load() != messages.DeletedNumber:
-		r.warn(ctx, "subscription dropped", f.stream, slog.Any("error", err))
+		r.warn(ctx, "subscription dropped", f.stream, slog.Any("err", err))
 	case resumes && failures <= 1 && !isInterrupted(err):
-		r.warn(ctx, "the server has ended a subscription, and the gateway resumes it", f.stream, slog.Any("error", err))
+		r.warn(ctx, "the server has ended a subscription, and the gateway resumes it", f.stream, slog.Any("err", err))
 	}
 	return resumes
 }

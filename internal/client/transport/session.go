@@ -59,4 +59,6 @@ func (s Session) GRPC() bool { return s.t.GRPC }
 func (s Session) ReadOnly() bool { return s.t.ReadOnly }
 
 // Logger returns the logger of the client.
+//
+// Deprecated: use Client.Logger.
 func (s Session) Logger() *slog.Logger { return s.t.Logger }
