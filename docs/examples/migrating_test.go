@@ -26,7 +26,7 @@ func fromTheOfficialClient(ctx context.Context, client *eventstore.Client, commi
 		return err
 	}
 	defer sub.Close()
-	for e, err := range sub.Events(ctx) { // it continues after a lost connection
+	for e, err := range sub.Events(ctx) { // resubscribes after a lost connection
 		if err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func fromGesclient(ctx context.Context, client *eventstore.Client, apply func([]
 
 func groupFromDotNet(ctx context.Context, client *eventstore.Client) error {
 	settings := persistent.DefaultSettings()
-	settings.From, settings.RawLinks = eventstore.End, true // as PersistentSubscriptionSettings.Create()
+	settings.From, settings.RawLinks = eventstore.End, true // the defaults of PersistentSubscriptionSettings.Create()
 	return persistent.Create(ctx, client, "orders", "billing", settings)
 }
 
@@ -78,7 +78,7 @@ func consumerFromDotNet(
 func fromExtreme(ctx context.Context, client *eventstore.Client, store listener.Store, lastEvent int64, processPush listener.Handler) error {
 	l, err := listener.New(client, listener.Config{
 		Name: "people", Stream: "people", Store: store,
-		From: eventstore.ExpectedVersion(lastEvent).Next(), // only until the store has a checkpoint
+		From: eventstore.ExpectedVersion(lastEvent).Next(), // used only until the store has a checkpoint
 	}, processPush)
 	if err != nil {
 		return err

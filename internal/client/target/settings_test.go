@@ -13,16 +13,16 @@ import (
 
 var code = regexp.MustCompile("`([^`]+)`")
 
-// tables reads docs/reference/settings.md and docs/how-to/migrate.md: by heading, the rows of the table there.
+// tables reads docs/reference/settings.md and docs/reference/client-mappings.md: by heading, the rows of the table there.
 func tables(t *testing.T) map[string][][]string {
 	t.Helper()
 	settings, err := os.ReadFile("../../../docs/reference/settings.md")
 	require.NoError(t, err)
-	migrating, err := os.ReadFile("../../../docs/how-to/migrate.md")
+	mappings, err := os.ReadFile("../../../docs/reference/client-mappings.md")
 	require.NoError(t, err)
 	found := make(map[string][][]string)
 	heading := ""
-	for line := range strings.Lines(string(settings) + string(migrating)) {
+	for line := range strings.Lines(string(settings) + string(mappings)) {
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasPrefix(line, "#"):
@@ -54,7 +54,7 @@ func TestTheTableOfKeysIsComplete(t *testing.T) {
 
 func TestTheTableOfConnectionStringsIsComplete(t *testing.T) {
 	documented := make(map[string]bool)
-	for _, row := range tables(t)["Settings of the .NET client"] {
+	for _, row := range tables(t)[".NET connection strings"] {
 		name := strings.Trim(row[0], "`")
 		k := netKeyNamed(name)
 		require.NotNil(t, k, name)
@@ -63,7 +63,7 @@ func TestTheTableOfConnectionStringsIsComplete(t *testing.T) {
 			require.Contains(t, row[1], "`"+k.key+"`", name)
 		}
 		if k.note != "" {
-			require.Regexp(t, "^(no effect: |only )", row[1], name)
+			require.Regexp(t, "^(No effect: |Only )", row[1], name)
 		}
 	}
 	require.ElementsMatch(t, netKeyNames(), slices.Collect(maps.Keys(documented)))
@@ -74,7 +74,7 @@ func TestSettingsOfExtremeAreDocumented(t *testing.T) {
 	source, err := os.ReadFile("../../../options.go")
 	require.NoError(t, err)
 	var settings []string
-	for _, row := range tables(t)["Settings of Extreme, the Elixir client"] {
+	for _, row := range tables(t)["Extreme settings"] {
 		settings = append(settings, row[0])
 		found := 0
 		for _, span := range code.FindAllStringSubmatch(row[1], -1) {
@@ -88,7 +88,7 @@ func TestSettingsOfExtremeAreDocumented(t *testing.T) {
 				found++
 			}
 		}
-		require.True(t, found > 0 || strings.HasPrefix(row[1], "none: "), row)
+		require.True(t, found > 0 || strings.HasPrefix(row[1], "None: "), row)
 	}
 	for _, setting := range []string{
 		"db_type: :node", "db_type: :cluster`", "db_type: :cluster_dns", "host", "port", "username", "password", "reconnect_delay",

@@ -19,7 +19,7 @@ import (
 const (
 	officialModule = "github.com/kurrent-io/KurrentDB-Client-Go"
 	ourModule      = "github.com/goeventstore/eventstore"
-	namesHeading   = "## All names of the official Go client"
+	namesHeading   = "\n## Official Go client\n"
 )
 
 func goList(t *testing.T, args ...string) []string {
@@ -124,7 +124,7 @@ func namesIn(cell string) (names []string) {
 }
 
 func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/how-to/migrate.md")
+	page, err := os.ReadFile("../../../docs/reference/client-mappings.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), namesHeading)
 	require.True(t, found)
@@ -156,12 +156,34 @@ func TestThePageMapsEachNameOfTheOfficialClient(t *testing.T) {
 			assert.Positive(t, matches, "the official client has no %s", pattern)
 		}
 		ours := namesIn(cells[2])
-		assert.True(t, len(ours) > 0 || strings.HasPrefix(cells[2], " none: "), "a row needs a counterpart or a reason: %s", row)
+		assert.True(t, len(ours) > 0 || strings.HasPrefix(cells[2], " None: "), "a row needs a counterpart or a reason: %s", row)
 		for _, name := range ours {
 			assert.True(t, exists(packages, name), "%s does not exist: %s", name, row)
 		}
 	}
 	for _, name := range official {
-		assert.True(t, mapped[name], "docs/how-to/migrate.md does not map %s", name)
+		assert.True(t, mapped[name], "docs/reference/client-mappings.md does not map %s", name)
+	}
+}
+
+func TestTheTableOfFieldsNamesExistingFields(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/how-to/migrate.md")
+	require.NoError(t, err)
+	_, section, found := strings.Cut(string(page), "Rename the fields\n")
+	require.True(t, found)
+	section, _, _ = strings.Cut(section, "\n#")
+	require.Contains(t, section, "\n| `")
+
+	packages := loadPackages(t, officialModule+"/kurrentdb", ourModule)
+	for row := range strings.Lines(section) {
+		if !strings.HasPrefix(row, "| `") {
+			continue
+		}
+		cells := strings.Split(row, "|")
+		official, ours := namesIn(cells[1]), namesIn(cells[2])
+		require.Len(t, official, 1, row)
+		require.Len(t, ours, 1, row)
+		assert.True(t, exists(packages, "kurrentdb."+official[0]), row)
+		assert.True(t, exists(packages, ours[0]), row)
 	}
 }
