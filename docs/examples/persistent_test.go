@@ -47,8 +47,8 @@ func _(ctx context.Context, sub *persistent.Subscription) error {
 	return m.Ack(ctx)
 }
 
-func _(ctx context.Context, target string) error {
-	a, err := admin.New(target) // the same target as for eventstore.Connect
+func _(ctx context.Context, connectionString string) error {
+	a, err := admin.New(connectionString) // the same as for eventstore.Connect
 	if err != nil {
 		return err
 	}

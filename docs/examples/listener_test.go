@@ -29,7 +29,7 @@ func _(ctx context.Context, client *eventstore.Client) error {
 		OnFailure: listener.RetryThenSkip(5),
 	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		if e.Event == nil {
-			return nil // a link to an event that was deleted
+			return nil // a link to a deleted event
 		}
 		return updateBalance(ctx, e)
 	})

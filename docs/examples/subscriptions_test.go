@@ -1,0 +1,50 @@
+package examples_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/subscription"
+)
+
+// The code of reference/subscriptions.md.
+
+func _(ctx context.Context, client *eventstore.Client) error {
+	sub, err := subscription.Open(ctx, client, subscription.Config{Stream: "account-7", From: eventstore.Start})
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	for e, err := range sub.Events(ctx) {
+		if err != nil {
+			return err
+		}
+		fmt.Println(e.Event.Number, e.Event.Type)
+	}
+	return nil
+}
+
+func _(ctx context.Context, client *eventstore.Client) error {
+	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: "$ce-account"})
+	if err != nil {
+		return err
+	}
+	consumer := fan.Attach(listener.AttachOptions{Stream: "account-7", OnOverflow: listener.OverflowDropOldest})
+	defer consumer.Close()
+	go fan.Run(ctx) // if Run fails, Recv returns its error
+	for {
+		e, err := consumer.Recv(ctx)
+		var gap *listener.GapError
+		switch {
+		case errors.As(err, &gap):
+			fmt.Println(gap.Dropped, "events were dropped")
+		case err != nil:
+			return err
+		case e.Event != nil:
+			fmt.Println(e.Event.Number, e.Event.Type)
+		}
+	}
+}
