@@ -131,7 +131,7 @@ func TestGuideToClustersIsValid(t *testing.T) {
 	require.Greater(t, targets, 5)
 	require.Greater(t, settings, 2)
 	rows := 0
-	for line := range strings.Lines(prose[strings.Index(prose, "| setting |"):]) {
+	for line := range strings.Lines(prose[strings.Index(strings.ToLower(prose), "| setting |"):]) {
 		if !strings.HasPrefix(line, "| `") {
 			continue
 		}
