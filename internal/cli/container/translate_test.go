@@ -208,9 +208,9 @@ func TestEachSupportedSettingHasAnEffect(t *testing.T) {
 func TestTheManualHasTheTable(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/how-to/container.md")
 	require.NoError(t, err)
-	effects := map[string]effect{"supported": supported, "ignored": ignored, "refused": refused, "refused with TLS": refusedIfSecure}
+	effects := map[string]effect{"Supported": supported, "Ignored": ignored, "Refused": refused, "Refused with TLS": refusedIfSecure}
 	documented, want := make(map[string]effect), make(map[string]effect)
-	for _, cells := range regexp.MustCompile(`(?m)^\| (.*?) \| (supported|ignored|refused|refused with TLS) \|`).FindAllStringSubmatch(string(text), -1) {
+	for _, cells := range regexp.MustCompile(`(?m)^\| (.*?) \| (Supported|Ignored|Refused|Refused with TLS) \|`).FindAllStringSubmatch(string(text), -1) {
 		for _, name := range regexp.MustCompile(`[A-Z][A-Z_*]+`).FindAllString(cells[1], -1) {
 			documented[name] = effects[cells[2]]
 		}
