@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/server"
 )
 
@@ -77,15 +76,17 @@ func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 	if !exposed || s.Insecure {
 		return nil
 	}
-	network := memnet.New()
+	listeners := map[string]*pipeListener{"tcp:0": newPipeListener(), "http:0": newPipeListener()}
 	srv, err := server.Start(server.Config{ //nolint:contextcheck // Start does not wait
-		DB: s.DB, Listen: network.Listen, Logger: logger(s.Log, std.err, slog.LevelWarn), // it says when the folder had no log
+		DB: s.DB, TCP: "tcp:0", HTTP: "http:0",
+		Listen: func(_, addr string) (net.Listener, error) { return listeners[addr], nil },
+		Logger: logger(s.Log, std.err, slog.LevelWarn), // it says when the folder had no log
 	})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, srv.Close()) }() //nolint:contextcheck // Close is quick and must not be interrupted
-	transport := &http.Transport{DialContext: network.Dial, DisableKeepAlives: true}
+	transport := &http.Transport{DialContext: listeners["http:0"].dial, DisableKeepAlives: true}
 	for _, login := range []string{"admin", "ops"} {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, srv.HTTPURL()+"/ping", http.NoBody)
 		if err != nil {

@@ -344,6 +344,18 @@ func TestRootPackageHasFewDependencies(t *testing.T) {
 	}
 }
 
+func TestProgramsDoNotLinkTheTestKit(t *testing.T) {
+	for dir, program := range map[string]string{".": "cmd/eventstore", "chief": "chief/cmd/chief"} {
+		var linked []string
+		for _, p := range list(t, filepath.Join(root, dir), "-deps", module+"/"+program) {
+			name, _ := ours(p.ImportPath)
+			linked = append(linked, name)
+			require.False(t, match("internal/testkit/...", name), "%s links %s", program, name)
+		}
+		require.Contains(t, linked, "conn", "go list did not follow the imports of %s", program)
+	}
+}
+
 func TestTableIsConsistent(t *testing.T) {
 	seen := map[string]bool{"...": true}
 	for _, r := range table {
