@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 
 	"github.com/goeventstore/eventstore/internal/base/secure"
@@ -107,13 +106,11 @@ type webConn struct {
 // Read implements net.Conn.
 func (c *webConn) Read(b []byte) (int, error) {
 	if c.inner == nil {
-		const handshake = 0x16 // the first byte of TLS, which begins no request
-		first := make([]byte, 1)
-		if _, err := io.ReadFull(c.Conn, first); err != nil {
+		nc, isTLS, err := secure.Sniff(c.Conn)
+		if err != nil {
 			return 0, err
 		}
-		c.inner = &unreadConn{c.Conn, first}
-		if first[0] == handshake || !c.listener.plainToo {
+		if c.inner = nc; isTLS || !c.listener.plainToo {
 			c.inner = secure.Server(c.inner, c.listener.tls)
 		}
 	}
@@ -134,20 +131,4 @@ func (c *webConn) CloseWrite() error {
 		return half.CloseWrite()
 	}
 	return nil
-}
-
-// unreadConn is a connection whose first bytes were read already.
-type unreadConn struct {
-	net.Conn
-	first []byte
-}
-
-// Read implements net.Conn.
-func (c *unreadConn) Read(b []byte) (int, error) {
-	if len(c.first) == 0 {
-		return c.Conn.Read(b)
-	}
-	n := copy(b, c.first)
-	c.first = c.first[n:]
-	return n, nil
 }

@@ -21,12 +21,8 @@ import (
 // A client with discover:// or gossip seeds asks for GET /gossip, and connects to the TCP port of the best member. The gateway
 // replies with itself as the only member, because it finds the leader on its own.
 
-const (
-	// maxGossipRequest is the limit for the bytes of a request.
-	maxGossipRequest = 16 << 10
-	// tlsHandshake is the first byte that a TLS client sends.
-	tlsHandshake = 0x16
-)
+// maxGossipRequest is the limit for the bytes of a request.
+const maxGossipRequest = 16 << 10
 
 // member has the keys that TCP clients read. Those up to 5.0 know the first pair for HTTP, and later ones the second.
 type member struct {
@@ -77,12 +73,11 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 	defer socket.Close() //nolint:errcheck // the client asks again
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
 	_ = socket.SetDeadline(time.Now().Add(clientTimeout)) // if it fails, so does Read
-	first := make([]byte, 1)
-	if _, err := io.ReadFull(socket, first); err != nil {
+	nc, isTLS, err := secure.Sniff(socket)
+	if err != nil {
 		return
 	}
-	var nc net.Conn = peekedConn{socket, io.MultiReader(bytes.NewReader(first), socket)}
-	if first[0] == tlsHandshake && g.cfg.TLS != nil {
+	if isTLS && g.cfg.TLS != nil {
 		nc = secure.Server(nc, secure.AtLeast12(g.cfg.TLS))
 	}
 	var body []byte
@@ -104,11 +99,3 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 		_ = out.Flush() // the client asks again
 	}
 }
-
-// peekedConn is a connection whose first bytes have been read before.
-type peekedConn struct {
-	net.Conn
-	in io.Reader
-}
-
-func (c peekedConn) Read(b []byte) (int, error) { return c.in.Read(b) }

@@ -12,13 +12,6 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Limits of the connections.
-const (
-	maxConnections   = 1000
-	spareConnections = 50          // accepted beyond the limit, for health checks
-	unusedAfter      = time.Second // a connection without a request for so long makes room for another one
-)
-
 // connections are the open connections of the HTTP side.
 type connections struct {
 	mu   sync.Mutex
@@ -39,34 +32,28 @@ type connectionKey struct{}
 // waits, the new one is a spare one. It returns false if there is no room for that either.
 func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Lock()
-	full := len(s.open) >= maxConnections
-	var idlest net.Conn
-	if full {
-		idlest = s.idlest()
-		delete(s.open, idlest)
-	}
-	c := &connection{waitsSince: time.Now(), spare: len(s.open) >= maxConnections}
-	accepted := len(s.open) < maxConnections+spareConnections
-	if accepted {
+	a := core.Admit(s.open, s.idlest)
+	c := &connection{waitsSince: time.Now(), spare: a.Spare}
+	if !a.Refused {
 		s.open[conn] = c
 	}
 	s.mu.Unlock()
-	if full {
+	if a.Full {
 		if times, due := s.full.Happened(); due {
 			log.LogAttrs(context.Background(), slog.LevelWarn, "there are too many HTTP connections",
-				slog.String("addr", conn.RemoteAddr().String()), slog.Int("limit", maxConnections), slog.Int("times", times))
+				slog.String("addr", conn.RemoteAddr().String()), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}
-	if idlest != nil {
-		_ = idlest.Close()
+	if a.Evicted != nil {
+		_ = a.Evicted.Close()
 	}
-	return c, accepted
+	return c, !a.Refused
 }
 
 // idlest returns the connection that makes room for another one, nil if all are in use. The caller has the lock.
 func (s *connections) idlest() (idlest net.Conn) {
 	now := time.Now()
-	longest := unusedAfter
+	longest := core.UnusedAfter
 	for conn, c := range s.open {
 		if idle := now.Sub(c.waitsSince); !c.waitsSince.IsZero() && idle >= longest {
 			idlest, longest = conn, idle
@@ -99,7 +86,7 @@ func (s *connections) isSpare(r *http.Request) bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c.spare = c.spare && len(s.open) > maxConnections
+	c.spare = c.spare && !core.HasRoom(len(s.open))
 	return c.spare
 }
 

@@ -151,7 +151,7 @@ func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer h.overHTTP2.Add(-1)
-	if h.overHTTP2.Add(1) > maxConnections { // as many as HTTP/1.1 can have
+	if h.overHTTP2.Add(1) > core.MaxConnections { // as many as HTTP/1.1 can have
 		http.Error(w, "the server has as many requests over HTTP/2 as it allows (1,000): try again later", http.StatusServiceUnavailable)
 		return
 	}

@@ -8,20 +8,11 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Limits of the connections.
-const (
-	// maxConnections bounds the memory of idle clients. A connection has three goroutines and some tens of KiB, so
-	// 1,000 of them use less than 100 MiB.
-	maxConnections = 1000
-	// spareConnections are accepted beyond the limit, for health checks. They are refused all other requests.
-	spareConnections = 50
-	// unusedAfter is how long a client may take to send its first frame when others need its connection, and idleAfter
-	// how long it may send no request.
-	unusedAfter = time.Second
-	idleAfter   = time.Minute
-)
+// idleAfter is how long a client that has sent a frame may send no request before it can be closed to make room.
+const idleAfter = time.Minute
 
 // textNoRoom is the reply to a request on a spare connection.
 const textNoRoom = "The server has as many connections as it allows (1,000). Close some of them, and try again."
@@ -33,27 +24,21 @@ var errMakesRoom = errors.New("the connection was idle, and the server has too m
 func (s *Server) serveConn(conn net.Conn) {
 	c := newSession(s, conn)
 	s.mu.Lock()
-	var idle *session
-	full := len(s.sessions) >= maxConnections
-	if full {
-		if idle = s.idlest(); idle != nil {
-			delete(s.sessions, idle)
-		}
-	}
-	c.spare = len(s.sessions) >= maxConnections
-	refused := len(s.sessions) >= maxConnections+spareConnections || s.closed
+	a := core.Admit(s.sessions, s.idlest)
+	c.spare = a.Spare
+	refused := a.Refused || s.closed
 	if !refused {
 		s.sessions[c] = struct{}{}
 	}
 	s.mu.Unlock()
-	if full {
+	if a.Full {
 		if times, due := s.full.Happened(); due {
 			s.log.LogAttrs(context.Background(), slog.LevelWarn, "there are too many connections",
-				slog.String("addr", c.addr), slog.Int("limit", maxConnections), slog.Int("times", times))
+				slog.String("addr", c.addr), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}
-	if idle != nil {
-		idle.end(errMakesRoom)
+	if a.Evicted != nil {
+		a.Evicted.end(errMakesRoom)
 	}
 	if refused {
 		_ = conn.Close()
@@ -69,7 +54,7 @@ func (s *Server) idlest() (idlest *session) {
 	for c := range s.sessions {
 		idle := now.Sub(time.Unix(0, c.idleSince.Load()))
 		switch {
-		case !c.gotFrame.Load() && idle >= unusedAfter:
+		case !c.gotFrame.Load() && idle >= core.UnusedAfter:
 			idle += firstFrameDeadline + idleAfter // it goes before those that were used
 		case c.follows.Load() || idle < idleAfter:
 			continue
@@ -101,6 +86,6 @@ func (c *session) hasRoom(command messages.Command) bool {
 	}
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
-	c.spare = len(c.server.sessions) > maxConnections
+	c.spare = !core.HasRoom(len(c.server.sessions))
 	return !c.spare
 }

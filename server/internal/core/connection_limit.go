@@ -1,0 +1,36 @@
+package core
+
+import "time"
+
+// The connection limits apply to the TCP side and to the HTTP side separately.
+const (
+	// MaxConnections bounds the memory of idle clients. A TCP connection has three goroutines and some tens of KiB, so
+	// 1,000 of them use less than 100 MiB.
+	MaxConnections = 1000
+	// spareConnections are accepted beyond the limit, so that health checks still work. Other requests are refused.
+	spareConnections = 50
+	// UnusedAfter is how long a connection may wait for its request before it can be closed to make room.
+	UnusedAfter = time.Second
+)
+
+// Admission is the decision about a new connection. C identifies a connection.
+type Admission[C comparable] struct {
+	Full    bool // the limit was reached, which the caller logs
+	Evicted C    // the connection that the caller must close to make room, or the zero value
+	Spare   bool // the new connection may only serve health checks, until HasRoom reports true
+	Refused bool // the caller must close the new connection instead of adding it
+}
+
+// Admit decides about a new connection. At the limit, it removes the connection that idlest returns from open. idlest
+// returns the zero value if all connections are in use. The caller holds the lock of open, and adds the new connection.
+func Admit[C comparable, V any](open map[C]V, idlest func() C) (a Admission[C]) {
+	if a.Full = len(open) >= MaxConnections; a.Full {
+		a.Evicted = idlest()
+		delete(open, a.Evicted)
+	}
+	a.Spare, a.Refused = len(open) >= MaxConnections, len(open) >= MaxConnections+spareConnections
+	return a
+}
+
+// HasRoom reports whether a spare connection may serve all requests, given the number of open connections including it.
+func HasRoom(open int) bool { return open <= MaxConnections }
