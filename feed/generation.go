@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -102,7 +102,7 @@ func (f *Feed) start(ctx context.Context, fail context.CancelCauseFunc, number i
 				fail(&endError{err})
 			}
 		}()
-		err = consumer.Call(func() error { // the store of the checkpoints can panic, for example
+		err = invoke.Handler(func() error { // the store of the checkpoints can panic, for example
 			if err := g.Run(ctx); ctx.Err() == nil {
 				return err
 			}

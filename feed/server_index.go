@@ -8,7 +8,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -19,8 +20,8 @@ const lagLimit = 10 * time.Second
 // with the log, or until ctx ends. After an upgrade of the server, the index can be hours behind.
 func (f *Feed) awaitServerIndex(ctx context.Context, live, next *generation) {
 	cfg := &f.cfg.Listener
-	filter, _ := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter) //nolint:staticcheck // programs still set it; New has checked it
-	x := consumer.IndexOf(cfg.Stream, filter)
+	filter, _ := filters.FromConfig(cfg.Stream, cfg.Where, cfg.Filter) //nolint:staticcheck // programs still set it; New has checked it
+	x := filters.IndexOf(cfg.Stream, filter)
 	if x.Name == "" {
 		return
 	}
@@ -49,7 +50,7 @@ func (f *Feed) awaitServerIndex(ctx context.Context, live, next *generation) {
 
 // required returns the checkpoint before which the next generation must have all events. That is the end of the log. But
 // a user-defined index may never get there, so there it is the checkpoint of the live generation.
-func (f *Feed) required(ctx context.Context, x consumer.Index, live *generation) (eventstore.Checkpoint, error) {
+func (f *Feed) required(ctx context.Context, x filters.Index, live *generation) (eventstore.Checkpoint, error) {
 	switch {
 	case !x.IsUserDefined():
 		last, err := f.client.LastEvent(ctx, eventstore.AllStreams, f.callOptions(), eventstore.RawLinks())
@@ -68,11 +69,11 @@ func (f *Feed) required(ctx context.Context, x consumer.Index, live *generation)
 }
 
 // firstMissing returns the first event of the log before until that a generation may still get, or nil.
-func (f *Feed) firstMissing(ctx context.Context, x consumer.Index, g *generation, until eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
+func (f *Feed) firstMissing(ctx context.Context, x filters.Index, g *generation, until eventstore.Checkpoint) (*eventstore.ResolvedEvent, error) {
 	for e, err := range x.InLog(ctx, f.client, g.Status().Checkpoint, until, f.callOptions()) {
 		isPicked := true
 		if pick := f.cfg.Listener.Pick; err == nil && pick != nil {
-			err = consumer.Call(func() error { isPicked = pick(e); return nil })
+			err = invoke.Handler(func() error { isPicked = pick(e); return nil })
 		}
 		if err != nil {
 			return nil, err

@@ -11,7 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -58,7 +58,7 @@ func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent
 			readers.Go(func() {
 				for i := next.Add(1) - 1; i < int64(len(changed)); i = next.Add(1) - 1 {
 					errs[i] = errGoexit // unless the call returns
-					errs[i] = consumer.Call(func() (err error) {
+					errs[i] = invoke.Handler(func() (err error) {
 						values[i], err = readValue(ctx, view, changed[i])
 						return err
 					})

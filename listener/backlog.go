@@ -6,7 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -26,7 +26,7 @@ func (l *Listener) describeBacklog(s *Status) {
 		stats := l.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
 		if b.end > 0 {
-			s.Lag = max(s.Lag, b.end-consumer.NextNumber(l.sub.Checkpoint()))
+			s.Lag = max(s.Lag, b.end-ordering.NextNumber(l.sub.Checkpoint()))
 		}
 		if s.Lag >= 0 {
 			s.Lag += int64(b.taken)
@@ -89,7 +89,7 @@ func (l *Listener) watchEnd(ctx context.Context) {
 			}
 		}
 		l.mu.Lock()
-		l.backlog.end = consumer.NextNumber(end)
+		l.backlog.end = ordering.NextNumber(end)
 		l.mu.Unlock()
 	}
 }

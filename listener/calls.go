@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -18,7 +18,7 @@ type calls struct{ active, ended atomic.Int64 }
 func (c *calls) do(handler func() error) error {
 	c.active.Add(1)
 	defer c.end()
-	err := consumer.Call(handler)
+	err := invoke.Handler(handler)
 	if errors.Is(err, ErrStoreUnavailable) {
 		return storeError{err}
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
@@ -120,7 +120,7 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 	case cfg.Stream == "":
 		return nil, f.wrap(fmt.Errorf("%w: Stream is empty", eventstore.ErrArgument))
 	}
-	filter, err := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter)
+	filter, err := filters.FromConfig(cfg.Stream, cfg.Where, cfg.Filter)
 	if err != nil {
 		return nil, f.wrap(err)
 	}

@@ -6,14 +6,14 @@ import (
 	"iter"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 )
 
 // The server writes a secondary index after the log and in the same order. So a read of an index is complete up to its
 // last event, and says nothing about the log after that.
 
 // index returns the index that the listener follows. Its name is empty if there is none.
-func (l *Listener) index() consumer.Index { return consumer.IndexOf(l.cfg.Stream, l.filter) }
+func (l *Listener) index() filters.Index { return filters.IndexOf(l.cfg.Stream, l.filter) }
 
 // readUntil reads the stream of the listener. If the listener follows an index that ends before until, the log has the
 // remaining events. A user-defined index cannot be completed from the log, which is an error.

@@ -14,8 +14,9 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -149,9 +150,9 @@ type Listener struct {
 	saves        calls         // of the checkpoint
 
 	// Only the goroutine of Run uses these fields:
-	hadLease    bool             // the listener has acquired the lease before, in any call of Run
-	hasFollowed bool             // the listener has subscribed since Run began
-	trouble     consumer.Trouble // of the subscriptions and leases since then
+	hadLease    bool                // the listener has acquired the lease before, in any call of Run
+	hasFollowed bool                // the listener has subscribed since Run began
+	trouble     resubscribe.Trouble // of the subscriptions and leases since then
 }
 
 // New makes a listener that calls h with one event at a time. It checks the configuration. Run starts the listener.
@@ -221,7 +222,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	case cfg.OnFailure.action != stop && cfg.failureStream() == cfg.Stream:
 		return nil, cfg.invalid("OnFailure would store failed events in %q, which the listener follows; use another stream", cfg.Stream)
 	}
-	filter, err := consumer.Filter(cfg.Stream, cfg.Where, cfg.Filter)
+	filter, err := filters.FromConfig(cfg.Stream, cfg.Where, cfg.Filter)
 	if err != nil {
 		return nil, fmt.Errorf("listener %q: %w", cfg.Name, err)
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -218,7 +218,7 @@ func (p *parallel) takeReceived(item receivedItem) {
 	f := &pendingEvent{event: [1]eventstore.ResolvedEvent{item.event}, point: history.After(&item.event)}
 	f.step = p.newStep(f.event[:])
 	var key string
-	if err := consumer.Call(func() error { key = p.cfg.Key(item.event); return nil }); err != nil {
+	if err := invoke.Handler(func() error { key = p.cfg.Key(item.event); return nil }); err != nil {
 		p.fail(f.step.handlerError(err))
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -275,7 +275,7 @@ func (l *Listener) stream(ctx context.Context, from, until eventstore.Checkpoint
 			case err == nil && ctx.Err() != nil: // the events of a page are returned even if ctx has ended
 				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))
 				return
-			case err == nil && !consumer.Matches(l.filter, &e):
+			case err == nil && !filters.Matches(l.filter, &e):
 				continue
 			}
 			picked := true

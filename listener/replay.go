@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -62,7 +62,7 @@ func (l *Listener) replay(ctx context.Context) (handled int, err error) {
 	if err := l.checkStored(ctx, stream, name, from); err != nil {
 		return 0, err
 	}
-	r := failureReplay{Listener: l, sink: to, stream: stream, point: from, next: consumer.NextNumber(from.Checkpoint)}
+	r := failureReplay{Listener: l, sink: to, stream: stream, point: from, next: ordering.NextNumber(from.Checkpoint)}
 	for f, err := range Failures(ctx, l.client, stream, l.readOptions()...) {
 		if err == nil && f.Event.Link.Number > last.Original().Number {
 			break

@@ -8,8 +8,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -151,7 +151,7 @@ func (l *Listener) isPicked(e eventstore.ResolvedEvent) (picked bool, err error)
 	if l.cfg.Pick == nil {
 		return true, nil
 	}
-	err = consumer.Call(func() error { picked = l.cfg.Pick(e); return nil })
+	err = invoke.Handler(func() error { picked = l.cfg.Pick(e); return nil })
 	return picked, err
 }
 

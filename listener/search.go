@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 const (
@@ -133,7 +134,7 @@ func (s *search) finish(lastNumber int64) {
 	for _, list := range s.missing {
 		for _, w := range list {
 			// The link can be among those that were removed before a search has read them.
-			if s.cfg.Stream != eventstore.AllStreams && first > consumer.NextNumber(w.place) {
+			if s.cfg.Stream != eventstore.AllStreams && first > ordering.NextNumber(w.place) {
 				if w.doubt(doubtTimeout); s.last != nil && !w.created.IsZero() && w.isBefore(s.last) {
 					w.found(placeOf(s.last), s.end)
 					continue
@@ -164,7 +165,7 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 		return nil
 	}
 	isPlace := isPassed || s.read >= 2*maxSearch
-	if !isPlace && consumer.Matches(s.filter, e) && !s.isOwnFailure(e) {
+	if !isPlace && filters.Matches(s.filter, e) && !s.isOwnFailure(e) {
 		var err error
 		if isPlace, err = s.isPicked(*e); err != nil {
 			return err
@@ -182,7 +183,7 @@ func (s *search) see(name eventName, e *eventstore.ResolvedEvent) {
 		switch {
 		case w.removed == nil:
 			w.record, w.doubtUntil = placeOf(e), time.Time{}
-		case e.All && consumer.Matches(s.filter, e): // the log has it until a scavenge
+		case e.All && filters.Matches(s.filter, e): // the log has it until a scavenge
 			w.record, w.doubtUntil, w.created = placeOf(e), time.Time{}, e.Original().Created
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -179,7 +179,7 @@ func (s *sharedSource) share(ctx context.Context) error {
 // later, or if a follower of a cluster has confirmed the subscription and does not have the last events yet.
 func (s *sharedSource) hasReturned(before eventstore.Checkpoint) bool {
 	at := s.sub.Checkpoint()
-	followsIndex := consumer.IndexOf(s.cfg.Stream, &s.cfg.Where).Name != "" // which may still get events before the end of the log
+	followsIndex := filters.IndexOf(s.cfg.Stream, &s.cfg.Where).Name != "" // which may still get events before the end of the log
 	if stats := s.sub.Stats(); stats.Buffered == 0 && !followsIndex {
 		at = stats.End
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
@@ -83,7 +83,7 @@ func (*handlerSink) batching(cfg *Config) batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.l.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
+	if err := s.l.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
 		return progress{}, 0, err
 	}
 	return progress{point: history.After(&events[0]), events: 1, handled: 1}, 0, nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -213,7 +213,7 @@ func (s *txSink[T]) handleInTx(
 		if c <= 0 {
 			continue // another process has already handled it
 		}
-		if err := s.l.calls.do(func() error { return s.handle(consumer.HandlerContext(ctx, e), tx, e) }); err != nil {
+		if err := s.l.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
 			return p, i, err
 		}
 		p.point = history.After(&e)

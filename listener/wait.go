@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -79,7 +79,7 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	case l.isInside(ctx):
 		return fmt.Errorf("%w: the handler of a listener cannot call its WaitFor", eventstore.ErrArgument)
 	}
-	if err := consumer.CheckPattern(l.filter); err != nil {
+	if err := filters.CheckPattern(l.filter); err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
 	if err := l.checkFollows(stream); err != nil || number == -1 {
@@ -126,7 +126,7 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && name.stream != l.cfg.Stream && event.Type != wanted {
 		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
 	}
-	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && consumer.CategoryOf(l.filter) != ""
+	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(l.filter) != ""
 	if likeIndex && !l.filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
 	}

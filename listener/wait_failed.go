@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // checkNotGivenUp returns ErrGivenUp if the listener has given up on the event since it was written, or on an earlier one
@@ -110,7 +110,7 @@ func (l *Listener) mayHaveLostRecords(ctx context.Context, kept keptRecords, sin
 	if err != nil {
 		return false, err
 	}
-	isAllReplayed := kept.first <= consumer.NextNumber(replayed)
+	isAllReplayed := kept.first <= ordering.NextNumber(replayed)
 	e, err := l.client.ReadEvent(ctx, "$$"+l.cfg.failureStream(), eventstore.End, eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks())
 	if err != nil && !isMissing(err) {
 		return false, err

@@ -11,8 +11,8 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -168,7 +168,7 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 		l.mu.Unlock()
 
 		var at eventstore.Checkpoint
-		err := consumer.Call(func() (err error) { // no caller could recover from a panic of the store in this goroutine
+		err := invoke.Handler(func() (err error) { // no caller could recover from a panic of the store in this goroutine
 			at, err = l.look(ctx, list)
 			return err
 		})

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -62,7 +63,7 @@ func (s *Subscription) tryJoin(ctx context.Context) error {
 		return s.retries.Wait(ctx)
 	case s.wasJoined && s.trouble.MayPass(err):
 		s.reportNotJoined(err)
-		consumer.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
+		resubscribe.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
 		return s.retries.Wait(ctx)
 	}
 	return err
@@ -174,8 +175,8 @@ func (s *Subscription) receive(ctx context.Context, x *transport.Exchange) error
 	}
 	if x.Held() == 0 { // the wait may be long, so nothing may refer to the last frames
 		clear(s.frames[:])
-		s.cloner = consumer.Cloner{}
-		consumer.Forget(&s.event.Event, &s.decoder)
+		s.cloner = eventcopy.Cloner{}
+		eventcopy.Forget(&s.event.Event, &s.decoder)
 		if wait := s.beforeWaiting(); wait > 0 { //nolint:contextcheck // see send
 			short, cancel := context.WithTimeout(ctx, wait)
 			defer cancel()

@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/causation"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 )
 
 // NackError is returned by a handler of Run or RunEvents to say what the server does with the message. After any other
@@ -30,9 +31,6 @@ func (e *NackError) action() Action {
 
 // PanicError is the error of a handler that panicked.
 type PanicError = eventstore.PanicError
-
-// errGoexit is the error of a handler that called runtime.Goexit, as a failed assertion of a test does.
-var errGoexit = errors.New("the handler called runtime.Goexit")
 
 // Run calls h for each message, on as many goroutines as there are workers. When h returns nil, the message is
 // acknowledged. When it returns a *NackError, the message is given back as that says. After any other error, and after
@@ -57,7 +55,7 @@ func (s *Subscription) Run(ctx context.Context, workers int, h func(ctx context.
 	var running, watching sync.WaitGroup
 	for range workers {
 		running.Go(func() {
-			err := errGoexit
+			err := invoke.ErrGoexit
 			defer func() {
 				if err != nil {
 					once.Do(func() { failure = err })
@@ -119,9 +117,9 @@ func (s *Subscription) work(ctx context.Context, h func(ctx context.Context, m *
 }
 
 func (s *Subscription) handle(ctx context.Context, h func(ctx context.Context, m *Message) error, m *Message) {
-	err := errGoexit
+	err := invoke.ErrGoexit
 	defer func() { s.ackOrNack(ctx, m, err) }()
-	err = consumer.Call(func() error { return h(consumer.HandlerContext(ctx, m.ResolvedEvent), m) })
+	err = invoke.Handler(func() error { return h(causation.HandlerContext(ctx, m.ResolvedEvent), m) })
 }
 
 // ackOrNack acknowledges a message or gives it back, as the error of its handler says. It ignores ErrStale: the server

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/messages"
@@ -150,10 +150,10 @@ func (s *Settings) check(stream string) error {
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
 	}
-	category := consumer.CategoryOf(&s.Where)
+	category := filters.CategoryOf(&s.Where)
 	refuse(onAll && category != "",
 		"Where must not be a Category, because a server cannot apply that to a group: set Category(%q) as Config.Where of the workers", category)
-	followed := cmp.Or(consumer.IndexOf(stream, &s.Where).Name, stream)
+	followed := cmp.Or(filters.IndexOf(stream, &s.Where).Name, stream)
 	refuse(index.IsName(followed), "a group cannot follow the index %q, because the server would deliver nothing: "+
 		"create it on %s, and pick its events with Config.Where", followed, eventstore.AllStreams)
 	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)

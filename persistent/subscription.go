@@ -13,7 +13,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -36,10 +37,10 @@ type Subscription struct {
 	noStream          bool // the stream did not exist yet, as the last confirmation says
 	deadJoins         int  // in a row; see isGroupDead
 	retries           pause.Retries
-	trouble           consumer.Trouble
+	trouble           resubscribe.Trouble
 	names             messages.Names
 	decoder           eventstore.EventDecoder
-	cloner            consumer.Cloner          // for copies of the events, whose bytes belong to the exchange
+	cloner            eventcopy.Cloner         // for copies of the events, whose bytes belong to the exchange
 	event             messages.PersistentEvent // the last decoded event, whose memory is reused
 	frames            [slabSize]messages.Reply // the last frames that the exchange has returned
 	leftOut           [slabSize]uuid.UUID      // memory for the ids of those that Config.Where leaves out

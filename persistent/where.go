@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
@@ -39,7 +39,7 @@ func (s *Subscription) picks(ctx context.Context, e *eventstore.ResolvedEvent) b
 	case s.cfg.Where.IsZero():
 		return true
 	case !e.All || e.Link == nil || e.Event == nil || e.Link.Stream != groupconfig.Prefix+s.id+groupconfig.ParkedSuffix:
-		return consumer.Matches(&s.cfg.Where, e)
+		return filters.Matches(&s.cfg.Where, e)
 	case s.cfg.Where.Match(e.Event): // a replayed message is a link to the parked event
 		return true
 	}

@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -88,7 +89,7 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 	}
 	err = session.WithFilter(s.filter.CheckMatch(), func(serverFilters bool) error {
 		// Of a Category, the server applies only the prefix.
-		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || consumer.CategoryOf(s.filter) != ""
+		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || filters.CategoryOf(s.filter) != ""
 		x, confirmed, err = s.openOnce(ctx, session)
 		return err
 	})
@@ -272,7 +273,7 @@ func (s *Subscription) advance(e *eventstore.ResolvedEvent) bool {
 	}
 	s.trail.See(e)
 	s.setCheckpoint(s.trail.Checkpoint)
-	return !s.clientFilters || consumer.Matches(s.filter, e)
+	return !s.clientFilters || filters.Matches(s.filter, e)
 }
 
 // setCheckpoint sets the checkpoint, and also the end of the stream if that was earlier. The caller holds mu.
@@ -290,8 +291,8 @@ func (s *Subscription) receive(ctx context.Context) (e eventstore.ResolvedEvent,
 		s.notify(NoticeCaughtUp, nil)
 	}
 	if s.exchange.Held() == 0 { // Recv may wait for a long time
-		s.cloner = consumer.Cloner{} // it has memory left if the last frame was not an event
-		consumer.Forget(&s.record, &s.decoder)
+		s.cloner = eventcopy.Cloner{} // it has memory left if the last frame was not an event
+		eventcopy.Forget(&s.record, &s.decoder)
 	}
 	r, err := s.exchange.Recv(ctx)
 	if err != nil {
@@ -326,7 +327,7 @@ func (s *Subscription) receive(ctx context.Context) (e eventstore.ResolvedEvent,
 func (s *Subscription) receiveEvent(r messages.Reply) (e eventstore.ResolvedEvent, ok bool, err error) {
 	waiting := s.exchange.Held()
 	if waiting == 0 {
-		consumer.Forget(&s.record, &s.decoder) // an earlier event may have had a link, which this one does not overwrite
+		eventcopy.Forget(&s.record, &s.decoder) // an earlier event may have had a link, which this one does not overwrite
 	}
 	if err := messages.DecodeAppeared(r.Body, &s.names, &s.record); err != nil {
 		return e, false, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)

@@ -6,16 +6,17 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // pages has the pager of a subscription.
 type pages struct {
-	shared consumer.Pager // nil if the subscription reads all pages itself
+	shared sharedpages.Pager // nil if the subscription reads all pages itself
 
 	mu  sync.Mutex // is held while own is in use
-	own consumer.Pager
+	own sharedpages.Pager
 }
 
 // close frees what was read ahead. If a page is being read, requestPage does that afterwards.
@@ -43,7 +44,7 @@ func (s *Subscription) beginPages() {
 	}
 	var expected int64
 	if !s.all {
-		expected = max(1, consumer.NextNumber(s.confirmed)-consumer.NextNumber(s.from))
+		expected = max(1, ordering.NextNumber(s.confirmed)-ordering.NextNumber(s.from))
 	}
 	s.pages.mu.Lock()
 	defer s.pages.mu.Unlock()

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // Stats has the state and the counters of a subscription.
@@ -55,7 +55,7 @@ func (s *Subscription) Stats() Stats {
 	case s.all:
 		stats.Lag = -1
 	default:
-		stats.Lag = max(0, consumer.NextNumber(stats.End)-consumer.NextNumber(s.from))
+		stats.Lag = max(0, ordering.NextNumber(stats.End)-ordering.NextNumber(s.from))
 	}
 	return stats
 }

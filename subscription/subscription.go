@@ -9,8 +9,11 @@ import (
 	"sync"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
@@ -101,11 +104,11 @@ type Subscription struct {
 	reported history.Mark // NoticeBeyond has said that the history before this mark has changed
 
 	retries  pause.Retries
-	trouble  consumer.Trouble
+	trouble  resubscribe.Trouble
 	retrying bool           // NoticeRetrying was reported, and no request has succeeded since
 	reminder pause.Reminder // of the errors after which the subscription tries again
 	names    messages.Names
-	cloner   consumer.Cloner // for copies of new events, whose bytes belong to the exchange
+	cloner   eventcopy.Cloner // for copies of new events, whose bytes belong to the exchange
 	decoder  eventstore.EventDecoder
 	record   messages.ResolvedEvent
 
@@ -128,7 +131,7 @@ func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		client: c, cfg: cfg, all: cfg.Stream == eventstore.AllStreams, from: cfg.From,
 		absent: present, retries: pause.NewRetries(),
 	}
-	s.pages.shared = consumer.PagerOf(ctx)
+	s.pages.shared = sharedpages.Of(ctx)
 	if err := s.check(); err != nil {
 		return nil, s.wrap(err)
 	}
@@ -165,7 +168,7 @@ func (s *Subscription) check() error {
 		return invalid("PageSize must be 1 to %d, got %d", eventstore.MaxPageSize, s.cfg.PageSize)
 	}
 	var err error
-	if s.filter, err = consumer.Filter(s.cfg.Stream, s.cfg.Where, s.cfg.Filter); err == nil && s.filter != nil && s.all {
+	if s.filter, err = filters.FromConfig(s.cfg.Stream, s.cfg.Where, s.cfg.Filter); err == nil && s.filter != nil && s.all {
 		s.serverFilter, err = s.filter.Message()
 	}
 	return err

@@ -4,7 +4,7 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 )
 
 // retryLater waits and returns nil if the subscription is to try again after this error. Otherwise it returns the
@@ -27,7 +27,7 @@ func (s *Subscription) retryLater(ctx context.Context, err error) error {
 		return ended
 	}
 	defer cancel()
-	consumer.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
+	resubscribe.RenewCredentials(ctx, s.client, err, s.cfg.CallOptions...)
 	return s.retries.Wait(ctx)
 }
 

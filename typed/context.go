@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/causation"
 )
 
 // MetadataFromContext returns a copy of the registry whose EncodeContext takes metadata from its context. Packages
@@ -28,7 +28,7 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 	if slices.ContainsFunc(add, func(f addMetadata) bool { return f == nil }) {
 		panic("typed: a function of MetadataFromContext is nil")
 	}
-	consumer.WantCauses()
+	causation.Enable()
 	changed := *r
 	changed.usesContext, changed.add = true, slices.Concat(r.add, add)
 	return &changed
@@ -57,7 +57,7 @@ func WithMetadata(ctx context.Context, key string, value any) context.Context {
 // WithCause returns a context that names e as the cause of new events, see Registry.MetadataFromContext. It is for code
 // that is not called for one event, such as a handler of batches or a loop over a subscription.
 func WithCause(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
-	return consumer.WithCause(ctx, e)
+	return causation.With(ctx, e)
 }
 
 type valuesKey struct{}
@@ -81,7 +81,7 @@ func checkNoRequestKey(key string) error {
 func (r *Registry[E]) addFromContext(ctx context.Context, events NewEvents) NewEvents {
 	values, _ := ctx.Value(valuesKey{}).(contextValues)
 	metadata := make(map[string]any, len(values.byKey)+2)
-	if cause, ok := consumer.Cause(ctx); ok {
+	if cause, ok := causation.Of(ctx); ok {
 		metadata[KeyCausation], metadata[KeyCorrelation] = idsOfCause(cause)
 	}
 	for key, value := range values.byKey {

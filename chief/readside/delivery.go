@@ -17,7 +17,8 @@ import (
 	"github.com/goeventstore/eventstore/chief"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -100,7 +101,7 @@ func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.Re
 		return nil // chief import stores such events in place of those that Chief of State had deleted
 	}
 	id := revision.GetMeta().GetEntityId()
-	call, cancel := context.WithTimeout(consumer.WithPager(context.WithoutCancel(ctx), nil), side.Timeout)
+	call, cancel := context.WithTimeout(sharedpages.With(context.WithoutCancel(ctx), nil), side.Timeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(r.cfg.LeaseTTL/20, cancel) })()
 	call = metadata.AppendToOutgoingContext(call, "x-cos-entity-id", headerValue(id), "x-cos-event-tag", strconv.Itoa(ShardOf(id, r.cfg.Shards)))
@@ -119,9 +120,9 @@ func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.Re
 func protected(handler func() error) error {
 	result := make(chan error, 1) // one element, so that the goroutine always ends
 	go func() {
-		err := errGoexit
+		err := invoke.ErrGoexit
 		defer func() { result <- err }()
-		err = consumer.Call(func() error {
+		err = invoke.Handler(func() error {
 			err := handler()
 			if err != nil {
 				_ = err.Error() // it panics for a nil pointer in an error
@@ -131,8 +132,6 @@ func protected(handler func() error) error {
 	}()
 	return <-result
 }
-
-var errGoexit = errors.New("the handler called runtime.Goexit")
 
 // headerValue returns an entity id with "?" for each character that gRPC or HTTP does not allow in a header. These are all but
 // printable ASCII, and a space at the beginning or the end.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 )
 
 // pages keeps the last pages of stored events that a shard of this process has read, so that the other shards need not read
@@ -16,7 +16,7 @@ type pages struct {
 	client *eventstore.Client
 
 	turn  chan struct{} // has a value while a shard reads events, and guards the next two fields
-	pager consumer.Pager
+	pager sharedpages.Pager
 	read  time.Time // when pager was last used
 
 	mu    sync.Mutex // guards the fields below
@@ -46,7 +46,7 @@ func newPages(client *eventstore.Client, filter eventstore.Filter) *pages {
 	return &pages{client: client, turn: make(chan struct{}, 1), pager: client.Pager(eventstore.AllStreams, 0, filter)}
 }
 
-// Read implements consumer.Pager.
+// Read implements sharedpages.Pager.
 func (p *pages) Read(ctx context.Context, from eventstore.Checkpoint) (got eventstore.Page, err error) {
 	got, ok := p.find(from)
 	if ok {
@@ -61,7 +61,7 @@ func (p *pages) Read(ctx context.Context, from eventstore.Checkpoint) (got event
 	return got, err
 }
 
-// Close implements consumer.Pager. It does nothing while a shard reads.
+// Close implements sharedpages.Pager. It does nothing while a shard reads.
 func (p *pages) Close() { p.closeUnusedFor(0) }
 
 func (p *pages) closeUnusedFor(d time.Duration) {

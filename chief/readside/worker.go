@@ -10,7 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -74,7 +74,7 @@ type worker struct {
 
 // startWorker starts a worker that goes on after ctx has ended.
 func startWorker(ctx context.Context, r *ReadSides, s shard, j job, isFailing bool) *worker {
-	ctx, cancel := context.WithCancel(consumer.WithPager(context.WithoutCancel(ctx), r.pages))
+	ctx, cancel := context.WithCancel(sharedpages.With(context.WithoutCancel(ctx), r.pages))
 	w := &worker{
 		ReadSides: r, shard: s, job: j, settings: r.sides[s.side], cancel: cancel,
 		done: make(chan struct{}), calling: make(chan struct{}, 1), isReported: isFailing,

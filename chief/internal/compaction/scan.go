@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -32,8 +32,8 @@ type scan struct {
 	next    eventstore.Checkpoint // where the next read begins
 	hasMore bool                  // fill has not reached the end
 
-	pager      consumer.Pager // nil between two rounds
-	isCautious bool           // a read has lost the connection, which a large page can cause
+	pager      paging.Pager[eventstore.Checkpoint, eventstore.Page] // nil between two rounds
+	isCautious bool                                                 // a read has lost the connection, which a large page can cause
 }
 
 // event is what a scan keeps of an event.

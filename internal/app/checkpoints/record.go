@@ -7,7 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -91,7 +91,7 @@ func FilterOf(f *eventstore.Filter) (*Filter, bool) {
 	for _, text := range m.GetData() {
 		size += len(text) + len(`"",`)
 	}
-	stored := &Filter{Category: consumer.CategoryOf(f)}
+	stored := &Filter{Category: filters.CategoryOf(f)}
 	stored.ByType = m.GetContext() == pb.Filter_EventType
 	switch {
 	case size > maxFilter:

@@ -76,16 +76,29 @@ var table = []row{
 		},
 	},
 	// subscriptions and administration
-	{pkg: "internal/app/consumer", imports: []string{".", "messages", "internal/client/transport", "internal/client/paging", "internal/protocol/index"}},
+	{pkg: "internal/app/ordering", imports: []string{"."}},
+	{pkg: "internal/app/filters", imports: []string{".", "internal/protocol/index"}},
+	{pkg: "internal/app/invoke", imports: []string{"."}},
+	{pkg: "internal/app/causation", imports: []string{"."}},
+	{pkg: "internal/app/eventcopy", imports: []string{".", "messages"}},
+	{pkg: "internal/app/resubscribe", imports: []string{".", "internal/client/transport"}},
+	{pkg: "internal/app/sharedpages", imports: []string{".", "internal/client/paging"}},
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
 	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause"}},
-	{pkg: "subscription", imports: []string{".", "messages", "internal/client/transport", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/index"}},
+	{pkg: "subscription", imports: []string{
+		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
+		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",
+	}},
 	{
-		pkg: "persistent", imports: []string{".", "messages", "internal/client/bridge", "internal/client/transport", "internal/app/consumer", "internal/base/pause", "internal/protocol/index", "internal/app/groupconfig", "internal/app/bookkeeping"},
+		pkg: "persistent", imports: []string{
+			".", "messages", "internal/client/bridge", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
+			"internal/app/groupconfig", "internal/app/bookkeeping", "internal/app/filters", "internal/app/invoke", "internal/app/causation",
+			"internal/app/eventcopy", "internal/app/resubscribe",
+		},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
 	{pkg: "internal/app/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/client/bridge", "internal/protocol/rpc/rpcpb", "internal/protocol/dotnet"}},
-	{pkg: "internal/app/checkpoints", imports: []string{".", "messages/pb", "internal/app/consumer", "internal/app/groupconfig"}},
+	{pkg: "internal/app/checkpoints", imports: []string{".", "messages/pb", "internal/app/groupconfig", "internal/app/filters"}},
 	{pkg: "internal/app/backlog", imports: []string{"."}},
 	{pkg: "internal/app/seek", imports: []string{"."}},
 	{
@@ -97,12 +110,16 @@ var table = []row{
 	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog", "internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire"}},
 	// listeners
-	{pkg: "listener", imports: []string{".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/index"}},
+	{pkg: "listener", imports: []string{
+		".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/history",
+		"internal/base/pause", "internal/protocol/index", "internal/app/ordering", "internal/app/filters", "internal/app/invoke",
+		"internal/app/causation", "internal/app/resubscribe",
+	}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
 	// events as Go values
 	{
-		pkg: "typed", imports: []string{".", "listener", "internal/app/consumer", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape"},
+		pkg: "typed", imports: []string{".", "listener", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape", "internal/app/causation"},
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/base/erasure"},
@@ -133,7 +150,10 @@ var table = []row{
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
 	{
-		pkg: "feed", imports: []string{".", "listener", "typed", "eventsrc", "internal/app/consumer", "internal/base/pause", "internal/base/erasure"},
+		pkg: "feed", imports: []string{
+			".", "listener", "typed", "eventsrc", "internal/base/pause", "internal/base/erasure", "internal/app/filters",
+			"internal/app/invoke",
+		},
 		tests: []string{"atomicstore"},
 	},
 	{pkg: "eventsrc/eventsrctest", imports: []string{"eventsrc"}, tests: []string{"typed"}},
@@ -254,7 +274,8 @@ var table = []row{
 	{pkg: "chief/internal/unary"},
 	{pkg: "chief/internal/layout", imports: []string{"."}},
 	{pkg: "chief/internal/compaction", imports: []string{
-		".", "internal/app/bookkeeping", "internal/app/consumer", "internal/app/history", "internal/base/pause", "internal/protocol/streammeta", "chief/internal/layout",
+		".", "internal/app/bookkeeping", "internal/app/history", "internal/base/pause", "internal/protocol/streammeta",
+		"chief/internal/layout", "internal/client/paging",
 	}},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
@@ -273,8 +294,8 @@ var table = []row{
 	},
 	{
 		pkg: "chief/readside", imports: []string{
-			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/consumer", "internal/app/history",
-			"chief", "chief/chiefpb", "chief/internal/layout", "chief/internal/unary",
+			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/history", "chief", "chief/chiefpb",
+			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},

@@ -1,4 +1,4 @@
-package consumer_test
+package eventcopy_test
 
 import (
 	"bytes"
@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/eventcopy"
 )
 
 // A clone does not change when the original changes, or when another clone is appended to.
@@ -26,7 +26,7 @@ func TestClonesAreIndependent(t *testing.T) {
 		}
 		return eventstore.ResolvedEvent{Event: &eventstore.Event{Metadata: []byte{byte(n)}}}
 	}
-	var c consumer.Cloner
+	var c eventcopy.Cloner
 	clones := make([]eventstore.ResolvedEvent, 100)
 	for n := range clones {
 		clones[n] = event(n)
@@ -46,7 +46,7 @@ func TestClonesAreIndependent(t *testing.T) {
 }
 
 func TestAllocClones(t *testing.T) {
-	var c consumer.Cloner
+	var c eventcopy.Cloner
 	record := &eventstore.Event{Data: make([]byte, 256)}
 	for events, want := range map[int]float64{1: 2, 30: 2, 300: 12} {
 		require.InDelta(t, want, testing.AllocsPerRun(10, func() {

@@ -1,4 +1,5 @@
-package consumer
+// Package eventcopy copies pushed events out of the frames that they arrived in, so that the frames can be reused.
+package eventcopy
 
 import (
 	"github.com/goeventstore/eventstore"

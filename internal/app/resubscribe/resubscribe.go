@@ -1,4 +1,6 @@
-package consumer
+// Package resubscribe decides whether a subscription retries after the server has rejected it, and renews its
+// credentials for the retry. Catch-up subscriptions, listeners and persistent subscriptions follow the same rules.
+package resubscribe
 
 import (
 	"context"

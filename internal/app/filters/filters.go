@@ -1,7 +1,6 @@
-// Package consumer holds what subscriptions, listeners and persistent subscriptions have in common: the filter of a
-// configuration and its index, event numbers of checkpoints, calls of a handler that may panic, the
-// context of such a call, and memory for copies of events.
-package consumer
+// Package filters interprets the filter of a subscription, listener or group: it validates the filter, applies it on the
+// client, and tells which category or secondary index it stands for.
+package filters
 
 import (
 	"fmt"
@@ -11,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// Filter returns the filter of a configuration that has two fields for it: where holds a filter by value, and filter is
+// FromConfig returns the filter of a configuration that has two fields for it: where holds a filter by value, and filter is
 // the older field with a pointer. It returns nil when neither is set, and an error when both are, or when the filter is
 // not valid for the stream.
-func Filter(stream string, where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
+func FromConfig(stream string, where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
 	isSet := !reflect.ValueOf(where).IsZero()
 	switch {
 	case isSet && filter != nil:
@@ -59,14 +58,4 @@ func Matches(f *eventstore.Filter, e *eventstore.ResolvedEvent) bool {
 		return f.Match(e.Original())
 	}
 	return f.Match(e.Event)
-}
-
-// NextNumber returns the number of the first event that is delivered from a checkpoint of a stream. It returns 0 for a
-// checkpoint without an event number.
-func NextNumber(f eventstore.Checkpoint) int64 {
-	n, isNumber := f.Number()
-	if isNumber && f.Exclusive() {
-		n++
-	}
-	return n
 }

@@ -1,4 +1,6 @@
-package consumer
+// Package causation carries the event that is being handled in a context, so that package typed can record it as the
+// cause of the events that the handler appends.
+package causation
 
 import (
 	"context"
@@ -11,26 +13,26 @@ import (
 // registries its handler uses, and other programs should not pay an allocation for each event.
 var wantsCauses atomic.Bool
 
-// WantCauses makes HandlerContext add the event from now on.
-func WantCauses() { wantsCauses.Store(true) }
+// Enable makes HandlerContext add the event from now on.
+func Enable() { wantsCauses.Store(true) }
 
 // HandlerContext returns the context for a handler of e.
 func HandlerContext(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	if !wantsCauses.Load() {
 		return ctx
 	}
-	return WithCause(ctx, e)
+	return With(ctx, e)
 }
 
 type causeKey struct{}
 
-// WithCause returns a context that says which event the program works on.
-func WithCause(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
+// With returns a context that says which event the program works on.
+func With(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	return context.WithValue(ctx, causeKey{}, e)
 }
 
-// Cause returns the event of WithCause. It returns false if there is none, or if it is the zero value.
-func Cause(ctx context.Context) (eventstore.ResolvedEvent, bool) {
+// Of returns the event of With. It returns false if there is none, or if it is the zero value.
+func Of(ctx context.Context) (eventstore.ResolvedEvent, bool) {
 	e, _ := ctx.Value(causeKey{}).(eventstore.ResolvedEvent)
 	return e, e.Original() != nil
 }

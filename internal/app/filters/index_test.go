@@ -1,4 +1,4 @@
-package consumer_test
+package filters_test
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/consumer"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 )
 
 func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
@@ -23,22 +23,22 @@ func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 		{filter: eventstore.Category("a-b")},
 		{},
 	} {
-		x := consumer.IndexOf(eventstore.AllStreams, &test.filter)
+		x := filters.IndexOf(eventstore.AllStreams, &test.filter)
 		require.Equal(t, test.index, x.Name)
 		require.Equal(t, test.isUserDefined, x.IsUserDefined())
-		require.Equal(t, test.category, consumer.CategoryOf(&test.filter))
-		require.Zero(t, consumer.IndexOf("s", &test.filter), "the client filters a single stream")
+		require.Equal(t, test.category, filters.CategoryOf(&test.filter))
+		require.Zero(t, filters.IndexOf("s", &test.filter), "the client filters a single stream")
 	}
-	require.Zero(t, consumer.IndexOf(eventstore.AllStreams, nil))
-	require.Empty(t, consumer.CategoryOf(nil))
+	require.Zero(t, filters.IndexOf(eventstore.AllStreams, nil))
+	require.Empty(t, filters.CategoryOf(nil))
 }
 
 func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {
-	_, err := consumer.Filter("s", eventstore.StreamPrefix("$idx-user-large"), nil)
+	_, err := filters.FromConfig("s", eventstore.StreamPrefix("$idx-user-large"), nil)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
 	require.ErrorContains(t, err, "follow $all with it")
-	_, err = consumer.Filter(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), nil)
+	_, err = filters.FromConfig(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), nil)
 	require.NoError(t, err)
-	_, err = consumer.Filter("s", eventstore.StreamPrefix("$idx-et-opened"), nil)
+	_, err = filters.FromConfig("s", eventstore.StreamPrefix("$idx-et-opened"), nil)
 	require.NoError(t, err)
 }

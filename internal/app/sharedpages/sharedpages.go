@@ -1,4 +1,6 @@
-package consumer
+// Package sharedpages lets several subscriptions catch up from the same pages. The source of the pages travels in a
+// context, so that it passes through a listener without becoming part of the public configuration.
+package sharedpages
 
 import (
 	"context"
@@ -12,16 +14,16 @@ type Pager = paging.Pager[eventstore.Checkpoint, eventstore.Page]
 
 type pagerKey struct{}
 
-// WithPager returns a context for subscription.Open, which makes the subscription get its pages from p. So subscriptions with
+// With returns a context for subscription.Open, which makes the subscription get its pages from p. So subscriptions with
 // the same stream, filter and options can share them. p must be safe for concurrent use, and a page with End must have been
 // read during the call that returns it. The subscription may change the slice of events, but not the events. nil undoes
-// WithPager.
-func WithPager(ctx context.Context, p Pager) context.Context {
+// With.
+func With(ctx context.Context, p Pager) context.Context {
 	return context.WithValue(ctx, pagerKey{}, p)
 }
 
-// PagerOf returns what WithPager has put into ctx, or nil.
-func PagerOf(ctx context.Context) Pager {
+// Of returns what With has put into ctx, or nil.
+func Of(ctx context.Context) Pager {
 	p, _ := ctx.Value(pagerKey{}).(Pager)
 	return p
 }

@@ -1,0 +1,23 @@
+// Package invoke calls the functions of an application in such a way that a panic becomes an error.
+package invoke
+
+import (
+	"errors"
+	"runtime/debug"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// ErrGoexit is the error of a handler that called runtime.Goexit, as a failed assertion in a test does. Handler cannot
+// return it, because Goexit cannot be stopped: set the result to ErrGoexit before the call, and use it in a deferred function.
+var ErrGoexit = errors.New("the handler called runtime.Goexit")
+
+// Handler calls a handler. It returns the handler's error, or an *eventstore.PanicError when the handler panics.
+func Handler(handler func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &eventstore.PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	return handler()
+}
