@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/listener"
 )
@@ -31,7 +32,7 @@ type generation struct {
 
 // markSent is called before the documents of the events up to a checkpoint are passed to Index.Write.
 func (g *generation) markSent(at eventstore.Checkpoint) {
-	if c, _ := at.Compare(g.lastSent()); c > 0 { // checkpoints of one stream can always be compared
+	if ordering.After(at, g.lastSent()) {
 		g.sent.Store(&at)
 	}
 }

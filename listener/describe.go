@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // describedKey is the key under which the context of Run has its listener, so that a StreamStore can describe it, also through
@@ -57,7 +58,7 @@ func withListener(ctx context.Context, name string, last, next record) record {
 		return next
 	}
 	d := next.Listener
-	if d.Handled != nil && next.Checkpoint != nil && !isAfter(*d.Handled, *next.Checkpoint) {
+	if d.Handled != nil && next.Checkpoint != nil && !ordering.After(*d.Handled, *next.Checkpoint) {
 		d.Handled = nil
 	}
 	if last.Listener == nil {
@@ -66,10 +67,10 @@ func withListener(ctx context.Context, name string, last, next record) record {
 	}
 	d.Advanced = last.Listener.Advanced
 	switch reached := last.Reached(); {
-	case isAfter(next.Position(), reached):
+	case ordering.After(next.Position(), reached):
 		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
-	case last.Checkpoint != nil && (next.Checkpoint == nil || isAfter(*last.Checkpoint, *next.Checkpoint)): // it was set back on purpose
-	case isAfter(reached, next.Position()):
+	case last.Checkpoint != nil && (next.Checkpoint == nil || ordering.After(*last.Checkpoint, *next.Checkpoint)): // it was set back on purpose
+	case ordering.After(reached, next.Position()):
 		d.Furthest = &reached
 	}
 	return next

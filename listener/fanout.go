@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -266,7 +267,7 @@ func (f *Fanout) advance(to history.Point) {
 func (f *Fanout) pointOf(c *Consumer, last history.Point) history.Point {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if c.index >= 0 && c.Stats().Buffered == 0 && !f.point.Mark.IsZero() && isAfter(f.point.Checkpoint, last.Checkpoint) {
+	if c.index >= 0 && c.Stats().Buffered == 0 && !f.point.Mark.IsZero() && ordering.After(f.point.Checkpoint, last.Checkpoint) {
 		return f.point
 	}
 	return last

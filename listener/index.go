@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // The server writes a secondary index after the log and in the same order. So a read of an index is complete up to its
@@ -65,7 +66,7 @@ func (l *Listener) checkPatchable(ctx context.Context, from, until eventstore.Ch
 	if err != nil {
 		return err
 	}
-	if isAfter(from, end) {
+	if ordering.After(from, end) {
 		end = from
 	}
 	return l.checkNoneUnindexed(ctx, end, until)

@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -205,7 +206,7 @@ func (p *parallel) takeReceived(item receivedItem) {
 		p.notices = append(p.notices, delayedNotice{notice: *item.notice, after: p.taken})
 		return
 	case item.point != nil:
-		if isAfter(item.point.Checkpoint, p.lastTaken) {
+		if ordering.After(item.point.Checkpoint, p.lastTaken) {
 			p.pending = append(p.pending, &pendingEvent{point: *item.point, done: true})
 			p.taken++
 			p.lastTaken = item.point.Checkpoint

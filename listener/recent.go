@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // maxRecent is how many events a listener remembers. Each takes 56 bytes.
@@ -37,7 +38,7 @@ func hashOf(stream string) uint64 { return maphash.String(streamSeed, stream) | 
 func (r *recent) add(s *step) {
 	events := s.events
 	// A transaction can end before the last event, and leaves out the first ones if another process has handled them.
-	for len(events) > 0 && isAfter(events[len(events)-1].Checkpoint(), s.result.point.Checkpoint) {
+	for len(events) > 0 && ordering.After(events[len(events)-1].Checkpoint(), s.result.point.Checkpoint) {
 		events = events[:len(events)-1]
 	}
 	events = events[max(0, len(events)-s.result.handled-s.result.givenUp):]
@@ -71,7 +72,7 @@ func (r *recent) forgetFrom(at eventstore.Checkpoint) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	inOrder := slices.Concat(r.events[r.oldest:], r.events[:r.oldest])
-	r.events, r.oldest = slices.DeleteFunc(inOrder, func(e recentEvent) bool { return !isAfter(at, e.place) }), 0
+	r.events, r.oldest = slices.DeleteFunc(inOrder, func(e recentEvent) bool { return !ordering.After(at, e.place) }), 0
 }
 
 // newest returns the newest event that matches, or nil. r.mu must be locked.

@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -274,7 +275,7 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	marking, cancel := withGrace(r.deliveryCtx, lastMark)
 	defer cancel()
 	to := r.sub.Point(marking) //nolint:contextcheck // deliveryCtx is derived from ctx
-	if !isAfter(to.Checkpoint, r.point.Checkpoint) {
+	if !ordering.After(to.Checkpoint, r.point.Checkpoint) {
 		return nil
 	}
 	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to)

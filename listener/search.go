@@ -157,7 +157,7 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 	if !e.All { // $all has the event itself, and links to it only later
 		s.see(targetOf(e), e)
 	}
-	isPassed := isAfter(s.at, placeOf(e))
+	isPassed := ordering.After(s.at, placeOf(e))
 	if endsPage {
 		s.compareTimes(e, isPassed)
 	}
@@ -213,13 +213,13 @@ func (s *search) compareTimes(e *eventstore.ResolvedEvent, isPassed bool) {
 			}
 			switch {
 			case w.created.IsZero(): // the event was removed
-				if s.read < maxSearch && isAfter(placeOf(e), w.place) {
+				if s.read < maxSearch && ordering.After(placeOf(e), w.place) {
 					return false
 				}
 				w.place = s.end
 			case age > clockSlack && isPassed, age > 0 && s.read >= maxSearch:
 				s.seen = append(s.seen, w)
-			case written.Before(w.created), !isAfter(placeOf(e), w.place):
+			case written.Before(w.created), !ordering.After(placeOf(e), w.place):
 				w.place = s.end
 			default:
 				return false

@@ -9,6 +9,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -147,7 +148,7 @@ func (s *sharedSource) recvOnce(ctx context.Context) (e eventstore.ResolvedEvent
 			err = s.read(ctx)
 			return e, err == nil, err
 		}
-		if !isAfter(e.Checkpoint(), s.trail.Checkpoint) {
+		if !ordering.After(e.Checkpoint(), s.trail.Checkpoint) {
 			return e, true, nil
 		}
 		s.trail.See(&e)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // State is what a listener does at the moment. The package comment lists the states and what changes them.
@@ -118,7 +119,7 @@ func (l *Listener) changeStatus(f func(*Status)) {
 		l.status.Since = time.Now()
 		l.broadcast()
 	}
-	if ws := l.waiters; ws != nil && (l.status.State != was || isAfter(l.status.Checkpoint, ws.wakeAfter)) {
+	if ws := l.waiters; ws != nil && (l.status.State != was || ordering.After(l.status.Checkpoint, ws.wakeAfter)) {
 		ws.signal()
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/causation"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -151,7 +152,7 @@ func (s *txSink[T]) skipTo(ctx context.Context, expected eventstore.Checkpoint, 
 	p, _, err := s.inTx(ctx, func(_ context.Context, _ T, at eventstore.Checkpoint) (progress, int, error) {
 		p := progress{point: history.Point{Checkpoint: at}, saved: true}
 		err := checkNotMovedBack(at, expected)
-		if c, _ := at.Compare(to.Checkpoint); err == nil && c < 0 { // otherwise another process was first
+		if err == nil && ordering.Before(at, to.Checkpoint) { // otherwise another process was first
 			p.point = to
 		}
 		return p, -1, err

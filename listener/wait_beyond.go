@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // origin is where the current subscription of a listener began.
@@ -39,7 +40,7 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 			continue
 		}
 		// It keeps the first checkpoint, because a follower of a cluster may never reach the newest one.
-		if w.passedBy.IsStart() || !isAfter(at, w.passedBy) {
+		if w.passedBy.IsStart() || !ordering.After(at, w.passedBy) {
 			w.passedBy, w.mark = at, mark
 		}
 		if at == l.cfg.From { // which may be beyond the end

@@ -58,7 +58,7 @@ func (l *Listener) checkRecord(ctx context.Context, w *waiter, e *eventstore.Res
 	if failed.stream != w.event.stream || failed.number > w.event.number || failed.number < w.event.number && w.created.IsZero() {
 		return nil
 	}
-	if replayed, err := l.loadReplayed(ctx); err != nil || isAfter(replayed, placeOf(e)) {
+	if replayed, err := l.loadReplayed(ctx); err != nil || ordering.After(replayed, placeOf(e)) {
 		return err // ReplayFailed cannot always remove the records that it has passed
 	}
 	return fmt.Errorf("%w: %d@%s is recorded in %q; repair the cause and call ReplayFailed: %s",

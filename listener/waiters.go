@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -47,11 +48,13 @@ func (w *waiter) found(place, end eventstore.Checkpoint) {
 	w.place, w.end, w.isFound = place, end, true
 }
 
-func (w *waiter) isPassedBy(at eventstore.Checkpoint) bool { return w.isFound && isAfter(at, w.place) }
+func (w *waiter) isPassedBy(at eventstore.Checkpoint) bool {
+	return w.isFound && ordering.After(at, w.place)
+}
 
 // isOver reports whether the event is handled if the listener has the checkpoint at.
 func (w *waiter) isOver(at eventstore.Checkpoint) bool {
-	return w.isFound && w.place.IsStart() || w.isPassedBy(at) && !w.passedBy.IsStart() && !isAfter(w.passedBy, w.end)
+	return w.isFound && w.place.IsStart() || w.isPassedBy(at) && !w.passedBy.IsStart() && !ordering.After(w.passedBy, w.end)
 }
 
 // waiters are the calls of WaitFor of a listener. One goroutine serves them all, so that they share their requests. The
@@ -73,12 +76,6 @@ func (ws *waiters) signal() {
 	case ws.wake <- struct{}{}:
 	default:
 	}
-}
-
-// isAfter reports whether checkpoint a is after b.
-func isAfter(a, b eventstore.Checkpoint) bool {
-	c, err := a.Compare(b)
-	return err == nil && c > 0
 }
 
 // await waits until the checkpoint has passed the event of w. It returns errRemoved or errDoubtful if that may never happen.
@@ -239,11 +236,11 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventst
 		case !w.doubtUntil.IsZero() && !time.Now().Before(w.doubtUntil):
 			w.done <- errDoubtful
 			delete(ws.pending, w)
-		case isAfter(ws.wakeAfter, w.place):
+		case ordering.After(ws.wakeAfter, w.place):
 			ws.wakeAfter = w.place
 		}
 	}
-	if now := l.status.Checkpoint; now != before && isAfter(now, ws.wakeAfter) {
+	if now := l.status.Checkpoint; now != before && ordering.After(now, ws.wakeAfter) {
 		ws.signal()
 	}
 }

@@ -11,13 +11,6 @@ import (
 // This file has everything that differs between a single stream, whose checkpoints are event numbers, and all streams,
 // whose checkpoints are positions. The state machine only compares checkpoints with each other.
 
-// before reports whether checkpoint a is before b. Both must be event numbers or both positions, which check has made
-// sure of.
-func before(a, b eventstore.Checkpoint) bool {
-	c, _ := a.Compare(b)
-	return c < 0
-}
-
 // checkpointAt returns the checkpoint at an event, not after it.
 func (s *Subscription) checkpointAt(e *eventstore.ResolvedEvent) eventstore.Checkpoint {
 	if s.all {

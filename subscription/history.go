@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // This file decides when the subscription asks package history about its checkpoint. Recv delivers no event while the
@@ -26,15 +27,15 @@ func (s *Subscription) useTrail(t *history.Trail) {
 func (s *Subscription) resumeTrail() {
 	t := s.trail
 	switch isNew := t.Resume(); {
-	case before(s.from, t.Checkpoint) && t.Mark.IsZero(): // both come only from confirmations
+	case ordering.Before(s.from, t.Checkpoint) && t.Mark.IsZero(): // both come only from confirmations
 		t.Checkpoint = s.from
-	case before(s.from, t.Checkpoint), isNew && s.hasGap():
+	case ordering.Before(s.from, t.Checkpoint), isNew && s.hasGap():
 		s.from, s.provisional = t.Checkpoint, false
 	}
 }
 
 // hasGap reports whether the subscription must move back to the point of its trail on a new connection.
-func (s *Subscription) hasGap() bool { return s.rewinds && before(s.trail.Checkpoint, s.from) }
+func (s *Subscription) hasGap() bool { return s.rewinds && ordering.Before(s.trail.Checkpoint, s.from) }
 
 // doubtIfUnreached is called when the stream has passed the checkpoint. A mark that it had not reached can be checked now.
 func (s *Subscription) doubtIfUnreached() {

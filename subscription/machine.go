@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -175,8 +176,8 @@ func (s *Subscription) useExchange(x *transport.Exchange) {
 	switch {
 	case s.from.IsEnd():
 		s.from, s.provisional = s.confirmed, true
-	case s.provisional && before(s.confirmed, s.from):
-		if s.from = s.confirmed; before(s.from, s.beforeProvisional) {
+	case s.provisional && ordering.Before(s.confirmed, s.from):
+		if s.from = s.confirmed; ordering.Before(s.from, s.beforeProvisional) {
 			s.from = s.beforeProvisional // events before it were delivered
 		}
 	}
@@ -215,7 +216,7 @@ func (s *Subscription) handleAbsentStream(readErr error) {
 		}
 	} else {
 		kind = NoticeSoftDeleted
-		if before(s.from, s.confirmed) {
+		if ordering.Before(s.from, s.confirmed) {
 			if !s.provisional {
 				s.beforeProvisional = s.from
 			}
@@ -247,7 +248,7 @@ func (s *Subscription) setState(to state) {
 
 // skipTo moves the checkpoint over events that will not be delivered. It never moves it back.
 func (s *Subscription) skipTo(to eventstore.Checkpoint) {
-	if before(s.from, to) {
+	if ordering.Before(s.from, to) {
 		s.mu.Lock()
 		s.setCheckpoint(to)
 		s.mu.Unlock()
@@ -258,7 +259,7 @@ func (s *Subscription) skipTo(to eventstore.Checkpoint) {
 // advance moves the checkpoint after e and reports whether e is to be delivered. It is not when it was delivered
 // before, or when the filter does not pick it.
 func (s *Subscription) advance(e *eventstore.ResolvedEvent) bool {
-	if before(s.checkpointAt(e), s.from) {
+	if ordering.Before(s.checkpointAt(e), s.from) {
 		return false
 	}
 	if s.absent == NoticeSoftDeleted {
@@ -278,7 +279,7 @@ func (s *Subscription) advance(e *eventstore.ResolvedEvent) bool {
 
 // setCheckpoint sets the checkpoint, and also the end of the stream if that was earlier. The caller holds mu.
 func (s *Subscription) setCheckpoint(to eventstore.Checkpoint) {
-	if s.from, s.provisional = to, false; before(s.end, to) {
+	if s.from, s.provisional = to, false; ordering.Before(s.end, to) {
 		s.end = to
 	}
 }
@@ -345,7 +346,7 @@ func (s *Subscription) receiveEvent(r messages.Reply) (e eventstore.ResolvedEven
 		return e, false, eventstore.ErrStreamDeleted
 	}
 	s.retries.Received()
-	if s.trail.Verdict() == history.Unreached && !before(s.checkpointAt(&e), s.from) {
+	if s.trail.Verdict() == history.Unreached && !ordering.Before(s.checkpointAt(&e), s.from) {
 		s.trail.Doubt()
 		s.events = []eventstore.ResolvedEvent{e} // Recv returns it after the check
 		return e, false, nil

@@ -68,35 +68,35 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 	last := afterNumber(p.Last)
 	switch {
 	case errors.Is(err, eventstore.ErrStreamNotFound):
-		if before(s.next, last) && !s.rechecked {
+		if ordering.Before(s.next, last) && !s.rechecked {
 			// The first new event of a soft-deleted stream is written shortly before the metadata that makes the stream
 			// readable again. Read once more.
 			s.rechecked = true
 			return pause.For(ctx, recheckDelay)
 		}
-		if before(last, s.confirmed) {
+		if ordering.Before(last, s.confirmed) {
 			return s.waitForNode(ctx)
 		}
 		s.handleAbsentStream(err)
 		return nil
-	case errors.Is(err, eventstore.ErrStreamDeleted) && !before(s.from, s.confirmed):
+	case errors.Is(err, eventstore.ErrStreamDeleted) && !ordering.Before(s.from, s.confirmed):
 		s.startReceiving() // it was deleted after the confirmation, and the server has sent its last events and the tombstone
 		return nil
 	case err != nil:
 		return err
 	}
 	s.endTrouble()
-	moved := before(s.next, p.Next)
+	moved := ordering.Before(s.next, p.Next)
 	s.events, s.pageEnd = p.Events, s.endOfPage(&p)
 	s.next = p.Next
 	s.mu.Lock()
 	s.stats.Pages++
 	s.stats.Buffered = len(p.Events)
-	if before(s.end, last) {
+	if ordering.Before(s.end, last) {
 		s.end = last
 	}
 	s.mu.Unlock()
-	switch reached := !before(p.Next, s.confirmed); {
+	switch reached := !ordering.Before(p.Next, s.confirmed); {
 	case p.End && (reached || s.followsIndex() || s.all && s.rechecked):
 		s.startReceiving()
 	case p.End && s.all:
@@ -141,7 +141,7 @@ func (s *Subscription) endOfPage(p *eventstore.Page) eventstore.Checkpoint {
 		return afterNumber(number - 1)
 	case s.filter == nil:
 		return eventstore.Start
-	case before(s.confirmed, p.Next):
+	case ordering.Before(s.confirmed, p.Next):
 		// There may be no event at Next yet, and a checkpoint must be at an event that exists. See isPastEnd.
 		return s.confirmed
 	}

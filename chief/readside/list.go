@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // List returns what the shards of all read sides do, or only those of one. The offsets and the dates are those of the saved
@@ -106,7 +107,7 @@ func (r *ReadSides) addWaiting(ctx context.Context, list []*chiefpb.Shard, check
 			events, bytes = events+1, bytes+len(e.Original().Data)
 			missing -= r.noteWaiting(list, checkpoints, e)
 		}
-		if page.End || !isBefore(from, page.Next) {
+		if page.End || !ordering.Before(from, page.Next) {
 			break
 		}
 		from = page.Next
@@ -119,7 +120,7 @@ func (r *ReadSides) noteWaiting(list []*chiefpb.Shard, checkpoints map[shard]eve
 	number := r.numberOf(e)
 	for _, d := range list {
 		at, ok := checkpoints[shard{d.GetReadSideId(), int(d.GetNumber())}]
-		if ok && int(d.GetNumber()) == number && d.GetWaitingSince() == nil && isBefore(at, e.Checkpoint()) {
+		if ok && int(d.GetNumber()) == number && d.GetWaitingSince() == nil && ordering.Before(at, e.Checkpoint()) {
 			d.WaitingSince = timestamppb.New(e.Original().Created)
 			n++
 		}

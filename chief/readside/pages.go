@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 )
 
@@ -92,14 +93,14 @@ func (p *pages) find(from eventstore.Checkpoint) (eventstore.Page, bool) {
 	defer p.mu.Unlock()
 	connection := connectionOf(p.client)
 	for i, k := range slices.Backward(p.kept) {
-		if k.connection != connection || isBefore(from, k.from) || !isBefore(from, k.Next) {
+		if k.connection != connection || ordering.Before(from, k.from) || !ordering.Before(from, k.Next) {
 			continue
 		}
 		k.used = time.Now()
 		p.kept = append(slices.Delete(p.kept, i, i+1), k)
 		rest := k.Page
 		rest.Events = slices.DeleteFunc(slices.Clone(k.Events), func(e eventstore.ResolvedEvent) bool {
-			return !isBefore(from, e.Checkpoint())
+			return !ordering.Before(from, e.Checkpoint())
 		})
 		return rest, true
 	}

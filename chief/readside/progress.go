@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/subscription"
 )
@@ -114,5 +115,5 @@ const idleDistance = 1 << 20
 // isIdle reports whether a checkpoint is only a little after the saved one, with no event of the service in between. Each save
 // makes the log longer, so that the shards would otherwise save for ever.
 func (w *worker) isIdle(saved, at eventstore.Checkpoint) bool {
-	return !isBefore(saved, w.seen) && offsetOf(at) < offsetOf(saved)+idleDistance
+	return !ordering.Before(saved, w.seen) && offsetOf(at) < offsetOf(saved)+idleDistance
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // ShardOf returns the shard of an entity, which is from 0 to shards-1. It is the one that Chief of State computes from the
@@ -22,13 +23,8 @@ func (r *ReadSides) numberOf(e eventstore.ResolvedEvent) int {
 
 // earlier returns the earlier one of two checkpoints. The first may be End.
 func earlier(a, b eventstore.Checkpoint) eventstore.Checkpoint {
-	if a.IsEnd() || isBefore(b, a) {
+	if a.IsEnd() || ordering.Before(b, a) {
 		return b
 	}
 	return a
-}
-
-func isBefore(a, b eventstore.Checkpoint) bool {
-	c, err := a.Compare(b)
-	return err == nil && c < 0
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -28,7 +29,7 @@ func (w *worker) skipOne(ctx context.Context) error {
 		}
 		switch {
 		case searchErr != nil:
-		case isBefore(e.Checkpoint(), target.after):
+		case ordering.Before(e.Checkpoint(), target.after):
 			return nil
 		case nameOf(e) == w.skipped && target.cause != nil:
 			return target.cause // the listener keeps the event with this error

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -152,7 +153,7 @@ func (s Stream) readAll(ctx context.Context, at eventstore.Checkpoint, opts []ev
 		if err != nil {
 			return page, refusal
 		}
-		if isBefore(last.Checkpoint(), at) {
+		if ordering.Before(last.Checkpoint(), at) {
 			return eventstore.Page{}, nil
 		}
 		if _, err := s.Client.ReadPage(ctx, s.Name, eventstore.Start, 1, opts...); err != nil {

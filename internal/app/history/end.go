@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -28,7 +29,7 @@ func (s Stream) End(ctx context.Context, doubted eventstore.Checkpoint) (eventst
 // confirmed with this end. The checkpoint At(n) of a stream is valid before event n exists.
 func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoint) (bool, error) {
 	switch {
-	case !isBefore(confirmed, at):
+	case !ordering.Before(confirmed, at):
 		return false, nil
 	case at.Exclusive() && (!s.isAll() || !s.Client.Transport().GRPC()): // over gRPC the confirmation misses records that $all hides
 		return true, nil
@@ -36,7 +37,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 		return false, nil
 	}
 	end, err := s.End(ctx, at) // the end of the log is after the confirmed position
-	return err == nil && isBefore(end, at), err
+	return err == nil && ordering.Before(end, at), err
 }
 
 // endOfLog returns the last valid checkpoint of $all, or End if the server does not say it. It can be after the last event

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // Mark identifies a record of a stream or of $all. The zero value identifies none.
@@ -80,7 +81,7 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 	fields := strings.Split(id, ",")
 	var m Mark
 	if len(fields) < 3 || fields[0] != at.String() || m.At.UnmarshalText([]byte(fields[1])) != nil ||
-		m.ID.UnmarshalText([]byte(fields[2])) != nil || m.At.IsStart() || m.At.Exclusive() || !isBefore(m.At, at) {
+		m.ID.UnmarshalText([]byte(fields[2])) != nil || m.At.IsStart() || m.At.Exclusive() || !ordering.Before(m.At, at) {
 		return Point{Checkpoint: at}
 	}
 	for _, field := range fields[3:] {
@@ -90,10 +91,4 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 		m.IsLarge = m.IsLarge || field == "large"
 	}
 	return Point{at, m}
-}
-
-// isBefore reports whether checkpoint a is before b. It is false if one is an event number and the other a position.
-func isBefore(a, b eventstore.Checkpoint) bool {
-	c, err := a.Compare(b)
-	return err == nil && c < 0
 }

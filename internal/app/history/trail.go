@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // Trail is what a reader knows about the history that it has passed. It is for one goroutine at a time.
@@ -55,7 +56,7 @@ func (t *Trail) Verify(ctx context.Context) (err error) {
 // Extend moves the point to the checkpoint of the reader if that is later, which takes a request. It returns the point,
 // which is unchanged after a failure.
 func (t *Trail) Extend(ctx context.Context, to eventstore.Checkpoint) Point {
-	if isBefore(t.Checkpoint, to) {
+	if ordering.Before(t.Checkpoint, to) {
 		t.markAt(ctx, to)
 	}
 	return t.Point
@@ -80,7 +81,7 @@ func (t *Trail) markAt(ctx context.Context, to eventstore.Checkpoint) {
 	if err != nil || t.IsCut() { // on another connection, the record says nothing about the history that the reader has passed
 		return
 	}
-	if t.Checkpoint = to; isBefore(t.Mark.At, m.At) {
+	if t.Checkpoint = to; ordering.Before(t.Mark.At, m.At) {
 		t.Mark = m
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/move/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -30,7 +31,7 @@ func checkKind(stream string, at eventstore.Checkpoint) error {
 
 // checkEnd fails if a checkpoint is after an event that the source does not have. end is after its last event.
 func checkEnd(stream string, at, end eventstore.Checkpoint) error {
-	if at.Exclusive() && before(end, at) {
+	if at.Exclusive() && ordering.Before(end, at) {
 		return fmt.Errorf("the checkpoint %q is beyond the end of %s in the source", at, stream)
 	}
 	return nil

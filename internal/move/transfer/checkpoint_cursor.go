@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
@@ -114,7 +115,7 @@ func (c *cursor) skipTo(at eventstore.Checkpoint) {
 	for len(c.page) > 0 && !passed(&c.page[0], at) {
 		c.take()
 	}
-	if len(c.page) == 0 && before(c.from, at) {
+	if len(c.page) == 0 && ordering.Before(c.from, at) {
 		c.at, c.from, c.count = at, at, leastPage
 	}
 }
@@ -130,15 +131,9 @@ func (c *cursor) each(ctx context.Context, f func(*eventstore.ResolvedEvent) boo
 	}
 }
 
-// before reports whether a checkpoint is before another one of the same kind.
-func before(a, b eventstore.Checkpoint) bool {
-	order, _ := a.Compare(b)
-	return order < 0
-}
-
 // passed reports whether an event is after a checkpoint of the same kind.
 func passed(e *eventstore.ResolvedEvent, at eventstore.Checkpoint) bool {
-	return before(at, e.Checkpoint())
+	return ordering.Before(at, e.Checkpoint())
 }
 
 var errBehind = errors.New("the target lacks a handled event")
@@ -171,7 +166,7 @@ func (s Server) await(ctx context.Context, stream string, inUse bool, limit time
 				first = seen
 			}
 			at, _, _ := origin(&eventstore.ResolvedEvent{Event: e})
-			if inUse || scope.KindOf(e.Stream).Fate == scope.Projected && before(eventstore.AtPosition(at), first) {
+			if inUse || scope.KindOf(e.Stream).Fate == scope.Projected && ordering.Before(eventstore.AtPosition(at), first) {
 				progress = time.Now()
 			}
 		}

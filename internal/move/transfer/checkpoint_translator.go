@@ -6,6 +6,7 @@ import (
 	"sort"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // translator translates the checkpoints of all groups on $all, or on the stream of one projection.
@@ -56,7 +57,7 @@ func (x *translator) sweep(ctx context.Context, stops []eventstore.Checkpoint, w
 		if err := x.settleHoped(ctx); err != nil {
 			return err
 		}
-		for len(stops) > 0 && !before(x.source.at, stops[0]) {
+		for len(stops) > 0 && !ordering.Before(x.source.at, stops[0]) {
 			stops = stops[1:]
 		}
 		if len(stops) == 0 && !whole {
@@ -182,7 +183,7 @@ func (x *translator) lookAhead(ctx context.Context) (skip eventstore.Checkpoint,
 
 // anchorBefore returns the number of the last anchor that is not after a checkpoint of the source.
 func (x *translator) anchorBefore(at eventstore.Checkpoint) int {
-	return sort.Search(len(x.anchors), func(i int) bool { return before(at, x.anchors[i].source) }) - 1
+	return sort.Search(len(x.anchors), func(i int) bool { return ordering.Before(at, x.anchors[i].source) }) - 1
 }
 
 // translate sets places for some checkpoints that sweep has reached. Repeated says only whether there are such events.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/persistent"
 )
 
@@ -57,7 +58,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			last, err := t.last(ctx, c.streamOf(groupconfig.CheckpointSuffix))
 			if c.checkpoint, c.moved = last.Event != nil, false; c.checkpoint && c.group != nil {
 				at, invalid := storedCheckpoint(string(last.Event.Data))
-				c.moved = invalid != nil || !at.IsStart() && !before(at, c.group.From) || c.group.From.IsEnd()
+				c.moved = invalid != nil || !at.IsStart() && !ordering.Before(at, c.group.From) || c.group.From.IsEnd()
 			}
 			return err
 		},

@@ -84,7 +84,7 @@ var table = []row{
 	{pkg: "internal/app/resubscribe", imports: []string{".", "internal/client/transport"}},
 	{pkg: "internal/app/sharedpages", imports: []string{".", "internal/client/paging"}},
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
-	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause"}},
+	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause", "internal/app/ordering"}},
 	{pkg: "subscription", imports: []string{
 		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
 		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",
@@ -128,8 +128,9 @@ var table = []row{
 	{
 		pkg: "internal/move/transfer", tests: []string{"typed"},
 		imports: []string{
-			".", "admin", "messages", "persistent", "internal/protocol/access", "internal/app/engine", "internal/app/groupconfig", "internal/protocol/index", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta",
-			"internal/client/transport",
+			".", "admin", "messages", "persistent", "internal/protocol/access", "internal/app/engine", "internal/app/groupconfig",
+			"internal/protocol/index", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta",
+			"internal/client/transport", "internal/app/ordering",
 		},
 	},
 	{
@@ -152,7 +153,7 @@ var table = []row{
 	{
 		pkg: "feed", imports: []string{
 			".", "listener", "typed", "eventsrc", "internal/base/pause", "internal/base/erasure", "internal/app/filters",
-			"internal/app/invoke",
+			"internal/app/invoke", "internal/app/ordering",
 		},
 		tests: []string{"atomicstore"},
 	},
@@ -295,7 +296,7 @@ var table = []row{
 	{
 		pkg: "chief/readside", imports: []string{
 			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/history", "chief", "chief/chiefpb",
-			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages",
+			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages", "internal/app/ordering",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},
