@@ -21,7 +21,7 @@ import (
 
 // The code of reference/eventsrc.md.
 
-// Account is computed from the events.
+// Account is the state that is built from the events.
 type Account struct {
 	Owner string
 	Cents int64
@@ -64,19 +64,19 @@ func readAccount(ctx context.Context, accounts *eventsrc.View[AccountEvent, Acco
 	mine, err := accounts.Get(ctx, "7", eventsrc.AtLeast(after.Sequence)) // includes your own events
 	fast, err := accounts.Get(ctx, "7", eventsrc.Stored())                // the last snapshot only
 	then, err := accounts.AtTime(ctx, "7", lastMonth)
-	third, err := accounts.At(ctx, "7", 2) // after the event with the number 2
+	third, err := accounts.At(ctx, "7", 2) // after event number 2
 	return []eventsrc.State[Account]{now, mine, fast, then, third}, err
 }
 
 func saveSeveral(ctx context.Context, stream *eventsrc.Stream[AccountEvent], accounts *eventsrc.View[AccountEvent, Account], isOpen func(Account) error) (eventsrc.Result, error) {
 	result, err := stream.Save(ctx, "7",
-		stream.IfSequence(41, Deposited{Cents: 5}), // only if the event 41 is the last one
+		stream.IfSequence(41, Deposited{Cents: 5}), // only if event 41 is the last one
 		accounts.If("7", isOpen, Deposited{Cents: 6}),
 		stream.Insert(Withdrawn{Cents: 5}),
 	)
 	var rejected *eventsrc.RejectedError
 	if errors.As(err, &rejected) {
-		fmt.Println(err) // with all reasons
+		fmt.Println(err) // lists every reason
 	}
 	return result, err
 }
@@ -85,7 +85,7 @@ func saveUser(ctx context.Context, client *eventstore.Client) error {
 	type User struct{ Name string }
 	users := eventsrc.NewValues[User](eventsrc.On(client), "user")
 	change, err := users.Save(ctx, "7", eventsrc.Put(User{Name: "Ann"}).IfAbsent())
-	fmt.Println(change.Kind) // inserted, or unchanged if there is a value: err is nil then too
+	fmt.Println(change.Kind) // "inserted", or "unchanged" if a value exists, which is not an error
 	return err
 }
 
