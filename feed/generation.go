@@ -14,6 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -273,7 +274,7 @@ func (f *Feed) repeat(ctx context.Context, step string, do func() error) {
 	if f.cfg.Listener.Backoff != nil {
 		waits = pause.Endless(f.cfg.Listener.Backoff())
 	}
-	var reminder pause.Reminder
+	var reminder throttle.Reminder
 	for {
 		err := do()
 		if err == nil || ctx.Err() != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -91,8 +92,8 @@ type Fanout struct {
 	// Only the goroutine of Run uses these fields:
 	connection int64       // of the client, when noteConnection was last called
 	blocked    *time.Timer // fires when the fan-out has waited for consumers for long; nil before it has waited
-	reminder   pause.Reminder
-	failures   pause.Reminder // of Run
+	reminder   throttle.Reminder
+	failures   throttle.Reminder // of Run
 
 	mu        sync.Mutex                 // guards the fields below; is locked before Consumer.mu
 	running   bool                       // Run is running
@@ -184,7 +185,7 @@ func (f *Fanout) end(cause error) {
 func (f *Fanout) run(ctx context.Context) error {
 	trail, waits := &history.Trail{Point: history.Point{Checkpoint: eventstore.End}}, defaultBackoff()
 	f.connection = f.client.Transport().Connection()
-	var reminder pause.Reminder
+	var reminder throttle.Reminder
 	for {
 		err := f.follow(ctx, trail)
 		if !mayPass(err) || trail.Checkpoint.IsEnd() || ctx.Err() != nil {

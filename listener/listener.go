@@ -18,6 +18,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -138,7 +139,7 @@ type Listener struct {
 	sub      source             // nil when the listener is not subscribed
 	waiters  *waiters           // nil when nobody is in WaitFor
 	pauseState
-	reminders     [problemCount]pause.Reminder
+	reminders     [problemCount]throttle.Reminder
 	problemsSince [problemCount]time.Time // when each problem began
 	emptyErr      error                   // why the stream has no events
 	leaseOwner    leaseOwner              // the instance that has the lease, while this one waits for it

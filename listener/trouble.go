@@ -1,12 +1,14 @@
 package listener
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"math/bits"
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/logtopic"
 )
 
 var (
@@ -80,6 +82,9 @@ var problemTexts = [problemCount]struct{ what, next string }{
 	streamEmpty:  {"the stream has no events", "the listener waits for the first event"},
 }
 
+// problemTopics lets the log handler of chief/readside recognize the problems that it reports itself.
+var problemTopics = [problemCount]logtopic.Topic{handlerFails: logtopic.HandlerFailure, leaseTaken: logtopic.LeaseWait}
+
 // describeProblem sets the texts of the first problem that exists while Run is running. l.mu must be locked.
 func (l *Listener) describeProblem(s *Status) {
 	exist := l.problems.Load()
@@ -99,6 +104,8 @@ func (l *Listener) next(p problem) string {
 }
 
 // report logs a problem if that is due.
+//
+//nolint:contextcheck // the context only carries the topic
 func (l *Listener) report(p problem, err error) {
 	l.mu.Lock()
 	due, since := l.reminders[p].Due()
@@ -112,13 +119,14 @@ func (l *Listener) report(p problem, err error) {
 	}
 	log, name, what := l.cfg.Logger, slog.String("listener", l.cfg.Name), slog.String("problem", problemTexts[p].what)
 	began, then := slog.Time("since", since), slog.String("next", next)
+	ctx := logtopic.With(context.Background(), problemTopics[p])
 	switch {
 	case p != leaseTaken:
-		log.Warn("a listener has a problem", name, what, began, slog.Any("err", err), then)
+		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then)
 	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed
-		log.Warn("a listener is waiting", name, what, began, then, slog.String("advice", l.leaseAdvice()))
+		log.WarnContext(ctx, "a listener is waiting", name, what, began, then, slog.String("advice", l.leaseAdvice()))
 	default: // the owner is alive, and waiting is the usual state of all instances but one
-		log.Info("a listener is waiting", name, what, began, then)
+		log.InfoContext(ctx, "a listener is waiting", name, what, began, then)
 	}
 }
 

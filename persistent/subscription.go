@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -76,7 +77,7 @@ type Subscription struct {
 	checkedSteps int64               // the value of steps when progress was set without OnNotice
 	reportedFull bool                // NoticeWindowFull, since progress
 	stats        Stats
-	reminders    [NoticeNoStream + 1]pause.Reminder
+	reminders    [NoticeNoStream + 1]throttle.Reminder
 }
 
 // Group is a Subscription.

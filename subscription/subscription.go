@@ -15,6 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/app/sharedpages"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -105,8 +106,8 @@ type Subscription struct {
 
 	retries  pause.Retries
 	trouble  resubscribe.Trouble
-	retrying bool           // NoticeRetrying was reported, and no request has succeeded since
-	reminder pause.Reminder // of the errors after which the subscription tries again
+	retrying bool              // NoticeRetrying was reported, and no request has succeeded since
+	reminder throttle.Reminder // of the errors after which the subscription tries again
 	names    messages.Names
 	cloner   eventcopy.Cloner // for copies of new events, whose bytes belong to the exchange
 	decoder  eventstore.EventDecoder

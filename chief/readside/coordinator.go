@@ -11,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/internal/layout"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -19,12 +20,12 @@ import (
 type coordinator struct {
 	*ReadSides
 	workers  map[shard]*worker
-	reported time.Time // when the last problem was logged
-	hasBegun bool      // logHalted was called
+	logLimit *throttle.Limiter
+	hasBegun bool // logHalted was called
 }
 
 func newCoordinator(r *ReadSides) *coordinator {
-	return &coordinator{ReadSides: r, workers: make(map[shard]*worker)}
+	return &coordinator{ReadSides: r, workers: make(map[shard]*worker), logLimit: throttle.NewLimiter(1, time.Minute)}
 }
 
 // step looks for changes by others, and starts and stops workers. After an error, the workers go on. They have leases, so
@@ -201,11 +202,10 @@ func (c *coordinator) stop() {
 
 // report logs a problem, at most once a minute.
 func (c *coordinator) report(ctx context.Context, err error) {
-	if time.Since(c.reported) < time.Minute {
-		return
+	if c.logLimit.Allow("sharing") {
+		c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "the read sides cannot share the work with other processes, and try again",
+			slog.Any("err", err))
 	}
-	c.reported = time.Now()
-	c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "the read sides cannot share the work with other processes, and try again", slog.Any("err", err))
 }
 
 // savedCheckpoint returns where a shard is.

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/app/logtopic"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 // quiet passes on the warnings of listeners to the logger of the client. The many listeners of a process have the same problems
@@ -13,8 +15,11 @@ import (
 // skipped events, waits for leases, and the error that ends a listener.
 type quiet struct {
 	slog.Handler
-	mu     sync.Mutex
-	logged map[string]time.Time // when each problem was logged
+	limit *throttle.Limiter // by problem
+}
+
+func newQuiet(log *slog.Logger) *quiet {
+	return &quiet{Handler: log.Handler(), limit: throttle.NewLimiter(1, time.Minute)}
 }
 
 func (q *quiet) Enabled(ctx context.Context, level slog.Level) bool {
@@ -22,6 +27,11 @@ func (q *quiet) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
+	switch logtopic.Of(ctx) {
+	case logtopic.HandlerFailure, logtopic.SkippedEvent, logtopic.LeaseWait:
+		return nil
+	case logtopic.Other:
+	}
 	problem, isOfHandler := r.Message, false
 	r.Attrs(func(a slog.Attr) bool {
 		if a.Key == "problem" {
@@ -32,16 +42,7 @@ func (q *quiet) Handle(ctx context.Context, r slog.Record) error {
 		}
 		return true
 	})
-	if isOfHandler || r.Message == "a listener has given up on an event" || r.Message == "a listener is waiting" || r.Level >= slog.LevelError {
-		return nil
-	}
-	q.mu.Lock()
-	isDue := time.Since(q.logged[problem]) >= time.Minute && problem != "the handler fails"
-	if isDue {
-		q.logged[problem] = time.Now()
-	}
-	q.mu.Unlock()
-	if !isDue {
+	if isOfHandler || r.Level >= slog.LevelError || !q.limit.Allow(problem) {
 		return nil
 	}
 	return q.Handler.Handle(ctx, r)

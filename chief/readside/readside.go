@@ -132,7 +132,7 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		client: client, cfg: cfg, sides: make(map[string]*Side), wake: make(chan struct{}, 1),
 		pages:   newPages(client, eventstore.StreamPrefix(cfg.Service+"-")),
 		control: &control{client: client, stream: layout.ControlStream(cfg.Service)},
-		quiet:   &quiet{Handler: client.Logger().Handler(), logged: make(map[string]time.Time)},
+		quiet:   newQuiet(client.Logger()),
 	}
 	var err error
 	r.fanout, err = listener.NewFanout(client, listener.FanoutConfig{

@@ -22,6 +22,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 const (
@@ -47,7 +48,7 @@ type Compactor struct {
 	limits     *scan // of their metadata
 	skipped    skipped
 	replaced   atomic.Int64 // how many $maxCount were replaced since the last message
-	logged     map[string]time.Time
+	logLimit   *throttle.Limiter
 
 	mu     sync.Mutex
 	stored map[string]int64 // the last event of each stream that this process has written since the last round
@@ -58,7 +59,7 @@ func New(client *eventstore.Client, service string, keep int64, existing bool) *
 	return &Compactor{
 		client: client, service: service, keep: keep, existing: existing, connection: client.Transport().Connection(),
 		events: &scan{client: client, prefix: service + "-"}, limits: &scan{client: client, prefix: metadataPrefix + service + "-"},
-		logged: make(map[string]time.Time), stored: make(map[string]int64),
+		logLimit: throttle.NewLimiter(1, reminder), stored: make(map[string]int64),
 	}
 }
 
@@ -69,7 +70,7 @@ func (c *Compactor) Run(ctx context.Context) {
 		switch err := c.round(ctx); {
 		case errors.Is(err, eventstore.ErrClosed), ctx.Err() != nil:
 			return
-		case err != nil && !errors.Is(err, errOutdated) && c.isDue("failure"):
+		case err != nil && !errors.Is(err, errOutdated) && c.logLimit.Allow("failure"):
 			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction has failed, and tries again", slog.Any("err", err))
 		}
 	}
@@ -289,13 +290,3 @@ func (c *Compactor) isInHistory(ctx context.Context, p history.Point) (bool, err
 var leader = eventstore.RequireLeader(true)
 
 func (c *Compactor) log() *slog.Logger { return c.client.Logger() }
-
-// isDue reports whether it is time to log a topic again.
-func (c *Compactor) isDue(topic string) bool {
-	maps.DeleteFunc(c.logged, func(_ string, at time.Time) bool { return time.Since(at) >= reminder })
-	if _, isRecent := c.logged[topic]; isRecent {
-		return false
-	}
-	c.logged[topic] = time.Now()
-	return true
-}

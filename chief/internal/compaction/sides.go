@@ -119,7 +119,7 @@ func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard 
 	default:
 		reason = "the shard fails or lags, or no process runs the read side"
 	}
-	if c.isDue("read side " + id) {
+	if c.logLimit.Allow("read side " + id) {
 		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction waits for a read side. If that is no longer used, remove it with: chief readside forget",
 			slog.String("read_side", id), slog.Int("shard", shard), slog.String("reason", reason), slog.Time("oldest_event", next.created))
 	}
@@ -160,7 +160,7 @@ func (c *Compactor) readSkipped(ctx context.Context) error {
 			s.next[id] = link.Original().Number + 1
 		}
 	}
-	if s.count > 0 && c.isDue("skipped") {
+	if s.count > 0 && c.logLimit.Allow("skipped") {
 		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction keeps skipped events and the later ones of their entities, until: chief readside replay",
 			slog.Int("entities", len(s.numbers)))
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/secure"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 // Config has the settings of a gateway. Every field without the word "optional" must be set.
@@ -43,8 +44,7 @@ type Gateway struct {
 	instance uuid.UUID     // in the gossip
 	large    chan struct{} // has a value for each large append that is in memory
 
-	mu     sync.Mutex           // guards warned
-	warned map[string]time.Time // when each warning was last logged
+	warnings *throttle.Limiter // by message
 }
 
 // New returns a gateway. It connects to nothing yet. Its errors are about the target, and never have a password.
@@ -59,7 +59,7 @@ func New(cfg Config) (*Gateway, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Gateway{cfg: cfg, nodes: n, instance: uuid.New(), large: make(chan struct{}, maxLargeAppends), warned: make(map[string]time.Time)}, nil
+	return &Gateway{cfg: cfg, nodes: n, instance: uuid.New(), large: make(chan struct{}, maxLargeAppends), warnings: throttle.NewLimiter(1, warnInterval)}, nil
 }
 
 const textUnreachable = "the server cannot be reached"
@@ -151,13 +151,7 @@ const warnInterval = 10 * time.Second
 
 // warn logs a warning, unless it has just done so. message must be a constant.
 func (g *Gateway) warn(ctx context.Context, message string, attributes ...slog.Attr) {
-	g.mu.Lock()
-	due := time.Since(g.warned[message]) >= warnInterval
-	if due {
-		g.warned[message] = time.Now()
-	}
-	g.mu.Unlock()
-	if due {
+	if g.warnings.Allow(message) {
 		g.cfg.Logger.LogAttrs(ctx, slog.LevelWarn, message, attributes...) //nolint:sloglint // the callers pass constants
 	}
 }

@@ -3,8 +3,9 @@ package transport
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 // recordsAMinute is how many records with the same message the default logger passes on in a minute.
@@ -14,11 +15,11 @@ const recordsAMinute = 10
 // slog.Default returns at that time. Of each message it passes on recordsAMinute records. The next one that it passes
 // on has the attribute "dropped", with the number of those that it has left out.
 func DefaultLogger() *slog.Logger {
-	return slog.New(&defaultHandler{rates: &rates{byMessage: make(map[string]rate)}, handler: func() slog.Handler { return slog.Default().Handler() }})
+	return slog.New(&defaultHandler{limit: throttle.NewLimiter(recordsAMinute, time.Minute), handler: func() slog.Handler { return slog.Default().Handler() }})
 }
 
 type defaultHandler struct {
-	rates   *rates
+	limit   *throttle.Limiter
 	handler func() slog.Handler
 }
 
@@ -27,7 +28,7 @@ func (h *defaultHandler) Enabled(ctx context.Context, level slog.Level) bool {
 }
 
 func (h *defaultHandler) Handle(ctx context.Context, r slog.Record) error {
-	allowed, dropped := h.rates.allow(r.Message)
+	allowed, dropped := h.limit.Count(r.Message)
 	if !allowed {
 		return nil
 	}
@@ -39,35 +40,11 @@ func (h *defaultHandler) Handle(ctx context.Context, r slog.Record) error {
 }
 
 func (h *defaultHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &defaultHandler{h.rates, func() slog.Handler { return h.handler().WithAttrs(attrs) }}
+	return &defaultHandler{h.limit, func() slog.Handler { return h.handler().WithAttrs(attrs) }}
 }
 
 func (h *defaultHandler) WithGroup(name string) slog.Handler {
-	return &defaultHandler{h.rates, func() slog.Handler { return h.handler().WithGroup(name) }}
-}
-
-// rates counts the records of each message. Messages are constants, so the map stays small.
-type rates struct {
-	mu        sync.Mutex
-	byMessage map[string]rate
-}
-
-type rate struct {
-	since   time.Time // when the minute began
-	records int
-}
-
-// allow counts a record. dropped is how many were not allowed since the last one that was.
-func (r *rates) allow(message string) (allowed bool, dropped int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	minute := r.byMessage[message]
-	if time.Since(minute.since) >= time.Minute {
-		minute, dropped = rate{since: time.Now()}, max(0, minute.records-recordsAMinute)
-	}
-	minute.records++
-	r.byMessage[message] = minute
-	return minute.records <= recordsAMinute, dropped
+	return &defaultHandler{h.limit, func() slog.Handler { return h.handler().WithGroup(name) }}
 }
 
 // Logger returns a logger that calls the handler of l with Call, because that handler may close the client.

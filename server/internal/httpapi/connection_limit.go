@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
@@ -16,7 +17,7 @@ import (
 type connections struct {
 	mu   sync.Mutex
 	open map[net.Conn]*connection
-	full core.RepeatedWarning
+	full throttle.Counter
 }
 
 // connection is the state of a connection. The lock of connections guards it.

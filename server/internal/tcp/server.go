@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync"
 
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
@@ -29,7 +30,7 @@ type Server struct {
 	sessions map[*session]struct{}
 	closed   bool
 
-	full core.RepeatedWarning // there are too many connections
+	full throttle.Counter // there are too many connections
 }
 
 // Config says what a Server serves.

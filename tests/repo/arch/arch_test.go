@@ -36,6 +36,7 @@ type row struct {
 var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/base/pause"},
+	{pkg: "internal/base/throttle"},
 	{pkg: "internal/base/gate"},
 	{pkg: "internal/base/localcert"},
 	{pkg: "internal/client/appendqueue"},
@@ -61,10 +62,16 @@ var table = []row{
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
-	{pkg: "internal/client/transport", imports: []string{"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue", "internal/base/secure"}},
+	{pkg: "internal/client/transport", imports: []string{
+		"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue",
+		"internal/base/secure", "internal/base/throttle",
+	}},
 	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/bridge", "internal/client/transport", "internal/base/pause"}},
 	{
-		pkg: "internal/cli/gateway", imports: []string{"messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire", "internal/base/secure", "internal/base/pause"},
+		pkg: "internal/cli/gateway", imports: []string{
+			"messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire",
+			"internal/base/secure", "internal/base/pause", "internal/base/throttle",
+		},
 		tests: []string{".", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"},
 	},
 	{pkg: "internal/client/target", imports: []string{"cluster", "internal/client/transport", "internal/base/secure"}},
@@ -83,17 +90,19 @@ var table = []row{
 	{pkg: "internal/app/eventcopy", imports: []string{".", "messages"}},
 	{pkg: "internal/app/resubscribe", imports: []string{".", "internal/client/transport"}},
 	{pkg: "internal/app/sharedpages", imports: []string{".", "internal/client/paging"}},
+	{pkg: "internal/app/logtopic"},
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
 	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause", "internal/app/ordering"}},
 	{pkg: "subscription", imports: []string{
 		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
 		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",
+		"internal/base/throttle",
 	}},
 	{
 		pkg: "persistent", imports: []string{
 			".", "messages", "internal/client/bridge", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
 			"internal/app/groupconfig", "internal/app/bookkeeping", "internal/app/filters", "internal/app/invoke", "internal/app/causation",
-			"internal/app/eventcopy", "internal/app/resubscribe",
+			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle",
 		},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
@@ -113,7 +122,7 @@ var table = []row{
 	{pkg: "listener", imports: []string{
 		".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/history",
 		"internal/base/pause", "internal/protocol/index", "internal/app/ordering", "internal/app/filters", "internal/app/invoke",
-		"internal/app/causation", "internal/app/resubscribe",
+		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic",
 	}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
@@ -153,7 +162,7 @@ var table = []row{
 	{
 		pkg: "feed", imports: []string{
 			".", "listener", "typed", "eventsrc", "internal/base/pause", "internal/base/erasure", "internal/app/filters",
-			"internal/app/invoke", "internal/app/ordering",
+			"internal/app/invoke", "internal/app/ordering", "internal/base/throttle",
 		},
 		tests: []string{"atomicstore"},
 	},
@@ -181,7 +190,7 @@ var table = []row{
 	{
 		pkg: "server/internal/tcp", imports: []string{
 			"messages", "server/internal/core", "internal/protocol/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/groups", "server/internal/store", "internal/protocol/dotnet",
+			"server/internal/groups", "server/internal/store", "internal/protocol/dotnet", "internal/base/throttle",
 		},
 	},
 	{
@@ -197,8 +206,9 @@ var table = []row{
 	{pkg: "server/internal/indexes", imports: []string{"server/internal/store"}},
 	{
 		pkg: "server/internal/httpapi", imports: []string{
-			"server/internal/held", "messages", "server/internal/core", "internal/protocol/access", "server/internal/users", "server/internal/groupservice",
-			"server/internal/projections", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
+			"server/internal/held", "messages", "server/internal/core", "internal/protocol/access", "server/internal/users",
+			"server/internal/groupservice", "server/internal/projections", "server/internal/groups", "server/internal/quorum",
+			"server/internal/store", "internal/protocol/dotnet", "internal/base/throttle",
 		},
 	},
 	{
@@ -276,7 +286,7 @@ var table = []row{
 	{pkg: "chief/internal/layout", imports: []string{"."}},
 	{pkg: "chief/internal/compaction", imports: []string{
 		".", "internal/app/bookkeeping", "internal/app/history", "internal/base/pause", "internal/protocol/streammeta",
-		"chief/internal/layout", "internal/client/paging",
+		"chief/internal/layout", "internal/client/paging", "internal/base/throttle",
 	}},
 	{pkg: "chief/internal/cospb"}, // the generated code of an application, for tests
 	{
@@ -297,6 +307,7 @@ var table = []row{
 		pkg: "chief/readside", imports: []string{
 			".", "listener", "subscription", "internal/app/bookkeeping", "internal/app/history", "chief", "chief/chiefpb",
 			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages", "internal/app/ordering",
+			"internal/base/throttle", "internal/app/logtopic",
 		},
 		tests: []string{"chief/internal/cospb"},
 	},

@@ -1,4 +1,4 @@
-package core
+package throttle
 
 import (
 	"testing"
@@ -8,10 +8,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestRepeatedWarningPauses checks when something that happens ten times in a second is logged.
-func TestRepeatedWarningPauses(t *testing.T) {
+// TestCounterPauses checks when something that happens ten times in a second is logged.
+func TestCounterPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w RepeatedWarning
+		var w Counter
 		happens := func(during time.Duration) (logged []int) {
 			for range during / (100 * time.Millisecond) {
 				if times, due := w.Happened(); due {

@@ -1,4 +1,4 @@
-package pause_test
+package throttle_test
 
 import (
 	"testing"
@@ -7,12 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 func TestReminder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r pause.Reminder
+		var r throttle.Reminder
 		began := time.Now()
 		var reported []time.Duration
 		for time.Since(began) < 5*time.Hour {
@@ -44,7 +44,7 @@ func TestReminder(t *testing.T) {
 // A handler fails for every second event. That is logged as rarely as a problem that lasts.
 func TestReminderOfAProblemThatComesAndGoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r pause.Reminder
+		var r throttle.Reminder
 		began, problems, ends := time.Now(), 0, 0
 		for time.Since(began) < time.Hour {
 			if due, _ := r.Due(); due {

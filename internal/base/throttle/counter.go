@@ -1,0 +1,41 @@
+package throttle
+
+import (
+	"sync"
+	"time"
+)
+
+// Pauses between two messages of a Counter.
+const (
+	firstPause   = time.Second
+	longestPause = 10 * time.Minute
+)
+
+// Counter says when to log something that can happen very often: with growing pauses. After a pause in which it
+// did not happen, it starts with the shortest pause again. The zero value is ready for use, by any number
+// of goroutines.
+type Counter struct {
+	mu    sync.Mutex
+	next  time.Time // when the next message may be logged
+	pause time.Duration
+	times int // since the last message
+}
+
+// Happened is called each time. If due is true, the caller logs a message. times says how often it happened since the
+// last one.
+func (c *Counter) Happened() (times int, due bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	c.times++
+	if now.Before(c.next) {
+		return c.times, false
+	}
+	if now.Sub(c.next) >= c.pause {
+		c.pause = 0
+	}
+	c.pause = min(max(2*c.pause, firstPause), longestPause)
+	times = c.times
+	c.next, c.times = now.Add(c.pause), 0
+	return times, true
+}
