@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/linked"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -25,9 +26,8 @@ type Message struct {
 	received   time.Duration // since the epoch of the subscription
 
 	// Guarded by the subscription's mu:
-	answered     bool // acknowledged or given back
-	inWindow     bool
-	older, newer *Message // in the window
+	answered bool // acknowledged or given back
+	inWindow linked.Link[Message]
 }
 
 // membership is the time from one confirmation of the server to the loss of its connection.
@@ -109,45 +109,27 @@ func (a Action) String() string { return messages.NakAction(a).String() }
 // first. When the server sends more than the window has room for, it has taken back the oldest message, because its
 // timeout has passed.
 type window struct {
-	oldest, newest *Message
-	n              int
+	messages linked.List[Message]
+	n        int
 }
 
 func (w *window) add(m *Message, limit int) {
 	if w.n == limit {
-		w.remove(w.oldest)
+		w.remove(w.messages.First())
 	}
-	m.inWindow, m.older = true, w.newest
-	if w.newest != nil {
-		w.newest.newer = m
-	} else {
-		w.oldest = m
-	}
-	w.newest = m
+	w.messages.Add(m, &m.inWindow)
 	w.n++
 }
 
 // remove takes m out of the window if it is in it.
 func (w *window) remove(m *Message) {
-	if !m.inWindow {
-		return
+	if w.messages.Remove(&m.inWindow) {
+		w.n--
 	}
-	if m.older != nil {
-		m.older.newer = m.newer
-	} else {
-		w.oldest = m.newer
-	}
-	if m.newer != nil {
-		m.newer.older = m.older
-	} else {
-		w.newest = m.older
-	}
-	m.inWindow, m.older, m.newer = false, nil, nil
-	w.n--
 }
 
 func (w *window) clear() {
-	for w.oldest != nil {
-		w.remove(w.oldest)
+	for w.n > 0 {
+		w.remove(w.messages.First())
 	}
 }

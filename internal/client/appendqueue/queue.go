@@ -12,7 +12,11 @@
 // appends, until Due is called. When appends go back to waiting, only rule 1 holds.
 package appendqueue
 
-import "bytes"
+import (
+	"bytes"
+
+	"github.com/goeventstore/eventstore/internal/base/linked"
+)
 
 // Server is what the client knows about its server. The queues of all streams share it.
 type Server struct {
@@ -54,16 +58,18 @@ type Append[T any] struct {
 	Async         bool // it must be stored before later appends
 	IDs           IDs
 
-	sent       bool
-	follows    bool   // it was sent under rule 3
-	unchecked  bool   // it has followed, or was followed, without a version that makes the server check the order
-	retries    bool   // its request makes another attempt
-	group      uint64 // 0 until it goes back to waiting. Only appends of the same group share a request
-	prev, next *Append[T]
+	sent      bool
+	follows   bool   // it was sent under rule 3
+	unchecked bool   // it has followed, or was followed, without a version that makes the server check the order
+	retries   bool   // its request makes another attempt
+	group     uint64 // 0 until it goes back to waiting. Only appends of the same group share a request
+	link      linked.Link[Append[T]]
 }
 
 // Next returns the next append of the queue, or nil.
-func (a *Append[T]) Next() *Append[T] { return a.next }
+func (a *Append[T]) Next() *Append[T] { return a.link.Next() }
+
+func (a *Append[T]) prev() *Append[T] { return a.link.Prev() }
 
 func (a *Append[T]) isExact() bool { return a.Expected >= noStream }
 
@@ -92,7 +98,7 @@ func (a *Append[T]) mayShare() bool {
 type Queue[T any] struct {
 	Server *Server
 
-	head, tail  *Append[T]
+	appends     linked.List[Append[T]]
 	next        *Append[T] // the first append that waits. While draining, earlier ones wait too
 	waitingSize int
 	groups      uint64
@@ -110,16 +116,12 @@ type Queue[T any] struct {
 }
 
 // First returns the oldest append, or nil if the queue is empty.
-func (q *Queue[T]) First() *Append[T] { return q.head }
+func (q *Queue[T]) First() *Append[T] { return q.appends.First() }
 
 // Add adds a new append, which then waits.
 func (q *Queue[T]) Add(a *Append[T]) {
-	if a.prev = q.tail; q.tail == nil {
-		q.head = a
-	} else {
-		q.tail.next = a
-	}
-	if q.tail = a; q.next == nil {
+	q.appends.Add(a, &a.link)
+	if q.next == nil {
 		q.next = a
 	}
 	q.waitingSize += a.Size
@@ -128,19 +130,9 @@ func (q *Queue[T]) Add(a *Append[T]) {
 // Remove removes an append. If it is under way, its request must be given up.
 func (q *Queue[T]) Remove(a *Append[T]) {
 	if q.next == a {
-		q.next = a.next
+		q.next = a.Next()
 	}
-	if a.prev == nil {
-		q.head = a.next
-	} else {
-		a.prev.next = a.next
-	}
-	if a.next == nil {
-		q.tail = a.prev
-	} else {
-		a.next.prev = a.prev
-	}
-	a.prev, a.next = nil, nil
+	q.appends.Remove(&a.link)
 	q.waitingSize -= a.Size
 	if a.sent {
 		q.setSent(a, false)
@@ -174,7 +166,7 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 		return first, 1
 	}
 	n, size := 1, first.Header+first.Size
-	for a := first.next; a != nil && a.group == first.group && a.mayShare() && a.continues(a.prev) && a.hasSenderOf(first); a = a.next {
+	for a := first.Next(); a != nil && a.group == first.group && a.mayShare() && a.continues(a.prev()) && a.hasSenderOf(first); a = a.Next() {
 		if size += a.Size; size > MaxBatch {
 			break
 		}
@@ -188,11 +180,11 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 func (q *Queue[T]) Send(n int) (follows bool) {
 	if follows = q.sent > 0 && !q.mayOvertake(q.next); follows {
 		q.pipelined = true
-		q.next.unchecked, q.next.prev.unchecked = !q.next.isExact(), !q.next.isExact()
+		q.next.unchecked, q.next.prev().unchecked = !q.next.isExact(), !q.next.isExact()
 	}
 	for range n {
 		a := q.next
-		q.next, a.follows, a.retries = a.next, follows, false
+		q.next, a.follows, a.retries = a.Next(), follows, false
 		q.setSent(a, true)
 	}
 	q.due = q.due && q.next != nil
@@ -211,12 +203,12 @@ func (q *Queue[T]) mayOvertake(a *Append[T]) bool {
 // mayFollow is rule 3.
 func (q *Queue[T]) mayFollow(a *Append[T]) bool {
 	switch s := q.Server; {
-	case q.careful || a.prev.retries || !a.continues(a.prev):
+	case q.careful || a.prev().retries || !a.continues(a.prev()):
 		return false
 	case a.isExact():
 		return !s.HasReordered
 	default:
-		return s.KeepsOrder && !s.Batches && a.IDs == NewIDs && a.prev.IDs == NewIDs && a.hasSenderOf(a.prev)
+		return s.KeepsOrder && !s.Batches && a.IDs == NewIDs && a.prev().IDs == NewIDs && a.hasSenderOf(a.prev())
 	}
 }
 
@@ -234,14 +226,14 @@ func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 		}
 	}
 	if q.sent += n; q.sent == 0 {
-		q.next, q.draining, q.pipelined = q.head, false, false
+		q.next, q.draining, q.pipelined = q.First(), false, false
 	}
 }
 
 // IsPast reports whether all appends up to a Sequence have their results. With sentOnly it is enough that they are
 // under way, and need no further request unless something fails.
 func (q *Queue[T]) IsPast(sequence uint64, sentOnly bool) bool {
-	oldest := q.head
+	oldest := q.First()
 	if sentOnly && !q.pipelined && !q.draining {
 		oldest = q.next
 	}

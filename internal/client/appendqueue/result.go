@@ -46,7 +46,7 @@ const (
 // returns true, the request must end with Withdrawn instead, because its appends must keep their places among others.
 func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
 	withdraw = q.pipelined && (n == 1 || first.isExact())
-	for a := first; n > 0; a, n = a.next, n-1 {
+	for a := first; n > 0; a, n = a.Next(), n-1 {
 		a.retries = true
 	}
 	return withdraw
@@ -63,7 +63,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	// The stream has not reached the version yet. Either an earlier request has failed, or this one has overtaken it.
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {
 		r.Outcome = Withdrawn
-		if !q.careful && first.prev != nil && !first.prev.retries {
+		if !q.careful && first.prev() != nil && !first.prev().retries {
 			q.Server.HasReordered = true
 		}
 	}
@@ -71,7 +71,7 @@ func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Appen
 	q.groups++
 	group, offset, again := q.groups, 0, false
 	for a := first; n > 0; n-- {
-		next, v := a.next, Done
+		next, v := a.Next(), Done
 		switch {
 		case r.Outcome == Stored:
 			v = q.judgeStored(a, offset, &r)
@@ -123,7 +123,7 @@ func (q *Queue[T]) confirm(a *Append[T], number int64) bool {
 	if a.group != 0 && (i > 0 && q.stored[i-1].number > number || i < len(q.stored) && q.stored[i].number < number) {
 		return false
 	}
-	if q.stored = slices.Insert(q.stored, i, mark{a.Sequence, number}); a == q.head {
+	if q.stored = slices.Insert(q.stored, i, mark{a.Sequence, number}); a == q.First() {
 		q.stored = slices.Delete(q.stored, 0, i)
 	}
 	return true

@@ -13,6 +13,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/linked"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/messages"
@@ -77,9 +78,9 @@ type Call struct {
 	Answer messages.Reply
 	page   page
 
-	sequence   uint64
-	prev, next *Call  // neighbours in the queue
-	write      *Write // the append that the call is part of, or nil
+	sequence uint64
+	inQueue  linked.Link[Call]
+	write    *Write // the append that the call is part of, or nil
 
 	mu        sync.Mutex // guards the fields up to history
 	abandoned bool

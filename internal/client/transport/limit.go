@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"github.com/goeventstore/eventstore/internal/base/linked"
 )
 
 // limiter limits what is in flight: the number of operations, or the bytes of appends. It has max slots. While slots
@@ -14,17 +16,17 @@ type limiter struct {
 	used        atomic.Int64
 	waiterCount atomic.Int64 // the waiters and the drainers, which can be read without the lock
 
-	mu          sync.Mutex
-	first, last *waiter         // a linked list, so that removing one costs the same in a queue of any length
-	unused      sync.Pool       // of *waiter, so that waiting allocates nothing
-	drainers    []chan struct{} // closed when no slot is used
+	mu       sync.Mutex
+	waiters  linked.List[waiter] // so that removing one costs the same in a queue of any length
+	unused   sync.Pool           // of *waiter, so that waiting allocates nothing
+	drainers []chan struct{}     // closed when no slot is used
 }
 
 // waiter is a caller that waits for n slots.
 type waiter struct {
-	n          int64
-	ready      chan struct{} // gets a value when the caller has its slots
-	prev, next *waiter
+	n     int64
+	ready chan struct{} // gets a value when the caller has its slots
+	link  linked.Link[waiter]
 }
 
 // waitLimit counts the callers that wait for a slot or for a connection, and limits their number.
@@ -57,7 +59,7 @@ func (l *limiter) wait(ctx context.Context, n int64) error {
 	l.mu.Lock()
 	// Count the caller before the second attempt. A release after that attempt then sees that a caller waits.
 	l.waiterCount.Add(1)
-	if l.first == nil && l.take(n) {
+	if l.waiters.First() == nil && l.take(n) {
 		l.waiterCount.Add(-1)
 		l.mu.Unlock()
 		return nil
@@ -116,7 +118,7 @@ func (l *limiter) release(n int64) {
 
 // wakeWaiters gives free slots to the waiting callers, in their order. It is called with mu held.
 func (l *limiter) wakeWaiters() {
-	for w := l.first; w != nil && l.take(w.n); w = l.first {
+	for w := l.waiters.First(); w != nil && l.take(w.n); w = l.waiters.First() {
 		l.remove(w)
 		w.ready <- struct{}{}
 	}
@@ -127,27 +129,13 @@ func (l *limiter) push(n int64) *waiter {
 	if w == nil {
 		w = &waiter{ready: make(chan struct{}, 1)}
 	}
-	if w.n, w.prev = n, l.last; l.last == nil {
-		l.first = w
-	} else {
-		l.last.next = w
-	}
-	l.last = w
+	w.n = n
+	l.waiters.Add(w, &w.link)
 	return w
 }
 
 func (l *limiter) remove(w *waiter) {
-	if w.prev == nil {
-		l.first = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		l.last = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	w.prev, w.next = nil, nil
+	l.waiters.Remove(&w.link)
 	l.waiterCount.Add(-1)
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/goeventstore/eventstore/internal/base/linked"
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
@@ -65,9 +66,7 @@ type Message struct {
 	expires     time.Time
 	sameID      *Message // another message with the same id that was sent later
 	heapIndex   int      // its index in the heap of table, from 1 on
-
-	// The neighbours in the list of messages that time out, in the order in which they were sent.
-	earlier, later *Message
+	expiring    linked.Link[Message]
 }
 
 // Reason returns why the message is parked.
@@ -75,10 +74,10 @@ func (m *Message) Reason() string { return m.reason }
 
 // table has the messages that are outstanding, parking, or use a slot.
 type table struct {
-	byID        map[uuid.UUID]*Message // the message that was sent first; others with the same id are its twins
-	size        int                    // the number of outstanding messages
-	lowest      []*Message             // a heap by number of messages that are outstanding, parking or retrying; replayed ones are not in it
-	first, last *Message               // the list of messages that time out
+	byID     map[uuid.UUID]*Message // the message that was sent first; others with the same id are its twins
+	size     int                    // the number of outstanding messages
+	lowest   []*Message             // a heap by number of messages that are outstanding, parking or retrying; replayed ones are not in it
+	expiring linked.List[Message]   // the messages that time out, in the order in which they were sent
 }
 
 // add adds an outstanding message.
@@ -99,12 +98,7 @@ func (t *table) add(m *Message, timeout time.Duration, now time.Time) {
 	t.track(m)
 	if timeout != 0 {
 		m.expires = now.Add(timeout)
-		if m.earlier = t.last; t.last == nil {
-			t.first = m
-		} else {
-			t.last.later = m
-		}
-		t.last = m
+		t.expiring.Add(m, &m.expiring)
 	}
 }
 
@@ -130,17 +124,7 @@ func (t *table) endOutstanding(m *Message) {
 	}
 	m.outstanding = false
 	t.size--
-	if m.earlier != nil {
-		m.earlier.later = m.later
-	} else if t.first == m {
-		t.first = m.later
-	}
-	if m.later != nil {
-		m.later.earlier = m.earlier
-	} else if t.last == m {
-		t.last = m.earlier
-	}
-	m.earlier, m.later = nil, nil
+	t.expiring.Remove(&m.expiring)
 }
 
 // forget removes a message that is neither outstanding nor parking. Its id stays while it uses a slot.

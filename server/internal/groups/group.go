@@ -462,7 +462,7 @@ func (g *Group) Parked(m *Message, written bool) {
 // Tick has to be called once a second.
 func (g *Group) Tick() {
 	now := g.now()
-	for m := g.table.first; m != nil && !m.expires.After(now); m = g.table.first {
+	for m := g.table.expiring.First(); m != nil && !m.expires.After(now); m = g.table.expiring.First() {
 		g.retryOrPark(m)
 	}
 	g.push()

@@ -37,9 +37,10 @@ var table = []row{
 	// packages that know nothing of the protocol
 	{pkg: "internal/base/pause"},
 	{pkg: "internal/base/throttle"},
+	{pkg: "internal/base/linked"},
 	{pkg: "internal/base/gate"},
 	{pkg: "internal/base/localcert"},
-	{pkg: "internal/client/appendqueue"},
+	{pkg: "internal/client/appendqueue", imports: []string{"internal/base/linked"}},
 	{pkg: "internal/base/sqltx", imports: []string{"internal/base/pause"}},
 	{pkg: "internal/base/secure"},
 	{pkg: "internal/base/newfile"},
@@ -64,7 +65,7 @@ var table = []row{
 	// client
 	{pkg: "internal/client/transport", imports: []string{
 		"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue",
-		"internal/base/secure", "internal/base/throttle",
+		"internal/base/secure", "internal/base/throttle", "internal/base/linked",
 	}},
 	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/bridge", "internal/client/transport", "internal/base/pause"}},
 	{
@@ -102,7 +103,7 @@ var table = []row{
 		pkg: "persistent", imports: []string{
 			".", "messages", "internal/client/bridge", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
 			"internal/app/groupconfig", "internal/app/bookkeeping", "internal/app/filters", "internal/app/invoke", "internal/app/causation",
-			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle",
+			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle", "internal/base/linked",
 		},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
@@ -233,7 +234,7 @@ var table = []row{
 		},
 	},
 	{pkg: "server/internal/pattern", imports: []string{"internal/protocol/dotnet"}},
-	{pkg: "server/internal/groups", imports: []string{"server/internal/store"}},
+	{pkg: "server/internal/groups", imports: []string{"server/internal/store", "internal/base/linked"}},
 	{pkg: "server/internal/quorum", imports: []string{"server/internal/store"}},
 	{pkg: "server/internal/store"},
 	{pkg: "internal/cli/devserver", imports: []string{"server", "internal/base/gate", "internal/base/localcert", "internal/client/target"}, tests: []string{".", "admin"}},
