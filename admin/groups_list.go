@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
@@ -142,22 +143,19 @@ const groupsAtOnce = 16
 func forEach(groups []Group, f func(*Group)) {
 	var wg sync.WaitGroup
 	var taken atomic.Int64
-	var panicked atomic.Pointer[any]
-	for range min(len(groups), groupsAtOnce) {
+	ends := make([]panics.Relay, min(len(groups), groupsAtOnce))
+	for i := range ends {
 		wg.Go(func() {
-			defer func() {
-				if v := recover(); v != nil {
-					panicked.CompareAndSwap(nil, &v)
+			ends[i].Run(func() {
+				for n := taken.Add(1); n <= int64(len(groups)); n = taken.Add(1) {
+					f(&groups[n-1])
 				}
-			}()
-			for n := taken.Add(1); n <= int64(len(groups)); n = taken.Add(1) {
-				f(&groups[n-1])
-			}
+			})
 		})
 	}
 	wg.Wait()
-	if v := panicked.Load(); v != nil {
-		panic(*v)
+	for _, end := range ends {
+		end.Raise()
 	}
 }
 

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"runtime"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
@@ -81,26 +81,20 @@ func pagesFrom(ctx context.Context, storage Storage, stream string, first events
 func readWhile(ctx context.Context, pages pager, from eventstore.Checkpoint, work func() bool) (eventstore.Page, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var read struct {
-		page     eventstore.Page
-		err      error
-		returned bool
-		panicked any
+		page eventstore.Page
+		err  error
+		end  panics.Relay
 	}
 	done := make(chan struct{}) // closed by the goroutine
 	defer func() { cancel(); <-done }()
 	go func() {
 		defer close(done)
-		defer func() { read.panicked = recover() }()
-		read.page, read.err = pages.Read(ctx, from)
-		read.returned = true
+		read.end.Run(func() { read.page, read.err = pages.Read(ctx, from) })
 	}()
 	if !work() {
 		cancel()
 	}
-	if <-done; read.panicked != nil {
-		panic(read.panicked)
-	} else if !read.returned {
-		runtime.Goexit()
-	}
+	<-done
+	read.end.Raise()
 	return read.page, read.err
 }

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"sync"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
 // check makes sure that the streams end with the events that the run has seen. All of them were read before any is checked, so
@@ -138,7 +138,7 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 	if !slices.ContainsFunc(parts, needs) {
 		return nil
 	}
-	errs, panics := make([]error, len(parts)), make([]any, len(parts))
+	errs, ends := make([]error, len(parts)), make([]panics.Relay, len(parts))
 	slots := make(chan struct{}, mostReads)
 	var reads sync.WaitGroup
 	for i, p := range parts {
@@ -147,18 +147,13 @@ func inParallel(parts []*part, needs func(*part) bool, read func(*part) error) [
 		}
 		slots <- struct{}{}
 		reads.Go(func() {
-			defer func() { panics[i] = recover(); <-slots }()
-			errs[i] = errStopped // unless read returns
-			errs[i] = read(p)
+			defer func() { <-slots }()
+			ends[i].Run(func() { errs[i] = read(p) })
 		})
 	}
 	reads.Wait()
-	for i, err := range errs {
-		if panics[i] != nil {
-			panic(panics[i])
-		} else if errors.Is(err, errStopped) {
-			runtime.Goexit()
-		}
+	for _, end := range ends {
+		end.Raise()
 	}
 	return errs
 }

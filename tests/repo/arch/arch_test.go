@@ -38,6 +38,7 @@ var table = []row{
 	{pkg: "internal/base/pause"},
 	{pkg: "internal/base/throttle"},
 	{pkg: "internal/base/linked"},
+	{pkg: "internal/base/panics"},
 	{pkg: "internal/base/gate"},
 	{pkg: "internal/base/localcert"},
 	{pkg: "internal/client/appendqueue", imports: []string{"internal/base/linked"}},
@@ -118,7 +119,10 @@ var table = []row{
 		tests: []string{"feed", "listener", "persistent"},
 	},
 	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek"}, tests: []string{"persistent"}},
-	{pkg: "admin", imports: []string{".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog", "internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire"}},
+	{pkg: "admin", imports: []string{
+		".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog",
+		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/panics",
+	}},
 	// listeners
 	{pkg: "listener", imports: []string{
 		".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/history",
@@ -133,7 +137,10 @@ var table = []row{
 		tests: []string{"subscription", "persistent", "listener/boltstore"},
 	},
 	{pkg: "internal/base/erasure"},
-	{pkg: "internal/app/engine", imports: []string{".", "typed", "internal/client/paging", "internal/app/history", "internal/base/pause", "internal/base/erasure"}},
+	{pkg: "internal/app/engine", imports: []string{
+		".", "typed", "internal/client/paging", "internal/app/history", "internal/base/pause", "internal/base/erasure",
+		"internal/base/panics",
+	}},
 	{pkg: "internal/move/scope", imports: []string{".", "internal/protocol/access", "internal/app/groupconfig", "internal/protocol/streammeta"}},
 	{
 		pkg: "internal/move/transfer", tests: []string{"typed"},
