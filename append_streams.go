@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -81,7 +81,7 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 	if err != nil {
 		return err
 	}
-	if !a.c.transport.GRPC {
+	if !a.c.transport.Protocol().AppendStreams {
 		return fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 25.1.1 on, preferably 26.1, or append to each stream", errors.ErrUnsupported)
 	}
 	a.credentials = o.credentials
@@ -103,7 +103,7 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 		}
 		a.guarded = a.guarded || len(s.Events) > 0 && s.Expected >= NoStream
 	}
-	if a.request, err = bridge.SeveralRequest(ordered); err != nil {
+	if a.request, err = tcpext.SeveralRequest(ordered); err != nil {
 		return argument("%w", err)
 	}
 	return nil
@@ -191,7 +191,7 @@ func (a *streamsAppend) attempt(ctx context.Context, connection int64) ([]WriteR
 }
 
 func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
-	var m bridge.SeveralResult
+	var m tcpext.SeveralResult
 	if err := m.Decode(body); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrProtocol, err)
 	}
@@ -204,9 +204,9 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 			}
 			return last, nil
 		})
-	case bridge.Malfunction:
+	case tcpext.Malfunction:
 		a.failed.Unknown = true
-		return nil, &ServerError{Command: bridge.AppendStreams, Message: m.Message}
+		return nil, &ServerError{Command: tcpext.AppendStreams, Message: m.Message}
 	case messages.WrongExpectedVersion:
 		return nil, cmp.Or(a.conflicts(m.Failed), errPartlyKnown(ErrWrongExpectedVersion))
 	}
@@ -238,7 +238,7 @@ func (a *streamsAppend) results(at Position, lastOf func(*messages.Append) (int6
 	return results, nil
 }
 
-func (a *streamsAppend) conflicts(failed []bridge.FailedStream) error {
+func (a *streamsAppend) conflicts(failed []tcpext.FailedStream) error {
 	all := make([]error, len(failed))
 	for i, f := range failed {
 		expected, actual := ExpectedVersion(f.Expected), ExpectedVersion(f.Actual)

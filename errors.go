@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/conn"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
-	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -65,7 +65,7 @@ var (
 	// ErrEventNotFound says that the stream has no event with this number. It is not written yet, or it is truncated.
 	ErrEventNotFound = errors.New("event not found")
 	// ErrAccessDenied says that the user does not have the necessary rights.
-	ErrAccessDenied = bridge.ErrAccessDenied
+	ErrAccessDenied = transport.ErrAccessDenied
 	// ErrNotAuthenticated says that the server does not accept the password, the token or the user certificate.
 	ErrNotAuthenticated = transport.ErrNotAuthenticated
 	// ErrNotReady says that the server or its cluster is starting or stopping, and does not accept requests.
@@ -234,13 +234,15 @@ func (e *ServerError) Error() string {
 // ErrAccessDenied if a proxy has denied it, ErrStreamNotFound if an index does not exist, ErrArgument if the embedded
 // server has given up on the pattern of a filter, and errors.ErrUnsupported if the request is not possible over gRPC.
 func (e *ServerError) Is(target error) bool {
+	reason, _ := tcpext.ParseReason(e.Message)
 	return target == transport.ErrBadRequest && e.Command == messages.BadRequest || // for the packages of this module
-		target == transport.ErrMayPass && strings.HasPrefix(e.Message, bridge.Failed) ||
-		target == ErrArgument && strings.Contains(e.Message, dotnet.PatternRefused) ||
-		target == ErrStreamNotFound && strings.HasPrefix(e.Message, bridge.NoIndex) ||
-		target == ErrTooLarge && strings.HasPrefix(e.Message, bridge.TooLarge) ||
-		target == ErrAccessDenied && strings.HasPrefix(e.Message, bridge.Denied) ||
-		target == errors.ErrUnsupported && strings.HasPrefix(e.Message, bridge.Unsupported)
+		target == transport.ErrPatternRefused && servertext.RefusesKnownFilter(e.Message) ||
+		target == transport.ErrMayPass && reason == tcpext.SubscriptionFailed ||
+		target == ErrArgument && servertext.RefusesPattern(e.Message) ||
+		target == ErrStreamNotFound && reason == tcpext.NoIndex ||
+		target == ErrTooLarge && reason == tcpext.TooLarge ||
+		target == ErrAccessDenied && reason == tcpext.Denied ||
+		target == errors.ErrUnsupported && reason == tcpext.Unsupported
 }
 
 // MaybeApplied reports whether a write that failed with err may have been stored. That is so when the client sent the
@@ -295,7 +297,7 @@ func resultError(r messages.OperationResult, message string) error {
 	case messages.AccessDenied:
 		return ErrAccessDenied
 	case messages.InvalidTransaction:
-		if what, ok := strings.CutPrefix(message, bridge.Unsupported); ok {
+		if reason, what := tcpext.ParseReason(message); reason == tcpext.Unsupported {
 			return fmt.Errorf("%w: %w over gRPC: %s", ErrInvalidTransaction, errors.ErrUnsupported, what)
 		}
 		return fmt.Errorf("%w: %s", ErrInvalidTransaction, message)

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -220,7 +220,7 @@ func (h *hooks) observer(tls bool) transport.Observer {
 }
 
 func streamOf(r messages.Request) string {
-	if page, ok := r.(*bridge.PageRequest); ok {
+	if page, ok := r.(*tcpext.PageRequest); ok {
 		r = page.Request
 	}
 	return messages.StreamOf(r)

@@ -17,9 +17,9 @@ import (
 
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/internal/base/secure"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -399,10 +399,10 @@ func AsToken(token string) CallOption {
 	var b []byte
 	switch {
 	case err != nil:
-	case len(token) > bridge.MaxToken:
-		err = fmt.Errorf("the token has %d bytes, at most %d are allowed", len(token), bridge.MaxToken)
+	case len(token) > tcpext.MaxToken:
+		err = fmt.Errorf("the token has %d bytes, at most %d are allowed", len(token), tcpext.MaxToken)
 	default:
-		b = bridge.TokenCredentials(token)
+		b = tcpext.TokenCredentials(token)
 	}
 	return callOption(func(o *callOptions) {
 		o.credentials = b
@@ -414,7 +414,7 @@ func AsToken(token string) CallOption {
 
 // checkToken removes a token that the protocol of the client cannot send, and sets the error.
 func (c *Client) checkToken(o *callOptions) {
-	if bridge.IsToken(o.credentials) && !c.transport.GRPC {
+	if tcpext.IsToken(o.credentials) && !c.transport.Protocol().Tokens {
 		o.credentials = nil
 		o.err = argument("AsToken needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use As with a password", DefaultHTTPPort)
 	}

@@ -211,7 +211,7 @@ func (r *pageReader) openStreamPage(from int64) error {
 		return fmt.Errorf("%w: result %s %s", ErrProtocol, page.Result, page.Error)
 	}
 	r.end, r.last = page.EndOfStream, page.Last
-	if r.c.transport.GRPC && !r.end { // a call that stays open reports the last number only at its end
+	if r.c.transport.Protocol().Cursors && !r.end { // a call that stays open reports the last number only at its end
 		r.last = max(r.last, known)
 	}
 	if page.Next >= 0 {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -48,18 +48,18 @@ func (r *pageReader) readAllPage(ctx context.Context, left int64) error {
 // allPlace returns where the next page begins. isPlain is false if readAllPage must make another request first.
 func (r *pageReader) allPlace() (at paging.Place, isPlain bool) {
 	p, isPosition := r.next.Position()
-	overGRPC := r.c.transport.GRPC
+	byMarkers := !r.c.transport.Protocol().RecordPositions
 	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter}, true
 	switch {
 	case r.next.IsEnd():
 		p = Position{Commit: -1, Prepare: -1}
 	case !isPosition:
-	case at.Backward && overGRPC && p.Prepare == 0 && r.next.Exclusive() && !r.next.raw && !r.readsIndex():
+	case at.Backward && byMarkers && p.Prepare == 0 && r.next.Exclusive() && !r.next.raw && !r.readsIndex():
 		p.Prepare = p.Commit // for the Next of a forward page, a server would leave out the last event before it
 	case at.Backward: // the bridge finds the end of a transaction itself
-		isPlain = r.next.Exclusive() && (r.next.raw || p.Prepare == p.Commit || overGRPC)
-	case r.next.Exclusive() && overGRPC: // otherwise the last page would never be empty
-		p = Position(bridge.Position(p).Marker())
+		isPlain = r.next.Exclusive() && (r.next.raw || p.Prepare == p.Commit || byMarkers)
+	case r.next.Exclusive() && byMarkers: // otherwise the last page would never be empty
+		p = Position(tcpext.Position(p).Marker())
 	default:
 		at.Skips = r.next.Exclusive()
 	}
@@ -117,7 +117,7 @@ func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) 
 	switch {
 	case r.triesIndex:
 		return r.fetchCategory(ctx, at, left)
-	case r.readsIndex() && !r.c.transport.GRPC:
+	case r.readsIndex() && !r.c.transport.Protocol().Indexes:
 		return &OpError{Op: "read", Stream: AllStreams, Err: index.NeedsGRPC(r.options.filter.indexName())}
 	case at.Filter == nil || r.readsIndex():
 		return r.fetchAllOnce(ctx, at, left)
@@ -195,10 +195,10 @@ func (r *pageReader) openAllPage(at paging.Place) error {
 	next := Position{Commit: page.NextCommit, Prepare: page.NextPrepare}
 	r.next, r.end = AtPosition(next), page.EndOfStream || !page.Filtered && page.Count == 0
 	// Over gRPC, the next page begins after the last event. The checkpoint says so in the form that is also valid over TCP.
-	switch event, isMarker := bridge.Position(next).Marked(); {
+	switch event, isMarker := tcpext.Position(next).Marked(); {
 	case backward:
-		r.next.after, r.next.raw = true, !r.c.transport.GRPC
-	case isMarker && r.c.transport.GRPC:
+		r.next.after, r.next.raw = true, r.c.transport.Protocol().RecordPositions
+	case isMarker && !r.c.transport.Protocol().RecordPositions:
 		r.next = AfterPosition(Position(event))
 	}
 	moves := next.Compare(from)

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -74,7 +75,7 @@ func decodeScavenge(body []byte) (ScavengeResult, error) {
 	case pb.ScavengeDatabaseCompleted_InProgress:
 		return ScavengeResult{}, ErrScavengeInProgress
 	case pb.ScavengeDatabaseCompleted_Failed:
-		if m.TotalTimeMs == nil || m.GetError() == "Access denied." {
+		if m.TotalTimeMs == nil || servertext.DeniesScavenge(m.GetError()) {
 			return ScavengeResult{}, ErrAccessDenied
 		}
 		return ScavengeResult{}, &ServerError{Command: messages.ScavengeDatabase, Message: m.GetError()}

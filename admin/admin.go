@@ -17,6 +17,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/client/target"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
 // Errors of this package. Methods also return eventstore.ErrAccessDenied, ErrNotAuthenticated, ErrTimeout and
@@ -207,7 +208,7 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 // the request, or a proxy has then given up waiting.
 func isUndecided(status int, reason string) bool {
 	return status == http.StatusRequestTimeout || status == http.StatusBadGateway || status == http.StatusGatewayTimeout ||
-		status == http.StatusInternalServerError && (reason == "Error while forwarding request" || reason == "Internal Server Error")
+		status == http.StatusInternalServerError && servertext.IsUndecidedFailure(reason)
 }
 
 // authorization returns the value of the header Authorization, or "" without a token and a password.

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
@@ -178,8 +179,7 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		name: name, request: request{op: "delete projection " + name, method: http.MethodDelete, path: path},
 		rpcMethod: "Delete", rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
-	if failure := (*StatusError)(nil); errors.As(err, &failure) &&
-		(strings.Contains(failure.Reason, "hasn't been stopped") || strings.Contains(failure.Reason, "received OperationFailed")) {
+	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
 		failure.Reason += " (disable the projection first, also after an abort; system projections cannot be deleted)"
 	}
 	return err

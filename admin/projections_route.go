@@ -21,6 +21,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
@@ -192,7 +193,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 		"Conflict": http.StatusConflict, "NotFound": http.StatusNotFound, "NotAuthorized": http.StatusForbidden,
 		"OperationFailed": http.StatusInternalServerError,
 	} {
-		if strings.HasSuffix(s.Message, "received "+name+" instead") {
+		if servertext.IsProjectionReply(s.Message, name) {
 			return status, s.Message, nil, nil
 		}
 	}

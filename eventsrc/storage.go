@@ -66,7 +66,7 @@ func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.S
 	switch session := s.Client.Transport(); {
 	case len(appends) > 0:
 		return s.Client.AppendStreams(ctx, appends, s.Calls)
-	case !session.GRPC():
+	case !session.Protocol().AppendStreams:
 		return nil, fmt.Errorf("%w over TCP: connect with kurrentdb:// to a server from 25.1.1 on, preferably 26.1", errors.ErrUnsupported)
 	case !session.AppendsToStreams():
 		return nil, fmt.Errorf("%w on servers before 25.1.1: update the server, preferably to 26.1", errors.ErrUnsupported)

@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -299,8 +299,8 @@ func (s *Subscription) decode(body []byte) (m Message, err error) {
 		m.id = r.Link.ID
 	}
 	m.ResolvedEvent, m.Retries = s.decoder.Lend(r), int(s.event.Retries)
-	if s.client.Transport().GRPC() {
-		m.All, m.Position = s.isAll(), eventstore.Position(bridge.PositionIn(body))
+	if s.client.Transport().Protocol().GroupPositions {
+		m.All, m.Position = s.isAll(), eventstore.Position(tcpext.PositionIn(body))
 	}
 	return m, nil
 }

@@ -113,7 +113,7 @@ func checkNames(c *eventstore.Client, stream, group string) error {
 	switch {
 	case stream == "":
 		return argument("the name of the stream is empty")
-	case stream == eventstore.AllStreams && (c == nil || !c.Transport().GRPC()):
+	case stream == eventstore.AllStreams && (c == nil || !c.Transport().Protocol().GroupsOnAll):
 		return fmt.Errorf("%w: %w: over TCP a group follows a single stream, not %s; connect with kurrentdb:// to a server from 22.10 on",
 			eventstore.ErrArgument, errors.ErrUnsupported, stream)
 	case group == "":

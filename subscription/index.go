@@ -16,7 +16,7 @@ func (s *Subscription) followsIndex() bool { return index.Of(s.serverFilter) != 
 
 // openIndex is openExchange for an index, which the client cannot apply in place of the server.
 func (s *Subscription) openIndex(ctx context.Context, session transport.Session) (*transport.Exchange, eventstore.Checkpoint, error) {
-	if !session.GRPC() {
+	if !session.Protocol().Indexes {
 		return nil, eventstore.Checkpoint{}, index.NeedsGRPC(index.Of(s.serverFilter))
 	}
 	s.serverFilters = true

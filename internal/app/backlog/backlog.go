@@ -104,7 +104,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		}
 	}
 	size, reading := firstPage, ctx
-	if isAll && !q.Where.IsZero() && c.Transport().GRPC() && !q.Until.IsZero() {
+	if isAll && !q.Where.IsZero() && c.Transport().Protocol().FillsFilteredPages && !q.Until.IsZero() {
 		// The server searches until the page is full, however far that is. A page of one event at least finds the oldest.
 		var cancel context.CancelFunc
 		reading, cancel = context.WithTimeout(ctx, max(time.Until(q.Until), 0)+lastPage)

@@ -5,19 +5,19 @@ import (
 	"fmt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
 // Current is Find without the filter. Over gRPC it asks the running group, which each user may do.
 func Current(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
-	if !c.Transport().GRPC() {
+	if !c.Transport().Protocol().GroupInfo {
 		return Find(ctx, c, stream, name, opts...)
 	}
-	reply, err := c.Call(ctx, bridge.GroupInfoRequest(stream, name), opts...)
+	reply, err := c.Call(ctx, tcpext.GroupInfoRequest(stream, name), opts...)
 	if err != nil {
 		return nil, err
 	}
-	info, denied, err := bridge.ParseGroupInfo(reply.Body)
+	info, denied, err := tcpext.ParseGroupInfo(reply.Body)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -37,7 +37,7 @@ func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, w
 			position = eventstore.Position{Commit: -1, Prepare: -1}
 		}
 		filter, _ := where.Message() // nil without a filter; the caller has refused other errors
-		bridge.AddStartAndFilter(m, bridge.Position(position), filter)
+		tcpext.AddStartAndFilter(m, tcpext.Position(position), filter)
 	}
 	return messages.Of(command, m)
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -31,7 +31,7 @@ func (s Stream) IsBeyond(ctx context.Context, at, confirmed eventstore.Checkpoin
 	switch {
 	case !ordering.Before(confirmed, at):
 		return false, nil
-	case at.Exclusive() && (!s.isAll() || !s.Client.Transport().GRPC()): // over gRPC the confirmation misses records that $all hides
+	case at.Exclusive() && (!s.isAll() || s.Client.Transport().Protocol().RecordPositions): // over gRPC the confirmation misses records that $all hides
 		return true, nil
 	case !s.isAll():
 		return false, nil
@@ -51,7 +51,7 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 		return eventstore.End, err
 	}
 	next := eventstore.Position{Commit: page.NextCommit, Prepare: page.NextCommit}
-	if !c.Transport().GRPC() {
+	if c.Transport().Protocol().RecordPositions {
 		return eventstore.AtPosition(next), nil // the next event gets this position
 	}
 	at, _ := doubted.Position()
@@ -64,7 +64,7 @@ func endOfLog(ctx context.Context, c *eventstore.Client, doubted eventstore.Chec
 	}
 	if doubted.Exclusive() { // A record must begin there. Newer servers name the end of their log when they refuse a read.
 		page, err = readOne(ctx, c, &messages.AllRead{Commit: math.MaxInt64, Prepare: math.MaxInt64, Count: 1, Backward: true}, opts)
-		if err != nil || strings.Contains(page.Error, fmt.Sprintf("writer checkpoint %d ", at.Commit)) {
+		if err != nil || servertext.NamesLogEnd(page.Error, at.Commit) {
 			return eventstore.AtPosition(at), err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -90,7 +90,7 @@ func (s *session) readRequest() error {
 		if _, err := s.in.Discard(h.size); err != nil {
 			return err
 		}
-		return s.refuse(h.id, fmt.Sprintf("%s%s has %d bytes, and the gateway allows %d", bridge.TooLarge, h.command, h.size, limit))
+		return s.refuse(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s has %d bytes, and the gateway allows %d", h.command, h.size, limit)))
 	}
 	if isDelete := h.command == messages.DeleteStream; isDelete || h.command == messages.WriteEvents {
 		if id, err = s.appends.add(s.ctx, h.id, h.size, isDelete); err != nil {
@@ -145,9 +145,9 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 			s.wide.Store(m.GetVersion() != 0)
 		}
 	case f.Command == messages.WriteEvents && countEvents(f.Body) > maxEvents:
-		return false, s.refuse(id, fmt.Sprintf("%sthe gateway allows %d events in an append", bridge.TooLarge, maxEvents))
+		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows %d events in an append", maxEvents)))
 	case f.Command == messages.TransactionStart: // the bridge refuses it
-		s.logRefusal(bridge.Unsupported + "transactions")
+		s.logRefusal(tcpext.Unsupported.Text("transactions"))
 	case !s.bridge.HasRoomFor(f.Command, s.g.cfg.MaxSubscriptions):
 		return false, s.refuse(id, fmt.Sprintf("the gateway allows %d subscriptions on a connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
 	}

@@ -86,7 +86,7 @@ func (k *check) planSearch(ctx context.Context, projections []admin.Projection) 
 		}
 	}
 	log := span{stream: eventstore.AllStreams, from: eventstore.End, downTo: s.head}
-	if !k.Client.Transport().GRPC() { // over gRPC, the server would search until the page is full, however far that is
+	if !k.Client.Transport().Protocol().FillsFilteredPages { // over gRPC, the server would search until the page is full, however far that is
 		log.filter = eventstore.EventTypePrefix(checkpoints.Type)
 	}
 	s.head, s.spans = last.Position, slices.Insert(s.spans, 0, log)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
 // How many bytes the browser gets. It can download the whole data and metadata.
@@ -91,7 +92,7 @@ func show(r eventstore.ResolvedEvent) shownEvent {
 
 // showReason leaves out what servers put before the reason that a consumer gives.
 func showReason(reason string) string {
-	return cut(strings.TrimPrefix(reason, "Client explicitly NAK'ed message.\n"), maxName)
+	return cut(servertext.NackReason(reason), maxName)
 }
 
 func correlationOf(e *eventstore.Event) string { return textIn(e.Metadata, "$correlationId") }

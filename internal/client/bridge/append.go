@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -102,7 +103,7 @@ func checkEvents(m *messages.Append) (total int, err error) {
 		}
 	}
 	if size := max(largest, partSize) + len(m.Stream) + partOverhead; size > maxMessage {
-		return 0, fmt.Errorf("%san event and the name of its stream need %d bytes, and gRPC allows %d", TooLarge, size, maxMessage)
+		return 0, tcpext.TooLarge.Errorf("an event and the name of its stream need %d bytes, and gRPC allows %d", size, maxMessage)
 	}
 	if invalid >= 0 && total > partSize { // a server refuses an append with one part properly
 		return 0, fmt.Errorf("event %d of the append has no id or no type", invalid)

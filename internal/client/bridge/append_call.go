@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -224,16 +225,12 @@ func (c *batchCall) end(err error, refused bool) {
 func refusalOfAppend(err error, refused bool) messages.Request {
 	switch kind, _ := kindOf(err); {
 	case !refused || kind == noStatus:
-		return failedAppend(messages.CommitTimeout, fmt.Sprint(Ended, err))
+		return failedAppend(messages.CommitTimeout, tcpext.CallEnded.Text(fmt.Sprint(err)))
 	case kind == denied:
 		return failedAppend(messages.AccessDenied, textDenied)
 	}
 	return refusalOf(err)
 }
-
-// LeaderQuestion is the stream that a client reads to find out whether its node is the leader. It does not exist, and
-// its name has no $, so that the read costs little and needs no special right.
-const LeaderQuestion = "leader-question"
 
 // checkNode returns an error if the node will not take appends. It asks before an append is sent, because only then it
 // is certain that none was stored.
@@ -247,7 +244,7 @@ func (b *Bridge) checkNode(ctx context.Context, s sender, before handover) error
 		return before.refusal
 	}
 	r := &request{Bridge: b, sender: s}
-	_, err := r.readOne(ctx, LeaderQuestion, -1, false, nil)
+	_, err := r.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
 	switch kind, _ := kindOf(err); {
 	case kind == noStatus, kind == unauthenticated, kind == notLeader, kind == notReady, kind == busy, isInterrupted(err):
 		return err

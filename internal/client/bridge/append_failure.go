@@ -1,13 +1,14 @@
 package bridge
 
 import (
-	"fmt"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -36,14 +37,14 @@ func failureOf(encoded []byte) (messages.Request, error) {
 	case "MaximumAppendSizeExceeded":
 		var size rpcpb.BatchReply_TooLarge
 		_ = proto.Unmarshal(detail, &size)
-		return refusalOf(fmt.Errorf("%sthe server allows appends of at most %d bytes", TooLarge, size.GetLimit())), nil
+		return refusalOf(tcpext.TooLarge.Errorf("the server allows appends of at most %d bytes", size.GetLimit())), nil
 	case "MaximumAppendEventSizeExceeded":
-		return refusalOf(fmt.Errorf("%san event is larger than the server allows", TooLarge)), nil
+		return refusalOf(tcpext.TooLarge.Errorf("an event is larger than the server allows")), nil
 	case "BadRequest":
 		var bad rpcpb.BatchReply_BadRequest
 		_ = proto.Unmarshal(detail, &bad)
-		if strings.Contains(bad.GetMessage(), "too big") {
-			return refusalOf(fmt.Errorf("%s%s", TooLarge, bad.GetMessage())), nil
+		if servertext.IsRecordTooLarge(bad.GetMessage()) {
+			return refusalOf(tcpext.TooLarge.Errorf("%s", bad.GetMessage())), nil
 		}
 		return messages.Raw(messages.BadRequest, []byte(bad.GetMessage())), nil
 	case "Unknown": // it stands only for InvalidTransaction, which says that the events do not fit into a chunk

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -36,7 +36,7 @@ var commands = [256]command{
 	messages.ScavengeDatabase:  {once: (*request).scavenge},
 
 	messages.WriteEvents:       {inOrder: (*Bridge).appendEvents},
-	AppendStreams:              {once: (*request).appendStreams},
+	tcpext.AppendStreams:       {once: (*request).appendStreams},
 	messages.DeleteStream:      {once: (*request).deleteStream},
 	messages.TransactionStart:  {inOrder: (*Bridge).refuseTransaction},
 	messages.TransactionWrite:  {inOrder: (*Bridge).refuseTransaction},
@@ -49,7 +49,7 @@ var commands = [256]command{
 	messages.ReadAllEventsBackward:         {once: (*request).readAll, isPage: true},
 	messages.FilteredReadAllEventsForward:  {once: (*request).readFiltered, isPage: true},
 	messages.FilteredReadAllEventsBackward: {once: (*request).readFiltered, isPage: true},
-	closeCursor:                            {inOrder: (*Bridge).closeCursor},
+	tcpext.CloseCursor:                     {inOrder: (*Bridge).closeCursor},
 
 	messages.SubscribeToStream:         {lasting: (*request).subscribe},
 	messages.FilteredSubscribeToStream: {lasting: (*request).subscribe},
@@ -58,7 +58,7 @@ var commands = [256]command{
 	messages.CreatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.UpdatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.DeletePersistentSubscription:    {once: (*request).deleteGroup},
-	GetGroupInfo:                             {once: (*request).getGroupInfo},
+	tcpext.GetGroupInfo:                      {once: (*request).getGroupInfo},
 	messages.ConnectToPersistentSubscription: {lasting: (*request).joinGroup},
 	messages.PersistentSubscriptionAckEvents: {inOrder: (*Bridge).ack},
 	messages.PersistentSubscriptionNakEvents: {inOrder: (*Bridge).nack},
@@ -76,7 +76,7 @@ type request struct {
 	// For a page:
 	cursor       *cursor
 	temporary    cursor
-	part         Part
+	part         tcpext.Part
 	isPartOfRead bool       // the request is a PageRequest
 	exact        *exactRead // nil without Config.ExactPages
 
@@ -125,7 +125,7 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	case c.lasting != nil:
 		r = new(request) // one from the pool would keep the memory of a page
 	case c.once == nil:
-		return fmt.Errorf("%s%s", Unsupported, f.Command)
+		return tcpext.Unsupported.Errorf("%s", f.Command)
 	case b.isExactRead(f.Command):
 		if !b.takeSlot(b.reads.all) {
 			return nil
@@ -291,7 +291,7 @@ func (r *request) scavenge(ctx context.Context) error {
 
 // refuseTransaction replies as the servers do that have TCP and no transactions.
 func (b *Bridge) refuseTransaction(f *messages.Frame) error {
-	result, text, none := messages.InvalidTransaction.Enum(), proto.String(Unsupported+"transactions; append the events with one call"), proto.Int64(-1)
+	result, text, none := messages.InvalidTransaction.Enum(), proto.String(tcpext.Unsupported.Text("transactions; append the events with one call")), proto.Int64(-1)
 	var m proto.Message
 	switch f.Command {
 	case messages.TransactionStart:

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
-	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -24,58 +24,6 @@ const (
 	// cursorTime is how long a call waits for the next request.
 	cursorTime = 5 * time.Second
 )
-
-// closeCursor is a command of our client that has no reply. No version of the TCP protocol has it.
-const closeCursor messages.Command = 0xE2
-
-// The fields of a Part. No version of the TCP protocol has them.
-const (
-	fieldCursor  = 1001
-	fieldAhead   = 1002
-	fieldAnySize = 1003
-)
-
-// PageRequest is a request for a page that is part of a longer read.
-type PageRequest struct {
-	messages.Request
-	Part
-}
-
-// Part has the further fields of a PageRequest.
-type Part struct {
-	Cursor  int64 // the same for all pages of the read, or 0 for none
-	Ahead   int64 // how many events a new call may read after the page
-	AnySize bool  // the count of the request is only an upper limit, because the caller has not chosen it
-}
-
-// AppendTo implements messages.Request.
-func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
-	b, err := m.Request.AppendTo(b)
-	if m.AnySize {
-		b = wire.AppendNumber(b, fieldAnySize, 1)
-	}
-	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
-}
-
-// CloseCursor returns the request that ends the call of a cursor.
-func CloseCursor(id int64) messages.Request {
-	return messages.Raw(closeCursor, wire.AppendNumber(nil, fieldCursor, id))
-}
-
-// partIn returns the fields of a PageRequest. ok is false for another request.
-func partIn(body []byte) (p Part, ok bool) {
-	for f := (wire.Fields{Rest: body}); f.Next(); {
-		switch {
-		case f.Is(fieldCursor, wire.Varint):
-			p.Cursor, ok = int64(f.Number), true
-		case f.Is(fieldAhead, wire.Varint):
-			p.Ahead = min(max(int64(f.Number), 0), math.MaxInt32)
-		case f.Is(fieldAnySize, wire.Varint):
-			p.AnySize = true
-		}
-	}
-	return p, ok
-}
 
 // cursor has the call that a page is filled from. A request that names none has a temporary one.
 type cursor struct {
@@ -106,7 +54,7 @@ type place struct {
 // takeCursor gives a request its cursor. The read loop calls it, so that a later closeCursor finds the cursor.
 func (r *request) takeCursor() {
 	if r.cursor = &r.temporary; r.cfg.OwnClient {
-		r.part, r.isPartOfRead = partIn(r.body)
+		r.part, r.isPartOfRead = tcpext.ParsePart(r.body)
 	}
 	id := r.part.Cursor
 	if id == 0 {
@@ -171,7 +119,7 @@ func (b *Bridge) removeCursor(id int64) {
 }
 
 func (b *Bridge) closeCursor(f *messages.Frame) error {
-	p, _ := partIn(f.Body)
+	p, _ := tcpext.ParsePart(f.Body)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removeCursor(p.Cursor)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -47,7 +48,7 @@ func (r *request) deleteStream(ctx context.Context) error {
 	case kind == deleted:
 		done.Result, text = messages.StreamDeleted.Enum(), textDeleted
 	case kind == undecided, kind == failed && (status.Code == rpc.Unknown || status.Code == rpc.Internal) && !isUntouched(err):
-		done.Result, text = messages.CommitTimeout.Enum(), Ended+status.Message
+		done.Result, text = messages.CommitTimeout.Enum(), tcpext.CallEnded.Text(status.Message)
 	case kind == failed && status.Trailer("exception") == "wrong-expected-version":
 		done.Result, text = messages.WrongExpectedVersion.Enum(), textWrongVersion
 		if current, err := strconv.ParseInt(status.Trailer("actual-version"), 10, 64); err == nil {

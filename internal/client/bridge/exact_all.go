@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -26,25 +27,25 @@ type wholePage struct {
 // endMarker returns the position that stands for the end of a log whose last event is at p. Like a Marker, it is a position that
 // no record can have. They differ for a backward read: as over TCP, one from the end includes the last event, and one from the
 // next position of a forward page does not.
-func (p Position) endMarker() Position {
+func endMarker(p Position) Position {
 	if p == endOfAll {
 		return Position{}
 	}
-	return Position{p.Commit + 2, p.Commit}
+	return Position{Commit: p.Commit + 2, Prepare: p.Commit}
 }
 
 // exactStart returns where the first part of a page begins.
-func (p Position) exactStart(backward bool) Position {
+func exactStart(p Position, backward bool) Position {
 	switch {
 	case p.Commit < 0 || p.Prepare < 0:
 	case p.Commit-p.Prepare == 2:
-		return Position{p.Prepare + 1, p.Prepare}
+		return Position{Commit: p.Prepare + 1, Prepare: p.Prepare}
 	case p.Commit-p.Prepare == 1 && backward:
-		return Position{p.Prepare, p.Prepare}
+		return Position{Commit: p.Prepare, Prepare: p.Prepare}
 	case p.Commit < p.Prepare && backward: // only gRPC refuses this form
-		return Position{p.Commit, p.Commit}
+		return Position{Commit: p.Commit, Prepare: p.Commit}
 	case p.Commit < p.Prepare:
-		return Position{p.Commit + 1, p.Commit}
+		return Position{Commit: p.Commit + 1, Prepare: p.Commit}
 	}
 	return p
 }
@@ -79,7 +80,7 @@ func pickerOf(f *pb.Filter) func(*rpc.Record) bool {
 // A TCP server examines only the events of the search window. A filtered gRPC read has no window, so the bridge reads these
 // events and applies the filter itself.
 func (r *request) readAllExactly(ctx context.Context, reply messages.Command, p *allPage, filtered *pb.FilteredReadAllEvents) error {
-	from := Position{p.Commit, p.Prepare}
+	from := Position{Commit: p.Commit, Prepare: p.Prepare}
 	w := &wholePage{window: math.MaxInt32, room: p.Count, start: from, next: from}
 	if filtered != nil && p.index == "" {
 		w.picks = pickerOf(filtered.GetFilter())
@@ -101,7 +102,7 @@ func (r *request) readAllExactly(ctx context.Context, reply messages.Command, p 
 		r.out, w.start, page.Result, page.Error = r.out[:eventsAt], endOfAll, messages.ReadAllAccessDenied, textDenied
 	case kind == failed:
 		r.out, page.Result = r.out[:eventsAt], messages.ReadAllError
-		page.Error = strings.TrimPrefix(status.Message, "Unexpected ReadAllResult: Error >> ")
+		page.Error = servertext.ReadAllError(status.Message)
 	case err != nil:
 		return err
 	case r.exceedsFrame():
@@ -138,12 +139,12 @@ func (r *request) fillWhole(ctx context.Context, request *allPage, w *wholePage)
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
 	case w.start == endOfAll && (!request.Backward || request.filter != nil || w.room < 1): // else the first event shows the end
 		last, err := r.lastOf(ctx, nil)
-		if w.start, w.next = last.endMarker(), last.endMarker(); err != nil || !request.Backward {
+		if w.start, w.next = endMarker(last), endMarker(last); err != nil || !request.Backward {
 			w.end = w.room > 0
 			return err
 		}
 	}
-	from := Position{request.Commit, request.Prepare}.exactStart(request.Backward)
+	from := exactStart(Position{Commit: request.Commit, Prepare: request.Prepare}, request.Backward)
 	for w.room > 0 && w.window > 0 && !w.end && !r.exceedsFrame() {
 		p := *request
 		p.whole, p.from, p.slowAt = w, from, r.pageEnd()
@@ -170,7 +171,7 @@ func (r *request) fillWhole(ctx context.Context, request *allPage, w *wholePage)
 func (r *request) examine(p *allPage) bool {
 	w, at := p.whole, r.position()
 	if w.start == endOfAll {
-		w.start = at.endMarker()
+		w.start = endMarker(at)
 	}
 	if w.picks == nil || w.picks(r.got.Event.Original()) {
 		event, link := r.records()

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -53,16 +53,16 @@ func explainPattern(f *rpcpb.Filter, err error) error {
 	pattern := cmp.Or(f.GetStreams().GetRegexp(), f.GetTypes().GetRegexp())
 	switch _, s := kindOf(err); {
 	case s == nil || pattern == "":
-	case s.Message == textException:
+	case servertext.IsUnhandledException(s.Message):
 		return fmt.Errorf("the server has failed on a filter with the regular expression %.200q; use the syntax of .NET", pattern)
-	case strings.Contains(s.Message, dotnet.PatternRefused):
+	case servertext.RefusesPattern(s.Message):
 		return errors.New(s.Message)
 	}
 	return err
 }
 
 // errNoSearch makes our client read all events and apply the filter itself.
-var errNoSearch = errors.New(Unsupported + "filters with rare matches on servers before 23.10; read without the filter")
+var errNoSearch = tcpext.Unsupported.Errorf("filters with rare matches on servers before 23.10; read without the filter")
 
 // errSparse ends a filtered read that has been silent for long.
 var errSparse = interruption(rpc.DeadlineExceeded, "the filter has rare matches")
@@ -138,13 +138,13 @@ func (r *request) startFor(ctx context.Context, from Position) (Position, error)
 	if from == (Position{}) {
 		return endOfAll, nil
 	}
-	return r.firstEvent(ctx, inAll(from.forServer(), true, false), 1)
+	return r.firstEvent(ctx, inAll(forServer(from), true, false), 1)
 }
 
 // afterCheckpoint returns the position before which the node has examined all events, according to the checkpoint in
 // r.got. A checkpoint in a transaction does not say whether the event there was examined.
 func (r *request) afterCheckpoint() (next Position, ok bool) {
-	at := Position{r.got.Commit, r.got.Prepare}
+	at := Position{Commit: r.got.Commit, Prepare: r.got.Prepare}
 	return at.Marker(), at.Prepare == 0 || at.Prepare == at.Commit
 }
 
@@ -162,7 +162,7 @@ func (r *request) searchForward(ctx context.Context, p *allPage) error {
 			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
 				return nil, 0, err
 			}
-			if c.logEnd.before(p.from) {
+			if c.logEnd.Before(p.from) {
 				return nil, 0, errNothingToSearch
 			}
 			start, err := r.startFor(ctx, p.from)
@@ -199,7 +199,7 @@ var errNothingToSearch = errors.New("the page begins after the last event")
 
 // moveTo says that all events before next were examined. A checkpoint may be before the last event that was sent.
 func (p *allPage) moveTo(next Position) {
-	if p.next.before(next) {
+	if p.next.Before(next) {
 		p.next = next
 	}
 }

@@ -2,10 +2,10 @@ package bridge
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -55,7 +55,7 @@ func (r *request) resumes(ctx context.Context, f *feed, err error, failures int)
 // dropKept tells the client why a subscription that the bridge should have kept has ended.
 func (r *request) dropKept(err error) {
 	if kind, _ := kindOf(err); kind != unauthenticated {
-		err = fmt.Errorf("%s%v", Failed, err) //nolint:errorlint // a status could become NotHandled, which clients do not expect now
+		err = tcpext.SubscriptionFailed.Errorf("%v", err) // a status could become NotHandled, which clients do not expect now
 	}
 	r.refuse(r.id, err)
 }

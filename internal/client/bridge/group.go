@@ -14,6 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -49,7 +51,7 @@ func (r *request) changeGroup(ctx context.Context) error {
 		return r.change(ctx, "Create", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
 	}
 	if name := settings.GetStrategyName(); name != settings.GetStrategy().String() { // the node would set another one
-		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, Unsupported+"an update with the strategy "+name+"; delete the group and create it again"))
+		return r.answerChange(rpc.NewStatus(rpc.InvalidArgument, tcpext.Unsupported.Text("an update with the strategy "+name+"; delete the group and create it again")))
 	}
 	settings.StrategyName = ""
 	return r.change(ctx, "Update", m.GetEventStreamId(), m.GetSubscriptionGroupName(), change)
@@ -107,9 +109,9 @@ func (r *request) answerChange(err error) error {
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AccessDenied, status.Message
 	case kind == failed && (status.Code == rpc.AlreadyExists || status.Code == rpc.NotFound):
 		result, reason = pb.CreatePersistentSubscriptionCompleted_AlreadyExists, status.Message
-	case kind == undecided && status.Message != textException, mayBeApplied(err):
+	case kind == undecided && !servertext.IsUnhandledException(status.Message), mayBeApplied(err):
 		return r.unknownOutcome(status)
-	case kind == failed, kind == undecided: // the node says textException for settings that it refuses
+	case kind == failed, kind == undecided: // the node reports an unhandled exception for settings that it refuses
 		result, reason = pb.CreatePersistentSubscriptionCompleted_Fail, cmp.Or(status.Trailer("reason"), status.Message)
 	default:
 		return err
@@ -158,7 +160,7 @@ func (r *request) joinGroup(ctx context.Context) error {
 				return messages.AppendIndexed(b, 1, event, link)
 			}
 			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
-				b = appendPosition(b, at)
+				b = tcpext.AppendPosition(b, at)
 			}
 			return b
 		})

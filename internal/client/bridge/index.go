@@ -8,6 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
 // An index is read like $all with a filter, but real nodes differ in these ways:
@@ -37,7 +38,7 @@ func (b *Bridge) checkIndex(name string) error {
 	if name == "" || !b.cfg.OwnClient || b.HasIndexes() {
 		return nil
 	}
-	return fmt.Errorf("%sthe index %q on a server before 25.1; %s", Unsupported, name, index.Advice)
+	return tcpext.Unsupported.Errorf("the index %q on a server before 25.1; %s", name, index.Advice)
 }
 
 // isNoIndex reports whether a status says that an index does not exist.
@@ -49,9 +50,9 @@ func indexStart(p Position, backward bool) Position {
 	case p == endOfAll:
 		return p
 	case backward, p.Prepare == 0: // no event before p has a later prepare position, and (C, 0) would be the start
-		return Position{p.Commit, p.Commit}
+		return Position{Commit: p.Commit, Prepare: p.Commit}
 	}
-	return p.forServer()
+	return forServer(p)
 }
 
 // lastOf returns the position of the last event in an index, or in $all if filter is nil. For an empty one it is endOfAll.
@@ -108,7 +109,7 @@ func (r *request) endsIndexPage(p *allPage, at Position) bool {
 	c, previous := r.cursor, r.cursor.previous
 	c.previous = at
 	switch {
-	case previous != endOfAll && at.before(previous) != p.Backward:
+	case previous != endOfAll && at.Before(previous) != p.Backward:
 		p.disorder = fmt.Errorf("the server has the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
 			p.index, at.Commit, at.Prepare, index.Advice)
 	case at.Commit == at.Prepare || !p.wants(at):

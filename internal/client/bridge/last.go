@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -72,7 +73,7 @@ func (r *request) lastByMetadata(ctx context.Context, stream string) (last int64
 	switch kind, _ := kindOf(err); {
 	case kind == denied && isDeleted:
 		return -1, false, rpc.NewStatus(rpc.FailedPrecondition,
-			Unsupported+"the stream is deleted, and servers before 24.10.5 tell its last number only to users who may write to it")
+			tcpext.Unsupported.Text("the stream is deleted, and servers before 24.10.5 tell its last number only to users who may write to it"))
 	case kind == denied: // nothing says that the stream is deleted
 		return -1, true, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -28,7 +29,7 @@ func mayHideError(err error, names ...string) bool {
 // checkASCII returns an error unless the node answers a read that has an ASCII name.
 func (r *request) checkASCII(ctx context.Context) error {
 	control := &request{Bridge: r.Bridge, sender: r.sender}
-	_, err := control.readOne(ctx, LeaderQuestion, -1, false, nil)
+	_, err := control.readOne(ctx, tcpext.LeaderQuestion, -1, false, nil)
 	if kind, _ := kindOf(err); kind == denied {
 		return nil
 	}

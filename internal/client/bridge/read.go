@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -132,7 +133,7 @@ func (r *request) beginReply(c messages.Command) {
 func (r *request) sendReply() (err error) {
 	r.returnCursor() // the next request may come at once
 	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
-		return fmt.Errorf("%s%w", TooLarge, err)
+		return tcpext.TooLarge.Errorf("%w", err)
 	}
 	r.send(r.out)
 	return nil

@@ -1,53 +1,25 @@
 package bridge
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"math"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // Position is a place in $all.
-type Position struct{ Commit, Prepare int64 }
+type Position = tcpext.Position
 
 // endOfAll stands for the end of the log in a request.
-var endOfAll = Position{-1, -1}
-
-func (p Position) before(q Position) bool {
-	return cmp.Or(cmp.Compare(p.Commit, q.Commit), cmp.Compare(p.Prepare, q.Prepare)) < 0
-}
-
-// Marker returns where a forward read of the events after the one at p begins. gRPC does not say where a record ends.
-// So this is a position that no record can have, and that comes before the next event. Only a bridge understands it.
-func (p Position) Marker() Position {
-	switch {
-	case p.Commit == p.Prepare: // not (C, C+1), because clients refuse a commit that is before its prepare
-		return Position{p.Commit + 1, p.Prepare}
-	case p.Prepare > 0 && p.Prepare < p.Commit: // an event of a transaction
-		return Position{p.Commit, p.Prepare + 1}
-	}
-	return p // no event is there
-}
-
-// Marked is the opposite of Marker. It returns false if p has not the form of a marker.
-func (p Position) Marked() (event Position, ok bool) {
-	switch {
-	case p.Prepare >= 0 && p.Commit == p.Prepare+1:
-		return Position{p.Prepare, p.Prepare}, true
-	case p.Prepare > 1 && p.Prepare < p.Commit:
-		return Position{p.Commit, p.Prepare - 1}, true
-	}
-	return p, false
-}
+var endOfAll = Position{Commit: -1, Prepare: -1}
 
 // forServer returns the position to send for p. A server would look for a record at the commit position of a marker. It
 // only compares the prepare position, so the marker for an event of a transaction needs no change.
-func (p Position) forServer() Position {
+func forServer(p Position) Position {
 	if event, ok := p.Marked(); ok && event.Commit != p.Commit {
 		return event
 	}
@@ -57,7 +29,7 @@ func (p Position) forServer() Position {
 // position returns the position of the event in r.got.
 func (r *request) position() Position {
 	e := r.got.Event.Original()
-	return Position{e.Commit, e.Prepare}
+	return Position{Commit: e.Commit, Prepare: e.Prepare}
 }
 
 // inAll returns the options for $all.
@@ -93,7 +65,7 @@ func (r *request) firstEvent(ctx context.Context, o *readOptions, count int64) (
 func (b *Bridge) noteLogEnd(last Position) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.logEnd.before(last) {
+	if b.logEnd.Before(last) {
 		b.logEnd = last
 	}
 }
@@ -151,7 +123,7 @@ func (r *request) readAll(ctx context.Context) error {
 // serveAll reads a page and sends it.
 func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPage) error {
 	r.needsLeader = p.RequireLeader
-	p.from, p.slowAt = Position{p.Commit, p.Prepare}, r.pageEnd()
+	p.from, p.slowAt = Position{Commit: p.Commit, Prepare: p.Prepare}, r.pageEnd()
 	page := messages.AllPage{Commit: p.Commit, Prepare: p.Prepare}
 	r.beginReply(reply)
 	r.out = page.AppendHead(r.out)
@@ -162,7 +134,7 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 			page.Result = messages.ReadAllAccessDenied
 		case failed: // never BadRequest: the client would filter by itself, and find no event of an index
 			if isNoIndex(status) && r.cfg.OwnClient { // it never filters an index itself
-				return fmt.Errorf("%s%q", NoIndex, p.index)
+				return tcpext.NoIndex.Errorf("%q", p.index)
 			}
 			page.Result, page.Error = messages.ReadAllError, status.Message
 		default:
@@ -243,9 +215,9 @@ func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited boo
 // wants reports whether the event at a position belongs to the page, or to a later one.
 func (p *allPage) wants(at Position) bool {
 	if p.Backward {
-		return p.from == endOfAll || at.before(p.from)
+		return p.from == endOfAll || at.Before(p.from)
 	}
-	return !at.before(p.from)
+	return !at.Before(p.from)
 }
 
 // startOfRead returns where the read for a page must begin, and how many events it needs.
@@ -258,7 +230,7 @@ func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, 
 		}
 		return start, count, nil
 	case !p.Backward:
-		if start = p.from.forServer(); start != p.from {
+		if start = forServer(p.from); start != p.from {
 			count++ // the first event is the marked one, unless a scavenge has removed it
 		}
 	case p.from.Prepare > 0 && p.from.Prepare < p.from.Commit:
@@ -276,7 +248,7 @@ func (r *request) startOfRead(ctx context.Context, p *allPage) (start Position, 
 // rest of the transaction. So the read begins at the next event with another commit position, as it does for a marker.
 // Other positions are those of a TCP page, which servers understand.
 func (r *request) eventAfter(ctx context.Context, p Position) (start Position, err error) {
-	event, isMarker := p.forServer(), p.forServer() != p
+	event, isMarker := forServer(p), forServer(p) != p
 	start, needed := endOfAll, isMarker
 	_, err = r.read(ctx, inAll(event, false, false), math.MaxInt32, func() bool {
 		if r.got.Content != rpc.HasEvent {
@@ -284,7 +256,7 @@ func (r *request) eventAfter(ctx context.Context, p Position) (start Position, e
 		}
 		at := r.position()
 		if needed = needed || at == p; at.Commit > event.Commit {
-			start = Position{at.Commit, at.Commit}
+			start = Position{Commit: at.Commit, Prepare: at.Commit}
 		}
 		return needed && start == endOfAll
 	})

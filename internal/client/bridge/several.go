@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strconv"
 	"strings"
@@ -14,60 +13,10 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
-
-// The commands for an append to several streams. Only our client and its bridge know them. The body of the request is
-// an rpcpb.SeveralRequest. That of the reply has one byte with a messages.OperationResult, and then an
-// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else a text.
-const (
-	AppendStreams          messages.Command = 0xE0
-	AppendStreamsCompleted messages.Command = 0xE1
-)
-
-// Malfunction is the result of an append to several streams after an unexpected error of the node. It may be stored.
-const Malfunction messages.OperationResult = 100
-
-// SeveralResult is the reply AppendStreamsCompleted.
-type SeveralResult struct {
-	Result   messages.OperationResult
-	Message  string
-	Last     map[string]int64 // for Success: the last number of each stream that has got events
-	Position int64            // for Success: of the last event
-	Failed   []FailedStream   // for WrongExpectedVersion
-}
-
-// FailedStream is a stream that is not in the expected state. Actual is less than -1 for a deleted one.
-type FailedStream struct {
-	Stream           string
-	Expected, Actual int64
-}
-
-// Decode decodes a reply into m.
-func (m *SeveralResult) Decode(body []byte) (err error) {
-	if len(body) == 0 {
-		return messages.ErrMalformed
-	}
-	switch *m = (SeveralResult{Result: messages.OperationResult(body[0])}); m.Result {
-	case messages.Success:
-		var reply rpcpb.SeveralReply
-		err = proto.Unmarshal(body[1:], &reply)
-		m.Position, m.Last = reply.GetPosition(), make(map[string]int64)
-		for _, s := range reply.GetStreams() {
-			m.Last[s.GetStream()] = s.GetState()
-		}
-	case messages.WrongExpectedVersion:
-		var failed rpcpb.FailedChecks
-		err = proto.Unmarshal(body[1:], &failed)
-		for _, check := range failed.GetChecks() {
-			c := check.GetConflict()
-			m.Failed = append(m.Failed, FailedStream{c.GetStream(), c.GetExpected(), c.GetActual()})
-		}
-	default:
-		m.Message = string(body[1:])
-	}
-	return err
-}
 
 // leadership is what the appends to several streams have learned about the node.
 type leadership struct {
@@ -84,7 +33,7 @@ func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method
 // behind a proxy may have changed. So it asks for the role and the features again before it reports a missing one.
 func (r *request) appendStreams(ctx context.Context) error {
 	if !r.cfg.OwnClient {
-		return fmt.Errorf("%s%s", Unsupported, r.command)
+		return tcpext.Unsupported.Errorf("%s", r.command)
 	}
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
@@ -132,7 +81,7 @@ func (r *request) sendSeveral(ctx context.Context) error {
 }
 
 func (r *request) answerSeveral(result messages.OperationResult, rest []byte) error {
-	r.reply(r.id, messages.Raw(AppendStreamsCompleted, append([]byte{byte(result)}, rest...)))
+	r.reply(r.id, tcpext.SeveralReply(result, rest))
 	return nil
 }
 
@@ -153,7 +102,7 @@ func (r *request) answerFailed(err error) error {
 	case name == "APPEND_CONSISTENCY_VIOLATION":
 		return r.answerSeveral(messages.WrongExpectedVersion, detailOf(s, "AppendConsistencyViolationErrorDetails"))
 	case strings.HasSuffix(name, "_SIZE_EXCEEDED"):
-		return errors.New(TooLarge + s.Message)
+		return tcpext.TooLarge.Errorf("%s", s.Message)
 	case kind == denied:
 		return r.answerSeveral(messages.AccessDenied, []byte(s.Message))
 	case s.Code == rpc.InvalidArgument:
@@ -165,11 +114,11 @@ func (r *request) answerFailed(err error) error {
 		_ = proto.Unmarshal(detailOf(s, "NotLeaderNodeErrorDetails"), &other) // without an address, the client asks for gossip
 		r.leads.refusal.Store(rpc.NewStatus(rpc.NotFound, s.Message, "exception", "not-leader",
 			"leader-endpoint-host", other.GetLeader().GetHost(), "leader-endpoint-port", strconv.Itoa(int(other.GetLeader().GetPort()))))
-	case kind == failed, s.Message == textException: // a repeat would fail again, perhaps for ever
-		return r.answerSeveral(Malfunction, []byte(s.Message))
+	case kind == failed, servertext.IsUnhandledException(s.Message): // a repeat would fail again, perhaps for ever
+		return r.answerSeveral(tcpext.Malfunction, []byte(s.Message))
 	}
 	r.leads.checked.Store(false)
-	return r.answerSeveral(messages.CommitTimeout, []byte(Ended+s.Message))
+	return r.answerSeveral(messages.CommitTimeout, []byte(tcpext.CallEnded.Text(s.Message)))
 }
 
 // detailOf returns the encoded detail of a status whose type has this name, or nil.

@@ -10,6 +10,8 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -47,7 +49,7 @@ func severalFeaturesOf(features *rpcpb.Features) *severalFeatures {
 // featureError says what a node lacks for an append to several streams. The node has stored nothing.
 type featureError string
 
-func (e featureError) Error() string { return Unsupported + string(e) }
+func (e featureError) Error() string { return tcpext.Unsupported.Text(string(e)) }
 
 func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(format, args...)) }
 
@@ -122,7 +124,7 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 	case reason == "STREAM_TOMBSTONED": // also for StreamExists and a soft-deleted stream
 		err = proto.Unmarshal(detailOf(s, "StreamTombstonedErrorDetails"), conflict)
 		conflict.Expected, conflict.Actual = expectAny, hardDeleted
-	case reason == "SERVER_MALFUNCTION" && strings.Contains(s.Message, "failed to map error"):
+	case reason == "SERVER_MALFUNCTION" && servertext.IsUnmappedConflict(s.Message):
 		// The writer has refused a mix of stored and new events without naming a stream, and the service expects a name.
 	default:
 		return nil

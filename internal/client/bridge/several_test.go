@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	es "github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/internal/testkit/memnet"
 	"github.com/goeventstore/eventstore/messages"
@@ -177,11 +177,11 @@ func TestAppendStreamsNeedsOurClientAndANewServer(t *testing.T) {
 		}
 	})
 	on261(t, func(t *testing.T, w *world) {
-		request, err := bridge.SeveralRequest([]messages.Append{{Stream: "a", Expected: -1, Events: []messages.NewEvent{{ID: uuid.New(), Type: "t"}}}})
+		request, err := tcpext.SeveralRequest([]messages.Append{{Stream: "a", Expected: -1, Events: []messages.NewEvent{{ID: uuid.New(), Type: "t"}}}})
 		require.NoError(t, err)
 		p := newPeer(t, w.network.Dial, hostOf(w.server.HTTPURL()))
 		p.send(1, request)
-		require.Equal(t, bridge.Unsupported+"AppendStreams", string(p.next(messages.BadRequest).Body))
+		require.Equal(t, tcpext.Unsupported.Text("AppendStreams"), string(p.next(messages.BadRequest).Body))
 	})
 }
 
@@ -311,7 +311,7 @@ func TestAppendStreamsInDoubt(t *testing.T) {
 type beforeAppend func()
 
 func (f beforeAppend) OnCallStart(info es.CallStartInfo) {
-	if info.Command == bridge.AppendStreams {
+	if info.Command == tcpext.AppendStreams {
 		f()
 	}
 }

@@ -8,22 +8,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
-)
-
-// The TCP protocol has no results for these refusals. So their texts have a fixed beginning, by which the client knows
-// them.
-const (
-	Unsupported = "not supported over gRPC: "
-	TooLarge    = "too large: "
-	Denied      = "access denied: "
-	// Failed is for a subscription that has failed for another reason than its request, so that a later one may work.
-	Failed = "the subscription has failed: "
-	// NoIndex is for a read of an index that does not exist.
-	NoIndex = "the server has no such index, or its indexes are switched off: "
-	// Ended is for a change whose call has ended without a reply, so that it may be applied.
-	Ended = "the call has ended: "
 )
 
 // ErrAccessDenied is the error of the client with this name. Dial returns it if a proxy denies access.
@@ -46,13 +34,6 @@ const (
 	tooLarge
 )
 
-// textException is what a node says for each error that it has not expected, also while it shuts down.
-const textException = "Exception was thrown by handler."
-
-// textLoginFailed is what a node says if it cannot check a login, as when the record of the user has another one. Over
-// TCP that is NotAuthenticated.
-const textLoginFailed = "Internal server error"
-
 // kindOf returns what an error means. The status is nil for noStatus.
 func kindOf(err error) (kind, *rpc.Status) {
 	if err == nil {
@@ -65,24 +46,24 @@ func kindOf(err error) (kind, *rpc.Status) {
 	if !errors.As(err, &s) {
 		return noStatus, nil
 	}
-	exception, text := s.Trailer("exception"), strings.ToLower(s.Message)
+	exception := s.Trailer("exception")
 	switch {
-	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && s.Message == textLoginFailed:
+	case s.Code == rpc.Unauthenticated, s.Code == rpc.Unknown && servertext.CannotCheckLogin(s.Message):
 		return unauthenticated, s
 	case s.Code == rpc.PermissionDenied:
 		return denied, s
 	case exception == "stream-deleted":
 		return deleted, s
-	case exception == "not-leader", s.Code == rpc.Unknown && strings.HasPrefix(text, "no leader info"):
+	case exception == "not-leader", s.Code == rpc.Unknown && servertext.KnowsNoLeader(s.Message):
 		return notLeader, s
-	case s.Code == rpc.Unavailable && strings.Contains(text, "not ready"):
+	case s.Code == rpc.Unavailable && servertext.IsNotReady(s.Message):
 		return notReady, s
-	case s.Code == rpc.Unavailable && strings.Contains(text, "busy"):
+	case s.Code == rpc.Unavailable && servertext.IsBusy(s.Message):
 		return busy, s
-	case strings.HasPrefix(exception, "maximum-append"), s.Code == rpc.ResourceExhausted && strings.Contains(text, "exceeds the maximum"):
+	case strings.HasPrefix(exception, "maximum-append"), s.Code == rpc.ResourceExhausted && servertext.IsMessageTooLarge(s.Message):
 		return tooLarge, s
 	case s.Code == rpc.Aborted, s.Code == rpc.DeadlineExceeded, s.Code == rpc.Canceled, s.Code == rpc.Unavailable,
-		s.Code == rpc.ResourceExhausted, s.Message == textException:
+		s.Code == rpc.ResourceExhausted, servertext.IsUnhandledException(s.Message):
 		return undecided, s
 	}
 	return failed, s
@@ -111,9 +92,9 @@ func refusalOf(err error) messages.Request {
 		}
 		return messages.Of(messages.NotHandled, m)
 	case denied, forbidden:
-		return messages.Raw(messages.BadRequest, []byte(Denied+s.Message))
+		return messages.Raw(messages.BadRequest, []byte(tcpext.Denied.Text(s.Message)))
 	case tooLarge:
-		return messages.Raw(messages.BadRequest, []byte(TooLarge+s.Message))
+		return messages.Raw(messages.BadRequest, []byte(tcpext.TooLarge.Text(s.Message)))
 	default:
 		return messages.Raw(messages.BadRequest, []byte(s.Message))
 	}
@@ -140,7 +121,7 @@ func (b *Bridge) unknownOutcome(s *rpc.Status) error {
 	if !b.cfg.OwnClient {
 		return errNoReply
 	}
-	return errors.New(Ended + s.Message)
+	return tcpext.CallEnded.Errorf("%s", s.Message)
 }
 
 // refuse replies to a request that has failed.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -68,11 +69,11 @@ func TestAppendErrorsOfRealServers(t *testing.T) {
 		{"AccessDenied", client + "AccessDenied", "", failedAppend(messages.AccessDenied, textDenied), false},
 		{"Timeout", client + "Timeout", "", timeout("Timeout"), false},
 		{"Unknown", client + "Unknown", "", refusal("Unknown"), false},
-		{"BadRequest", client + "BadRequest", "\x0a\x12Record is too big.", refusal(TooLarge + "Record is too big."), false},
+		{"BadRequest", client + "BadRequest", "\x0a\x12Record is too big.", refusal(tcpext.TooLarge.Text("Record is too big.")), false},
 		{"BadRequest", client + "BadRequest", "\x0a\x11Invalid stream ID", refusal("Invalid stream ID"), false},
 		{
 			"MaximumAppendSizeExceeded", client + "MaximumAppendSizeExceeded", "\x08\x80\x80\x40",
-			refusal(TooLarge + "the server allows appends of at most 1048576 bytes"), false,
+			refusal(tcpext.TooLarge.Text("the server allows appends of at most 1048576 bytes")), false,
 		},
 		{"Server Is Not Ready", "google.protobuf.Empty", "", timeout("Server Is Not Ready"), true},
 		{"Server Is Busy", "google.protobuf.Empty", "", timeout("Server Is Busy"), true},

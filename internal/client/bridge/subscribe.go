@@ -3,7 +3,6 @@ package bridge
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -74,7 +74,7 @@ func (r *request) endSubscription(err error) {
 	case status != nil && status.Trailer("exception") == exceptionGroupFull:
 		reason = pb.SubscriptionDropped_SubscriberMaxCountReached
 	case kind == failed && !isAboutRequest(err):
-		r.refuse(r.id, errors.New(Failed+status.Message))
+		r.refuse(r.id, tcpext.SubscriptionFailed.Errorf("%s", status.Message))
 		return
 	default:
 		r.refuse(r.id, err)
@@ -187,7 +187,7 @@ func (r *request) subscribe(ctx context.Context) error {
 	case !filtered:
 		return r.subscribeToAll(ctx, m.GetResolveLinkTos(), nil)
 	case m.GetEventStreamId() != "":
-		return errors.New(Unsupported + "a filtered subscription to a single stream")
+		return tcpext.Unsupported.Errorf("a filtered subscription to a single stream")
 	}
 	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
 		return err
@@ -196,7 +196,7 @@ func (r *request) subscribe(ctx context.Context) error {
 	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
 	switch kind, status := kindOf(err); {
 	case isNoIndex(status) && r.cfg.OwnClient:
-		return fmt.Errorf("%s%q", NoIndex, r.indexOf(filter))
+		return tcpext.NoIndex.Errorf("%q", r.indexOf(filter))
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && r.indexOf(filter) != "":
 		return errNoIndex // after BadRequest a TCP client may filter, and find nothing
 	}
@@ -289,13 +289,13 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 	}
 	f.push = func() bool {
 		switch got := &r.got; {
-		case got.Content == rpc.HasEvent && !r.position().before(next):
+		case got.Content == rpc.HasEvent && !r.position().Before(next):
 			next = r.position().Marker()
 			f.end.Store(r.position().Commit)
 			r.pushEvent()
 		case got.Content == rpc.HasCheckpoint:
 			after, ok := r.afterCheckpoint()
-			if !ok || !next.before(after) {
+			if !ok || !next.Before(after) {
 				break
 			}
 			if next = after; got.Commit == got.Prepare { // others name no event

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
 const allStreams = "$all"
@@ -71,7 +71,7 @@ type Reader struct {
 func (r *Reader) Begin(shared *Shared, q Query) {
 	r.shared, r.query, r.pages, r.guessedWrong = shared, q, 0, false
 	r.size = sizer{usual: cmp.Or(q.PageSize, UsualCount), fixed: q.PageSize > 0}
-	r.size.probe = !r.size.fixed && !shared.t.GRPC // the bridge ends a large page early
+	r.size.probe = !r.size.fixed && !shared.t.Protocol().BoundedPages
 	if r.usesExperience() {
 		known := shared.recall(&q)
 		if r.size.eventBytes, r.size.arrival = known.eventBytes, known.arrival; q.Use == CatchUp {
@@ -180,12 +180,12 @@ func (r *Reader) plan(at Place, left int64) (count int32, extra int64) {
 
 // scans reports whether the count of a page includes the events that the filter leaves out.
 func (r *Reader) scans(at Place) bool {
-	return r.query.Filter != "" && (at.Filter == nil || !r.shared.t.GRPC)
+	return r.query.Filter != "" && (at.Filter == nil || !r.shared.t.Protocol().FillsFilteredPages)
 }
 
 // room returns what a page must take with EnterPage.
 func (r *Reader) room(count int32, left int64) int64 {
-	if r.shared.t.GRPC || r.query.Nested {
+	if r.shared.t.Protocol().FlowControl || r.query.Nested {
 		return 0
 	}
 	if left > 0 && r.query.Filter == "" {
@@ -210,7 +210,7 @@ func (r *Reader) newRequest(at Place, count int32, left, extra, room int64) (q *
 		q.repeats = maxRepeats
 	}
 	m := q.encode(&r.query, count)
-	if t.GRPC && r.query.Use != OnePage && at.Count == 0 {
+	if t.Protocol().Cursors && r.query.Use != OnePage && at.Count == 0 {
 		ahead := aheadFactor * r.size.taken
 		if left > 0 && !r.scans(at) {
 			ahead = min(ahead, left-int64(count))
@@ -218,7 +218,7 @@ func (r *Reader) newRequest(at Place, count int32, left, extra, room int64) (q *
 		if r.cursor == 0 && ahead > 0 {
 			r.cursor = r.shared.cursors.Add(1)
 		}
-		q.paged = bridge.PageRequest{Request: m, Part: bridge.Part{Cursor: r.cursor, Ahead: ahead, AnySize: !r.size.fixed}}
+		q.paged = tcpext.PageRequest{Request: m, Part: tcpext.Part{Cursor: r.cursor, Ahead: ahead, AnySize: !r.size.fixed}}
 		m = &q.paged
 	}
 	var buffer []byte
@@ -308,7 +308,7 @@ func (r *Reader) ReadAhead(ctx context.Context, next Place, left, last int64) {
 // mayGuess reports whether several pages may be on their way. On a slow network they would time out.
 func (r *Reader) mayGuess(next Place) bool {
 	t := r.shared.t
-	return !t.GRPC && r.query.Stream != allStreams && !next.Backward && r.pages > pagesBeforeGuess && !r.guessedWrong &&
+	return !t.Protocol().Cursors && r.query.Stream != allStreams && !next.Backward && r.pages > pagesBeforeGuess && !r.guessedWrong &&
 		r.size.limit == 0 && r.size.taken > 0 && r.page.call.Took() <= t.Timeout/(2*mostAhead)
 }
 
@@ -389,7 +389,7 @@ func (r *Reader) Close() {
 	r.dropAhead()
 	r.releasePage()
 	if r.cursor != 0 {
-		r.shared.t.Notify(bridge.CloseCursor(r.cursor))
+		r.shared.t.Notify(tcpext.CloseCursorRequest(r.cursor))
 		r.cursor = 0
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/goeventstore/eventstore/conn"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -32,7 +32,7 @@ type request struct {
 
 	stream messages.StreamRead // for a stream
 	all    messages.AllRead    // for $all
-	paged  bridge.PageRequest
+	paged  tcpext.PageRequest
 	size   *int32 // the count in stream or all
 
 	asked      int32 // the count of the first attempt
@@ -103,7 +103,7 @@ func (q *request) Shrink(cause error) bool {
 		}
 		n /= 2
 	case errors.Is(cause, conn.ErrLost): // the server may have closed the connection because of the page
-		if q.losses++; q.losses < 2 && (q.fixed || q.t.GRPC) {
+		if q.losses++; q.losses < 2 && (q.fixed || q.t.Protocol().FlowControl) {
 			return false
 		}
 		n, q.suspected = q.muchLess(), true

@@ -26,7 +26,7 @@ func (c *Call) stayBehindAppends(ctx context.Context) error {
 	switch c.request.Command() {
 	case messages.Ping:
 		if _, probe := c.request.(Probe); !probe {
-			return c.t.streams.waitFor(ctx, "", !c.t.GRPC)
+			return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
 		}
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))

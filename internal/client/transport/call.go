@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -15,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/linked"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -354,9 +353,11 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 	c.received = len(body)
 	on := c.conn
 	c.mu.Unlock()
-	if command == messages.BadRequest && c.t.GRPC && bytes.HasPrefix(body, []byte(bridge.Ended)) {
-		c.retry(callEnded(string(body)), true, true)
-		return
+	if command == messages.BadRequest && c.t.GRPC {
+		if reason, detail := tcpext.ParseReason(string(body)); reason == tcpext.CallEnded {
+			c.retry(callEnded(detail), true, true)
+			return
+		}
 	}
 	if err := c.t.refusal(command, body); err != nil {
 		switch command {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -64,8 +64,8 @@ func (c *Chain) send(m *messages.Append) *Link {
 	l := &Link{chain: c}
 	m.RequireLeader = true
 	var r messages.Request = m
-	if c.t.GRPC {
-		r = bridge.Chained{Append: m, Chain: c.id}
+	if c.t.Protocol().Chains {
+		r = tcpext.Chained{Append: m, Chain: c.id}
 	}
 	if err := c.conn.Call(c.conn.NextTicket(), r, c.credentials, l, false); err != nil {
 		l.End(err)

@@ -11,7 +11,7 @@ import (
 // KeepsOrder reports whether the server stores the appends of a Chain in their order, also between streams. admin says
 // that the user is an administrator. See docs/maintainers/protocol.md, "Ordering and correlation".
 func (s Session) KeepsOrder(ctx context.Context, admin bool) (bool, error) {
-	if !s.needsLeader || s.t.GRPC { // a chain goes only to the leader
+	if !s.needsLeader || s.t.Protocol().Chains { // a chain goes only to the leader
 		return s.needsLeader, nil
 	}
 	for attempt := 1; ; attempt++ {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -26,6 +27,7 @@ var (
 	ErrReadOnly         = errors.New("the client is read-only")
 	ErrProtocol         = errors.New("unexpected reply")
 	ErrNotAuthenticated = errors.New("not authenticated")
+	ErrAccessDenied     = bridge.ErrAccessDenied
 	ErrNotReady         = errors.New("the server is not ready")
 	ErrBusy             = errors.New("the server is too busy")
 	ErrNotLeader        = errors.New("the node is not the leader")
@@ -37,6 +39,9 @@ var ErrBadRequest = errors.New("bad request")
 
 // ErrMayPass matches the ErrBadRequest of a subscription whose request is not the cause, so that a later one may work.
 var ErrMayPass = errors.New("the failure may pass")
+
+// ErrPatternRefused matches the ErrBadRequest of a TCP server that supports filters but cannot compile this one.
+var ErrPatternRefused = errors.New("the pattern is refused")
 
 // Argument returns an ErrArgument with a text.
 func Argument(format string, args ...any) error {
@@ -93,17 +98,17 @@ func isNotHandled(err error) bool {
 func ResultTimeout(r messages.OperationResult, message string) error {
 	switch r {
 	case messages.PrepareTimeout, messages.CommitTimeout, messages.ForwardTimeout:
-		if strings.HasPrefix(message, bridge.Ended) {
-			return callEnded(message)
+		if reason, detail := tcpext.ParseReason(message); reason == tcpext.CallEnded {
+			return callEnded(detail)
 		}
 		return &shortError{fmt.Sprintf("timeout: the server replied %s", r), conn.ErrTimeout}
 	}
 	return nil
 }
 
-// callEnded returns the error for a text that begins with bridge.Ended.
-func callEnded(text string) error {
-	return &shortError{fmt.Sprintf("no reply, because %s%.300q", bridge.Ended, strings.TrimPrefix(text, bridge.Ended)), conn.ErrTimeout}
+// callEnded returns the error for a reply with the reason tcpext.CallEnded.
+func callEnded(detail string) error {
+	return &shortError{fmt.Sprintf("no reply, because the call has ended: %.300q", detail), conn.ErrTimeout}
 }
 
 // tooLarge adds ErrTooLarge to an error about the size of a frame.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 )
@@ -27,13 +26,13 @@ func (t *Transport) WithFilter(cannotFilter error, do func(serverFilters bool) e
 	c, refusal := t.live.Load(), "servers before 20.6 do not filter"
 	if c == nil || t.unfiltered.Load() != c {
 		err := do(true)
-		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) || errors.Is(err, bridge.ErrAccessDenied) {
+		if !errors.Is(err, ErrBadRequest) || errors.Is(err, ErrMayPass) || errors.Is(err, ErrAccessDenied) {
 			return err
 		}
 		switch {
 		case t.GRPC:
 			refusal = strings.TrimSuffix(err.Error(), ".")
-		case strings.Contains(err.Error(), "command Filtered"): // a server that does not know the command names its number
+		case errors.Is(err, ErrPatternRefused):
 			refusal = "the server cannot compile the pattern in the syntax of .NET"
 		default:
 			t.unfiltered.Store(c) // the next connection may be to a newer server

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -39,6 +40,9 @@ func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) d
 		return client, nil
 	}
 }
+
+// Protocol returns the properties of the protocol that the nodes speak.
+func (t *Transport) Protocol() *tcpext.Protocol { return tcpext.ProtocolOf(t.GRPC) }
 
 // HasIndexes reports whether the version of the last node has secondary indexes, and the protocol can read them.
 func (t *Transport) HasIndexes() bool { return t.hasIndexes.Load() }

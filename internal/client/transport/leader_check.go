@@ -7,7 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -22,7 +22,7 @@ import (
 // Servers from 20.6 on check access first, and then whether they lead. So the stream must be one that everybody may
 // read, and the request has the credentials of the client, because servers from 23.6 on deny anonymous requests. If
 // access is denied all the same, the check has no result, and the client keeps its connection.
-var leaderCheck = messages.Request(&messages.EventRead{Stream: bridge.LeaderQuestion, RequireLeader: true})
+var leaderCheck = messages.Request(&messages.EventRead{Stream: tcpext.LeaderQuestion, RequireLeader: true})
 
 // leaderChecks returns a channel for the times of leader checks, or nil if none are necessary.
 func (t *Transport) leaderChecks() <-chan time.Time {
@@ -63,7 +63,7 @@ func (t *Transport) dropNonLeader(ctx context.Context, c *conn.Conn, h hint) *co
 }
 
 // localRead is leaderCheck for any node.
-var localRead = messages.Request(&messages.EventRead{Stream: bridge.LeaderQuestion})
+var localRead = messages.Request(&messages.EventRead{Stream: tcpext.LeaderQuestion})
 
 // anotherMayLead reports whether the node of the present connection belongs to a cluster, and still does not lead. A
 // node that has lost its leader only says that it is not ready, like a single node that starts or shuts down. But unlike

@@ -33,7 +33,7 @@ func newerLimit(credentials []byte) error {
 // version only if the credentials are not valid for all versions.
 func (t *Transport) checkCredentials(ctx context.Context, c *conn.Conn, credentials []byte) error {
 	limit := newerLimit(credentials)
-	if limit == nil || t.GRPC { // a header has no such limits
+	if limit == nil || !t.Protocol().LimitsCredentials {
 		return nil
 	}
 	newer, err := t.knowsFilters(ctx, c)
@@ -45,7 +45,7 @@ func (t *Transport) checkCredentials(ctx context.Context, c *conn.Conn, credenti
 
 // checkCallCredentials is checkCredentials for a call. It waits for a connection if that is necessary.
 func (t *Transport) checkCallCredentials(ctx context.Context, credentials []byte) error {
-	if t.GRPC || newerLimit(credentials) == nil {
+	if !t.Protocol().LimitsCredentials || newerLimit(credentials) == nil {
 		return nil
 	}
 	c, err := t.waitForConnection(ctx)

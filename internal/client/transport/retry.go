@@ -11,7 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/client/bridge"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -26,7 +26,7 @@ func replyTo(c messages.Command) (reply messages.Command, repeatable bool) {
 		return messages.WriteEventsCompleted, true
 	case messages.ReadEvent, messages.ReadStreamEventsForward, messages.ReadStreamEventsBackward,
 		messages.ReadAllEventsForward, messages.ReadAllEventsBackward, messages.FilteredReadAllEventsForward,
-		bridge.GetGroupInfo:
+		tcpext.GetGroupInfo:
 		return c + 1, true
 	case messages.FilteredReadAllEventsBackward:
 		return messages.FilteredReadAllEventsBackwardCompleted, true
@@ -38,7 +38,7 @@ func replyTo(c messages.Command) (reply messages.Command, repeatable bool) {
 		return 0, true // the request of an exchange, which starts again on another connection
 	case messages.TransactionStart, messages.TransactionWrite, messages.TransactionCommit, messages.DeleteStream,
 		messages.CreatePersistentSubscription, messages.DeletePersistentSubscription, messages.UpdatePersistentSubscription,
-		messages.ScavengeDatabase, bridge.AppendStreams:
+		messages.ScavengeDatabase, tcpext.AppendStreams:
 		return c + 1, false
 	}
 	return 0, false

@@ -10,7 +10,7 @@ func (t *Transport) describeServer() appendqueue.Server {
 	if nodes, ok := t.Resolver.(interface{ WriteGuarantees() (whole, ordered bool) }); ok { // a *cluster.Gossip
 		s.Batches, s.KeepsOrder = nodes.WriteGuarantees()
 	}
-	s.KeepsOrder = s.KeepsOrder && !t.GRPC // an append can fail with its call while the next one is stored
+	s.KeepsOrder = s.KeepsOrder && t.Protocol().Ordered // an append can fail with its call while the next one is stored
 	if t.Batches != nil {
 		s.Batches = *t.Batches
 	}

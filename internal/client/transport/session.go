@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -52,7 +53,10 @@ func (s Session) KnowsFilters(ctx context.Context) (bool, error) { return s.t.Kn
 // AppendsToStreams is Transport.AppendsToStreams.
 func (s Session) AppendsToStreams() bool { return s.t.AppendsToStreams() }
 
-// GRPC reports whether the nodes speak gRPC.
+// Protocol is Transport.Protocol.
+func (s Session) Protocol() *tcpext.Protocol { return s.t.Protocol() }
+
+// GRPC reports whether the nodes speak gRPC. To find out what the client can do, use Protocol instead.
 func (s Session) GRPC() bool { return s.t.GRPC }
 
 // ReadOnly reports whether the client refuses to write.

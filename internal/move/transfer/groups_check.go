@@ -130,14 +130,14 @@ func (t *serverSink) leftovers(p *plan) (list []*groupCopy) {
 // removes reports whether a run deletes what it has copied of a group that the source has deleted since.
 func (t *serverSink) removes(p *plan, c *groupCopy) bool {
 	return !p.InUse && c.inspected && c.recorded && t.source != uuid.Nil && c.record.Source == t.source && !c.used(nil) &&
-		(c.group == nil || c.ours() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().GRPC()))
+		(c.group == nil || c.ours() && !c.group.Busy && (c.stream != eventstore.AllStreams || t.Client.Transport().Protocol().GroupsOnAll))
 }
 
 func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 	if s := p.byName[g.Stream]; s != nil && s.err != nil {
 		return errors.New("its stream is not copied")
 	}
-	if g.Stream == eventstore.AllStreams && !t.Client.Transport().GRPC() {
+	if g.Stream == eventstore.AllStreams && !t.Client.Transport().Protocol().GroupsOnAll {
 		return errors.New("only gRPC can create a group on $all: connect to the target with kurrentdb://, or exclude $all")
 	}
 	c := t.copyOf(g.Stream, g.Name)
@@ -226,7 +226,7 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	from206, err := t.Client.Transport().KnowsFilters(ctx)
-	switch from206 = from206 || t.Client.Transport().GRPC(); {
+	switch {
 	case err != nil:
 		return err
 	case from206 && g.ReadBatch >= g.Buffer:

@@ -69,7 +69,7 @@ func (t *serverSink) inspectGroup(ctx context.Context, c *groupCopy) error {
 			return err
 		},
 		func(ctx context.Context) error {
-			if c.group == nil || !t.Client.Transport().GRPC() {
+			if c.group == nil || !t.Client.Transport().Protocol().GroupInfo {
 				return nil
 			}
 			ctx, cancel := context.WithTimeout(ctx, patience)
@@ -154,7 +154,7 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	}
 	// A group with a filter can store a checkpoint at any time, and then ignores the start of an update.
 	fixed := c.checkpoint || c.group.Filter.String() != g.Where.String() || g.Where != nil && c.ours() ||
-		g.Strategy == pinnedByCorrelation && t.Client.Transport().GRPC()
+		g.Strategy == pinnedByCorrelation && !t.Client.Transport().Protocol().UpdatesAnyStrategy
 	switch {
 	case p.InUse:
 		return keep, nil

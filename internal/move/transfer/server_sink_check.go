@@ -104,7 +104,7 @@ func (t *serverSink) checkSizes(ctx context.Context, p *plan) error {
 		return nil
 	}
 	tooLarge := func(s *stream, of size) bool { return errors.Is(t.probe(ctx, s.name, of), eventstore.ErrTooLarge) }
-	if !t.sized && t.Client.Transport().GRPC() { // over TCP, only the size of a frame is limited
+	if !t.sized && t.Client.Transport().Protocol().LimitsAppends { // over TCP, only the size of a frame is limited
 		for t.sized = true; t.appendSize > leastAppendSize && tooLarge(lacking[0], size{data: int32(t.appendSize)}); { // #nosec G115 -- at most maxAppendSize
 			t.appendSize /= 2
 		}

@@ -14,10 +14,6 @@ import (
 // one with a lookahead.
 var ErrBacktracking = errors.New("needs a backtracking engine")
 
-// PatternRefused precedes the pattern in each error of the embedded server about the pattern of a filter. By this text the
-// client knows that a retry would fail too.
-const PatternRefused = "the filter's regular expression "
-
 // Regexp is a regular expression of .NET that is applied in linear time. It is safe for concurrent use.
 //
 // It differs from a regular expression of Go in these points: \w, \d, \s and \b know all of Unicode, $ also matches before

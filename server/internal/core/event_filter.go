@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/groups"
@@ -59,14 +59,14 @@ func CompileFilter(of *groups.Filter) (f *Filter, err error) {
 	case of.Regexp == "":
 		f.prefixes = of.Prefixes
 	case len(of.Regexp) > maxPattern:
-		return nil, fmt.Errorf("%s%.200q has %d bytes; use at most %d", dotnet.PatternRefused, of.Regexp, len(of.Regexp), maxPattern)
+		return nil, fmt.Errorf("%s%.200q has %d bytes; use at most %d", servertext.PatternRefused, of.Regexp, len(of.Regexp), maxPattern)
 	case of.DotNet:
 		f.pattern, err = pattern.Compile(of.Regexp)
 	default:
 		f.pattern, err = pattern.CompileGo(of.Regexp)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s%.200q is not valid in the syntax of .NET: %w", dotnet.PatternRefused, of.Regexp, err)
+		return nil, fmt.Errorf("%s%.200q is not valid in the syntax of .NET: %w", servertext.PatternRefused, of.Regexp, err)
 	}
 	return f, nil
 }
@@ -86,7 +86,7 @@ func (f *Filter) Picks(r *store.Record) (bool, error) {
 	}
 	found, steps, err := f.pattern.Match(name)
 	if f.steps += steps; err != nil {
-		return false, ReadError(fmt.Sprintf("%s%.200q takes too long on %.100q; simplify it, or use prefixes", dotnet.PatternRefused, f.source, name))
+		return false, ReadError(fmt.Sprintf("%s%.200q takes too long on %.100q; simplify it, or use prefixes", servertext.PatternRefused, f.source, name))
 	}
 	return found, nil
 }

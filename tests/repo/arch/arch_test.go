@@ -56,23 +56,25 @@ var table = []row{
 	{pkg: "internal/protocol/index", imports: []string{"messages/pb"}},
 	{pkg: "internal/protocol/rpc/rpcpb"},
 	{pkg: "internal/protocol/rpc", imports: []string{"messages", "internal/protocol/wire", "internal/protocol/rpc/rpcpb"}},
+	{pkg: "internal/protocol/servertext"},
+	{pkg: "internal/protocol/tcpext", imports: []string{"messages", "internal/protocol/wire", "internal/protocol/rpc/rpcpb"}},
 	{pkg: "cluster", imports: []string{"internal/protocol/gossipdoc", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"}},
 	// connection
 	{pkg: "conn", imports: []string{"messages", "internal/base/secure"}},
 	{
-		pkg: "internal/client/bridge", imports: []string{"messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet"},
+		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
 	{pkg: "internal/client/transport", imports: []string{
 		"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue",
-		"internal/base/secure", "internal/base/throttle", "internal/base/linked",
+		"internal/base/secure", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext",
 	}},
-	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/bridge", "internal/client/transport", "internal/base/pause"}},
+	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/transport", "internal/base/pause", "internal/protocol/tcpext"}},
 	{
 		pkg: "internal/cli/gateway", imports: []string{
 			"messages", "conn", "cluster", "internal/client/bridge", "internal/client/target", "internal/protocol/wire",
-			"internal/base/secure", "internal/base/pause", "internal/base/throttle",
+			"internal/base/secure", "internal/base/pause", "internal/base/throttle", "internal/protocol/tcpext",
 		},
 		tests: []string{".", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"},
 	},
@@ -80,7 +82,7 @@ var table = []row{
 	{pkg: "internal/cli/program", imports: []string{"internal/base/secure", "internal/client/target"}},
 	{
 		pkg: ".", imports: []string{
-			"messages", "conn", "cluster", "internal/client/bridge", "internal/client/transport", "internal/client/target", "internal/base/pause", "internal/client/appendqueue", "internal/protocol/index", "internal/base/secure",
+			"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "cluster", "internal/client/transport", "internal/client/target", "internal/base/pause", "internal/client/appendqueue", "internal/protocol/index", "internal/base/secure",
 			"internal/client/paging", "internal/protocol/access", "internal/protocol/streammeta", "internal/protocol/dotnet",
 		},
 	},
@@ -94,7 +96,7 @@ var table = []row{
 	{pkg: "internal/app/sharedpages", imports: []string{".", "internal/client/paging"}},
 	{pkg: "internal/app/logtopic"},
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
-	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause", "internal/app/ordering"}},
+	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause", "internal/app/ordering", "internal/protocol/servertext"}},
 	{pkg: "subscription", imports: []string{
 		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
 		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",
@@ -102,13 +104,13 @@ var table = []row{
 	}},
 	{
 		pkg: "persistent", imports: []string{
-			".", "messages", "internal/client/bridge", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
+			".", "messages", "internal/client/transport", "internal/base/pause", "internal/protocol/index",
 			"internal/app/groupconfig", "internal/app/bookkeeping", "internal/app/filters", "internal/app/invoke", "internal/app/causation",
-			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle", "internal/base/linked",
+			"internal/app/eventcopy", "internal/app/resubscribe", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext",
 		},
 		tests: []string{"listener", "admin", "cluster"}, // an example uses one handler for a listener and a worker
 	},
-	{pkg: "internal/app/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/client/bridge", "internal/protocol/rpc/rpcpb", "internal/protocol/dotnet"}},
+	{pkg: "internal/app/groupconfig", imports: []string{".", "messages", "messages/pb", "internal/protocol/rpc/rpcpb", "internal/protocol/dotnet", "internal/protocol/tcpext"}},
 	{pkg: "internal/app/checkpoints", imports: []string{".", "messages/pb", "internal/app/groupconfig", "internal/app/filters"}},
 	{pkg: "internal/app/backlog", imports: []string{"."}},
 	{pkg: "internal/app/seek", imports: []string{"."}},
@@ -118,10 +120,10 @@ var table = []row{
 		},
 		tests: []string{"feed", "listener", "persistent"},
 	},
-	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek"}, tests: []string{"persistent"}},
+	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek", "internal/protocol/servertext"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{
 		".", "persistent", "internal/client/target", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/app/backlog",
-		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/panics",
+		"internal/base/secure", "internal/protocol/rpc", "internal/protocol/wire", "internal/base/panics", "internal/protocol/servertext",
 	}},
 	// listeners
 	{pkg: "listener", imports: []string{
@@ -236,7 +238,7 @@ var table = []row{
 	},
 	{
 		pkg: "server/internal/core", imports: []string{
-			"internal/base/gate", "messages", "internal/protocol/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
+			"internal/protocol/servertext", "internal/base/gate", "messages", "internal/protocol/access", "server/internal/groups", "server/internal/quorum", "server/internal/store", "internal/protocol/dotnet",
 			"internal/protocol/streammeta", "server/internal/pattern",
 		},
 	},

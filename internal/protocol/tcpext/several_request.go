@@ -1,4 +1,4 @@
-package bridge
+package tcpext
 
 import (
 	"bytes"
@@ -17,6 +17,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/messages"
 )
+
+// expectAny is the expected version that checks nothing.
+const expectAny = -2
 
 // SeveralRequest returns the request AppendStreams. It refuses what a server would store in another way than the caller
 // has written it. If a stream has several parts, only the expected version of the first one is sent.

@@ -1,0 +1,60 @@
+package tcpext
+
+import (
+	"math"
+
+	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// CloseCursor ends the gRPC call of a cursor. It has no reply.
+const CloseCursor messages.Command = 0xE2
+
+// The fields of a Part. No version of the TCP protocol has them.
+const (
+	fieldCursor  = 1001
+	fieldAhead   = 1002
+	fieldAnySize = 1003
+)
+
+// PageRequest is a request for a page that is part of a longer read.
+type PageRequest struct {
+	messages.Request
+	Part
+}
+
+// Part has the further fields of a PageRequest.
+type Part struct {
+	Cursor  int64 // the same for all pages of the read, or 0 for none
+	Ahead   int64 // how many events a new call may read after the page
+	AnySize bool  // the count of the request is only an upper limit, because the caller has not chosen it
+}
+
+// AppendTo implements messages.Request.
+func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
+	b, err := m.Request.AppendTo(b)
+	if m.AnySize {
+		b = wire.AppendNumber(b, fieldAnySize, 1)
+	}
+	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
+}
+
+// CloseCursorRequest returns the request that ends the call of a cursor.
+func CloseCursorRequest(id int64) messages.Request {
+	return messages.Raw(CloseCursor, wire.AppendNumber(nil, fieldCursor, id))
+}
+
+// ParsePart returns the fields of a PageRequest. ok is false for another request.
+func ParsePart(body []byte) (p Part, ok bool) {
+	for f := (wire.Fields{Rest: body}); f.Next(); {
+		switch {
+		case f.Is(fieldCursor, wire.Varint):
+			p.Cursor, ok = int64(f.Number), true
+		case f.Is(fieldAhead, wire.Varint):
+			p.Ahead = min(max(int64(f.Number), 0), math.MaxInt32)
+		case f.Is(fieldAnySize, wire.Varint):
+			p.AnySize = true
+		}
+	}
+	return p, ok
+}

@@ -1,0 +1,36 @@
+package tcpext
+
+import (
+	"cmp"
+)
+
+// Position is a place in $all.
+type Position struct{ Commit, Prepare int64 }
+
+// Before reports whether p comes earlier in the log than q.
+func (p Position) Before(q Position) bool {
+	return cmp.Or(cmp.Compare(p.Commit, q.Commit), cmp.Compare(p.Prepare, q.Prepare)) < 0
+}
+
+// Marker returns where a forward read of the events after the one at p begins. gRPC does not say where a record ends.
+// So this is a position that no record can have, and that comes before the next event. Only a bridge understands it.
+func (p Position) Marker() Position {
+	switch {
+	case p.Commit == p.Prepare: // not (C, C+1), because clients refuse a commit that is before its prepare
+		return Position{p.Commit + 1, p.Prepare}
+	case p.Prepare > 0 && p.Prepare < p.Commit: // an event of a transaction
+		return Position{p.Commit, p.Prepare + 1}
+	}
+	return p // no event is there
+}
+
+// Marked is the opposite of Marker. It returns false if p has not the form of a marker.
+func (p Position) Marked() (event Position, ok bool) {
+	switch {
+	case p.Prepare >= 0 && p.Commit == p.Prepare+1:
+		return Position{p.Prepare, p.Prepare}, true
+	case p.Prepare > 1 && p.Prepare < p.Commit:
+		return Position{p.Commit, p.Prepare - 1}, true
+	}
+	return p, false
+}

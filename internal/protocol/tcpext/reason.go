@@ -1,0 +1,49 @@
+package tcpext
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Reason classifies a failure for which the TCP protocol has no result code. It travels as a fixed prefix of the
+// reply's text.
+type Reason uint8
+
+// The reasons.
+const (
+	NoReason           Reason = iota // the text has no known prefix, as in all replies of servers
+	Unsupported                      // the request is not possible over gRPC, or with the version of this node
+	TooLarge                         // a server, a proxy or the gateway has refused the size of the request
+	Denied                           // access is denied, and the regular reply cannot say so
+	SubscriptionFailed               // the request was not the cause, so subscribing again may succeed
+	NoIndex                          // the secondary index does not exist
+	CallEnded                        // the gRPC call of a write ended without a reply, so the write may be applied
+)
+
+// prefixes are part of the wire format. Do not reword them: a client can be connected to a gateway of another release.
+var prefixes = [...]string{
+	Unsupported:        "not supported over gRPC: ",
+	TooLarge:           "too large: ",
+	Denied:             "access denied: ",
+	SubscriptionFailed: "the subscription has failed: ",
+	NoIndex:            "the server has no such index, or its indexes are switched off: ",
+	CallEnded:          "the call has ended: ",
+}
+
+// Text returns the text of a reply with this reason.
+func (r Reason) Text(detail string) string { return prefixes[r] + detail }
+
+// Errorf returns an error whose message is the [Reason.Text] of the formatted detail.
+func (r Reason) Errorf(format string, args ...any) error {
+	return fmt.Errorf("%s%w", prefixes[r], fmt.Errorf(format, args...))
+}
+
+// ParseReason is the inverse of [Reason.Text]. For any other text it returns NoReason and the whole text.
+func ParseReason(text string) (r Reason, detail string) {
+	for r := NoReason + 1; int(r) < len(prefixes); r++ {
+		if detail, ok := strings.CutPrefix(text, prefixes[r]); ok {
+			return r, detail
+		}
+	}
+	return NoReason, text
+}

@@ -1,0 +1,65 @@
+package tcpext
+
+import (
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/messages"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// The commands for an append to several streams. The body of the request is
+// an rpcpb.SeveralRequest. That of the reply has one byte with a messages.OperationResult, and then an
+// rpcpb.SeveralReply for Success, an rpcpb.FailedChecks for WrongExpectedVersion, or else a text.
+const (
+	AppendStreams          messages.Command = 0xE0
+	AppendStreamsCompleted messages.Command = 0xE1
+)
+
+// Malfunction is the result of an append to several streams after an unexpected error of the node. It may be stored.
+const Malfunction messages.OperationResult = 100
+
+// SeveralResult is the reply AppendStreamsCompleted.
+type SeveralResult struct {
+	Result   messages.OperationResult
+	Message  string
+	Last     map[string]int64 // for Success: the last number of each stream that has got events
+	Position int64            // for Success: of the last event
+	Failed   []FailedStream   // for WrongExpectedVersion
+}
+
+// FailedStream is a stream that is not in the expected state. Actual is less than -1 for a deleted one.
+type FailedStream struct {
+	Stream           string
+	Expected, Actual int64
+}
+
+// Decode decodes a reply into m.
+func (m *SeveralResult) Decode(body []byte) (err error) {
+	if len(body) == 0 {
+		return messages.ErrMalformed
+	}
+	switch *m = (SeveralResult{Result: messages.OperationResult(body[0])}); m.Result {
+	case messages.Success:
+		var reply rpcpb.SeveralReply
+		err = proto.Unmarshal(body[1:], &reply)
+		m.Position, m.Last = reply.GetPosition(), make(map[string]int64)
+		for _, s := range reply.GetStreams() {
+			m.Last[s.GetStream()] = s.GetState()
+		}
+	case messages.WrongExpectedVersion:
+		var failed rpcpb.FailedChecks
+		err = proto.Unmarshal(body[1:], &failed)
+		for _, check := range failed.GetChecks() {
+			c := check.GetConflict()
+			m.Failed = append(m.Failed, FailedStream{c.GetStream(), c.GetExpected(), c.GetActual()})
+		}
+	default:
+		m.Message = string(body[1:])
+	}
+	return err
+}
+
+// SeveralReply returns the reply AppendStreamsCompleted. rest is what follows the result.
+func SeveralReply(result messages.OperationResult, rest []byte) messages.Request {
+	return messages.Raw(AppendStreamsCompleted, append([]byte{byte(result)}, rest...))
+}

@@ -1,0 +1,40 @@
+package tcpext
+
+import (
+	"encoding/binary"
+	"errors"
+
+	"github.com/goeventstore/eventstore/messages"
+)
+
+// A password in a frame has at most 255 bytes, which is too little for a token. So the frame of a call with a token has
+// an empty login and the password tokenMark, and its body begins with the length of the token and the token.
+
+// MaxToken is how many bytes the token of a call may have. Servers allow 32 KiB for all headers.
+const MaxToken = 16 << 10
+
+const (
+	tokenMark = "token"
+	tokenHead = "\x00\x05" + tokenMark
+)
+
+// TokenCredentials returns the credentials of a frame for a bearer token of at most MaxToken bytes. They must not be
+// sent to anything but a bridge.
+func TokenCredentials(token string) []byte {
+	return append(binary.LittleEndian.AppendUint16([]byte(tokenHead), uint16(len(token))), token...)
+}
+
+// IsToken reports whether credentials come from TokenCredentials.
+func IsToken(credentials []byte) bool { return len(credentials) > 0 && credentials[0] == 0 }
+
+// HasToken reports whether a frame was sent with the credentials of TokenCredentials.
+func HasToken(f *messages.Frame) bool { return len(f.Login) == 0 && string(f.Password) == tokenMark }
+
+// CutToken splits the body of such a frame into the token and the request. Both share memory with body.
+func CutToken(body []byte) (token, request []byte, err error) {
+	if len(body) < 2 || len(body) < 2+int(binary.LittleEndian.Uint16(body)) {
+		return nil, nil, errors.New("the frame ends inside the token")
+	}
+	end := 2 + int(binary.LittleEndian.Uint16(body))
+	return body[2:end], body[end:], nil
+}
