@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/base/addrtext"
 	"github.com/goeventstore/eventstore/internal/base/secure"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
@@ -28,7 +29,7 @@ type dialError struct {
 	err  error
 }
 
-func (e *dialError) Error() string { return "connect to " + e.addr + ": " + e.cause() }
+func (e *dialError) Error() string { return addrtext.Connect(e.addr) + e.cause() }
 
 func (e *dialError) Unwrap() error { return e.err }
 

@@ -24,7 +24,14 @@ const (
 // refusedLimit is how long a server may refuse connections without --timeout. The program then ends within two seconds.
 const refusedLimit = 1500 * time.Millisecond
 
-const refusedAdvice = ": start the server, check the target, or wait with --timeout 30s"
+// refusedError adds advice to the error for a server that refuses connections.
+type refusedError struct{ cause error }
+
+func (e refusedError) Error() string {
+	return e.cause.Error() + ": start the server, check the target, or wait with --timeout 30s"
+}
+
+func (e refusedError) Unwrap() error { return e.cause }
 
 // connectLimit is how long connecting may take without --timeout.
 const connectLimit = 10 * time.Second
@@ -138,7 +145,7 @@ func (r *remote) connect(ctx context.Context, std streams, opts ...eventstore.Op
 	opts = append([]eventstore.Option{eventstore.WithLogger(slog.New(slog.DiscardHandler)), eventstore.WithDialer(dial)}, opts...)
 	client, err := eventstore.ConnectTarget(ctx, r.target, opts...)
 	if cause := gaveUp.Load(); err != nil && cause != nil {
-		return nil, fmt.Errorf("connect to %s: %w%s", r.target.Addr, *cause, refusedAdvice)
+		return nil, refusedError{fmt.Errorf("connect to %s: %w", r.target.Addr, *cause)}
 	}
 	return client, err
 }

@@ -174,8 +174,10 @@ func checkLogin(ctx context.Context, std streams, r *remote) error {
 	case errors.Is(err, eventstore.ErrNotAuthenticated):
 		return fmt.Errorf("%s rejects the login of %q: check the user and the password, or store them anyway with --no-check", r.target.Addr, r.target.User)
 	case err != nil:
-		reason := strings.TrimSuffix(err.Error(), refusedAdvice)
-		_, _ = fmt.Fprintf(std.err, "Warning: the login is not checked: %s\n", printable(reason))
+		if refused := (refusedError{}); errors.As(err, &refused) { // its advice does not apply here
+			err = refused.cause
+		}
+		_, _ = fmt.Fprintf(std.err, "Warning: the login is not checked: %s\n", printable(err.Error()))
 	}
 	return nil
 }

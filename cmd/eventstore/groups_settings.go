@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"regexp"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -45,18 +45,25 @@ func (f *groupFlags) apply(s persistent.Settings) persistent.Settings {
 	return s
 }
 
-// flagNames converts the words of package persistent to those of the command line.
-var flagNames = strings.NewReplacer(
-	"MessageTimeout", "--message-timeout", "MaxRetries", "--max-retries", "MaxSubscribers", "--max-subscribers",
-	"LiveBuffer", "--live-buffer", "Buffer", "--buffer", "ReadBatch", "--read-batch", "CheckpointAfter", "--checkpoint-after",
-	"CheckpointMin", "--checkpoint-min", "CheckpointMax", "--checkpoint-max", "From must", "--from must", "or Never", "or 0",
-	"\nDefaultSettings returns a valid value for each setting", "",
+// flagNames maps the exported names of package persistent to their equivalents on the command line.
+var flagNames = map[string]string{
+	"MessageTimeout": "--message-timeout", "MaxRetries": "--max-retries", "MaxSubscribers": "--max-subscribers",
+	"LiveBuffer": "--live-buffer", "Buffer": "--buffer", "ReadBatch": "--read-batch", "CheckpointAfter": "--checkpoint-after",
+	"CheckpointMin": "--checkpoint-min", "CheckpointMax": "--checkpoint-max", "From": "--from", "Never": "0",
+}
+
+var (
+	// nameOrValue matches a word, or a whole quoted value so that the words in it are left alone.
+	nameOrValue = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\w+`)
+	// defaultsAdvice matches the last line of an error if it names persistent.DefaultSettings, which has no flag.
+	defaultsAdvice = regexp.MustCompile(`\n.*\bDefaultSettings\b.*$`)
 )
 
 // withFlagNames makes an error about settings name the flags. It returns other errors unchanged.
 func withFlagNames(err error) error {
 	if op := (*eventstore.OpError)(nil); errors.Is(err, eventstore.ErrArgument) && errors.As(err, &op) {
-		return errors.New(flagNames.Replace(op.Err.Error()))
+		text := defaultsAdvice.ReplaceAllString(op.Err.Error(), "")
+		return errors.New(nameOrValue.ReplaceAllStringFunc(text, func(word string) string { return cmp.Or(flagNames[word], word) }))
 	}
 	return err
 }

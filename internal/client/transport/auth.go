@@ -11,6 +11,7 @@ import (
 
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/addrtext"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -202,14 +203,14 @@ func (t *Transport) probeAuth(ctx context.Context, c *conn.Conn) error {
 				case notReady.Load(): // go on, since there is no other node
 				case rejected && (t.authRefused || time.Since(begun) >= min(usersLoadTime, t.Timeout)):
 					took := time.Since(begun).Round(probeInterval)
-					return fmt.Errorf("connect to %s: %w: the server rejected the credentials for %v", c.Addr(), ErrNotAuthenticated, took)
+					return fmt.Errorf("%s%w: the server rejected the credentials for %v", addrtext.Connect(c.Addr()), ErrNotAuthenticated, took)
 				}
 				sendNext = true
 			case <-timeout.C:
 				if notReady.Load() || leaderless {
 					return errUsersNotLoaded(c)
 				}
-				return fmt.Errorf("connect to %s: %w to a ping", c.Addr(), conn.ErrTimeout)
+				return fmt.Errorf("%s%w to a ping", addrtext.Connect(c.Addr()), conn.ErrTimeout)
 			case <-c.Done():
 				return c.Err()
 			case <-ctx.Done():
@@ -250,7 +251,7 @@ func (t *Transport) findLeader(ctx context.Context) (addr string, leaderless boo
 }
 
 func errUsersNotLoaded(c *conn.Conn) error {
-	return fmt.Errorf("connect to %s: %w: it has not loaded its users yet", c.Addr(), ErrNotReady)
+	return fmt.Errorf("%s%w: it has not loaded its users yet", addrtext.Connect(c.Addr()), ErrNotReady)
 }
 
 // anonymousProbe is a request to which every server that is ready replies, even if it denies access. Its stream does

@@ -10,6 +10,7 @@ import (
 
 	"github.com/goeventstore/eventstore/cluster"
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/addrtext"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -116,7 +117,7 @@ func (t *Transport) dialAdvertised(ctx context.Context, addr string) (*conn.Conn
 	}
 	translated, err := t.Translate(addr)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: refused by WithAddressTranslation: %w", addr, err)
+		return nil, fmt.Errorf("%srefused by WithAddressTranslation: %w", addrtext.Connect(addr), err)
 	}
 	c, err := t.dialAddr(ctx, addr, translated)
 	if err != nil && translated != addr {
@@ -152,7 +153,7 @@ func (t *Transport) dialAddr(ctx context.Context, addr, to string) (*conn.Conn, 
 	if err == nil {
 		if err = t.checkCredentials(ctx, c, t.Credentials()); err != nil {
 			c.Close()
-			c, err = nil, fmt.Errorf("connect to %s: %w", addr, err)
+			c, err = nil, fmt.Errorf("%s%w", addrtext.Connect(addr), err)
 		}
 	}
 	if t.Observer.Dialed != nil {

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/base/addrtext"
 	"github.com/goeventstore/eventstore/internal/client/bridge"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
@@ -137,7 +138,7 @@ func (e *connectError) Error() string {
 	var texts []string
 	hinted := -1 // the text that gets the hint
 	for _, f := range e.failures {
-		text := strings.TrimPrefix(f.err.Error(), "connect to "+e.addr+": ")
+		text := addrtext.TrimConnect(f.err.Error(), e.addr)
 		if f.addr == e.addr {
 			text = strings.ReplaceAll(text, ": "+e.addr+": ", ": ")
 		}

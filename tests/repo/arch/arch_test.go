@@ -40,6 +40,7 @@ var table = []row{
 	{pkg: "internal/base/linked"},
 	{pkg: "internal/base/panics"},
 	{pkg: "internal/base/gate"},
+	{pkg: "internal/base/addrtext"},
 	{pkg: "internal/base/localcert"},
 	{pkg: "internal/client/appendqueue", imports: []string{"internal/base/linked"}},
 	{pkg: "internal/base/sqltx", imports: []string{"internal/base/pause"}},
@@ -60,7 +61,7 @@ var table = []row{
 	{pkg: "internal/protocol/tcpext", imports: []string{"messages", "internal/protocol/wire", "internal/protocol/rpc/rpcpb"}},
 	{pkg: "cluster", imports: []string{"internal/protocol/gossipdoc", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb"}},
 	// connection
-	{pkg: "conn", imports: []string{"messages", "internal/base/secure"}},
+	{pkg: "conn", imports: []string{"internal/base/addrtext", "messages", "internal/base/secure"}},
 	{
 		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
@@ -68,7 +69,7 @@ var table = []row{
 	// client
 	{pkg: "internal/client/transport", imports: []string{
 		"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue",
-		"internal/base/secure", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext",
+		"internal/base/secure", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext", "internal/base/addrtext",
 	}},
 	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/transport", "internal/base/pause", "internal/protocol/tcpext"}},
 	{
