@@ -2,44 +2,31 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/goeventstore/eventstore"
 )
 
-// The commands of the README start two servers, copy an event from one to the other, and print it. The test replaces
-// only their ports.
+// The commands of the README start a server, append an event, and print it. The test only gives them another port.
 func TestTheCommandsOfTheREADMERun(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	require.NoError(t, err)
-	commands := regexp.MustCompile("(?m)(?:^|with `)eventstore ([^`\r\n]+)").FindAllStringSubmatch(string(readme), -1)
-	require.Len(t, commands, 4)
+	require.Contains(t, string(readme), "`eventstore dev`")
+	commands := regexp.MustCompile(`(?m)^(?:echo '(.*)' \| )?eventstore ([^\r\n]+)`).FindAllStringSubmatch(string(readme), -1)
+	require.Len(t, commands, 2)
 
-	require.Equal(t, []string{"dev", "dev --port 2114"}, []string{commands[0][1], commands[1][1]})
-	first, _ := startDev(t)
-	second, _ := startDev(t)
-	from, to := first(), second()
-	client, err := eventstore.Connect(t.Context(), from)
-	require.NoError(t, err)
-	defer func() { require.NoError(t, client.Close()) }()
-	event := eventstore.JSONEvent("opened", map[string]string{"owner": "Ada"})
-	_, err = client.AppendOne(t.Context(), "account-7", eventstore.Any, event)
-	require.NoError(t, err)
-
-	targets := strings.NewReplacer("'kurrentdb://127.0.0.1:2113?tls=false'", from, "'kurrentdb://127.0.0.1:2114?tls=false'", to)
-	var printed string
-	for _, command := range commands[2:] {
-		line := targets.Replace(command[1])
-		require.Contains(t, line, to)
-		require.NotContains(t, line, "'")
-		code, stdout, stderr := runProgram(t, strings.Fields(line)...)
-		require.Zero(t, code, "%s\n%s", line, stderr)
-		printed = stdout
+	lines, _ := startDev(t)
+	url := lines()
+	var printed []byte
+	for _, command := range commands {
+		cmd := exec.CommandContext(t.Context(), executable, append(strings.Fields(command[2]), "--connect", url)...)
+		cmd.Stdin, cmd.Stderr = strings.NewReader(command[1]+"\n"), t.Output()
+		printed, err = cmd.Output()
+		require.NoError(t, err, command[0])
 	}
-	require.Contains(t, printed, event.ID.String())
-	require.Contains(t, printed, `"data":{"owner":"Ada"}`)
+	require.Contains(t, string(printed), `"type":"opened"`)
+	require.Contains(t, string(printed), `"data":{"owner":"Ada"}`)
 }

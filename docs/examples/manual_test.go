@@ -2,9 +2,7 @@
 package examples_test
 
 import (
-	"bufio"
 	"cmp"
-	"context"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -12,11 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
 var codeBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
@@ -54,7 +49,7 @@ func pages(t *testing.T) []string {
 }
 
 // The code of each page is also in a test file of this folder. To change one, change both. The code of how-to/observability.md
-// is in plugin/otel, which is a module of its own, and the programs of the README have their own test.
+// is in plugin/otel, which is a module of its own, and the programs of the README and of the guide have their own tests.
 func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	require.NoError(t, err)
@@ -73,7 +68,7 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		compiled.WriteString(unindented(page(t, "examples/"+file)) + "\n")
 	}
 	for _, name := range pages(t) {
-		if name == "how-to/observability.md" || name == "../README.md" {
+		if name == "how-to/observability.md" || name == "../README.md" || strings.HasPrefix(name, "guide/") {
 			continue
 		}
 		for _, block := range codeBlock.FindAllStringSubmatch(page(t, name), -1) {
@@ -84,31 +79,21 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 	}
 }
 
-// The programs of the README run against a new server. The first one writes an event, and the second one counts it.
-func TestTheProgramsOfTheREADMERun(t *testing.T) {
-	blocks := codeBlock.FindAllStringSubmatch(page(t, "../README.md"), -1)
-	require.Len(t, blocks, 2)
-	srv := eventstoretest.Run(t, eventstoretest.Dev())
-	for i, want := range []string{`0 opened {"owner":"Ada"}`, "map[account-7:1]"} {
-		const address = "127.0.0.1:2113"
-		require.Contains(t, blocks[i][1], address)
-		source := filepath.Join(t.TempDir(), "main.go")
-		text := strings.Replace(blocks[i][1], address, strings.TrimPrefix(srv.HTTPURL(), "http://"), 1)
-		require.NoError(t, os.WriteFile(source, []byte(text), 0o600))
-		out, err := exec.CommandContext(t.Context(), "go", "build", "-o", source+".exe", source).CombinedOutput()
-		require.NoError(t, err, string(out))
+// The program of the README is on its first screen, and prints what its comment says.
+func TestTheProgramOfTheREADMERuns(t *testing.T) {
+	readme := page(t, "../README.md")
+	blocks := codeBlock.FindAllStringSubmatch(readme, -1)
+	require.Len(t, blocks, 1)
+	above, _, _ := strings.Cut(readme, blocks[0][0])
+	require.LessOrEqual(t, strings.Count(above+blocks[0][0], "\n"), 45, "the line on which the program ends")
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		program := exec.CommandContext(ctx, source+".exe")
-		program.Stderr = t.Output()
-		stdout, err := program.StdoutPipe()
-		require.NoError(t, err)
-		require.NoError(t, program.Start())
-		line, _ := bufio.NewReader(stdout).ReadString('\n')
-		cancel() // the second program does not end by itself
-		_ = program.Wait()
-		require.Equal(t, want+"\n", line)
-	}
+	source := filepath.Join(t.TempDir(), "main.go")
+	require.NoError(t, os.WriteFile(source, []byte(blocks[0][1]), 0o600))
+	out, err := exec.CommandContext(t.Context(), "go", "run", source).CombinedOutput()
+	require.NoError(t, err, string(out))
+	const want = `0 opened {"owner":"Ada"}` + "\n"
+	require.Equal(t, want, string(out))
+	require.Contains(t, blocks[0][1], "// "+want)
 }
 
 // Each link leads to a file that exists, and to a heading that this file has.

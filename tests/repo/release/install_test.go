@@ -81,22 +81,42 @@ func TestPublicModulesRequireRealVersions(t *testing.T) {
 	}
 }
 
-// The commands of the README install the programs and get the last commit of each public module from a clone.
-func TestGoGetFromAClone(t *testing.T) {
+// The commands of the README run its program, add each public module and install the programs, all from a clone and without a
+// change to any global setting.
+func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	require.NoError(t, err)
-	commands := regexp.MustCompile(`(?m)^(git config .*\n.*\ngo get .*@main)\n(go install -C .*)$`).FindStringSubmatch(string(readme))
-	require.NotEmpty(t, commands, "README.md must have the commands from git config to go install")
 	repository := t.TempDir()
 	must(t, repository, nil, "git", "clone", published(t, root), ".")
-	here := strings.NewReplacer("/path/to/eventstore", repository).Replace
+	block := func(language, start string) string {
+		found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindStringSubmatch(string(readme))
+		require.NotEmpty(t, found, "README.md must have a block that begins with %q", start)
+		return strings.ReplaceAll(found[1], "/path/to/eventstore", repository)
+	}
+	require.NotRegexp(t, `git config|GOPRIVATE|go env -w`, string(readme))
 
 	home, env := newUser(t)
-	must(t, home, []string{"GOBIN=" + home}, "sh", "-ec", here(commands[2]))
+	app := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(app, "main.go"), []byte(block("go", "package main")), 0o600))
+	install := block("sh", "go mod init")
+	require.Contains(t, must(t, app, env, "sh", "-ec", install), `0 opened {"owner":"Ada"}`)
+
+	replaceRoot := regexp.MustCompile(`go mod edit .*\n`).FindString(install)
+	useEachModule(t, env, replaceRoot+block("sh", "go mod edit"), "=> "+repository)
+
+	must(t, home, []string{"GOBIN=" + home}, "sh", "-ec", block("sh", "go install"))
 	require.FileExists(t, filepath.Join(home, "eventstore"))
 	require.FileExists(t, filepath.Join(home, "chief"))
-	useEachModule(t, env, here(commands[1])+" "+rootModule+"/chief@main", must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
+}
+
+// go get finds the last commit of each public module in a repository, with the versions that these modules require.
+func TestGoGetFromARepository(t *testing.T) {
+	testenv.FullLaneOnly(t)
+	home, env := newUser(t)
+	must(t, home, env, "git", "config", "--global", "url.file://"+published(t, root)+".insteadOf", "https://"+rootModule)
+	get := "go get " + rootModule + "@main " + rootModule + "/chief@main"
+	useEachModule(t, append(env, "GOPRIVATE="+rootModule), get, must(t, root, nil, "git", "rev-parse", "HEAD")[:12])
 }
 
 func TestARelease(t *testing.T) {
