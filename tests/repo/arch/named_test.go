@@ -27,6 +27,8 @@ func TestTestsThatDocumentsNameExist(t *testing.T) {
 			return err
 		case d.IsDir() && (d.Name() == ".git" || d.Name() == "node_modules" || d.Name() == "testdata"):
 			return filepath.SkipDir
+		case path == filepath.Join(root, "docs", "guide"): // its tests are those that the reader writes
+			return filepath.SkipDir
 		case strings.HasSuffix(path, ".md") && strings.HasPrefix(path, filepath.Join(root, "docs")):
 			documents = append(documents, path)
 		case strings.HasSuffix(path, "_test.go"):
