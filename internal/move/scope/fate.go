@@ -14,38 +14,38 @@ type Fate int
 
 // The fates of streams.
 const (
-	LeftBehind Fate = iota // the target will not have it, so the plan names it
+	LeftBehind Fate = iota // not copied, and listed in a note
 	Copied                 // with its events and metadata, if it is selected
 	Rebuilt                // the target writes its own
-	Projected              // the projections of the target write its events. Metadata that a user has set are copied
-	OfGroups               // it moves with the groups
+	Projected              // rebuilt by the target's projections; only metadata that a user set is copied
+	OfGroups               // copied as part of a persistent subscription group
 )
 
-// Kind is a row of the table of streams.
+// Kind is a class of streams that a move treats alike.
 type Kind struct {
 	Fate Fate
-	// Note is what the plan says about such streams. It is empty if a user does not need to know.
+	// Note is the message that the plan prints about such streams, or empty if there is nothing to report.
 	Note string
 
 	patterns []string
 }
 
-// The kinds that need more than a note.
+// The kinds that need special handling beyond a note.
 var (
 	Settings = &Kind{
-		LeftBehind, "the default access lists of the server are not copied: set them on the target, or its own defaults apply",
+		LeftBehind, "the server's default ACLs are not copied; set them on the target, or its own defaults will apply",
 		[]string{access.SettingsStream, eventstore.AllStreams},
 	} // only the metadata of $all exist
 	Policies = &Kind{
-		LeftBehind, "authorization policies are not copied: set them on the target",
+		LeftBehind, "authorization policies are not copied; set them on the target",
 		[]string{"$authorization-policy-settings", "$policies"},
 	}
-	Users = &Kind{LeftBehind, "users are not copied: create them on the target", []string{UserPrefix + "*"}}
-	// Definitions has the code, the state and the results of projections.
-	Definitions = &Kind{LeftBehind, "projections and their streams are not copied: create them on the target", []string{ProjectionPrefix + "*"}}
+	Users = &Kind{LeftBehind, "users are not copied; create them on the target", []string{UserPrefix + "*"}}
+	// Definitions holds the code, state and results of projections.
+	Definitions = &Kind{LeftBehind, "projections and their streams are not copied; create them on the target", []string{ProjectionPrefix + "*"}}
 )
 
-// The beginnings of the names of some streams.
+// Name prefixes of system streams.
 const (
 	UserPrefix       = "$user-"
 	ProjectionPrefix = "$projections-"
@@ -67,17 +67,17 @@ var table = []*Kind{
 	}},
 	Settings, Policies, Users, Definitions,
 	{
-		Note: "these streams configure features of the server, and are not copied: set the features up on the target",
+		Note: "these streams configure server features and are not copied; set up the features on the target",
 		patterns: []string{
 			"$connectors*", "$conn-*", "$auto-scavenge*", "$registry", "$registry-*", "$registry/*", "$UserIndex-*", "$data-protection-*", streammeta.Prefix + "*",
 		},
 	},
-	{Fate: Copied, Note: "streams whose names begin with $ are copied, because no server is known to write them", patterns: []string{"$*"}},
+	{Fate: Copied, Note: "streams whose names start with $ are copied, because they are not known system streams", patterns: []string{"$*"}},
 }
 
 var ofPrograms = &Kind{Fate: Copied}
 
-// KindOf returns the row of the table for a stream. For metadata, pass the stream that they belong to.
+// KindOf classifies a stream by its name. For a metadata stream, pass the name of the stream that it describes.
 func KindOf(stream string) *Kind {
 	if strings.HasPrefix(stream, "$") {
 		for _, kind := range table {
@@ -89,10 +89,11 @@ func KindOf(stream string) *Kind {
 	return ofPrograms
 }
 
-// OfServer reports whether the server writes a stream by itself. The events of such a stream are not copied.
+// OfServer reports whether a stream is written by the server itself, in which case its events are not copied.
 func OfServer(stream string) bool { return KindOf(stream).Fate != Copied }
 
-// Renumbered reports whether a stream has the events of other streams, which have other numbers or positions in a copy.
+// Renumbered reports whether a stream collects events from other streams, so that its event numbers or positions can
+// differ in a copy.
 func Renumbered(stream string) bool {
 	return stream == eventstore.AllStreams || strings.HasPrefix(stream, CategoryPrefix) || strings.HasPrefix(stream, TypePrefix)
 }

@@ -1,5 +1,5 @@
-// Package scope says which streams a move is about: what becomes of each stream of a server, and which of them a user has
-// selected. The copy and its verification share only this, and FillerType.
+// Package scope decides which streams a move includes: it classifies the streams of a server and applies the user's
+// selection. The copy and its verification share only these rules and [FillerType].
 package scope
 
 import (
@@ -12,18 +12,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// FillerType is the type of the events that take the numbers of events which cannot be read any more. The metadata of
-// their stream hides them.
+// FillerType is the type of the placeholder events that take the numbers of deleted or expired events. The stream's
+// metadata hides them.
 const FillerType = "$filler"
 
-// Selection says which streams to copy. The zero value selects all streams except those of the server itself.
+// Selection specifies which streams to copy. The zero value selects everything except the server's own streams.
 type Selection struct {
-	Category string   // the streams whose names begin with it and a hyphen
+	Category string   // selects the streams named CATEGORY-*
 	Streams  []string // these streams, in addition to those of Category
-	Exclude  []string // names to leave out. A name that ends with * stands for all that begin with the rest
+	Exclude  []string // names to skip; a trailing * matches any suffix
 }
 
-// Matches reports whether a name is among patterns. One that ends with * stands for all names that begin with the rest.
+// Matches reports whether name matches one of the patterns. A trailing * in a pattern matches any suffix.
 func Matches(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		prefix, open := strings.CutSuffix(pattern, "*")
@@ -31,10 +31,10 @@ func Matches(patterns []string, name string) bool {
 	})
 }
 
-// All reports whether the selection has all streams that are not excluded.
+// All reports whether every stream is selected, apart from the excluded ones.
 func (s *Selection) All() bool { return s.Category == "" && len(s.Streams) == 0 }
 
-// Has reports whether a stream of an application is selected.
+// Has reports whether an application's stream is selected.
 func (s *Selection) Has(name string) bool {
 	if OfServer(name) || Matches(s.Exclude, name) {
 		return false
@@ -42,13 +42,14 @@ func (s *Selection) Has(name string) bool {
 	return s.All() || s.Category != "" && strings.HasPrefix(name, s.Category+"-") || slices.Contains(s.Streams, name)
 }
 
-// HasGroupsOf reports whether the groups on a stream are selected. For the stream of a projection, so are its metadata.
+// HasGroupsOf reports whether the groups on a stream are selected. For a projection's stream, the result also applies
+// to its metadata.
 func (s *Selection) HasGroupsOf(name string) bool {
 	return s.Has(name) || !Matches(s.Exclude, name) && (s.All() || s.Category != "" && name == CategoryPrefix+s.Category)
 }
 
-// Filter returns an option that lets a server leave out most events of $all that are not selected. It passes the streams
-// of the selected groups, and what decides who may read a copy.
+// Filter returns a read option that makes the server skip most unselected events in $all. The filter still passes the
+// streams of the selected groups, and the system streams that determine who can read the copy.
 func (s *Selection) Filter() eventstore.ReadOption {
 	if s.All() {
 		return eventstore.Options()

@@ -15,8 +15,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 )
 
-// ErrMoreReadable says that users could read something in the copy that they cannot read in the source.
-var ErrMoreReadable = errors.New("the copy would be more readable than the source")
+// ErrMoreReadable means that users could read something in the copy that they cannot read in the source.
+var ErrMoreReadable = errors.New("the copy would expose protected data")
 
 // readers returns the roles that may read a stream, or its metadata, on a server with these default access lists.
 func readers(defaults *access.Settings, stream string, own *access.List, right access.Right) []string {
@@ -72,10 +72,10 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 	}
 	reasons, protected := p.openedByDefaults(streams)
 	if t.unknown && reasons != nil {
-		reasons = []string{"the source has default access lists, and the user may not read those of the target: use an administrator"}
+		reasons = []string{"the source has default ACLs, and this user is not allowed to read those of the target; connect as an admin"}
 	}
 	if policies := p.others[policySettings]; policies.Data != "" && !p.target.has(policies) {
-		reasons = append(reasons, "the source has authorization policies, and the target has none or others: set them there first")
+		reasons = append(reasons, "the source has authorization policies that are missing or different on the target; set them there first")
 	}
 	if t.protected = cmp.Or(t.protected, protected); t.protected != "" && len(streams) > 0 {
 		found, err := t.openedByServer(ctx, p, t.protected)
@@ -86,7 +86,8 @@ func (t *serverSink) checkAccess(ctx context.Context, p *plan) error {
 	}
 	for _, o := range p.protections() {
 		if p.categoriesDiffer() && strings.HasPrefix(o.Stream, scope.CategoryPrefix) {
-			reasons = append(reasons, fmt.Sprintf("%s has its own access list, but $by_category has another rule on the target: change the rule first", o.Stream))
+			reasons = append(reasons, fmt.Sprintf("%s has its own ACL, but $by_category has a different rule on the target; "+
+				"change the rule first", o.Stream))
 			break
 		}
 	}
@@ -109,7 +110,8 @@ func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected 
 		return readers(defaults, eventstore.AllStreams, &own, access.Read)
 	}
 	if role := gained(ofAll(p.others, from), ofAll(p.target, to)); role != "" && p.othersKnown {
-		reasons = append(reasons, fmt.Sprintf("the role %q may read $all, and so each event, only on the target: remove that permission", role))
+		reasons = append(reasons, fmt.Sprintf("role %q can read $all, and therefore every event, on the target but not in the source; "+
+			"remove that permission", role))
 	}
 	for _, s := range streams {
 		if s.err != nil || s.from.hard {
@@ -121,8 +123,8 @@ func (p *plan) openedByDefaults(streams []*stream) (reasons []string, protected 
 		}
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
 			if role := gained(readers(from, s.name, &own, right), readers(to, s.name, &own, right)); role != "" {
-				return append(reasons, fmt.Sprintf("the default access lists of the target let the role %q read %q or its metadata, and those "+
-					"of the source do not: append the last event of $settings to the target first", role, s.name)), s.name
+				return append(reasons, fmt.Sprintf("the target's default ACLs let role %q read %q or its metadata, but the source's do not; "+
+					"append the last event of $settings to the target first", role, s.name)), s.name
 			}
 		}
 	}
@@ -151,20 +153,22 @@ func (t *serverSink) openedByLinks(ctx context.Context, p *plan, protected strin
 			}
 		}
 	}
-	const unchecked = "unlike the source, the target does not check the access list of an event that is read through a link"
+	const unchecked = "unlike the source, the target does not check the ACL of an event that is read through a link"
 	switch {
 	case p.checksLinks && len(running) > 0:
-		reasons = append(reasons, fmt.Sprintf("%s, so everybody may read %q through the streams of %s: disable these projections, or "+
-			"protect their streams with eventstore streams acl after the copy", unchecked, protected, strings.Join(running, ", ")))
+		reasons = append(reasons, fmt.Sprintf("%s, so everyone could read %q through the streams of %s; disable these projections, "+
+			"or protect their streams with eventstore streams acl after the copy", unchecked, protected, strings.Join(running, ", ")))
 	case len(added) > 0:
-		reasons = append(reasons, fmt.Sprintf("only the target runs %s, and everybody may read %q through these links: disable that",
+		reasons = append(reasons, fmt.Sprintf("only the target runs %s, whose links would let everyone read %q; "+
+			"disable these projections on the target",
 			strings.Join(added, ", "), protected))
 	}
 	defaults := p.others.defaults()
 	for _, s := range p.linked {
 		own, other := rulesOf(s.from.metadata).ACL, rulesOf(s.linkedBy.from.metadata).ACL
 		if p.checksLinks && gained(readers(defaults, s.name, &own, access.Read), readers(defaults, s.linkedBy.name, &other, access.Read)) != "" {
-			return append(reasons, fmt.Sprintf("%s, so the readers of %q may read %q: protect the former in the source", unchecked, s.linkedBy.name, s.name)), nil
+			return append(reasons, fmt.Sprintf("%s, so readers of %q could read %q; "+
+				"protect the first of these streams in the source", unchecked, s.linkedBy.name, s.name)), nil
 		}
 	}
 	return reasons, nil
@@ -186,7 +190,8 @@ func (t *serverSink) openedByServer(ctx context.Context, p *plan, protected stri
 		open = !before
 	}
 	if open {
-		reasons = append(reasons, fmt.Sprintf("the target does not check logins, so everybody may read %q: start it with authentication", protected))
+		reasons = append(reasons, fmt.Sprintf("the target runs without authentication, so everyone could read %q; "+
+			"enable authentication on the target", protected))
 	}
 	return reasons, err
 }

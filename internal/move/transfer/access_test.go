@@ -52,18 +52,18 @@ const staffReads = `{"$userStreamAcl":{"$r":"staff"},}`
 
 func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 	for reason, c := range map[string]struct{ open, fix func(to, from side) }{
-		`let the role "$all" read "a-1"`: {
+		`let role "$all" read "a-1"`: {
 			func(_, from side) { from.put("$settings", "$settings", staffReads) },
 			func(to, _ side) { to.put("$settings", "$settings", `{"$userStreamAcl":{"$r":["$admins"]}}`) },
 		},
-		`let the role "guest" read "a-1" or its metadata`: {
+		`let role "guest" read "a-1" or its metadata`: {
 			func(to, from side) {
 				from.put("$settings", "$settings", `{"$userStreamAcl":{"$mr":"staff"}}`)
 				to.put("$settings", "$settings", `{"$userStreamAcl":{"$mr":["staff","guest"]}}`)
 			},
 			func(_, from side) { from.setMetadata("a-1", `{"$acl":{"$mr":"staff"}}`) },
 		},
-		`the role "guest" may read $all`: {
+		`role "guest" can read $all`: {
 			func(to, from side) { from.addUser("ada"); to.setMetadata("$all", `{"$acl":{"$r":"guest"}}`) },
 			func(to, _ side) { to.setMetadata("$all", `{}`) },
 		},
@@ -79,7 +79,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 			},
 			func(to, _ side) { to.define("$by_event_type", "", false) },
 		},
-		"$ce-a has its own access list": {
+		"$ce-a has its own ACL": {
 			func(_, from side) {
 				from.setMetadata("$ce-a", `{"$acl":{"$r":"hr"}}`)
 				from.define("$by_category", "last\r\n-", true)
@@ -98,7 +98,7 @@ func TestACopyThatWouldBeMoreReadableStops(t *testing.T) {
 				accepting.DryRun = true
 				require.Contains(t, notes(run(t, accepting)), reason)
 				c.fix(to, from)
-				require.NotContains(t, notes(run(t, ways(t, to, from))), "more readable")
+				require.NotContains(t, notes(run(t, ways(t, to, from))), "expose protected data")
 			})
 		}
 	}
@@ -109,8 +109,8 @@ func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
 	for _, c := range []struct {
 		from, to, through, reason string
 	}{
-		{"4.1", "23.10", "$ce-hr", `everybody may read "hr-1" through the streams of $by_category, $by_event_type`},
-		{"5.0", "26.1", "index-1", `the readers of "index-1" may read "hr-1"`},
+		{"4.1", "23.10", "$ce-hr", `everyone could read "hr-1" through the streams of $by_category, $by_event_type`},
+		{"5.0", "26.1", "index-1", `readers of "index-1" could read "hr-1"`},
 		{"4.1", "5.0", "$ce-hr", ""},
 		{"23.10", "26.1", "index-1", ""},
 	} {
@@ -134,7 +134,7 @@ func TestLinksThatOnlyTheSourceProtectsStopTheCopy(t *testing.T) {
 				if c.reason != "" {
 					requireRefused(t, to, withHTTP, c.reason)
 				}
-				require.Equal(t, c.reason != "", strings.Contains(notes(run(t, withHTTP())), "more readable"))
+				require.Equal(t, c.reason != "", strings.Contains(notes(run(t, withHTTP())), "expose protected data"))
 				require.Equal(t, c.reason != "", reads(to) && !before)
 			})
 		}
@@ -145,7 +145,7 @@ func TestACopyOfACategoryChecksTheDefaultsToo(t *testing.T) {
 	withTwo(t, func(t *testing.T, to, from side) {
 		from.add("a-1")
 		from.put("$settings", "$settings", staffReads)
-		for reason, user := range map[string]eventstore.CallOption{"let the role": nil, "may not read those of the target": to.addUser("app")} {
+		for reason, user := range map[string]eventstore.CallOption{"let role": nil, "not allowed to read those of the target": to.addUser("app")} {
 			requireRefused(t, to, func() transfer.Job {
 				j := job(to, from)
 				j.To, j.Select.Category, j.InUse = transfer.ToServer(transfer.Server{Client: to.Client, Calls: user}), "a", true
@@ -174,11 +174,11 @@ func TestATargetWithoutAuthenticationGetsOnlyPublicStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from, openSource := sideWith(t, server.Config{NoAuth: true}), newSide(t, "4.1"), sideWith(t, server.Config{NoAuth: true})
 		from.add("a-1")
-		require.NotContains(t, notes(directly(t, to, from)), "more readable")
+		require.NotContains(t, notes(directly(t, to, from)), "expose protected data")
 		from.setMetadata("a-2", `{"$acl":{"$r":"hr"}}`)
-		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `does not check logins, so everybody may read "a-2"`)
+		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `runs without authentication, so everyone could read "a-2"`)
 		openSource.setMetadata("b-1", `{"$acl":{"$r":"hr"}}`)
-		require.NotContains(t, notes(directly(t, to, openSource)), "more readable")
+		require.NotContains(t, notes(directly(t, to, openSource)), "expose protected data")
 	})
 }
 
@@ -201,7 +201,7 @@ func TestTheAccessListOfAProjectedStreamIsCopied(t *testing.T) {
 		require.Zero(t, own.Event.Number, "only the projection has written them")
 
 		to.setMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`)
-		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `metadata of "$ce-a": the target has its own`)
+		requireRefused(t, to, func() transfer.Job { return job(to, from) }, `metadata of "$ce-a": the copy would overwrite different metadata`)
 	})
 }
 
@@ -219,18 +219,18 @@ func TestAnAccessListIsRestoredAfterTheProjectionHasReplacedIt(t *testing.T) {
 			time.Sleep(time.Second)
 			close(stop)
 		}
-		require.Contains(t, notes(run(t, j)), `restore their access lists ("$ce-late")`)
+		require.Contains(t, notes(run(t, j)), `restore their ACLs ("$ce-late")`)
 		require.JSONEq(t, hr, to.rawMetadata("$ce-late"))
 	})
 }
 
 func TestAKeyThatIsErasedOnOneSideOnlyIsAnError(t *testing.T) {
 	for reason, erase := range map[string]func(t *testing.T, to, from side){
-		"the target has erased a key": func(t *testing.T, to, _ side) {
+		"erased on the target": func(t *testing.T, to, _ side) {
 			require.NoError(t, typed.StreamKeys(to.Client, "person").Erase(t.Context(), "7"))
 		},
-		"the target has erased a key that": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "person-7", eventstore.Any)) },
-		"the source has erased a key": func(t *testing.T, _, from side) {
+		"erased on the target is still readable": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "person-7", eventstore.Any)) },
+		"erased in the source": func(t *testing.T, _, from side) {
 			from.must(from.Delete(t.Context(), "person-7", eventstore.Any))
 		},
 	} {

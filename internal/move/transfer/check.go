@@ -4,7 +4,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-const differs = "an event differs in both storages: the target has other events, or a program writes to both; eventstore verify names the event"
+const differs = "an event differs between the source and the target, so the target has unrelated events or an application writes to both; " +
+	"run eventstore verify to find the event"
 
 // moved reports whether the sink has all events of a stream, and may have changed the stream since.
 func (p *plan) moved(s *stream) bool {
@@ -32,22 +33,22 @@ func (p *plan) check(s *stream) {
 	case to.hard && (from.hard || p.moved(s)):
 		s.want = s.got
 	case to.hard:
-		s.fail("the target has deleted this stream for ever")
+		s.fail("the stream is hard-deleted on the target")
 	case !from.hard && !p.moved(s) && to.filler >= s.first:
-		s.fail("the source shows events again that were deleted when the stream was copied: the target has fillers for them")
+		s.fail("events that were deleted when the stream was copied are readable again in the source, but the target has fillers in their place")
 	case s.want != s.got:
 		s.fail(differs)
 	case p.moved(s):
 	case to.last > from.last && !from.hard:
-		s.fail("the target has other events: its last one is %d, and that of the source is %d", to.last, from.last)
+		s.fail("the target has additional events: the last event number is %d on the target and %d in the source", to.last, from.last)
 	case !known:
-		s.fail("the source has deleted the event %d, so the events of the target cannot be compared: "+
-			"if they are from an earlier copy, soft-delete the stream on the target", to.last)
+		s.fail("event %d is deleted in the source, so the target's events cannot be compared; if they come from an earlier copy, "+
+			"soft-delete the stream on the target", to.last)
 	case from.hard, to.copied:
 	case (!p.InUse || to.soft) && to.first() > s.first && to.last >= s.first:
-		s.fail("the target has deleted the event %d, and the copy would show it again: delete it in the source too", s.first)
+		s.fail("event %d is deleted on the target, and the copy would make it readable again; delete it in the source too", s.first)
 	case !p.InUse && !sameRules(to.metadata, nil) && !sameRules(to.metadata, from.metadata):
-		s.fail("the target has its own metadata, which the copy would replace: give both sides the same, or remove them on the target")
+		s.fail("the copy would overwrite the stream's metadata on the target; set the same metadata on both sides, or remove it from the target")
 	}
 	p.checkErasure(s)
 	if s.err == nil {
@@ -62,9 +63,9 @@ func (p *plan) checkErasure(s *stream) {
 	switch {
 	case !from.isKey && !to.isKey:
 	case p.moved(s) && s.first <= from.last && (to.hard || to.first() > s.first || to.erased > from.erased):
-		s.fail("the target has erased a key that the source still shows: erase it in the source too")
+		s.fail("a key that was erased on the target is still readable in the source; erase it in the source too")
 	case p.moved(s) && !to.hard && to.first() < s.first:
-		s.fail("the source has erased a key that the target still shows: erase it in the target too")
+		s.fail("a key that was erased in the source is still readable on the target; erase it on the target too")
 	case !to.hard && to.first() < min(s.first, to.last+1):
 		p.note(noteErased, s.name)
 	}
@@ -97,18 +98,18 @@ func (p *plan) verify(s *stream) {
 	switch {
 	case s.err != nil, to.hard && (from.hard || p.moved(s)), from.hard && p.moved(s):
 	case s.stored < from.last:
-		s.fail("the source has removed the event %d during the copy: repeat the command", s.stored+1)
+		s.fail("event %d was removed from the source during the copy; rerun the command", s.stored+1)
 	case from.hard != to.hard:
-		s.fail("it is deleted for ever on one side only")
+		s.fail("the stream is hard-deleted on only one side")
 	case to.last < from.last, to.last > from.last && !p.InUse:
-		s.fail("the last event of the copy is %d, but that of the source is %d", to.last, from.last)
+		s.fail("the last event number is %d in the copy but %d in the source", to.last, from.last)
 	case s.want != s.got:
 		s.fail(differs)
 	case p.InUse: // programs may have changed the rest
 	case from.soft != to.soft:
-		s.fail("it is deleted on one side only")
+		s.fail("the stream is soft-deleted on only one side")
 	case from.soft && sameRules(from.metadata, to.metadata):
 	case !streammeta.Same(p.metadataFor(s, to), to.metadata):
-		s.fail("the copy has other metadata than the source")
+		s.fail("the stream's metadata differs between the copy and the source")
 	}
 }

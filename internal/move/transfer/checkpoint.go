@@ -12,11 +12,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// ParseCheckpoint parses the text of a checkpoint. A number or a position alone is that of the last handled event.
+// ParseCheckpoint parses the string form of a checkpoint. A bare event number or position is taken to be that of the
+// last handled event.
 func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	text = strings.Trim(strings.TrimSpace(text), `"`)
 	if c.UnmarshalText([]byte(text)) != nil && c.UnmarshalText([]byte("after "+text)) != nil {
-		return c, fmt.Errorf("a checkpoint is the number or the position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
+		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
 	}
 	return c, nil
 }
@@ -24,7 +25,7 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 // checkKind fails for a position in a single stream, and for an event number in $all.
 func checkKind(stream string, at eventstore.Checkpoint) error {
 	if _, isPosition := at.Position(); !at.IsStart() && !at.IsEnd() && isPosition != (stream == eventstore.AllStreams) {
-		return fmt.Errorf("%q is no checkpoint of %s: $all has positions, and other streams have event numbers", at, stream)
+		return fmt.Errorf("%q is not a valid checkpoint for %s: $all uses positions, and other streams use event numbers", at, stream)
 	}
 	return nil
 }
@@ -32,7 +33,7 @@ func checkKind(stream string, at eventstore.Checkpoint) error {
 // checkEnd fails if a checkpoint is after an event that the source does not have. end is after its last event.
 func checkEnd(stream string, at, end eventstore.Checkpoint) error {
 	if at.Exclusive() && ordering.Before(end, at) {
-		return fmt.Errorf("the checkpoint %q is beyond the end of %s in the source", at, stream)
+		return fmt.Errorf("checkpoint %q is beyond the end of %s in the source", at, stream)
 	}
 	return nil
 }
@@ -59,21 +60,22 @@ func (s Server) end(ctx context.Context, stream string) (eventstore.Checkpoint, 
 	return last.Checkpoint(), err
 }
 
-// Place is where a reader continues in a copy.
+// Place is where a reader resumes in a copy.
 type Place struct {
 	// Checkpoint is before the first event that the reader has not handled.
 	Checkpoint eventstore.Checkpoint
-	// Repeated is how many events and deletes after it the reader has handled. It is 0 if the copy has the order of the source.
+	// Repeated is the number of events and deletes after Checkpoint that the reader has already handled. It is 0 if the
+	// copy has the same order as the source.
 	Repeated int64
 }
 
-// Translate returns where a reader continues in a copy. stream is $all, or the stream of a category or of an event type,
-// such as $ce-account. at is the checkpoint of the reader in the source, and selection says which streams were copied.
+// Translate converts at, a reader's checkpoint in the source, to the place where it resumes in the copy. stream is $all
+// or the stream of a category or event type, such as $ce-account. selection must match the streams that were copied.
 func Translate(ctx context.Context, to, from Server, selection scope.Selection, stream string, at eventstore.Checkpoint) (Place, error) {
 	switch {
 	case !scope.Renumbered(stream) && scope.OfServer(stream):
 		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
-			"the target has other events under these numbers, so let the reader begin at the start", stream)
+			"the target numbers this stream's events differently, so restart the reader from the beginning", stream)
 	case !scope.Renumbered(stream):
 		return Place{}, fmt.Errorf("only checkpoints of $all, $ce-CATEGORY and $et-TYPE can be translated, got %q: "+
 			"a copied stream keeps its event numbers", stream)
@@ -88,7 +90,7 @@ func Translate(ctx context.Context, to, from Server, selection scope.Selection, 
 		return Place{}, err
 	}
 	if err := checkEnd(stream, at, end); err != nil {
-		return Place{}, fmt.Errorf("%w: check that it is from this server", err)
+		return Place{}, fmt.Errorf("%w; check that it comes from this server", err)
 	}
 	h, upTo, err := from.handled(ctx, stream, at, &selection)
 	if err != nil {

@@ -136,10 +136,10 @@ func passed(e *eventstore.ResolvedEvent, at eventstore.Checkpoint) bool {
 	return ordering.Before(at, e.Checkpoint())
 }
 
-var errBehind = errors.New("the target lacks a handled event")
+var errBehind = errors.New("the target is missing an event that was already handled")
 
 func behind(stream string, m mark) error {
-	return fmt.Errorf("%w: %s has no event %d@%s: complete the copy, let the projections of the target run, and repeat the command",
+	return fmt.Errorf("%w: %s does not contain event %d@%s; finish the copy, let the target's projections catch up, and rerun the command",
 		errBehind, stream, m.number, m.stream)
 }
 

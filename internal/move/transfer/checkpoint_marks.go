@@ -15,14 +15,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Handled says which events a reader of $all or of a projection has handled, in a form that is the same on each server.
+// Handled records which events a reader of $all or of a projection has handled, in a form that is independent of the
+// server.
 type Handled struct {
-	// Streams has the last handled number of each stream. Under the name of its metadata, it has the number of the last
-	// handled delete: see deleteOf. Earlier releases wrote 0 there, which stands for each delete. Under $ce- and its
-	// name, it has the number of its last handled link, for a reader of a category.
+	// Streams maps each stream to the number of its last handled event. The name of a metadata stream maps to the number
+	// of the last handled delete (see deleteOf), where 0, which earlier releases wrote, covers every delete. For a reader
+	// of a category, "$ce-" followed by a stream's name maps to the number of that stream's last handled link.
 	Streams map[string]int64 `json:"streams"`
-	// Links has the handled links of applications whose numbers are not known, as the ids of the events that they point to. A
-	// second link to an event has #2.
+	// Links holds the handled application links whose numbers are unknown, keyed by the ID of the link target. A second
+	// link to the same event has the suffix #2.
 	Links map[string]bool `json:"links,omitempty"`
 }
 

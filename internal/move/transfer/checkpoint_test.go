@@ -370,7 +370,7 @@ func TestAGroupOnATruncatedCategory(t *testing.T) {
 			require.NoError(t, from.TruncateBefore(t.Context(), "$ce-a", before))
 			notes := strings.Join(run(t, job(to, from)).Notes, "\n")
 			require.Equal(t, want, to.consume("$ce-a", "g"))
-			require.Equal(t, len(want) > 1, strings.Contains(notes, "gets some events again"), notes)
+			require.Equal(t, len(want) > 1, strings.Contains(notes, "will receive some events again"), notes)
 		})
 	}
 }

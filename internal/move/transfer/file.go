@@ -13,13 +13,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Record is one line of an export file. One of its fields is set. A file has the states of all streams, then the
-// events and deletes, then the groups and the other streams of the server, and then the end. The parked messages of a group
-// are a state and events too, somewhere before the group.
+// Record is one line of an export file. Exactly one field is set. A file contains the states of all streams, then the
+// events and deletes, then the groups and other system streams, and finally an [End]. A group's parked messages are
+// also stored as a state and events, somewhere before the group.
 type Record struct {
 	State  *State            `json:"state,omitempty"`
 	Event  *eventstore.Event `json:"-"`
-	Delete string            `json:"delete,omitempty"` // a stream, at the place of its delete among the events
+	Delete string            `json:"delete,omitempty"` // the name of a stream that was deleted at this point
 	Other  *Other            `json:"other,omitempty"`
 	Group  *Group            `json:"group,omitempty"`
 	More   *GroupPart        `json:"more,omitempty"`
@@ -33,23 +33,23 @@ type State struct {
 	Last           int64     `json:"last"`
 	LastID         uuid.UUID `json:"lastId,omitzero"`
 	Metadata       string    `json:"metadata,omitempty"`
-	MetadataBase64 []byte    `json:"metadataBase64,omitempty"` // instead, if they are not UTF-8
+	MetadataBase64 []byte    `json:"metadataBase64,omitempty"` // replaces Metadata if it is not UTF-8
 	Deleted        string    `json:"deleted,omitempty"`        // soft or hard
 }
 
-// End says how many records a file has. So a file that was cut is not taken for a complete one.
+// End holds the number of records in a file, so that a truncated file is not mistaken for a complete one.
 type End struct {
 	Streams int   `json:"streams"`
 	Events  int64 `json:"events"`
 	Groups  int   `json:"groups"`
 	Others  int   `json:"others,omitempty"`
-	// ChecksLinks says that the file has protected streams, and that the source has protected them also behind links.
+	// ChecksLinks is set if the file has protected streams and the source also enforced their ACLs on reads through links.
 	ChecksLinks bool `json:"checksLinks,omitempty"`
 	More        int  `json:"more,omitempty"`
 }
 
-// Records calls f for each record of a file, from its beginning. It adds the place in the file to an error of f, and
-// updates Done and Total of step, which may be nil. It fails if the last record is not End.
+// Records calls f for each record of a file, starting at the beginning. It adds the location in the file to any error
+// from f, and updates Done and Total of step, which may be nil. It fails if the last record is not an [End].
 type Records func(ctx context.Context, step *Step, f func(*Record) error) error
 
 // maxLast limits the event numbers in a file, because each number before the first event costs a filler.
@@ -63,9 +63,10 @@ func (r *State) state() (state, error) {
 	m := rulesOf(s.metadata)
 	switch {
 	case r.Stream == "":
-		return s, errors.New("the state has no stream")
+		return s, errors.New("the state record has no stream name")
 	case r.Last > maxLast || r.First < 0 || r.First > r.Last+1:
-		return s, fmt.Errorf("the numbers of %q must be 0 <= first <= last+1 <= %d, got %d and %d", r.Stream, int64(maxLast+1), r.First, r.Last)
+		return s, fmt.Errorf("the event numbers of %q must satisfy 0 <= first <= last+1 <= %d, "+
+			"got first %d and last %d", r.Stream, int64(maxLast+1), r.First, r.Last)
 	case r.Deleted != "" && (r.First <= r.Last || !s.soft && !s.hard), s.soft && !m.SoftDeleted(), r.Deleted == "" && m.TruncateBefore == streammeta.Deleted:
 		return s, fmt.Errorf("the state of %q contradicts itself about whether the stream is deleted", r.Stream)
 	}
@@ -85,22 +86,23 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 		continues := inGroup
 		switch inGroup = r.Group != nil || r.More != nil; {
 		case ended:
-			return errors.New("the export has ended before this line: import each file on its own")
+			return errors.New("unexpected record after the end of the export; import each file separately")
 		case r.State != nil:
 			if _, err := r.State.state(); err != nil {
 				return err
 			}
 			if streams[r.State.Stream] != nil {
-				return fmt.Errorf("the stream %q has a second state", r.State.Stream)
+				return fmt.Errorf("stream %q has more than one state record", r.State.Stream)
 			}
 			streams[r.State.Stream] = &progress{r.State.First, r.State.Last, r.State.Deleted != ""}
 			counted.Streams++
 		case r.Event != nil:
 			switch s := streams[r.Event.Stream]; {
 			case s == nil:
-				return fmt.Errorf("no earlier line has the state of the stream %q", r.Event.Stream)
+				return fmt.Errorf("no state record for stream %q precedes this event", r.Event.Stream)
 			case r.Event.Number != s.next || s.next > s.last:
-				return fmt.Errorf("%q has the event %d here, but its next one is %d and its last one %d: a line is missing, repeated or moved",
+				return fmt.Errorf("stream %q has event %d here, but its next event should be %d and its last %d; a line is missing, "+
+					"duplicated or out of order",
 					r.Event.Stream, r.Event.Number, s.next, s.last)
 			default:
 				s.next++
@@ -110,7 +112,7 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 		case r.Delete != "":
 			s := streams[r.Delete]
 			if s == nil || !s.deleted {
-				return fmt.Errorf("no earlier line says that the stream %q is deleted, or its delete is repeated", r.Delete)
+				return fmt.Errorf("unexpected delete of stream %q: no earlier state record marks it as deleted, or the delete is duplicated", r.Delete)
 			}
 			s.deleted = false
 		case r.Other != nil:
@@ -118,21 +120,23 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 		case r.Group != nil:
 			counted.Groups++
 		case r.More != nil && !continues:
-			return errors.New("the line continues a group, but the line before it has none")
+			return errors.New("this line continues a group, but does not follow one")
 		case r.More != nil:
 			counted.More++
 		case r.End.More != counted.More:
-			return fmt.Errorf("the export has %d lines that continue groups, but the file has %d: lines are missing or added", r.End.More, counted.More)
+			return fmt.Errorf("the export declares %d group continuation lines, but the file has %d; "+
+				"lines were removed or added", r.End.More, counted.More)
 		case r.End.Others != counted.Others:
-			return fmt.Errorf("the export has %d other streams of the server, but the file has %d: lines are missing or added", r.End.Others, counted.Others)
+			return fmt.Errorf("the export declares %d other system streams, but the file has %d; "+
+				"lines were removed or added", r.End.Others, counted.Others)
 		case r.End.Streams != counted.Streams || r.End.Events != counted.Events || r.End.Groups != counted.Groups:
-			return fmt.Errorf("the export has %d streams, %d events and %d groups, but the file has %d, %d and %d: lines are missing or added",
+			return fmt.Errorf("the export declares %d streams, %d events and %d groups, but the file has %d, %d and %d; lines were removed or added",
 				r.End.Streams, r.End.Events, r.End.Groups, counted.Streams, counted.Events, counted.Groups)
 		default:
 			ended = true
 			for name, s := range streams {
 				if s.next <= s.last {
-					return fmt.Errorf("the event %d of %q is missing", s.next, name)
+					return fmt.Errorf("event %d of %q is missing", s.next, name)
 				}
 			}
 		}
@@ -140,7 +144,8 @@ func (records Records) checked(ctx context.Context, step *Step, f func(*Record) 
 	})
 }
 
-// FromFile returns a source that reads an export file several times. The first time, it checks the whole file.
+// FromFile returns a [Source] that reads an export file. It makes several passes, the first of which validates the
+// whole file.
 func FromFile(records Records) Source { return fileSource{records} }
 
 type fileSource struct{ records Records }
@@ -166,7 +171,7 @@ func (f fileSource) survey(ctx context.Context, p *plan) error {
 			p.others[r.Other.Stream], p.othersKnown = *r.Other, true
 		case r.End != nil:
 			if p.checksLinks = r.End.ChecksLinks; !p.othersKnown {
-				p.noteWith("the file has neither users nor default access lists: if the old server had any, create them on the target")
+				p.noteWith("the file does not list users or default ACLs; if the old server had any, create them on the target")
 			}
 		case r.Event != nil && p.selects(r.Event.Stream):
 			s := p.byName[r.Event.Stream]
@@ -200,8 +205,8 @@ func (f fileSource) events(ctx context.Context, p *plan, yield func(*stream, *ev
 	return err
 }
 
-// ToFile returns a sink that writes a new export file. write must complete the file after the record End. Then written
-// reads it again.
+// ToFile returns a [Sink] that writes a new export file. write must finish the file when it receives the [End] record,
+// because the sink then calls written to read the file back.
 func ToFile(write func(*Record) error, written Records) Sink {
 	return &fileSink{add: write, written: written}
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
-// Group is a group and the place where it continues. Export files have it in this form.
+// Group is a persistent subscription group and the place where it resumes, as stored in export files.
 type Group struct {
 	groupconfig.Settings
 
 	Next    int64               `json:"next,omitempty"`    // for a stream that is copied: the number of the next event
 	Handled *Handled            `json:"handled,omitempty"` // for $all and the stream of a projection. nil for their start
 	Where   *groupconfig.Filter `json:"where,omitempty"`   // for $all
-	// Parked has what the parked messages point to, by their numbers, if they point into the stream of a projection.
+	// Parked maps the numbers of parked messages that point into a projection's stream to the links that they point to.
 	Parked map[int64]*ParkedLink `json:"parked,omitempty"`
 }
 
@@ -64,16 +64,17 @@ func (p *plan) wantsParked(name string) bool {
 }
 
 const (
-	noteGroupsOff    = "groups are left out, with their checkpoints and parked messages"
-	noteGroupOrphans = "these streams belong to no group, and are not copied"
-	noteGroupRuns    = "a group is in use on the target, so it keeps its position there: if that was only a test, delete it on the target and repeat the command"
-	noteGroupTaken   = "a group exists on the target already, and gets the settings and the position of the source"
-	noteGroupExtra   = "the target has groups that the source does not have, which stay"
-	noteGroupRemoved = "the source has deleted groups that an earlier copy has created, so they are deleted on the target too"
-	noteGroupRepeat  = "a group gets some events again, because their order differs on the target, or the source no longer lists them"
+	noteGroupsOff    = "groups are skipped, along with their checkpoints and parked messages"
+	noteGroupOrphans = "these streams do not belong to any group and are not copied"
+	noteGroupRuns    = "a group is in use on the target, so it keeps its position there; if that was only a test, " +
+		"delete it on the target and rerun the command"
+	noteGroupTaken   = "a group already exists on the target, and is updated with the settings and position from the source"
+	noteGroupExtra   = "groups that exist only on the target are left unchanged"
+	noteGroupRemoved = "groups that an earlier run copied have since been deleted in the source, so they are deleted on the target too"
+	noteGroupRepeat  = "a group will receive some events again, because their order differs on the target or the source no longer lists them"
 	noteGroupLeft    = "a group is not copied"
-	noteGroupLinks   = "this older export does not say which events the parked messages of these groups point to, " +
-		"so a replay may deliver other events: export again, or check the messages before a replay"
+	noteGroupLinks   = "this export is from an older release and does not record which events these groups' parked messages point to, " +
+		"so a replay may deliver different events; export again, or check the messages before you replay them"
 )
 
 // addGroup adds a group of the source to the plan, if it is selected.
@@ -86,7 +87,7 @@ func (p *plan) addGroup(g *group) {
 		p.noteEach(noteGroupsOff, g.key())
 	default:
 		if scope.OfServer(g.Stream) && !scope.Renumbered(g.Stream) {
-			g.fail(fmt.Errorf("the target has other events in its stream: exclude %s, and create the group yourself", g.Stream))
+			g.fail(fmt.Errorf("its stream has different events on the target; exclude %s and create the group yourself", g.Stream))
 		}
 		if g.parked != nil {
 			g.parked.expire()
@@ -116,10 +117,10 @@ func (p *plan) summarizeGroups(r *Report) {
 		case g.err != nil && p.InUse: // the streams can move with fewer permissions, and before the projections of the target run
 			r.Notes = append(r.Notes, fmt.Sprintf("%s: %v (%q)", noteGroupLeft, g.err, g.key()))
 		case g.err != nil:
-			r.Errors = append(r.Errors, fmt.Errorf("copy the group %q of %q: %w", g.Name, g.Stream, g.err))
+			r.Errors = append(r.Errors, fmt.Errorf("copy group %q of %q: %w", g.Name, g.Stream, g.err))
 		default:
 			if r.Groups++; g.Where != nil {
-				r.Notes = append(r.Notes, fmt.Sprintf("the group %q of %s has a server-side filter (%s), and may have lost events: %s",
+				r.Notes = append(r.Notes, fmt.Sprintf("group %q of %s has a server-side filter (%s) and may have lost events: %s",
 					g.Name, g.Stream, g.Where, groupconfig.FilterRisk))
 			}
 		}

@@ -77,7 +77,7 @@ func (t *serverSink) inspectGroups(ctx context.Context, p *plan, again bool) err
 	stored, err := groupconfig.Read(limited, t.Client, t.calls())
 	if errors.Is(err, eventstore.ErrAccessDenied) {
 		for _, g := range p.groups {
-			g.fail(fmt.Errorf("read the groups of the target: %w: use an administrator of the target, or leave out the groups", eventstore.ErrAccessDenied))
+			g.fail(fmt.Errorf("read the target's groups: %w; connect to the target as an admin, or skip the groups", eventstore.ErrAccessDenied))
 		}
 		return nil
 	} else if err != nil {
@@ -138,7 +138,7 @@ func (t *serverSink) checkGroup(ctx context.Context, p *plan, g *group) error {
 		return errors.New("its stream is not copied")
 	}
 	if g.Stream == eventstore.AllStreams && !t.Client.Transport().Protocol().GroupsOnAll {
-		return errors.New("only gRPC can create a group on $all: connect to the target with kurrentdb://, or exclude $all")
+		return errors.New("creating a group on $all requires gRPC; connect to the target with kurrentdb://, or exclude $all")
 	}
 	c := t.copyOf(g.Stream, g.Name)
 	what, err := t.decide(p, c, g)
@@ -192,34 +192,34 @@ func (t *serverSink) checkManaging(ctx context.Context, _ *plan, g *group) error
 	}
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		return fmt.Errorf("%w: use an administrator of the target, or leave out the groups", err)
+		return fmt.Errorf("%w; connect to the target as an admin, or skip the groups", err)
 	case err != nil && g.Stream == eventstore.AllStreams:
-		return fmt.Errorf("the target cannot have groups on $all: %w: use a server from 22.10 on, or exclude $all", err)
+		return fmt.Errorf("the target does not support groups on $all: %w; use server 22.10 or later, or exclude $all", err)
 	}
 	return err
 }
 
 // checkSettings knows which settings servers refuse. They check settings only in requests that store them.
 func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error {
-	const remedy = ": update the group in the source"
+	const remedy = "; update the group in the source"
 	for _, n := range []int64{
 		g.MessageTimeout, g.CheckpointAfter, int64(g.LiveBuffer), int64(g.Buffer), int64(g.MaxRetries), int64(g.ReadBatch),
 		int64(g.CheckpointMin), int64(g.CheckpointMax), int64(g.MaxSubscribers),
 	} {
 		if n < math.MinInt32 || n > math.MaxInt32 {
-			return fmt.Errorf("its settings must have 32 bits, got %d", n)
+			return fmt.Errorf("its settings must fit in 32 bits, got %d", n)
 		}
 	}
 	switch persistent.Strategy(g.forTarget().Strategy) {
 	case persistent.StrategyRoundRobin, persistent.StrategyDispatchToSingle, persistent.StrategyPinned, persistent.StrategyPinnedByCorrelation:
 	default:
-		return fmt.Errorf("servers do not know its strategy %q%s", g.Strategy, remedy)
+		return fmt.Errorf("unknown consumer strategy %q%s", g.Strategy, remedy)
 	}
 	switch {
 	case g.Stream == "", g.Next < 0:
-		return fmt.Errorf("it needs a stream and a next event from 0 on, got %d", g.Next)
+		return fmt.Errorf("it must have a stream name and a non-negative next event number, got %d", g.Next)
 	case g.LiveBuffer < 0, g.ReadBatch < 0 && g.Stream == eventstore.AllStreams:
-		return fmt.Errorf("its live buffer and its read batch must not be negative, got %d and %d%s", g.LiveBuffer, g.ReadBatch, remedy)
+		return fmt.Errorf("its live buffer size and read batch size must not be negative, got %d and %d%s", g.LiveBuffer, g.ReadBatch, remedy)
 	case g.ReadBatch < g.Buffer && g.Strategy != pinnedByCorrelation:
 		return nil
 	}
@@ -230,9 +230,9 @@ func (t *serverSink) checkSettings(ctx context.Context, _ *plan, g *group) error
 	case err != nil:
 		return err
 	case from206 && g.ReadBatch >= g.Buffer:
-		return fmt.Errorf("the target needs a read batch that is less than the buffer of %d, got %d%s", g.Buffer, g.ReadBatch, remedy)
+		return fmt.Errorf("the target requires a read batch size less than the buffer size of %d, got %d%s", g.Buffer, g.ReadBatch, remedy)
 	case !from206 && g.Strategy == pinnedByCorrelation:
-		return fmt.Errorf("servers before 20.6 do not know its strategy %s%s", g.Strategy, remedy)
+		return fmt.Errorf("servers before 20.6 do not support the consumer strategy %s%s", g.Strategy, remedy)
 	}
 	return nil
 }
@@ -263,23 +263,23 @@ func (t *serverSink) checkProjection(ctx context.Context, p *plan, g *group) err
 		return nil
 	}
 	if g.Stream == metadataLinks && (!g.at.IsStart() || g.reader != nil) {
-		return fmt.Errorf("a copy has other metadata events, so its position cannot be translated: exclude %s", g.Stream)
+		return fmt.Errorf("its position cannot be translated, because a copy has different metadata events; exclude %s", g.Stream)
 	}
 	definition := projectionOf(g.Stream)
 	name := strings.TrimPrefix(definition, scope.ProjectionPrefix)
 	if definition == byCategory && p.categoriesDiffer() {
-		return fmt.Errorf("%s has another rule on the target, so the group would get other events: change the rule to %q, or exclude %s",
+		return fmt.Errorf("%s has a different rule on the target, so the group would receive different events; change the rule to %q, or exclude %s",
 			name, p.others.categoryRule(), g.Stream)
 	}
 	switch state := t.runsProjection(ctx, p, definition); {
 	case state == runs:
 	case state == perhaps:
-		p.noteEach("these groups need a projection, and the target does not show whether it runs: "+
-			"check that, or connect to the target with kurrentdb://", g.key())
+		p.noteEach("these groups depend on a projection, and the target does not report whether it is running; check that it is, "+
+			"or connect to the target with kurrentdb://", g.key())
 	case g.at.IsStart() && g.reader == nil && (g.parked == nil || len(g.parked.messages) == 0):
-		p.noteEach("these groups get no events until the system projections of the target run", g.key())
+		p.noteEach("these groups will receive no events until the target's system projections are running", g.key())
 	default:
-		return fmt.Errorf("the projection %s does not run on the target: enable it, or exclude %s", name, g.Stream)
+		return fmt.Errorf("projection %s is not running on the target; enable it, or exclude %s", name, g.Stream)
 	}
 	return nil
 }

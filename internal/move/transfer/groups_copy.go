@@ -144,11 +144,12 @@ const (
 
 // decide returns what to do with the group, or why it cannot become a copy of a group of the source.
 func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
-	const remedy = ": delete the group on the target if you do not need it, or exclude its stream"
+	const remedy = "; delete the group on the target if you do not need it, or exclude its stream"
 	used := c.used(g.parked)
 	if c.group == nil {
 		if used || c.checkpoint && !c.recorded {
-			return keep, errors.New("the target has a checkpoint or parked messages for its name, but no such group: delete these streams on the target")
+			return keep, errors.New("the target has a leftover checkpoint or parked messages for a group with this name; " +
+				"delete these streams on the target")
 		}
 		return create, nil
 	}
@@ -163,11 +164,11 @@ func (t *serverSink) decide(p *plan, c *groupCopy, g *group) (action, error) {
 	case !used && !c.group.Busy && c.ours():
 		return replace, nil
 	case !used && !c.group.Busy:
-		return keep, errors.New("the target has a group with this name that cannot be updated, and no copy is known to have created it" + remedy)
+		return keep, errors.New("the target has a group with this name that cannot be updated and is not known to come from an earlier copy" + remedy)
 	case !c.equals(g):
-		return keep, errors.New("consumers have used it on the target, where it has other settings or another filter" + remedy)
+		return keep, errors.New("consumers have used it on the target, where it has different settings or a different filter" + remedy)
 	case used && !c.hasParkedOf(g):
-		return keep, errors.New("consumers have used it on the target, and the source has parked other messages since" + remedy)
+		return keep, errors.New("consumers have used it on the target, and the source has parked other messages since then" + remedy)
 	}
 	return keep, nil
 }

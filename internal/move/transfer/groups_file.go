@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
-// GroupPart continues the record of the group before it, which would be too long for one line.
+// GroupPart continues the preceding group record, which would otherwise be too long for one line.
 type GroupPart struct {
 	Handled *Handled              `json:"handled,omitempty"`
 	Parked  map[int64]*ParkedLink `json:"parked,omitempty"`

@@ -42,7 +42,7 @@ func requireRefusedGroup(t *testing.T, to side, j func() transfer.Job, says stri
 		job.DryRun = dry
 		r, err := transfer.Run(t.Context(), job)
 		require.ErrorIs(t, err, transfer.ErrRefused)
-		require.ErrorContains(t, errors.Join(r.Errors...), "copy the group")
+		require.ErrorContains(t, errors.Join(r.Errors...), "copy group")
 		require.ErrorContains(t, errors.Join(r.Errors...), says)
 	}
 	require.Equal(t, before, to.position())
@@ -95,13 +95,13 @@ func TestAGroupThatTheSourceHasDeletedDoesNotStaySilently(t *testing.T) {
 
 		other := newSide(t, "4.1")
 		other.add("b-1")
-		require.Contains(t, strings.Join(run(t, job(to, other)).Notes, "\n"), `stay ("a-1::own", "a-1::unused", "a-1::used")`)
+		require.Contains(t, strings.Join(run(t, job(to, other)).Notes, "\n"), `left unchanged ("a-1::own", "a-1::unused", "a-1::used")`)
 
 		for _, name := range []string{"unused", "used"} {
 			require.NoError(t, persistent.Delete(t.Context(), from.Client, "a-1", name))
 		}
 		notes := strings.Join(run(t, job(to, from)).Notes, "\n")
-		require.Contains(t, notes, `stay ("a-1::own", "a-1::used")`)
+		require.Contains(t, notes, `left unchanged ("a-1::own", "a-1::used")`)
 		require.Contains(t, notes, `deleted on the target too ("a-1::unused")`)
 		require.Nil(t, to.group("a-1", "unused"))
 		require.NotNil(t, to.group("a-1", "own"))
@@ -123,14 +123,14 @@ func TestAGroupThatConsumersHaveUsedIsNotChanged(t *testing.T) {
 				run(t, job(to, from))
 				use(to)
 				before := to.position()
-				require.Contains(t, strings.Join(run(t, job(to, from)).Notes, "\n"), `repeat the command ("a-1::g")`)
+				require.Contains(t, strings.Join(run(t, job(to, from)).Notes, "\n"), `rerun the command ("a-1::g")`)
 				require.Equal(t, before, to.position())
 
 				again := func() transfer.Job { return job(to, from) }
 				from.park("a-1", "g", "0@a-1")
 				requireRefusedGroup(t, to, again, "has parked other messages")
 				from.storeGroup("a-1", "g", eventstore.Filter{}, nil)
-				requireRefusedGroup(t, to, again, "other settings")
+				requireRefusedGroup(t, to, again, "different settings")
 			})
 		})
 	}
@@ -144,7 +144,7 @@ func TestAFilteredGroupIsReplacedOnlyIfItIsAnUnusedCopy(t *testing.T) {
 		from.add("a-1")
 		from.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("a-"), never)
 		to.storeGroup(eventstore.AllStreams, "g", eventstore.StreamPrefix("own-"), never)
-		requireRefusedGroup(t, to, again, "no copy is known to have created it")
+		requireRefusedGroup(t, to, again, "not known to come from an earlier copy")
 
 		require.NoError(t, persistent.Delete(t.Context(), to.Client, eventstore.AllStreams, "g"))
 		run(t, again())
@@ -196,17 +196,17 @@ func TestTheDryRunFindsEachGroupThatCannotBeCopied(t *testing.T) {
 		version string
 		prepare func(from side)
 	}{
-		`got "soon"`:               {"26.1", checkpoint("a-1", "soon")},
-		"no checkpoint of a-1":     {"26.1", checkpoint("a-1", "C:1/P:1")},
-		"beyond the end of $ce-a":  {"26.1", checkpoint("$ce-a", "7")},
-		"beyond the end of $all":   {"26.1", checkpoint(eventstore.AllStreams, "C:999999999/P:999999999")},
-		"$by_category does not":    {"26.1", checkpoint("$ce-a", "0")},
-		"$by_event_type does not":  {"26.1", checkpoint("$et-added", "0")},
-		"other events in its":      {"26.1", checkpoint("$streams", "0")},
-		"other metadata events":    {"26.1", func(from side) { from.createGroup("$et-$metadata", "g", eventstore.At(1)) }},
-		"less than the buffer":     {"26.1", settings(func(s *groupconfig.Settings) { s.ReadBatch = s.Buffer })},
-		"do not know its strategy": {"4.1", settings(func(s *groupconfig.Settings) { s.Strategy = "PinnedByCorrelation" })},
-		"has another rule": {"26.1", func(from side) {
+		`got "soon"`:                           {"26.1", checkpoint("a-1", "soon")},
+		"not a valid checkpoint for a-1":       {"26.1", checkpoint("a-1", "C:1/P:1")},
+		"beyond the end of $ce-a":              {"26.1", checkpoint("$ce-a", "7")},
+		"beyond the end of $all":               {"26.1", checkpoint(eventstore.AllStreams, "C:999999999/P:999999999")},
+		"$by_category is not running":                {"26.1", checkpoint("$ce-a", "0")},
+		"$by_event_type is not running":              {"26.1", checkpoint("$et-added", "0")},
+		"its stream has different events":      {"26.1", checkpoint("$streams", "0")},
+		"different metadata events":            {"26.1", func(from side) { from.createGroup("$et-$metadata", "g", eventstore.At(1)) }},
+		"less than the buffer":                 {"26.1", settings(func(s *groupconfig.Settings) { s.ReadBatch = s.Buffer })},
+		"do not support the consumer strategy": {"4.1", settings(func(s *groupconfig.Settings) { s.Strategy = "PinnedByCorrelation" })},
+		"has a different rule": {"26.1", func(from side) {
 			checkpoint("$ce-a", "0")(from)
 			definition := eventstore.JSONEvent("$ProjectionUpdated", map[string]any{"query": "last\n-", "enabled": true})
 			from.must(from.AppendOne(from.t.Context(), "$projections-$by_category", eventstore.Any, definition))
@@ -241,13 +241,13 @@ func TestGroupsNeedAnAdministratorOfTheTarget(t *testing.T) {
 			j.To = transfer.ToServer(transfer.Server{Client: to.Client, Calls: eventstore.As("ada", "secret")})
 			return j
 		}
-		requireRefusedGroup(t, to, asAda, "read the groups of the target")
+		requireRefusedGroup(t, to, asAda, "read the target's groups")
 		to.must(to.AppendOne(t.Context(), "$settings", eventstore.Any, eventstore.JSONEvent("set", map[string]any{"$systemStreamAcl": map[string]any{"$r": "ada", "$mr": "ada"}})))
 		requireRefusedGroup(t, to, func() transfer.Job {
 			j := asAda()
 			j.AcceptAccess = true
 			return j
-		}, "use an administrator")
+		}, "connect to the target as an admin")
 
 		j := asAda()
 		j.InUse, j.AcceptAccess = true, true
@@ -264,10 +264,10 @@ func TestFollowingEndsIfAProjectionNeverWrites(t *testing.T) {
 		from.createGroup("$ce-a", "g", eventstore.End)
 		j, began := job(to, from), time.Now()
 		j.Stop, j.OnRound = make(chan struct{}), func(bool) { t.Error("the copy must not catch up") }
-		j.OnPlan = func(r transfer.Report) { require.Contains(t, strings.Join(r.Notes, "\n"), "need a projection") }
+		j.OnPlan = func(r transfer.Report) { require.Contains(t, strings.Join(r.Notes, "\n"), "depend on a projection") }
 		r, err := transfer.Run(t.Context(), j)
 		require.ErrorIs(t, err, transfer.ErrIncomplete)
-		require.ErrorContains(t, errors.Join(r.Errors...), "let the projections of the target run")
+		require.ErrorContains(t, errors.Join(r.Errors...), "let the target's projections catch up")
 		require.Less(t, time.Since(began), time.Minute)
 	})
 }

@@ -85,7 +85,7 @@ func (t *serverSink) addGroups(ctx context.Context, p *plan) error {
 	leftovers := slices.DeleteFunc(t.leftovers(p), func(c *groupCopy) bool { return !t.removes(p, c) })
 	return eachIndex(ctx, len(leftovers), func(ctx context.Context, i int) error {
 		if err := t.deleteGroup(ctx, leftovers[i]); err != nil {
-			return fmt.Errorf("delete the group %q of %q, which the source has deleted: %w", leftovers[i].name, leftovers[i].stream, err)
+			return fmt.Errorf("delete group %q of %q, which was deleted in the source: %w", leftovers[i].name, leftovers[i].stream, err)
 		}
 		return nil
 	})
@@ -197,7 +197,7 @@ func (t *serverSink) deleteGroup(ctx context.Context, c *groupCopy) error {
 			return errors.Join(err, t.writeRecord(ctx, c))
 		}
 		if time.Now().After(deadline) {
-			return errors.New("the target has deleted the group, but not its parked messages")
+			return errors.New("the target deleted the group but not its parked messages")
 		}
 		if err := pause.For(ctx, followEvery/4); err != nil {
 			return err

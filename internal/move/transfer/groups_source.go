@@ -211,14 +211,14 @@ func (f *serverSource) surveyGroups(ctx context.Context, p *plan) error {
 func (f *serverSource) newGroup(p *plan, list string, l *listed) *group {
 	g := &group{Group: Group{Settings: l.Settings, Where: l.Filter}, at: l.From}
 	if l.Err != nil {
-		g.fail(fmt.Errorf("%w: exclude %s, and create the group yourself", l.Err, g.Stream))
+		g.fail(fmt.Errorf("%w; exclude %s and create the group yourself", l.Err, g.Stream))
 	}
 	name := groupStream(g.key(), groupconfig.CheckpointSuffix)
 	s := f.streams[name]
 	switch last, read := f.listsRead[list]; {
 	case !isHidden(name):
 	case !read:
-		g.fail(fmt.Errorf("read its checkpoint: %w: use an administrator of the source", eventstore.ErrAccessDenied))
+		g.fail(fmt.Errorf("read its checkpoint: %w; connect to the source as an admin", eventstore.ErrAccessDenied))
 	case l.number > last: // it is newer than readHidden, which may have read an earlier group with its name
 		return g
 	case s != nil && s.err != nil:
@@ -263,7 +263,7 @@ func badCheckpoint(g *group, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: delete the group in the source, or exclude %s", err, g.Stream)
+	return fmt.Errorf("%w; delete the group in the source, or exclude %s", err, g.Stream)
 }
 
 // locate replaces the end in the checkpoint of a group, and sets Next for a stream that is copied.

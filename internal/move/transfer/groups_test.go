@@ -105,7 +105,7 @@ func TestALargeGroupContinuesOnFurtherLines(t *testing.T) {
 		j := job(to, from)
 		j.From = slices.Delete(slices.Clone(file), more, more+1).source()
 		_, err := transfer.Run(t.Context(), j)
-		require.ErrorContains(t, err, "lines are missing")
+		require.ErrorContains(t, err, "lines were removed")
 		j = job(to, from)
 		j.From = file.source()
 		run(t, j)
@@ -180,7 +180,7 @@ func TestEachFilteredGroupIsNamed(t *testing.T) {
 		for _, r := range []transfer.Report{run(t, dry), throughFile(t, to, from)} {
 			require.GreaterOrEqual(t, len(r.Notes), len(names))
 			for i, name := range names {
-				require.Contains(t, r.Notes[i], fmt.Sprintf(`the group %q of $all has a server-side filter (type prefix "added")`, name))
+				require.Contains(t, r.Notes[i], fmt.Sprintf(`group %q of $all has a server-side filter (type prefix "added")`, name))
 			}
 		}
 		copied, err := groupconfig.Find(t.Context(), to.Client, eventstore.AllStreams, "a")
@@ -195,7 +195,7 @@ func TestAGroupOnAllNeedsGRPC(t *testing.T) {
 		grpc.createGroup(eventstore.AllStreams, "g", eventstore.Start)
 		r, err := transfer.Run(t.Context(), job(tcp, grpc))
 		require.ErrorIs(t, err, transfer.ErrRefused)
-		require.ErrorContains(t, errors.Join(r.Errors...), "only gRPC")
+		require.ErrorContains(t, errors.Join(r.Errors...), "requires gRPC")
 	})
 }
 
@@ -213,7 +213,7 @@ func TestATranslatedCheckpointLosesNoEvent(t *testing.T) {
 			return transfer.Translate(t.Context(), to.end(), from.end(), scope.Selection{}, stream, at)
 		}
 		_, err := translate(to, eventstore.AllStreams, end)
-		require.ErrorContains(t, err, "complete the copy")
+		require.ErrorContains(t, err, "finish the copy")
 		run(t, job(to, from))
 		synctest.Wait()
 		for e, err := range from.ReadStream(t.Context(), "$ce-a", eventstore.Start) {

@@ -8,16 +8,16 @@ import (
 
 // What a user should know about a copy that succeeds. Package scope has the notes about the streams of the server.
 const (
-	noteEmitted = "a projection has written these streams, and they are copied: exclude them if it will run on the target"
-	noteLinks   = "links point into streams of projections, whose event numbers can differ on the target"
-	noteMaxAge  = "$maxAge counts from the time of the copy, because an event gets the time at which it is stored"
-	noteKept    = "the target keeps events that the source has deleted, or its own metadata, because programs may use it already"
-	noteRemoved = "the source still shows events that the target has deleted: if they must be gone, delete them in the source too"
-	noteOthers  = "the target has streams that the source does not have, which stay"
-	noteExpired = "events have expired since the export, and are left out"
-	noteIgnored = "the source ignores the metadata of these streams, and they would harm the target: " +
-		`the copy has their text under the key "ignoredMetadata"`
-	noteErased    = "a key was erased after it was copied: scavenge the target too, or the key stays in its $all"
+	noteEmitted = "these streams were written by a projection and are copied; exclude them if the projection will run on the target"
+	noteLinks   = "some links point into projection streams, whose event numbers can differ on the target"
+	noteMaxAge  = "$maxAge counts from the time of the copy, because copied events get new timestamps"
+	noteKept    = "the target keeps its own metadata, or events that are deleted in the source, because applications may already be using it"
+	noteRemoved = "events that are deleted on the target are still readable in the source; if they must be removed, delete them in the source too"
+	noteOthers  = "streams that exist only on the target are left unchanged"
+	noteExpired = "events that have expired since the export are skipped"
+	noteIgnored = "the source ignores the metadata of these streams, and it would break the target's projections; " +
+		`the copy stores it under the key "ignoredMetadata"`
+	noteErased    = "a key was erased after it was copied; scavenge the target too, or the key will remain in its $all"
 	noteUnmatched = "nothing in the source matches these excluded names"
 )
 

@@ -15,10 +15,10 @@ import (
 // Only events that the source shows count. Metadata, fillers and deletes do not: a stream can have many, and the copy has
 // only the last.
 
-// ErrOrder says that the sink has events in another order than the source.
+// ErrOrder means that the sink has events in a different order than the source.
 var ErrOrder = errors.New("the order of $all differs")
 
-const noteOrder = "the target has some events in another order than the source"
+const noteOrder = "the target has some events in a different order than the source"
 
 // sequences has the hashes of the events of both sides since the last check.
 type sequences struct{ inSource, inSink uint64 }
@@ -49,7 +49,7 @@ func (p *plan) outOfOrder(s *stream, what string) error {
 		p.note(noteOrder, s.name)
 		return nil
 	}
-	p.refuse(fmt.Errorf("%w: %s: copy to an empty target, or continue with --accept order", ErrOrder, what))
+	p.refuse(fmt.Errorf("%w: %s; copy to an empty target, or continue with --accept order", ErrOrder, what))
 	return ErrIncomplete
 }
 
@@ -86,7 +86,8 @@ func (p *plan) checkOrder(ctx context.Context, suspect bool, had []int64) error 
 		case other == s && number == e.Number:
 			return nil
 		case e.Number > s.to.last:
-			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s, but lacks %s, which comes before it", eventName(other, number), eventName(s, e.Number)))
+			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s but is missing %s, "+
+				"which comes before it", eventName(other, number), eventName(s, e.Number)))
 		default:
 			_ = p.outOfOrder(other, fmt.Sprintf("the target has %s before %s", eventName(other, number), eventName(s, e.Number)))
 		}

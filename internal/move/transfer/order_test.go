@@ -38,7 +38,7 @@ func TestARunFindsAnotherOrderBeforeItWrites(t *testing.T) {
 		for _, dryRun := range []bool{true, false} {
 			j := job(to, from)
 			j.DryRun = dryRun
-			requireOutOfOrder(t, j, transfer.ErrRefused, `the target has "1@a-1", but lacks "0@b-1", which comes before it`)
+			requireOutOfOrder(t, j, transfer.ErrRefused, `the target has "1@a-1" but is missing "0@b-1", which comes before it`)
 		}
 		require.Equal(t, before, to.position())
 
@@ -49,7 +49,7 @@ func TestARunFindsAnotherOrderBeforeItWrites(t *testing.T) {
 		for _, change := range []func(*transfer.Job){func(j *transfer.Job) { j.AcceptOrder = true }, func(j *transfer.Job) { j.InUse = true }} {
 			j := job(to, from)
 			change(&j)
-			require.Equal(t, []string{`the target has some events in another order than the source ("a-1")`}, run(t, j).Notes)
+			require.Equal(t, []string{`the target has some events in a different order than the source ("a-1")`}, run(t, j).Notes)
 		}
 		require.Equal(t, []string{"0@a-1", "1@a-1", "0@b-1", "0@c-1", "1@b-1", "2@a-1"}, to.sequence())
 

@@ -12,11 +12,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// Other is a stream of the server that is left behind, or that decides who may read the copy. Export files have it in this
-// form. It never has the data of users.
+// Other is a system stream that is not copied or that determines who can read the copy, as stored in export files. For
+// a user, it holds only the stream's name.
 type Other struct {
 	Stream   string `json:"stream"`
-	Data     string `json:"data,omitempty"`     // of its last event, for the default access lists, policies and system projections
+	Data     string `json:"data,omitempty"`     // of its last event, for the default ACLs, policies and system projections
 	Metadata string `json:"metadata,omitempty"` // for $all and the streams of system projections
 }
 
@@ -108,14 +108,14 @@ func (p *plan) account() {
 		case kind == scope.Definitions:
 			p.noteEach(kind.Note, strings.TrimPrefix(o.Stream, scope.ProjectionPrefix))
 		case o.Stream == eventstore.AllStreams && !p.target.has(o):
-			p.noteWith("the access list of $all is not copied: set it on the target with eventstore streams acl '$all'")
+			p.noteWith("the ACL of $all is not copied; set it on the target with eventstore streams acl '$all'")
 		case kind.Fate == scope.LeftBehind && !p.target.has(o):
 			p.noteEach(kind.Note, o.Stream)
 		}
 	}
 	if p.categoriesDiffer() {
-		p.noteEach("the rule of $by_category is not copied, so $ce- streams have other events on the target: "+
-			"change the rule there to that of the source, and reset the projection", p.others.categoryRule())
+		p.noteEach("the rule of $by_category is not copied, so $ce- streams will have different events on the target; "+
+			"set the source's rule on the target and reset the projection", p.others.categoryRule())
 	}
 }
 

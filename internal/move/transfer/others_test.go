@@ -43,8 +43,8 @@ func TestEachStreamIsCopiedRebuiltOrNamed(t *testing.T) {
 			}
 		}
 		for _, want := range []string{
-			`"üser0", "üser1", "üser2", "üser3", "üser4")`, `"report0", "report1", "report2", "report3", "report4")`, `the access list of $all is not copied`,
-			`no server is known to write them ("$keys-1", "$of-a-future-server")`, `the rule of $by_category is not copied`, `("last _")`,
+			`"üser0", "üser1", "üser2", "üser3", "üser4")`, `"report0", "report1", "report2", "report3", "report4")`, `the ACL of $all is not copied`,
+			`they are not known system streams ("$keys-1", "$of-a-future-server")`, `the rule of $by_category is not copied`, `("last _")`,
 		} {
 			require.Contains(t, said, want)
 		}
@@ -56,7 +56,7 @@ func TestAnImportWithoutSuchLinesRemindsOfUsersAndDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		to, from := newSide(t, "4.1"), sideWith(t, server.Config{})
 		from.add("a-1")
-		require.Contains(t, notes(run(t, importJob(t, to, from))), "neither users nor default access lists")
+		require.Contains(t, notes(run(t, importJob(t, to, from))), "does not list users or default ACLs")
 	})
 }
 
@@ -73,7 +73,7 @@ func TestSystemProjectionsThatOnlyOneSideRuns(t *testing.T) {
 		synctest.Wait()
 		j := job(without, with)
 		j.DryRun = true
-		require.Regexp(t, `does not show whether these system projections run.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
+		require.Regexp(t, `does not report whether these system projections are running.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))
 		j = job(without, with)
 		j.ToHTTP = without.server.Admin(t)
 		require.Regexp(t, `run only in the source.*"\$by_category", "\$by_event_type"`, notes(run(t, j)))

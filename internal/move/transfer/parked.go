@@ -39,7 +39,8 @@ type rawLink struct {
 	copied []byte      // the data of the message in the sink, or nil if they are not known yet
 }
 
-// ParkedLink is the link of a projection that a parked message points to. It is empty if the source has lost it.
+// ParkedLink is the projection's link that a parked message points to. It is empty if the source no longer has the
+// link.
 type ParkedLink struct {
 	Data     string `json:"data,omitempty"`
 	Metadata string `json:"metadata,omitempty"`

@@ -36,7 +36,7 @@ func (f *serverSource) readLinks(ctx context.Context, p *plan) error {
 		l := links[i]
 		page, err := f.page(ctx, l.stream, eventstore.At(max(l.number, 0)), 1)
 		if err != nil {
-			return fmt.Errorf("read the parked event %d@%s: %w", l.number, l.stream, err)
+			return fmt.Errorf("read parked event %d@%s: %w", l.number, l.stream, err)
 		}
 		if l.to = new(ParkedLink); len(page.Events) > 0 {
 			if e := page.Events[0].Event; e.Number == l.number && e.Type == linkType {

@@ -67,7 +67,7 @@ func (t *serverSink) storeParked(ctx context.Context, p *plan, c *groupCopy, sou
 		}
 		if source.expire(); len(to.messages) != len(source.messages) || common(to.messages, source.messages) != len(source.messages) {
 			if rulesOf(metadata).MaxAge == 0 {
-				return errors.New("its parked messages have changed on the target during the copy: repeat the command")
+				return errors.New("its parked messages changed on the target during the copy; rerun the command")
 			}
 		}
 	}

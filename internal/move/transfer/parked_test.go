@@ -147,7 +147,7 @@ func TestAnOlderExportNamesParkedLinksOfProjections(t *testing.T) {
 		file[slices.IndexFunc(file, func(r transfer.Record) bool { return r.Group != nil })].Group.Parked = nil
 		j := job(to, from)
 		j.From = file.source()
-		require.Regexp(t, `older export .*"\$ce-a::raw"`, strings.Join(run(t, j).Notes, "\n"))
+		require.Regexp(t, `older release .*"\$ce-a::raw"`, strings.Join(run(t, j).Notes, "\n"))
 		require.Equal(t, []string{"0@$ce-a"}, to.parked("$ce-a", "raw"))
 	})
 }

@@ -31,8 +31,8 @@ const (
 	worthProbing = 32
 )
 
-const noteNoPipeline = "the target does not keep the order of appends in flight, so each change of stream costs a round trip: " +
-	"for a faster copy, write over gRPC, or as an administrator to a server from 20.6 on, or use --unordered"
+const noteNoPipeline = "the target can reorder pipelined appends, so each switch between streams costs a round trip; for a faster copy, " +
+	"write over gRPC, connect as an admin to server 20.6 or later, or use --unordered"
 
 // pipeline has the appends that are in flight.
 type pipeline struct {
@@ -194,7 +194,7 @@ func (t *serverSink) confirm(ctx context.Context, p *plan) error {
 	case t.latest == nil || a.position > t.latest.position:
 		t.latest = a
 	default:
-		return p.outOfOrder(a.s, fmt.Sprintf("the target has stored %v before %v", a, t.latest))
+		return p.outOfOrder(a.s, fmt.Sprintf("the target stored %v before %v", a, t.latest))
 	}
 	return nil
 }
@@ -231,7 +231,7 @@ func (t *serverSink) restart(ctx context.Context, p *plan, a *piped) error {
 	t.chain = t.Client.Transport(t.calls()).Chain() // first, so that it breaks if the call needs another connection
 	if err := t.storeAlone(ctx, a); err != nil {
 		if i := slices.IndexFunc(t.inFlight.appends, (*piped).isStored); i >= 0 && !eventstore.MaybeApplied(err) {
-			_ = p.outOfOrder(a.s, fmt.Sprintf("the target has refused %v, but has stored %s", a, storedOf(t.inFlight.appends[i:])))
+			_ = p.outOfOrder(a.s, fmt.Sprintf("the target rejected %v but stored %s", a, storedOf(t.inFlight.appends[i:])))
 		}
 		if err := p.tolerate(a.s, err); err != nil {
 			return err

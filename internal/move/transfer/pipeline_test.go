@@ -304,13 +304,13 @@ func TestAnAppendThatIsOvertakenStopsTheCopy(t *testing.T) {
 				return eventstoretest.Pass
 			})
 			to = to.far("TCP")
-			requireOutOfOrder(t, job(to, from), transfer.ErrIncomplete, `the target has stored "0@a-21" before "0@a-20"`)
+			requireOutOfOrder(t, job(to, from), transfer.ErrIncomplete, `the target stored "0@a-21" before "0@a-20"`)
 			requireOutOfOrder(t, job(to, from), transfer.ErrRefused, `the target has "0@a-21" before "0@a-20"`)
 
 			from.add("a-1")
 			j := job(to, from)
 			j.AcceptOrder = true
-			require.Contains(t, run(t, j).Notes[0], `another order than the source ("a-21")`)
+			require.Contains(t, run(t, j).Notes[0], `a different order than the source ("a-21")`)
 			require.ElementsMatch(t, from.sequence(), to.sequence())
 		})
 	}
@@ -326,7 +326,7 @@ func TestARefusedAppendNamesTheEventsThatHaveOvertakenIt(t *testing.T) {
 			j.OnPlan = func(transfer.Report) { to.must(to.HardDelete(t.Context(), "a-20", eventstore.Any)) }
 			if !inUse {
 				requireOutOfOrder(t, j, transfer.ErrIncomplete,
-					`the target has refused "0@a-20", but has stored 19 events that come after it, from "0@a-21" to "0@a-39"`)
+					`the target rejected "0@a-20" but stored 19 events that come after it, from "0@a-21" to "0@a-39"`)
 				return
 			}
 			r, err := transfer.Run(t.Context(), j)
@@ -351,7 +351,7 @@ func TestAServerThatChangesTheOrderGetsOneAppendAtATime(t *testing.T) {
 			j := job(to, from)
 			j.To, j.Groups = transfer.ToServer(transfer.Server{Client: to.far(protocol).Client, Calls: eventstore.As("app", "secret")}), false
 			notes := strings.Join(run(t, j).Notes, "\n")
-			require.Equal(t, protocol == "TCP", strings.Contains(notes, "does not keep the order of appends in flight"), notes)
+			require.Equal(t, protocol == "TCP", strings.Contains(notes, "can reorder pipelined appends"), notes)
 			require.Equal(t, from.sequence(), to.sequence())
 		})
 	}

@@ -52,7 +52,7 @@ func (t *serverSink) checkProtections(ctx context.Context, p *plan) error {
 			failed[i], err = err, nil
 		} else if err == nil && !to.copied && to.metadata != nil && !sameRules(to.metadata, []byte(projectedMetadata)) &&
 			!sameRules(to.metadata, []byte(changed[i].Metadata)) {
-			failed[i] = errors.New("the target has its own, which the copy would replace: give both sides the same")
+			failed[i] = errors.New("the copy would overwrite different metadata on the target; set the same metadata on both sides")
 		}
 		return err
 	})
@@ -77,10 +77,12 @@ func (t *serverSink) checkProjections(ctx context.Context, p *plan, final bool) 
 		}
 		switch name := strings.TrimPrefix(definition, scope.ProjectionPrefix); t.runsProjection(ctx, p, definition) {
 		case stopped:
-			p.noteEach("these system projections run only in the source: enable them on the target if programs read streams such as $ce-", name)
+			p.noteEach("these system projections run only in the source; "+
+				"enable them on the target if your applications read streams such as $ce-", name)
 		case perhaps:
 			if final {
-				p.noteEach("the target does not show whether these system projections run: check that if programs read streams such as $ce-", name)
+				p.noteEach("the target does not report whether these system projections are running; "+
+					"check that they are if your applications read streams such as $ce-", name)
 			}
 		case runs:
 		}
@@ -127,8 +129,8 @@ func (t *serverSink) settleProtections(ctx context.Context, p *plan, since time.
 		}
 	}
 	for _, o := range t.unsettled() {
-		p.noteEach("a projection opens its stream to everybody when it writes the first link: "+
-			"repeat the command when the target has these streams, to restore their access lists", o.Stream)
+		p.noteEach("a projection makes its stream readable by everyone when it writes the first link; "+
+			"rerun the command once these streams exist on the target, to restore their ACLs", o.Stream)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
-// Source is where streams come from. FromServer and FromFile return one. It serves one run.
+// Source is the origin of a copy, as returned by [FromServer] or [FromFile]. It can be used for only one run.
 type Source interface {
 	// survey adds the streams to the round that have changed since its last call, and sets the groups of the plan.
 	survey(ctx context.Context, p *plan) error
@@ -26,7 +26,7 @@ type Source interface {
 	events(ctx context.Context, p *plan, f func(*stream, *eventstore.Event) error) error
 }
 
-// Sink is where streams go to. ToServer and ToFile return one. It serves one run.
+// Sink is the destination of a copy, as returned by [ToServer] or [ToFile]. It can be used for only one run.
 type Sink interface {
 	// inspect finds out what the sink has of the streams of the round.
 	inspect(ctx context.Context, p *plan) error
@@ -46,64 +46,65 @@ type Sink interface {
 	finish(ctx context.Context, p *plan) error
 }
 
-// Job says what Run copies.
+// Job specifies what [Run] copies.
 type Job struct {
 	From   Source
 	To     Sink
-	ToHTTP *admin.Admin // the HTTP API of the sink, which tells whether its projections run. It may be nil
+	ToHTTP *admin.Admin // the sink's HTTP API, used to check whether its projections are running; may be nil
 	Select scope.Selection
 	Groups bool // copy the groups on the selected streams too, with their parked messages
 
-	// Unordered writes streams side by side. Otherwise the events have the same order in $all as in the source.
+	// Unordered writes streams concurrently. By default, events have the same order in $all as in the source.
 	Unordered bool
-	// AcceptOrder continues an ordered copy although the sink has some events in another order.
+	// AcceptOrder continues an ordered copy even if the sink has some events in a different order.
 	AcceptOrder bool
-	// AcceptAccess copies although users could read more in the sink than in the source.
+	// AcceptAccess continues even if users could read more in the sink than in the source.
 	AcceptAccess bool
 	// DryRun ends the run before the first write.
 	DryRun bool
-	// InUse says that programs may write to the sink already, as they do with eventsrc.Join. Its streams may then have
-	// further events, and they keep their own metadata. A stream that the sink has completely is not deleted or truncated.
-	// A stream that cannot be copied does not stop the others.
+	// InUse indicates that applications may already be writing to the sink, as they do with eventsrc.Join. The sink's
+	// streams may then have additional events, and they keep their own metadata. A stream that has been copied completely
+	// is never deleted or truncated, and a stream that cannot be copied does not stop the others.
 	InUse bool
-	// Stop makes Run follow a server. When the channel is closed, Run copies what is new once more, and returns.
+	// Stop, if not nil, makes Run follow the source server. When the channel is closed, Run copies what is new one last
+	// time and returns.
 	Stop <-chan struct{}
 
-	// Verify is called after each round that is stored, and for the last one after the groups. Its error ends the run. It may
-	// be nil.
+	// Verify, if not nil, is called after each round has been stored, and in the last round after the groups have been
+	// created. An error ends the run.
 	Verify func(context.Context, Round) error
-	// OnPlan is called before the first write. It may be nil.
+	// OnPlan, if not nil, is called before the first write.
 	OnPlan func(Report)
-	// OnRound is called while following, after each round. A round copies what was written during the one before. So the
-	// copy has caught up when a round takes less than a second, or when rounds get no shorter. It may be nil.
+	// OnRound, if not nil, is called after each round while following. Because a round copies what was written during the
+	// previous one, the copy has caught up once a round takes less than a second or rounds stop getting shorter.
 	OnRound  func(caughtUp bool)
 	Progress *Progress // may be nil
 }
 
-// Round describes a round that is stored.
+// Round describes a round that has been stored.
 type Round struct {
-	UpTo eventstore.Position // the sink has what the log of the source has up to here
+	UpTo eventstore.Position // the source's log has been copied up to this position
 	Last bool                // the sink has the groups too
 	Step *Step               // for the progress of the verification
 }
 
-// Report says what a run will copy, or has copied.
+// Report describes what a run will copy or has copied.
 type Report struct {
-	Streams int   // that the sink has at the end, with the deleted ones
-	Deleted int   // of these streams
-	Events  int64 // that are written
+	Streams int   // streams in the sink after the run, including deleted ones
+	Deleted int   // how many of these streams are deleted
+	Events  int64 // events that the run writes
 	Present int64 // events that the sink had before
-	Fillers int64 // that are written
+	Fillers int64 // fillers that the run writes
 	Groups  int
 	Failed  int     // streams that cannot be copied
-	Refused int     // reasons against the whole run
-	Errors  []error // one for each stream and group that cannot be copied, and for each reason against the whole run
+	Refused int     // problems that block the whole run
+	Errors  []error // one for each stream and group that cannot be copied, and for each problem in Refused
 	Notes   []string
 
 	streams []*stream
 }
 
-// Each returns the name of each selected stream, with the reason if it cannot be copied.
+// Each yields the name of each selected stream, with an error if it cannot be copied.
 func (r *Report) Each() iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for _, s := range r.streams {
@@ -115,15 +116,15 @@ func (r *Report) Each() iter.Seq2[string, error] {
 }
 
 var (
-	// ErrNothing says that the source has no selected stream or group, or no stream of the selected category.
+	// ErrNothing means that the source has no selected stream or group, or no stream of the selected category.
 	ErrNothing = errors.New("there is nothing to copy")
-	// ErrIncomplete says that some streams or groups are not copied. Report.Errors has the reasons.
+	// ErrIncomplete means that some streams or groups were not copied. Report.Errors has the reasons.
 	ErrIncomplete = errors.New("the copy is not complete")
-	// ErrRefused says that nothing was written, because the copy would not be complete. Report.Errors has the reasons.
+	// ErrRefused means that nothing was written, because the copy would not be complete. Report.Errors has the reasons.
 	ErrRefused = errors.New("nothing was copied")
 )
 
-// Progress says how far a run is. Another goroutine may read it during the run.
+// Progress tracks how far a run has come. It is safe to read from another goroutine during the run.
 type Progress struct{ step atomic.Pointer[Step] }
 
 // Step is one pass over events.
@@ -134,7 +135,7 @@ type Step struct {
 	Done, Total atomic.Int64 // in any unit. Total is 0 if it is not known
 }
 
-// Step returns the present step, or nil before the first one.
+// Step returns the current step, or nil before the first one.
 func (p *Progress) Step() *Step { return p.step.Load() }
 
 // Begin starts the next step.
@@ -149,8 +150,8 @@ func (p *plan) begin(name string) *Step { return p.Progress.Begin(name) }
 // followEvery is the pause between two rounds.
 const followEvery = 200 * time.Millisecond
 
-// Run copies the selected streams. A nil error says that the sink has all of them as the source had them at one moment
-// of the run. After an error or a kill, another run continues.
+// Run copies the selected streams. If it returns nil, the sink has all of them as they were in the source at some point
+// during the run. After an error or a crash, another run resumes where this one stopped.
 func Run(ctx context.Context, job Job) (Report, error) {
 	if job.Progress == nil {
 		job.Progress = new(Progress)
@@ -228,7 +229,7 @@ func (p *plan) verifyRound(ctx context.Context, last bool) error {
 func (p *plan) announce(r *Report) error {
 	for _, name := range p.Select.Streams {
 		if s := p.byName[name]; s == nil || !s.inRound {
-			p.changed(name).fail("the source does not have this stream")
+			p.changed(name).fail("the stream does not exist in the source")
 		}
 	}
 	inCategory := func(s *stream) bool { return strings.HasPrefix(s.name, p.Select.Category+"-") }

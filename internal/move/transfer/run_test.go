@@ -80,30 +80,30 @@ func TestAHardDeleteAfterACopiedSoftDeleteIsCopied(t *testing.T) {
 func TestARunThatCannotBeCompleteWritesNothing(t *testing.T) {
 	for reason, prepare := range map[string]func(t *testing.T, to, from side){
 		"an event differs": func(_ *testing.T, to, _ side) { to.add("a-1") },
-		"an event differs in both": func(t *testing.T, to, from side) { // a delete must not remove the events of others
+		"an event differs between": func(t *testing.T, to, from side) { // a delete must not remove the events of others
 			to.add("a-1")
 			from.must(from.HardDelete(t.Context(), "a-1", eventstore.Any))
 		},
-		"the target has other events": func(t *testing.T, to, from side) {
+		"the target has additional events": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
 			to.add("a-1")
 		},
-		"would show it again": func(t *testing.T, to, from side) {
+		"would make it readable again": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
 			to.must(to.Delete(t.Context(), "a-1", eventstore.Any))
 		},
-		"has deleted the event 0": func(t *testing.T, to, from side) {
+		"event 0 is deleted": func(t *testing.T, to, from side) {
 			run(t, job(to, from))
 			require.NoError(t, to.TruncateBefore(t.Context(), "a-1", 1))
 		},
-		"its own metadata": func(_ *testing.T, to, _ side) { to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
-		"which the copy would replace": func(t *testing.T, to, from side) {
+		"the stream's metadata on the target": func(_ *testing.T, to, _ side) { to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`) },
+		"the copy would overwrite": func(t *testing.T, to, from side) {
 			from.setMetadata("a-1", `{"$acl":{"$r":"$all"}}`)
 			run(t, job(to, from))
 			to.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
 		},
-		"deleted this stream for ever": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
-		"shows events again": func(t *testing.T, to, from side) {
+		"hard-deleted on the target": func(t *testing.T, to, _ side) { to.must(to.HardDelete(t.Context(), "a-1", eventstore.Any)) },
+		"are readable again": func(t *testing.T, to, from side) {
 			from.setMetadata("a-1", `{"$tb":1}`)
 			run(t, job(to, from))
 			from.setMetadata("a-1", `{}`)
@@ -182,7 +182,7 @@ func TestAScavengeDuringARunIsAnError(t *testing.T) {
 		}
 		r, err := transfer.Run(t.Context(), j)
 		require.ErrorIs(t, err, transfer.ErrIncomplete)
-		require.ErrorContains(t, errors.Join(r.Errors...), "has removed the event 0")
+		require.ErrorContains(t, errors.Join(r.Errors...), "event 0 was removed")
 		run(t, job(to, from))
 		require.Equal(t, from.shown("a-1"), to.shown("a-1"))
 	})
@@ -210,7 +210,7 @@ func TestAnEventThatAllLacksIsAnError(t *testing.T) {
 			})
 			r, err := transfer.Run(t.Context(), job(to, from))
 			require.ErrorIs(t, err, transfer.ErrRefused)
-			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("lacks the event ", number))
+			require.ErrorContains(t, errors.Join(r.Errors...), fmt.Sprint("event ", number, " is missing"))
 		})
 	}
 }
@@ -269,7 +269,7 @@ func TestTheStreamsOfTheServerAreLeftOutWithANote(t *testing.T) {
 		j.AcceptAccess = true
 		r := run(t, j)
 		require.Equal(t, 1, r.Streams)
-		require.Contains(t, notes(r), "default access lists of the server are not copied")
-		require.Contains(t, notes(r), `users are not copied: create them on the target ("app")`)
+		require.Contains(t, notes(r), "server's default ACLs are not copied")
+		require.Contains(t, notes(r), `users are not copied; create them on the target ("app")`)
 	})
 }

@@ -63,8 +63,9 @@ func (s Server) last(ctx context.Context, stream string) (eventstore.ResolvedEve
 	}
 }
 
-// Same reports whether two clients reach the same database, under whatever addresses. It has the same first and last
-// event at the same positions, with the same times. It returns false if a user may not read $all.
+// Same reports whether two clients are connected to the same database, even under different addresses. It compares the
+// IDs, positions and timestamps of the first and last events, and returns false if either user is not allowed to read
+// $all.
 func Same(ctx context.Context, to, from Server) bool {
 	has := func(at eventstore.Checkpoint, want *eventstore.ResolvedEvent) bool {
 		page, _ := to.page(ctx, eventstore.AllStreams, at, 1)
@@ -125,7 +126,7 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 		return next, err
 	}
 	if !next.from.IsStart() && last.Position.Compare(before.end) < 0 {
-		return next, fmt.Errorf("the log ends at %v, but it has reached %v before: the server has lost events", last.Position, before.end)
+		return next, fmt.Errorf("the server has lost events: its log ends at %v, but reached %v earlier", last.Position, before.end)
 	}
 	next.time = last.Event.Created
 	next.end, next.any = last.Position, next.from.IsStart() || last.Position != before.end

@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
-// ToServer returns a sink that writes to a server. It is faster if the user may read $all.
+// ToServer returns a [Sink] that writes to a server. It is faster if the user is allowed to read $all.
 func ToServer(s Server) Sink { return &serverSink{Server: s, appendSize: maxAppendSize} }
 
 type serverSink struct {

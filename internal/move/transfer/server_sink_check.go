@@ -23,7 +23,7 @@ const wrongVersion = math.MaxInt32 - 1
 // check finds what the server would refuse later, and what it would expose.
 func (t *serverSink) check(ctx context.Context, p *plan) error {
 	if t.Client.Transport().ReadOnly() {
-		p.refuse(fmt.Errorf("%w: remove readOnly from the connection string of the target", eventstore.ErrReadOnly))
+		p.refuse(fmt.Errorf("%w; remove readOnly from the target's connection string", eventstore.ErrReadOnly))
 		return nil
 	}
 	t.checkProjections(ctx, p, p.DryRun)
@@ -74,11 +74,11 @@ func (t *serverSink) checkPermissions(ctx context.Context, p *plan) error {
 			_, err = t.Client.Delete(limited, s.name, wrongVersion, t.calls())
 		}
 		if err = unlessConflict(err); errors.Is(err, eventstore.ErrAccessDenied) {
-			s.fail("%w: use an administrator of the target", err)
+			s.fail("%w; connect to the target as an admin", err)
 			return nil
 		}
 		if acl := rulesOf(metadata).ACL; changes && excludesSomebody(&acl) {
-			s.fail("its access list is written first, and may lock this user out: use an administrator of the target")
+			s.fail("its ACL is written first and may lock this user out; connect to the target as an admin")
 		}
 		return err
 	})
@@ -127,7 +127,7 @@ func (t *serverSink) checkSizes(ctx context.Context, p *plan) error {
 		fit := sort.Search(len(large), func(j int) bool { return tooLarge(large[j], large[j].largest[i]) })
 		for _, s := range large[fit:] {
 			if s.err == nil && tooLarge(s, s.largest[i]) { // the server may count in the other way
-				s.fail("%w: the target does not accept one of its events, which has %d bytes: raise its MaxAppendSize, or write to it over TCP",
+				s.fail("%w: the target rejects one of its events, which has %d bytes; raise MaxAppendSize on the target, or write over TCP",
 					eventstore.ErrTooLarge, s.largest[i].bytes())
 			}
 		}

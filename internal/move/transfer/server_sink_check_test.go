@@ -54,7 +54,7 @@ func TestWhatAnOrdinaryUserMayNotWriteIsRefusedFirst(t *testing.T) {
 				}
 				from.add("a-1")
 				prepare(t, to, from)
-				requireRefused(t, to, newJob, "use an administrator of the target")
+				requireRefused(t, to, newJob, "connect to the target as an admin")
 				rest := newJob()
 				rest.Select.Streams = []string{"a-1"}
 				run(t, rest)

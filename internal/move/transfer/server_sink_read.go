@@ -48,7 +48,7 @@ func (t *serverSink) readOn(ctx context.Context, p *plan, name string) error {
 		defer step.Done.Add(1)
 		err := t.readStream(ctx, p, s)
 		if errors.Is(err, eventstore.ErrAccessDenied) {
-			s.fail("%w: use an administrator of the target", err)
+			s.fail("%w; connect to the target as an admin", err)
 			return nil
 		}
 		return err

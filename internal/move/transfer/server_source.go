@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
-// FromServer returns a source that reads $all of a server. The user needs permission to do so.
+// FromServer returns a [Source] that reads from a server. The user needs permission to read $all.
 func FromServer(s Server) Source { return &serverSource{Server: s} }
 
 type serverSource struct {

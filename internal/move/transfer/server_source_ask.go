@@ -103,7 +103,7 @@ func (f *serverSource) ask(ctx context.Context, s *stream, a *answer) error {
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
 	case errors.As(err, &refused):
-		s.fail("the source cannot read the stream, so check its metadata: %w", err)
+		s.fail("the source cannot read the stream (check its metadata): %w", err)
 	default:
 		a.known = true
 		return err
@@ -158,7 +158,7 @@ func (s *stream) settleEnd(a *answer) {
 	case !a.known, !a.found && (from.soft || a.changed), a.last < 0 && a.found:
 	case a.last > from.last && a.next != from.last+1:
 		// See docs/maintainers/protocol.md, "Faults that lose events".
-		s.fail("$all of the source lacks the event %d: if that is so in the next run too, update the server", from.last+1)
+		s.fail("event %d is missing from the source's $all; if a rerun reports the same, upgrade the server", from.last+1)
 	case a.last < from.last, a.last == from.last && a.lastID != uuid.Nil:
 		from.last, from.lastID = a.last, a.lastID
 	}
@@ -182,7 +182,7 @@ func (s *stream) settleFirst(a *answer) {
 		from.soft, from.metadata = false, streammeta.WithTruncateBefore(from.metadata, streammeta.Deleted32+1)
 	}
 	if s.first < from.run {
-		s.fail("$all of the source lacks the event %d, but has events before it: if a scavenge has removed it, truncate the stream before %d",
+		s.fail("event %d is missing from the source's $all, but earlier events are present; if a scavenge removed it, truncate the stream before %d",
 			from.run-1, from.run)
 	}
 }

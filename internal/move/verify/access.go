@@ -65,21 +65,21 @@ func (v *Verifier) compareDefaults(ctx context.Context, r *Report) error {
 		return err
 	})
 	if err != nil {
-		return v.noteRefused(err, "the default access lists are not verified")
+		return v.noteRefused(err, "the default ACLs were not verified")
 	}
-	const advice = "; correct that, or pass --accept access"
+	const advice = "; fix this, or pass --accept access"
 	from, to := &both[source], &both[target]
 	if role := newReader(from.readers(eventstore.AllStreams, &from.ofAll, access.Read), to.readers(eventstore.AllStreams, &to.ofAll, access.Read)); role != "" {
-		v.add(r, eventstore.AllStreams, differs("the role %q may read it only on the target"+advice, role))
+		v.add(r, eventstore.AllStreams, differs("role %q can read it on the target but not in the source"+advice, role))
 	}
 	if len(from.policies) > 0 && !streammeta.Same(from.policies, to.policies) {
-		v.add(r, policySettings, differs("the source has authorization policies, and the target has none or others"+advice))
+		v.add(r, policySettings, differs("the source has authorization policies that are missing or different on the target"+advice))
 	}
 	for _, s := range v.streams {
 		for _, right := range []access.Right{access.Read, access.MetaRead} {
 			role := newReader(from.defaults.Of(s.name)[right], to.defaults.Of(s.name)[right])
 			if t := &s.in[source]; role != "" && s.inSource && t.metadata.rules().ACL[right] == nil && !t.hard {
-				v.add(r, access.SettingsStream, differs("the role %q may read %q or its metadata only on the target"+advice, role, s.name))
+				v.add(r, access.SettingsStream, differs("role %q can read %q or its metadata on the target but not in the source"+advice, role, s.name))
 				return nil
 			}
 		}
@@ -113,7 +113,7 @@ func (d *side) recordProjected(name string, m *metadata) {
 func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 	for _, name := range slices.Sorted(maps.Keys(v.to.projected)) {
 		if v.from.projected[name] == nil {
-			v.notes.add("only the target has its own metadata on streams of projections", quote(name))
+			v.notes.add("these projection streams have custom metadata only on the target", quote(name))
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.from.projected)) {
@@ -129,7 +129,7 @@ func (v *Verifier) compareProjected(ctx context.Context, r *Report) error {
 			}
 		}
 		if key := differentKey(want, got); key != "" {
-			v.add(r, "stream "+quote(name), differs("its metadata differ in %s", key))
+			v.add(r, "stream "+quote(name), differs("its metadata differs in %s", key))
 		}
 	}
 	return nil

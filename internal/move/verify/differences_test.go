@@ -80,79 +80,79 @@ func TestEachPlantedDifferenceIsFound(t *testing.T) {
 		err     error
 		problem string
 	}{
-		"id":             {withOther(func(e *eventstore.EventData) { e.ID = uuid.New() }), differs, `stream "a-1": the event 3 has another id`},
-		"type":           {withOther(func(e *eventstore.EventData) { e.Type = "Added" }), differs, "the event 3 has another type"},
-		"JSON flag":      {withOther(func(e *eventstore.EventData) { e.JSON = false }), differs, "the event 3 has another JSON flag"},
-		"data":           {withOther(func(e *eventstore.EventData) { e.Data = []byte("2") }), differs, "the event 3 has other data"},
-		"event metadata": {withOther(func(e *eventstore.EventData) { e.Metadata = nil }), differs, "the event 3 has other metadata"},
-		"filler":         {withOther(func(e *eventstore.EventData) { e.Type = "$filler" }), differs, "the event 3 has a filler in its place"},
-		"missing events": {func(p pair) { p.from.add("a-1/3", "a-1/4") }, behind, "the target lacks the events from 3 to 4"},
-		"missing stream": {func(p pair) { p.from.add("größe\n/0") }, behind, `stream "größe\n": the target does not have it`},
-		"further event":  {func(p pair) { p.to.add("a-1/3") }, differs, "its last one is 3, and that of the source is 2"},
+		"id":             {withOther(func(e *eventstore.EventData) { e.ID = uuid.New() }), differs, `stream "a-1": event 3 has a different ID`},
+		"type":           {withOther(func(e *eventstore.EventData) { e.Type = "Added" }), differs, "event 3 has a different type"},
+		"JSON flag":      {withOther(func(e *eventstore.EventData) { e.JSON = false }), differs, "event 3 has a different JSON flag"},
+		"data":           {withOther(func(e *eventstore.EventData) { e.Data = []byte("2") }), differs, "event 3 has different data"},
+		"event metadata": {withOther(func(e *eventstore.EventData) { e.Metadata = nil }), differs, "event 3 has different metadata"},
+		"filler":         {withOther(func(e *eventstore.EventData) { e.Type = "$filler" }), differs, "event 3 has a filler in its place"},
+		"missing events": {func(p pair) { p.from.add("a-1/3", "a-1/4") }, behind, "the target is missing events 3 to 4"},
+		"missing stream": {func(p pair) { p.from.add("größe\n/0") }, behind, `stream "größe\n": it is missing from the target`},
+		"further event":  {func(p pair) { p.to.add("a-1/3") }, differs, "the last event number is 3 on the target and 2 in the source"},
 		"visible filler": {func(p pair) {
 			p.both(func(s side) { s.setMetadata("c-1", `{"$maxAge":60}`) })
 			p.from.add("c-1/0")
 			time.Sleep(time.Hour)
 			p.to.write("c-1", "$filler", "")
-		}, differs, "the target shows the filler 0"},
+		}, differs, "filler 0 is visible on the target"},
 		"last number of a deleted stream": {func(p pair) {
 			p.from.add("a-1/3")
 			p.both(func(s side) { s.softDelete("a-1") })
-		}, behind, "the target lacks the events from 3 to 3"},
+		}, behind, "the target is missing events 3 to 3"},
 		"last number of a truncated stream": {func(p pair) {
 			p.to.add("a-1/3")
 			p.both(func(s side) { s.setMetadata("a-1", `{"$tb":9}`) })
-		}, differs, "the target has further events"},
+		}, differs, "the target has additional events"},
 		"event that is only in $all of the source": {func(p pair) {
 			p.from.add("c-X/0")
 			p.from.rename("c-X", "c-1")
 			p.both(func(s side) { s.setMetadata("c-1", "{}") })
 			p.to.add("c-1/0")
-		}, differs, "the target has further events"},
+		}, differs, "the target has additional events"},
 
-		"truncated on the target":    {withMetadata("a-1", "", `{"$tb":2}`), differs, "the source shows the event 1, and the target does not"},
-		"all hidden on the target":   {withMetadata("a-1", "", `{"$tb":3}`), differs, "the source shows the event 0, and the target does not"},
-		"truncated in the source":    {withMetadata("a-1", `{"$tb":2}`, ""), behind, "the target shows the event 0, and the source does not"},
-		"$tb that hides the future":  {withMetadata("a-1", `{"$tb":3}`, `{"$tb":4}`), differs, "its metadata differ in $tb"},
-		"$tb that is too low":        {withMetadata("a-1", `{"$tb":9}`, `{"$tb":3}`), differs, "its metadata differ in $tb"},
-		"lost access list":           {withMetadata("a-1", `{"$acl":{"$r":"bank"},}`, "{}"), differs, "its metadata differ in $acl"},
-		"empty list of roles":        {withMetadata("a-1", `{"$acl":{"$w":[]}}`, `{"$acl":{}}`), differs, "its metadata differ in $acl"},
+		"truncated on the target":    {withMetadata("a-1", "", `{"$tb":2}`), differs, "event 1 is readable in the source but not on the target"},
+		"all hidden on the target":   {withMetadata("a-1", "", `{"$tb":3}`), differs, "event 0 is readable in the source but not on the target"},
+		"truncated in the source":    {withMetadata("a-1", `{"$tb":2}`, ""), behind, "event 0 is readable on the target but not in the source"},
+		"$tb that hides the future":  {withMetadata("a-1", `{"$tb":3}`, `{"$tb":4}`), differs, "its metadata differs in $tb"},
+		"$tb that is too low":        {withMetadata("a-1", `{"$tb":9}`, `{"$tb":3}`), differs, "its metadata differs in $tb"},
+		"lost access list":           {withMetadata("a-1", `{"$acl":{"$r":"bank"},}`, "{}"), differs, "its metadata differs in $acl"},
+		"empty list of roles":        {withMetadata("a-1", `{"$acl":{"$w":[]}}`, `{"$acl":{}}`), differs, "its metadata differs in $acl"},
 		"ignored on the target":      {withMetadata("a-1", `{"$acl":{"$r":"bank"}}`, `{"$acl":{"$r":"bank"},"$tb":"0"}`), differs, "$acl"},
-		"obeyed only on the target":  {withMetadata("a-1", `{"$maxCount":"9"}`, `{"$maxCount":9}`), differs, "its metadata differ in $maxCount"},
-		"$maxAge":                    {withMetadata("a-1", `{"$maxAge":900}`, `{"$maxAge":901}`), differs, "its metadata differ in $maxAge"},
-		"custom key":                 {withMetadata("a-1", `{"owner":"ada"}`, `{"owner":"bob"}`), differs, `its metadata differ in "owner"`},
-		"metadata without events":    {withMetadata("c-1", `{"$maxCount":1}`, ""), behind, `stream "c-1": its metadata differ in $maxCount`},
-		"access list of a category":  {withMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`, ""), differs, `stream "$ce-a": its metadata differ in $acl`},
+		"obeyed only on the target":  {withMetadata("a-1", `{"$maxCount":"9"}`, `{"$maxCount":9}`), differs, "its metadata differs in $maxCount"},
+		"$maxAge":                    {withMetadata("a-1", `{"$maxAge":900}`, `{"$maxAge":901}`), differs, "its metadata differs in $maxAge"},
+		"custom key":                 {withMetadata("a-1", `{"owner":"ada"}`, `{"owner":"bob"}`), differs, `its metadata differs in "owner"`},
+		"metadata without events":    {withMetadata("c-1", `{"$maxCount":1}`, ""), behind, `stream "c-1": its metadata differs in $maxCount`},
+		"access list of a category":  {withMetadata("$ce-a", `{"$acl":{"$r":"bank"}}`, ""), differs, `stream "$ce-a": its metadata differs in $acl`},
 		"access list of a deleted":   {withMetadata("a-1", `{"$tb":9223372036854775807,"$acl":{"$w":"x"}}`, `{"$tb":9223372036854775807}`), differs, "$acl"},
 		"soft delete in the source":  {func(p pair) { p.from.softDelete("a-1") }, behind, "soft-deleted in the source, but not"},
 		"soft delete on the target":  {func(p pair) { p.to.softDelete("a-1") }, differs, "soft-deleted on the target, but not"},
 		"hard delete in the source":  {func(p pair) { p.from.hardDelete("a-1"); p.to.softDelete("a-1") }, behind, "hard-deleted in the source, but not"},
 		"hard delete on the target":  {func(p pair) { p.to.hardDelete("a-1") }, differs, "hard-deleted on the target, but not"},
 		"order":                      {func(p pair) { p.from.add("a-1/3", "b-1/1"); p.to.add("b-1/1", "a-1/3") }, differs, `has "1@b-1", where the source has "3@a-1"`},
-		"default access lists":       {func(p pair) { p.from.write("$settings", "settings", private) }, differs, `the role "$all" may read "a-1"`},
-		"$all that others may read":  {withMetadata(all, "", `{"$acl":{"$r":"ops"}}`), differs, `$all: the role "ops" may read it`},
+		"default access lists":       {func(p pair) { p.from.write("$settings", "settings", private) }, differs, `role "$all" can read "a-1"`},
+		"$all that others may read":  {withMetadata(all, "", `{"$acl":{"$r":"ops"}}`), differs, `$all: role "ops" can read it`},
 		"policies that are not set":  {func(p pair) { p.from.write("$authorization-policy-settings", "set", `{"a":1}`) }, differs, "authorization policies"},
-		"missing group":              {func(p pair) { p.from.group("a::1", "g", start) }, behind, `group "g" of "a::1": the target does not have it`},
-		"group that skips":           {withGroups("a-1", eventstore.At(1), eventstore.At(2)), differs, "it skips the event 1"},
-		"group that repeats":         {withGroups("a-1", eventstore.At(2), eventstore.At(1)), behind, "it gets the event 1 again"},
-		"group at the end":           {withGroups("a-1", eventstore.End, start), behind, "it gets the event 0 again"},
-		"group on a category":        {withGroups("$ce-a", eventstore.At(2), eventstore.At(3)), differs, `it skips "0@a-2"`},
-		"group on an event type":     {withGroups("$et-added", eventstore.At(2), eventstore.At(1)), behind, `it gets "0@b-1" again`},
-		"group beyond its category":  {withGroups("$ce-a", eventstore.At(4), eventstore.At(5)), behind, "the stream has not reached that"},
-		"group at the end of target": {withGroups(all, start, eventstore.End), differs, `it skips "0@a-1"`},
+		"missing group":              {func(p pair) { p.from.group("a::1", "g", start) }, behind, `group "g" of "a::1": it is missing from the target`},
+		"group that skips":           {withGroups("a-1", eventstore.At(1), eventstore.At(2)), differs, "it would skip event 1"},
+		"group that repeats":         {withGroups("a-1", eventstore.At(2), eventstore.At(1)), behind, "it would receive event 1 again"},
+		"group at the end":           {withGroups("a-1", eventstore.End, start), behind, "it would receive event 0 again"},
+		"group on a category":        {withGroups("$ce-a", eventstore.At(2), eventstore.At(3)), differs, `it would skip "0@a-2"`},
+		"group on an event type":     {withGroups("$et-added", eventstore.At(2), eventstore.At(1)), behind, `it would receive "0@b-1" again`},
+		"group beyond its category":  {withGroups("$ce-a", eventstore.At(4), eventstore.At(5)), behind, "the stream has not reached yet"},
+		"group at the end of target": {withGroups(all, start, eventstore.End), differs, `it would skip "0@a-1"`},
 		"checkpoint that is not copied": {func(p pair) {
 			withGroups(all, start, start)(p)
 			p.from.checkpoint(all, "g", `"`+p.from.positionAt("a-1/0").String()+`"`)
-		}, behind, `it gets "0@a-1" again`},
+		}, behind, `it would receive "0@a-1" again`},
 		"group that began at the end before an event": {func(p pair) {
 			p.from.group("a-1", "g", eventstore.End)
 			p.add("a-1/3")
 			p.to.group("a-1", "g", eventstore.End)
-		}, differs, "it skips the event 3"},
+		}, differs, "it would skip event 3"},
 		"setting": {func(p pair) {
 			p.from.group("a-1", "g", start)
 			p.to.group("a-1", "g", start, func(s *persistent.Settings) { s.MaxRetries = 3 })
-		}, differs, "its setting maxRetryCount is 3 on the target, and 10 in the source"},
+		}, differs, "its setting maxRetryCount is 3 on the target but 10 in the source"},
 		"filter": {func(p pair) {
 			p.from.group(all, "g", start, where("a-"))
 			p.to.group(all, "g", start, where("b-"))
@@ -160,12 +160,12 @@ func TestEachPlantedDifferenceIsFound(t *testing.T) {
 		"filtered group that skips": {func(p pair) {
 			p.from.group(all, "g", start, where("b-"))
 			p.to.group(all, "g", p.to.at("a-1/1"), where("b-"))
-		}, differs, `it skips "0@b-1"`},
+		}, differs, `it would skip "0@b-1"`},
 		"lost parked message": {func(p pair) {
 			withGroups(all, start, start)(p)
 			p.from.park(all, "g", "0@a-1", "0@a-1")
 			p.to.park(all, "g", "0@a-1")
-		}, behind, `the target lacks the parked message "0@a-1"`},
+		}, behind, `the target is missing the parked message "0@a-1"`},
 		"parked link to another event": {func(p pair) {
 			withGroups("$ce-a", start, start)(p)
 			p.from.park("$ce-a", "g", "1@$ce-a")
@@ -175,7 +175,7 @@ func TestEachPlantedDifferenceIsFound(t *testing.T) {
 			withGroups("a-1", start, start)(p)
 			p.both(func(s side) { s.park("a-1", "g", "1@a-1") })
 			p.from.setMetadata("$persistentsubscription-a-1::g-parked", `{"$acl":{"$r":"ops"}}`)
-		}, differs, "the metadata of its parked messages differ in $acl"},
+		}, differs, "the metadata of its parked messages differs in $acl"},
 	} {
 		withVerified(t, name, verify.Options{}, func(t *testing.T, p pair, v *verify.Verifier) {
 			tt.plant(p)
@@ -191,11 +191,11 @@ func TestWhatOnlyTheTargetHasOfGroupsIsANoteAfterACopy(t *testing.T) {
 		plant         func(pair)
 		problem, note string
 	}{
-		"group": {func(p pair) { p.to.group("a-1", "g", start) }, "only the target has it", "groups that the source does not have"},
+		"group": {func(p pair) { p.to.group("a-1", "g", start) }, "it exists only on the target", "groups exist only on the target"},
 		"checkpoint": {func(p pair) {
 			withGroups("a-1", start, start)(p)
 			p.to.checkpoint("a-1", "g", "1")
-		}, "it skips the event 0", "their own checkpoint on the target"},
+		}, "it would skip event 0", "saved a checkpoint on the target"},
 	} {
 		withVerified(t, name, verify.Options{}, func(t *testing.T, p pair, v *verify.Verifier) {
 			tt.plant(p)
@@ -235,13 +235,13 @@ func TestEachLegitimateDifferencePasses(t *testing.T) {
 		}},
 		"accepted defaults": {func(p pair) { p.from.write("$settings", "settings", private) }, verify.Options{AcceptAccess: true}, ""},
 		"accepted order":    {func(p pair) { p.from.add("a-1/3", "b-1/1"); p.to.add("b-1/1", "a-1/3") }, verify.Options{Unordered: true}, ""},
-		"own stream":        {change: func(p pair) { p.to.add("c-1/0"); p.to.group("c-1", "g", start) }, note: `source does not have, which stay ("c-1")`},
-		"own metadata":      {change: withMetadata("$ce-a", "", `{"$acl":{"$r":"x"}}`), note: `only the target has its own metadata`},
+		"own stream":        {change: func(p pair) { p.to.add("c-1/0"); p.to.group("c-1", "g", start) }, note: `only on the target are left unchanged ("c-1")`},
+		"own metadata":      {change: withMetadata("$ce-a", "", `{"$acl":{"$r":"x"}}`), note: `custom metadata only on the target`},
 		"late delete": {change: func(p pair) {
 			p.from.hardDelete("a-2")
 			p.add("a-1/3")
 			p.to.hardDelete("a-2")
-		}, note: `are deleted later in $all of the target than in that of the source, as in copies by earlier releases ("a-2")`},
+		}, note: `come later in the target's $all than in the source's, as they do in copies made by earlier releases ("a-2")`},
 		"fillers": {change: func(p pair) {
 			p.both(func(s side) { s.setMetadata("c-1", `{"$tb":2}`) })
 			p.from.add("b-1/1", "c-1/0", "c-1/1", "c-1/2")

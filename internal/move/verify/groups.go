@@ -17,10 +17,11 @@ import (
 )
 
 const (
-	noteGroupLater    = "groups have changed in the source since they were copied: stop their consumers, and repeat the command"
-	noteGroupRuns     = "groups have their own checkpoint on the target, which differs from that in the source: if that was only a test, delete them there and repeat the copy"
-	noteGroupOnly     = "the target has groups that the source does not have"
-	noteGroupPosition = "the positions of groups are not verified, because "
+	noteGroupLater = "groups have changed in the source since they were copied; stop their consumers and rerun the command"
+	noteGroupRuns  = "groups have saved a checkpoint on the target that differs from the source's; if that was only a test, " +
+		"delete them on the target and rerun the copy"
+	noteGroupOnly     = "some groups exist only on the target"
+	noteGroupPosition = "the positions of these groups were not verified, because "
 )
 
 type groupKey struct{ stream, name string }
@@ -104,9 +105,9 @@ func (d *side) readStamp(ctx context.Context, g *groupconfig.Group) (s stamp, er
 	return s, err
 }
 
-// RememberGroups records the state of the groups of the source. Call it before the last round of a copy. After then can tell
-// a group that has changed since from one that was copied wrong. Without that call, or if it fails, each is the latter. It
-// may be called during After.
+// RememberGroups records the state of the source's groups. Call it before the last round of a copy, so that
+// [Verifier.After] can distinguish a group that has changed since then from one that was copied incorrectly. If it is
+// not called or fails, every difference counts as an incorrect copy. It is safe to call concurrently with After.
 func (v *Verifier) RememberGroups(ctx context.Context) {
 	if !v.Groups {
 		return
@@ -169,7 +170,7 @@ func (v *Verifier) compareGroups(ctx context.Context, r *Report) error {
 		if s := v.byName[key.stream]; byKey[key] != nil {
 			byKey[key].in[target] = &stored[target][i]
 		} else if v.alone && (s != nil && s.inSource || scope.OfServer(key.stream)) {
-			v.add(r, key.String(), differs("only the target has it; delete it there, or pass --no-groups"))
+			v.add(r, key.String(), differs("it exists only on the target; delete it there, or pass --no-groups"))
 		} else {
 			v.notes.add(noteGroupOnly, key.String())
 		}
@@ -206,7 +207,7 @@ func (v *Verifier) groupsRefused(r *Report, err error) error {
 		}
 	}
 	if err == nil {
-		v.notes.add("the source has no groups, and those of the target are not verified, because "+p.text, "")
+		v.notes.add("the source has no groups, and the target's groups were not verified, because "+p.text, "")
 	}
 	return err
 }
@@ -215,14 +216,16 @@ func (v *Verifier) compareGroup(ctx context.Context, g *group) (*problem, error)
 	from, to := g.in[source], g.in[target]
 	switch {
 	case to == nil:
-		return behind("the target does not have it"), nil
+		return behind("it is missing from the target"), nil
 	case from.Filter.String() != to.Filter.String():
-		return differs("its filter is %s on the target, and %s in the source", cmp.Or(to.Filter.String(), "none"), cmp.Or(from.Filter.String(), "none")), nil
+		return differs("its filter is %s on the target but "+
+			"%s in the source", cmp.Or(to.Filter.String(), "none"), cmp.Or(from.Filter.String(), "none")), nil
 	}
 	want, got := reflect.ValueOf(effective(from)), reflect.ValueOf(effective(to))
 	for i := range want.NumField() {
 		if !want.Field(i).Equal(got.Field(i)) {
-			return differs("its setting %s is %#v on the target, and %#v in the source", want.Type().Field(i).Tag.Get("json"), got.Field(i), want.Field(i)), nil
+			return differs("its setting %s is %#v on the target but "+
+				"%#v in the source", want.Type().Field(i).Tag.Get("json"), got.Field(i), want.Field(i)), nil
 		}
 	}
 	if p, err := v.findPlaces(ctx, g); p != nil || err != nil {
@@ -247,9 +250,10 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 	switch {
 	case p != nil:
 	case g.skipped != "":
-		p = differs("on the target it skips %s, which it has not handled in the source; if only a test has used it there, delete it", g.skipped)
+		p = differs("on the target it would skip %s, which it has not handled in the source; if only a test has used it on the target, "+
+			"delete it there", g.skipped)
 	case g.repeated != "" && g.places[source].exact:
-		p, harmless = behind("on the target it gets %s again, which it has handled in the source", g.repeated), true
+		p, harmless = behind("on the target it would receive %s again, which it has already handled in the source", g.repeated), true
 	default:
 		return nil
 	}
@@ -271,7 +275,7 @@ func (v *Verifier) addGroup(ctx context.Context, r *Report, g *group) error {
 			return nil
 		}
 		if explained {
-			p = behind("%s; it has changed in the source during the last round", p.text)
+			p = behind("%s; it changed in the source during the last round", p.text)
 		}
 	}
 	v.add(r, g.String(), p)

@@ -93,7 +93,8 @@ func (v *Verifier) readLogs(ctx context.Context, upTo *eventstore.Position) erro
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
 		} else if lost {
-			v.notes.add(d.String()+" has lost the last event of its log, by a restart with other data or by a scavenge, so everything is compared again", "")
+			v.notes.add(d.String()+" no longer has the last event of its log, because it restarted with different data or ran a scavenge, "+
+				"so everything is compared again", "")
 			v.startOver()
 		}
 	}

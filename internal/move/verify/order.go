@@ -159,9 +159,9 @@ func (v *Verifier) checkMismatch(ctx context.Context, from, to *walk) error {
 	const advice = "; if no reader needs the order, pass --accept order"
 	switch {
 	case from.event.stream == nil:
-		v.order.problem = differs("only that of the target has %v at %v"+advice, to.event, to.position)
+		v.order.problem = differs("only the target's log has %v at %v"+advice, to.event, to.position)
 	case to.event.stream == nil:
-		v.order.problem = differs("only that of the source has %v at %v"+advice, from.event, from.position)
+		v.order.problem = differs("only the source's log has %v at %v"+advice, from.event, from.position)
 	default:
 		v.order.problem = differs("the order differs: at %v the target has %v, where the source has %v"+advice, to.position, to.event, from.event)
 	}

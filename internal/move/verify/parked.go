@@ -95,10 +95,10 @@ func (v *Verifier) compareParked(ctx context.Context, g *group) (*problem, error
 	case extra >= 0 && !used:
 		return differs("only the target has the parked message %.200q", messages[extra]), nil
 	case lacking >= 0:
-		return behind("the target lacks the parked message %.200q", messages[lacking]), nil
+		return behind("the target is missing the parked message %.200q", messages[lacking]), nil
 	case used:
 	case count > 0 && differentKey(own[source], own[target]) != "":
-		return differs("the metadata of its parked messages differ in %s", differentKey(own[source], own[target])), nil
+		return differs("the metadata of its parked messages differs in %s", differentKey(own[source], own[target])), nil
 	}
 	return nil, nil
 }

@@ -48,17 +48,17 @@ func (d *side) readPlace(ctx context.Context, g *groupconfig.Group, useCheckpoin
 	}
 	if p.stored = e != nil && !strings.Contains(string(e.Event.Data), "-"); p.stored && useCheckpoint {
 		if p.at.UnmarshalText([]byte("after "+strings.Trim(strings.TrimSpace(string(e.Event.Data)), `"`))) != nil {
-			return p, "their checkpoints have an unknown form", nil //nolint:nilerr // the caller adds a note
+			return p, "their checkpoints have an unknown format", nil //nolint:nilerr // the caller adds a note
 		}
 		return p, "", nil
 	}
 	if g.Err != nil {
-		return p, "their settings have an unknown form", nil //nolint:nilerr // the caller adds a note
+		return p, "their settings have an unknown format", nil //nolint:nilerr // the caller adds a note
 	}
 	if p.at.IsEnd() {
 		created, known := d.creationOf(keyOf(g))
 		if !known {
-			return p, "they begin at the end, and the time of their creation is not known", nil
+			return p, "they start at the end of the stream and their creation time is unknown", nil
 		}
 		if p.at, p.exact = eventstore.At(created.last+1), created.exact; scope.Renumbered(g.Stream) {
 			p.at = eventstore.AfterPosition(created.position)
@@ -92,9 +92,9 @@ func (v *Verifier) findPlaces(ctx context.Context, g *group) (*problem, error) {
 		want, got = max(want, first), max(got, first)
 	}
 	if got > want {
-		g.skipped = "the event " + itoa(want)
+		g.skipped = "event " + itoa(want)
 	} else if got < want {
-		g.repeated = "the event " + itoa(got)
+		g.repeated = "event " + itoa(got)
 	}
 	return nil, nil
 }
@@ -127,11 +127,11 @@ func (v *Verifier) findPositions(ctx context.Context, g *group) (*problem, error
 			}
 			switch {
 			case link == nil && d == v.to && g.places[source].position != afterLog:
-				return behind("on the target it continues at %d, and the stream has not reached that: let the projections run", next), nil
+				return behind("on the target it resumes at %d, which the stream has not reached yet; let the projections catch up", next), nil
 			case link == nil:
 				p.position = afterLog
 			case json.Unmarshal(link.Metadata, &about) != nil || about.Commit == nil:
-				v.notes.add(noteGroupPosition+"their links do not have the positions of the events", g.String())
+				v.notes.add(noteGroupPosition+"their links do not record the positions of the events", g.String())
 				return nil, nil //nolint:nilerr // the note says it
 			default:
 				if p.position = (eventstore.Position{Commit: *about.Commit, Prepare: about.Prepare}); link.Number < next {
@@ -221,7 +221,7 @@ func (v *Verifier) comparePositionsInLog(ctx context.Context, groups []*group) e
 		for _, g := range s.groups {
 			if g.repeated != "" && g.places[target].position.Commit <= own {
 				g.repeated = ""
-				v.notes.add("groups get some events again, because they begin before events that only the target has", g.String())
+				v.notes.add("groups will receive some events again, because they start before events that exist only on the target", g.String())
 			}
 		}
 		return err
@@ -262,7 +262,7 @@ func (v *Verifier) compareStretch(ctx context.Context, groups []*group, first, l
 	for i, g := range groups {
 		gets[i] = g.filter(categoryOf)
 		if where := g.in[source].Filter.Where(); !where.IsZero() && where.CheckMatch() != nil {
-			v.notes.add("groups were compared by all events, because only a server can apply their filters", g.String())
+			v.notes.add("the positions of these groups were compared without their filters, which only a server can evaluate", g.String())
 		}
 	}
 	return read(v.to, func(e event, r *eventstore.ResolvedEvent) {

@@ -184,7 +184,7 @@ func refused(err error) (*problem, error) {
 	switch {
 	case !errors.As(err, &read):
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		return &problem{kind: isUnreadable, text: fmt.Sprintf("the user of %v lacks the permission to read it", read.side)}, nil
+		return &problem{kind: isUnreadable, text: fmt.Sprintf("the user of %v is not allowed to read it", read.side)}, nil
 	case errors.As(err, &server):
 		return differs("%v cannot read it: %v", read.side, server), nil
 	}

@@ -8,30 +8,30 @@ import (
 	"sync"
 )
 
-// MaxProblems is how many problems a report names.
+// MaxProblems is the maximum number of problems that a [Report] lists.
 const MaxProblems = 20
 
 // Report is the result of a round.
 type Report struct {
-	Streams int   // that the source has, with the deleted ones. Only the last round counts them
-	Events  int64 // that are equal on both servers
-	Groups  int   // that the source has
+	Streams int   // streams in the source, including deleted ones; counted only in the last round
+	Events  int64 // events that are equal on both servers
+	Groups  int   // groups in the source
 
 	Different  int      // streams, groups and settings that differ
-	Behind     int      // those of which the target only lacks the latest changes
-	Unreadable int      // those that a user may not read
+	Behind     int      // those for which the target is only missing the latest changes
+	Unreadable int      // those that the user is not allowed to read
 	Problems   []string // the first MaxProblems of these, with the differences first
-	Notes      []string // what is no difference or was not verified, and should be known
+	Notes      []string // harmless differences, and anything that was not verified
 }
 
 var (
-	// ErrDiffers says that the target has something that the source does not have, or lacks what a copy has written.
+	// ErrDiffers means that the target has something that the source does not, or is missing something that a copy wrote.
 	ErrDiffers = errors.New("the target differs from the source")
-	// ErrBehind says that the target only lacks the latest changes of the source.
+	// ErrBehind means that the target is only missing the source's latest changes.
 	ErrBehind = errors.New("the target is behind the source")
-	// ErrUnreadable says that no difference was found, but a user may not read some streams.
+	// ErrUnreadable means that no difference was found, but the user is not allowed to read some streams.
 	ErrUnreadable = errors.New("the verification is not complete")
-	// ErrNothing says that the source does not have what is selected.
+	// ErrNothing means that the selected streams do not exist in the source.
 	ErrNothing = errors.New("there is nothing to verify")
 )
 
@@ -95,11 +95,12 @@ func (v *Verifier) add(r *Report, subject string, p *problem) {
 }
 
 const (
-	noteOnlyTarget = "the target has streams that the source does not have, which stay"
-	noteLater      = "the source has changed streams since they were copied: stop the writers, and repeat the command"
-	noteBlind      = "the user may not read $all of the target, so these are not verified: the order of $all, the positions of groups " +
-		"on $all and on projections, streams that only the target has, and what others write there during the verification"
-	noteLateDelete = "streams are deleted later in $all of the target than in that of the source, as in copies by earlier releases"
+	noteOnlyTarget = "streams that exist only on the target are left unchanged"
+	noteLater      = "streams have changed in the source since they were copied; stop the writers and rerun the command"
+	noteBlind      = "the user is not allowed to read $all on the target, so the following were not verified: the order of $all, " +
+		"the positions of groups on $all and on projection streams, streams that exist only on the target, " +
+		"and other clients' writes to the target during the verification"
+	noteLateDelete = "the deletes of these streams come later in the target's $all than in the source's, as they do in copies made by earlier releases"
 )
 
 // examples is how many names a note has.

@@ -24,11 +24,11 @@ func TestAServerThatHasLostEventsIsNoticed(t *testing.T) {
 		backup  []string // the original has a-1/0, b-1/0 and b-1/1
 		problem [2]string
 	}{
-		"empty":        {nil, [2]string{"the target has further events", "the target does not have it"}},
-		"older":        {[]string{"a-1/0", "b-1/0"}, [2]string{"the target has further events", "the target lacks the events from 1 to 1"}},
-		"lost stream":  {[]string{"a-1/0"}, [2]string{`"b-1": the target has further events`, `"b-1": the target does not have it`}},
-		"as long":      {[]string{"a-1/0", "b-1/0", "b-1/x"}, [2]string{"the event 1 has another id", "the event 1 has another id"}},
-		"grown longer": {[]string{"a-1/0", "b-1/0", "other/0", "$stats-1/0"}, [2]string{"the target has further events", "the target lacks the events"}},
+		"empty":        {nil, [2]string{"the target has additional events", "it is missing from the target"}},
+		"older":        {[]string{"a-1/0", "b-1/0"}, [2]string{"the target has additional events", "the target is missing events 1 to 1"}},
+		"lost stream":  {[]string{"a-1/0"}, [2]string{`"b-1": the target has additional events`, `"b-1": it is missing from the target`}},
+		"as long":      {[]string{"a-1/0", "b-1/0", "b-1/x"}, [2]string{"event 1 has a different ID", "event 1 has a different ID"}},
+		"grown longer": {[]string{"a-1/0", "b-1/0", "other/0", "$stats-1/0"}, [2]string{"the target has additional events", "the target is missing events"}},
 	} {
 		for i, restored := range []string{"source", "target"} {
 			t.Run(name+" "+restored, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestAServerThatHasLostEventsIsNoticed(t *testing.T) {
 					r.Restore()
 					report, err := v.After(t.Context(), verify.Round{UpTo: upTo})
 					require.Error(t, err)
-					require.Contains(t, notes(report), "the "+restored+" has lost the last event")
+					require.Contains(t, notes(report), "the "+restored+" no longer has the last event")
 					require.Contains(t, fmt.Sprint(report.Problems), tt.problem[i])
 				})
 			})
@@ -59,7 +59,7 @@ func TestATargetThatLosesEventsDuringTheLastRoundIsNoticed(t *testing.T) {
 		v := p.verifier(verify.Options{})
 		passes(t)(p.after(v, false))
 		p.from.during(messages.ReadStreamEventsBackward, r.Restore)
-		fails(t, differs, "the target: it has lost events during the verification")(p.after(v, true))
+		fails(t, differs, "the target: it lost events during the verification")(p.after(v, true))
 	})
 }
 
@@ -87,7 +87,7 @@ func TestWhatTheSourceChangesAfterARoundIsVerifiedLater(t *testing.T) {
 			passes(t)(v.After(t.Context(), round))
 
 			round.Last = true
-			require.Contains(t, notes(passes(t)(p.verifier(verify.Options{}).After(t.Context(), round))), "the source has changed streams")
+			require.Contains(t, notes(passes(t)(p.verifier(verify.Options{}).After(t.Context(), round))), "streams have changed in the source")
 			fails(t, behind, "the writers were not stopped")(p.verifier(verify.Options{Stopped: true}).After(t.Context(), round))
 			passes(t)(p.verifier(verify.Options{Stopped: true, Select: scope.Selection{Category: "b"}}).After(t.Context(), round))
 
@@ -102,7 +102,7 @@ func TestALaterChangeDoesNotHideADifference(t *testing.T) {
 		withOther(func(e *eventstore.EventData) { e.Data = nil })(p)
 		round := verify.Round{UpTo: p.from.end()}
 		p.from.add("a-1/5")
-		fails(t, differs, "the event 3 has other data")(v.After(t.Context(), round))
+		fails(t, differs, "event 3 has different data")(v.After(t.Context(), round))
 	})
 	withVerified(t, "in events that are shown again", verify.Options{}, func(t *testing.T, p pair, v *verify.Verifier) {
 		p.both(func(s side) { s.setMetadata("c-1", `{"$maxCount":1}`) })
@@ -111,7 +111,7 @@ func TestALaterChangeDoesNotHideADifference(t *testing.T) {
 		p.add("c-1/1")
 		passes(t)(p.after(v, false))
 		p.both(func(s side) { s.setMetadata("c-1", "{}") })
-		fails(t, differs, "the event 0 has another id")(p.after(v, false))
+		fails(t, differs, "event 0 has a different ID")(p.after(v, false))
 	})
 }
 
@@ -121,8 +121,8 @@ func TestAGroupThatChangesAfterItWasCopied(t *testing.T) {
 		problem string // for a copy whose consumers must have stopped
 	}{
 		"checkpoint": {func(s side) { s.checkpoint("a-1", "g", "1") }, ""},
-		"parked":     {func(s side) { s.park("a-1", "g", "1@a-1") }, "it has changed in the source during the last round"},
-		"new group":  {func(s side) { s.group("a-2", "g", start) }, "it has changed in the source during the last round"},
+		"parked":     {func(s side) { s.park("a-1", "g", "1@a-1") }, "it changed in the source during the last round"},
+		"new group":  {func(s side) { s.group("a-2", "g", start) }, "it changed in the source during the last round"},
 	} {
 		withVerified(t, name, verify.Options{}, func(t *testing.T, p pair, v *verify.Verifier) {
 			withGroups("a-1", start, start)(p)
@@ -149,7 +149,7 @@ func TestANewCheckpointDoesNotExplainALostParkedMessage(t *testing.T) {
 		p.from.park("a-1", "g", "0@a-1")
 		v.RememberGroups(t.Context())
 		p.from.checkpoint("a-1", "g", "1")
-		fails(t, behind, "lacks the parked message")(p.after(v, true))
+		fails(t, behind, "is missing the parked message")(p.after(v, true))
 	})
 }
 
@@ -224,7 +224,7 @@ func TestAProjectionThatLagsIsAwaited(t *testing.T) {
 		defer late.Stop()
 		began := time.Now()
 		r, _ := p.after(v, true)
-		require.Equal(t, []string{`stream "a-1": the target lacks the events from 3 to 3`}, r.Problems)
+		require.Equal(t, []string{`stream "a-1": the target is missing events 3 to 3`}, r.Problems)
 		require.WithinRange(t, time.Now(), began.Add(5*time.Second), began.Add(6*time.Second))
 	})
 }
@@ -235,8 +235,8 @@ func TestUsersWhoAreNoAdministrators(t *testing.T) {
 		p.both(func(s side) { s.setMetadata("a-1", `{"$tb":1}`); s.softDelete("a-2"); s.add("b-1/1") })
 		r := passes(t)(user.run(verify.Options{}))
 		require.EqualValues(t, 4, r.Events)
-		require.Contains(t, notes(r), "may not read $all of the target, so these are not verified: the order")
-		require.Contains(t, notes(r), "the default access lists are not verified")
+		require.Contains(t, notes(r), "not allowed to read $all on the target, so the following were not verified: the order")
+		require.Contains(t, notes(r), "the default ACLs were not verified")
 
 		v := user.verifier(verify.Options{})
 		passes(t)(user.after(v, false))
@@ -245,7 +245,7 @@ func TestUsersWhoAreNoAdministrators(t *testing.T) {
 		p.from.softDelete("b-1")
 
 		p.both(func(s side) { s.group("a-1", "g", start) })
-		fails(t, verify.ErrUnreadable, "the list of groups: the user of the target lacks the permission")(user.run(verify.Options{}))
+		fails(t, verify.ErrUnreadable, "the list of groups: the user of the target is not allowed to read")(user.run(verify.Options{}))
 		p.to.setMetadata("a-1", `{"$tb":1,"owner":1}`)
 		fails(t, differs, `"owner"`)(user.run(verify.Options{}))
 	})
@@ -258,8 +258,8 @@ func TestUsersWhoAreNoAdministrators(t *testing.T) {
 			s.setMetadata(all, `{"$acl":{"$r":"app"}}`)
 			s.setMetadata("a-1", `{"$acl":{"$r":"bank"}}`)
 		})
-		fails(t, verify.ErrUnreadable, `stream "a-1": the user of the source lacks the permission`)(user.run(verify.Options{}))
-		require.Contains(t, notes(passes(t)(user.after(user.verifier(verify.Options{}), true))), `lacks the permission to read it (stream "a-1")`)
+		fails(t, verify.ErrUnreadable, `stream "a-1": the user of the source is not allowed to read`)(user.run(verify.Options{}))
+		require.Contains(t, notes(passes(t)(user.after(user.verifier(verify.Options{}), true))), `is not allowed to read it (stream "a-1")`)
 	})
 }
 

@@ -46,9 +46,10 @@ const (
 	fewReads      = 8
 )
 
-// SampleSize is how many short streams a round of a copy reads although they are equal in the logs, and how many although
-// they are deleted in both. A read of such a stream costs more than copying it, and can only find that $all of the source is
-// wrong about its end. The copy asks the source about that too. Run reads each stream.
+// SampleSize is how many short streams a round of a copy reads even though both logs agree on their events, and how
+// many it reads even though both logs show them as deleted. Reading such a stream costs more than copying it, and can
+// only reveal that the source's $all is wrong about where the stream ends, which the copy checks too. [Verifier.Run]
+// reads every stream.
 const SampleSize = 250
 
 func beyondSample(count *int) bool {
@@ -124,7 +125,7 @@ func (v *Verifier) compareStream(ctx context.Context, s *stream) (*problem, erro
 			if err != nil {
 				return nil, err
 			}
-			v.notes.add("the metadata of streams are not verified, because "+p.text, quote(s.name))
+			v.notes.add("stream metadata was not verified, because "+p.text, quote(s.name))
 			to.metadata = from.metadata
 		}
 	}
@@ -190,7 +191,7 @@ func (v *Verifier) compareEvents(ctx context.Context, s *stream, from, to *view)
 		default:
 			if field := differentField(want, got); field != "" {
 				previous = -2
-				p = differs("the event %d has %s on the target", got.Number, field)
+				p = differs("event %d has %s on the target", got.Number, field)
 				p.firm = true
 				return p, nil
 			}
@@ -227,15 +228,15 @@ func differentField(want, got *eventstore.Event) string {
 	case got.Type == scope.FillerType && want.Type != scope.FillerType:
 		return "a filler in its place"
 	case got.ID != want.ID:
-		return "another id"
+		return "a different ID"
 	case got.Type != want.Type:
-		return "another type"
+		return "a different type"
 	case got.JSON != want.JSON:
-		return "another JSON flag"
+		return "a different JSON flag"
 	case !bytes.Equal(got.Data, want.Data):
-		return "other data"
+		return "different data"
 	case !bytes.Equal(got.Metadata, want.Metadata):
-		return "other metadata"
+		return "different metadata"
 	}
 	return ""
 }
@@ -244,11 +245,11 @@ func differentField(want, got *eventstore.Event) string {
 func onlyInTarget(e *eventstore.Event, from, to *view) *problem {
 	switch {
 	case e.Type == scope.FillerType:
-		return differs("the target shows the filler %d", e.Number)
+		return differs("filler %d is visible on the target", e.Number)
 	case from.metadata.rules().MaxAge > 0 && to.metadata.rules().MaxAge > 0:
 		return nil
 	}
-	return &problem{kind: kindOfChange(from, to), text: "the target shows the event " + itoa(e.Number) + ", and the source does not"}
+	return &problem{kind: kindOfChange(from, to), text: "event " + itoa(e.Number) + " is readable on the target but not in the source"}
 }
 
 // checkHidden returns the problem of an event that the source has shown, and the target has not. p has precedence.
@@ -261,7 +262,7 @@ func (v *Verifier) checkHidden(ctx context.Context, s *stream, number int64, p *
 			return nil, err
 		}
 	}
-	return differs("the source shows the event %d, and the target does not", number), nil
+	return differs("event %d is readable in the source but not on the target", number), nil
 }
 
 // findLast finds the last number of a stream that was not read to its end, or that shows no event.
@@ -288,18 +289,18 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	case to.presence == hardDeleted:
 		return differs("it is hard-deleted on the target, but not in the source")
 	case to.last > from.last:
-		return differs("the target has further events: its last one is %d, and that of the source is %d", to.last, from.last)
+		return differs("the target has additional events: the last event number is %d on the target and %d in the source", to.last, from.last)
 	case to.last < from.last && to.last < 0:
-		return behind("the target does not have it")
+		return behind("it is missing from the target")
 	case to.last < from.last:
-		return behind("the target lacks the events from %d to %d", to.last+1, from.last)
+		return behind("the target is missing events %d to %d", to.last+1, from.last)
 	case from.softDeleted() && !to.softDeleted() && from.last >= 0: // newer servers do not store the delete of an empty stream
 		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted in the source, but not on the target"}
 	case to.softDeleted() && !from.softDeleted():
 		return &problem{kind: kindOfChange(from, to), text: "it is soft-deleted on the target, but not in the source"}
 	}
 	if key := differentKey(from.metadata, to.metadata); key != "" {
-		return &problem{kind: kindOfChange(from, to), text: "its metadata differ in " + key}
+		return &problem{kind: kindOfChange(from, to), text: "its metadata differs in " + key}
 	}
 	if inEvents != nil || from.softDeleted() {
 		return inEvents
@@ -307,7 +308,7 @@ func compareEnds(from, to *view, inEvents *problem) *problem {
 	// A copy raises $tb to hide fillers and expired events. Beyond the end of the stream, it would hide future events.
 	want, got := from.metadata.rules().TruncateBefore, to.metadata.rules().TruncateBefore
 	if got < want && !to.metadata.quotes(from.metadata) || got > max(want, from.last+1) {
-		return &problem{kind: kindOfChange(from, to), text: "its metadata differ in " + streammeta.KeyTruncateBefore}
+		return &problem{kind: kindOfChange(from, to), text: "its metadata differs in " + streammeta.KeyTruncateBefore}
 	}
 	return nil
 }

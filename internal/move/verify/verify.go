@@ -1,15 +1,15 @@
-// Package verify compares a copy with its source. It shares no state with the code that copies, and writes nothing.
+// Package verify compares a copy with its source. It is read-only, and shares no state with the code that copies.
 //
-// A round has four steps:
+// Each round has four steps:
 //
-//  1. It reads what is new in $all of both servers. That tells which streams have changed, and their metadata (log.go).
-//  2. It reads these streams on both servers, and compares what they show (stream.go, metadata.go). See SampleSize.
-//  3. It reads the rest of $all of the source. A stream that has changed there is left to the next round.
-//  4. It reads the new parts of both logs side by side, to compare their order (order.go).
+//  1. Read what is new in $all on both servers, to find the changed streams and their metadata (log.go).
+//  2. Read these streams on both servers and compare their readable events (stream.go, metadata.go). See [SampleSize].
+//  3. Read the rest of the source's $all. A stream that has changed again is left for the next round.
+//  4. Read the new parts of both logs in step to compare their order (order.go).
 //
-// The last round also compares the groups, and who may read the copy. The first round reads everything, and each later one
-// only what was written since. If a server no longer has the event at which its log ended, the next round is a first one.
-// Memory grows with the number of streams, and by 64 bytes for each 64 KiB of the log.
+// The last round also compares the groups and the read permissions. The first round reads everything, and later rounds
+// read only what has been written since. If a server no longer has the event at which its log ended, the next round
+// starts over. Memory use grows with the number of streams, plus 64 bytes for each 64 KiB of log.
 package verify
 
 import (
@@ -25,29 +25,30 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/scope"
 )
 
-// Options say what the target must have.
+// Options specify what the target is expected to have.
 type Options struct {
 	Select       scope.Selection
-	Groups       bool // the groups on the selected streams, with their parked messages
-	Unordered    bool // $all may have another order
-	AcceptAccess bool // the default access lists of the target may let users read more
-	Stopped      bool // the writers have stopped before the last round of a copy, so a later event is an error
+	Groups       bool // also compare the groups on the selected streams, with their parked messages
+	Unordered    bool // allow a different order in $all
+	AcceptAccess bool // allow default ACLs on the target that let users read more
+	Stopped      bool // the writers were stopped before the copy's last round, so any later event is an error
 }
 
 // Progress has counters that another goroutine may read during a round. The zero value counts nothing.
 type Progress struct {
-	Events      *atomic.Int64 // that are read in the log of the source
+	Events      *atomic.Int64 // events read from the source's log
 	Done, Total *atomic.Int64
 }
 
 // Round describes a round of a copy.
 type Round struct {
-	UpTo     eventstore.Position // the target must have what the log of the source has up to here
+	UpTo     eventstore.Position // the target must have the source's log up to this position
 	Last     bool                // it must have the groups too
 	Progress Progress
 }
 
-// Verifier compares two servers. Use either Run or, for each round of a copy, After. After an error it is of no further use.
+// Verifier compares two servers. Call either [Verifier.Run] once, or [Verifier.After] after each round of a copy. A
+// Verifier cannot be used again after an error.
 type Verifier struct {
 	Options
 
@@ -79,8 +80,8 @@ const (
 	maxCatchUps = 5
 )
 
-// Run compares the present state of both servers. Writers and a copy may be running. The error is ErrDiffers, ErrBehind or
-// ErrUnreadable if the report has problems.
+// Run compares the current state of both servers, even while writers or a copy are running. If the report has problems,
+// the error is [ErrDiffers], [ErrBehind] or [ErrUnreadable].
 func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 	v.alone = true
 	v.setProgress(progress)
@@ -108,7 +109,8 @@ func (v *Verifier) Run(ctx context.Context, progress Progress) (Report, error) {
 	return r, err
 }
 
-// After compares what has changed on either server since its last call. Its errors are those of Run.
+// After compares what has changed on either server since the previous call. It returns the same errors as
+// [Verifier.Run].
 func (v *Verifier) After(ctx context.Context, round Round) (Report, error) {
 	v.setProgress(round.Progress)
 	if err := v.readLogs(ctx, &round.UpTo); err != nil {
@@ -162,7 +164,7 @@ func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 		if lost, err := d.findEnd(ctx); err != nil {
 			return err
 		} else if lost {
-			v.add(r, d.String(), differs("it has lost events during the verification"))
+			v.add(r, d.String(), differs("it lost events during the verification"))
 		}
 	}
 	for _, s := range v.later {
@@ -170,7 +172,7 @@ func (v *Verifier) checkEnds(ctx context.Context, r *Report) error {
 		case v.alone:
 			v.add(r, "stream "+quote(s.name), behind("it is still being written"))
 		case v.Stopped:
-			v.add(r, "stream "+quote(s.name), behind("the source has changed it after the last round: the writers were not stopped"))
+			v.add(r, "stream "+quote(s.name), behind("it changed in the source after the last round, so the writers were not stopped"))
 		default:
 			v.notes.add(noteLater, quote(s.name))
 		}
@@ -192,12 +194,12 @@ func (v *Verifier) count(r *Report) {
 func (v *Verifier) checkSelection(r *Report) error {
 	for _, name := range v.Select.Streams {
 		if s := v.byName[name]; v.Select.Has(name) && (s == nil || !s.inSource) {
-			return fmt.Errorf("%w: the source does not have the stream %q", ErrNothing, name)
+			return fmt.Errorf("%w: stream %q does not exist in the source", ErrNothing, name)
 		}
 	}
 	prefix := v.Select.Category + "-"
 	if v.Select.Category != "" && !slices.ContainsFunc(v.streams, func(s *stream) bool { return s.inSource && strings.HasPrefix(s.name, prefix) }) {
-		return fmt.Errorf("%w: the source has no stream that begins with %q", ErrNothing, prefix)
+		return fmt.Errorf("%w: the source has no stream whose name starts with %q", ErrNothing, prefix)
 	}
 	if r.Streams+r.Groups == 0 {
 		return fmt.Errorf("%w: the source has no streams, or all of them are excluded", ErrNothing)
