@@ -11,42 +11,42 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// WriteResult says where events were stored.
+// WriteResult describes where the events of a write were stored.
 type WriteResult struct {
-	First, Last ExpectedVersion // numbers of the first and the last event. Last is the expected version of the next append
-	Position    Position        // of the last event in the request, which may be a later append's. It can be -1/-1 for a repeated write
+	First, Last ExpectedVersion // numbers of the first and last event; Last is the expected version for the next append
+	Position    Position        // of the last event in the batch, which may belong to a later append; can be -1/-1 after a retry
 }
 
-// Next returns the checkpoint after the events. A read or a subscription can continue there.
+// Next returns the checkpoint after the written events, from which a read or a subscription can continue.
 func (r WriteResult) Next() Checkpoint { return r.Last.Next() }
 
 // maxEventSize is the largest event that a server accepts: 16 MiB less 10,000 bytes for the data, the metadata and two
 // bytes for each character of the type.
 const maxEventSize = 16<<20 - 10_000
 
-// Append writes events to a stream, either all or none. If the last event of the stream is not the expected one, it
-// writes nothing and returns a *WrongExpectedVersionError. Without events, Append only checks the expected version. It
-// does not create the stream, but undeletes a soft-deleted one. From 26.0.3 on, a deleted stream passes this check with
-// NoStream, and a hard-deleted one also with Any.
+// Append atomically appends events to a stream, which it creates if necessary. If the stream is not at the expected
+// version, nothing is written and the error wraps a [*WrongExpectedVersionError]. If Append fails and [MaybeApplied]
+// reports true for the error, the events may have been stored. Do not modify the events or their data until Append
+// returns.
 //
-// "All or none" has one limit: a cluster before 23.10 can keep only the first events when its leader fails.
-// docs/reference/appends.md says what follows from that.
+// Events without an ID are given one. When a reply is lost, the client resends the append with the same IDs, which is
+// idempotent if the expected version is [NoStream] or an event number. With [Any] and [StreamExists], the client first
+// looks for the events at the end of the stream. That search can miss them in these cases:
 //
-// Events without an id get one. When there is no reply, the client sends the append again with the same ids. With
-// NoStream or an event number as the expected version, the events are stored once. With Any and StreamExists, the
-// client first looks for them among the last events of the stream. It can miss them in these cases:
+//   - The user has no permission to read the stream, or the read fails.
+//   - More than 4,096 other events have been appended since.
+//   - The client's clock is more than a minute ahead of the server's.
 //
-//   - The user may not read the stream, or the read fails.
-//   - More than 4,096 other events follow.
-//   - The clock of the client is more than a minute ahead of that of the server.
+// The events are then deduplicated only if the server remembers their IDs, which it may not after a restart.
 //
-// Then the events are stored once only if the server remembers their ids. After a restart it may not.
+// Concurrent appends to the same stream can be batched into one request, but each still has its own result.
 //
-// Appends that several goroutines make to one stream can share a request. Each still has its own result.
+// With no events, Append only checks the expected version. It does not create the stream, but it undeletes a
+// soft-deleted one. On servers from 26.0.3 on, a deleted stream passes this check with NoStream, and a hard-deleted one
+// also with Any.
 //
-// If Append fails and MaybeApplied(err) is true, the events may have been stored.
-//
-// Do not change the events or their data before Append returns.
+// There is one exception to atomicity: when the leader of a cluster older than 23.10 fails, the cluster may keep only
+// the first events of a request. See docs/reference/appends.md, "Batching in a cluster".
 func (c *Client) Append(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) (WriteResult, error) {
 	call, err := c.newAppend(stream, expected, events, opts)
 	if err != nil {
@@ -60,7 +60,7 @@ func (c *Client) Append(ctx context.Context, stream string, expected ExpectedVer
 	return c.appendResult(ctx, call, call.Do(ctx), opts)
 }
 
-// AppendOne is Append with a single event.
+// AppendOne is like [Client.Append] but takes a single event.
 func (c *Client) AppendOne(ctx context.Context, stream string, expected ExpectedVersion, event EventData, opts ...CallOption) (WriteResult, error) {
 	return c.Append(ctx, stream, expected, []EventData{event}, opts...)
 }
@@ -145,7 +145,7 @@ func checkStream(stream string) error {
 		return argument(`the stream name "$$" is not allowed, because writing to it crashes EventStore`)
 	}
 	if !utf8.ValidString(stream) { // servers replace the bytes, so that different names become one stream
-		return argument("the stream name is not UTF-8: convert it first")
+		return argument("the stream name is not valid UTF-8")
 	}
 	return nil
 }
@@ -158,14 +158,14 @@ func (e *EventData) check() error {
 		return argument("the event type is empty")
 	}
 	if !utf8.ValidString(e.Type) {
-		return argument("the event type %.100q is not UTF-8: convert it first", e.Type)
+		return argument("the event type %.100q is not valid UTF-8", e.Type)
 	}
 	size := len(e.Data) + len(e.Metadata)
 	if size+2*len(e.Type) <= maxEventSize { // a character has at least one byte, so there is no need to count them
 		return nil
 	}
 	if size += 2 * utf16Length(e.Type); size > maxEventSize {
-		return fmt.Errorf("%w: data, metadata and type have %d bytes, at most %d are allowed", ErrTooLarge, size, maxEventSize)
+		return fmt.Errorf("%w: data, metadata and type total %d bytes, but the limit is %d", ErrTooLarge, size, maxEventSize)
 	}
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// PendingWrite is an append that AppendAsync has started. Only one goroutine at a time may use it.
+// PendingWrite is an append that was started by [Client.AppendAsync]. It is not safe for concurrent use.
 type PendingWrite struct {
 	c      *Client
 	call   *transport.Write // nil when the result is known
@@ -15,15 +15,15 @@ type PendingWrite struct {
 	err    error
 }
 
-// AppendAsync is Append without waiting for the reply. It returns at once, unless the limit of WithMaxInFlight or
-// WithMaxInFlightBytes is reached. Then it waits until other calls end. The append fails when ctx ends, also after
-// AppendAsync has returned.
+// AppendAsync is like [Client.Append] but returns without waiting for the reply. Call [PendingWrite.Wait] to get the
+// result, and do not modify the events or their data until you have it. AppendAsync blocks only while the client is at
+// the limit set by [WithMaxInFlight] or [WithMaxInFlightBytes]. The context applies to the whole append, so canceling
+// it fails the append even after AppendAsync has returned.
 //
-// Pending appends to one stream share requests. Those that succeed are stored in the order of the calls. The exception
-// is appends with Any or StreamExists whose event ids the caller has chosen: a retry, or a server from 20.6 on, can change
-// their order among each other. Appends to different streams can overtake each other. docs/reference/appends.md has the details.
-//
-// Do not change the events or their data before Wait has returned the result.
+// Pending appends to the same stream are batched, and those that succeed are stored in the order of the calls. The
+// exception is appends with [Any] or [StreamExists] whose event IDs the caller set: a retry, or a server from 20.6 on,
+// can reorder those among themselves. There is no ordering between different streams. See docs/reference/appends.md,
+// "Batching and ordering".
 func (c *Client) AppendAsync(ctx context.Context, stream string, expected ExpectedVersion, events []EventData, opts ...CallOption) *PendingWrite {
 	call, err := c.newAppend(stream, expected, events, opts)
 	if err != nil {
@@ -40,8 +40,9 @@ func (c *Client) AppendAsync(ctx context.Context, stream string, expected Expect
 	return &PendingWrite{c: c, call: call}
 }
 
-// Wait waits for the reply and returns what Append would return. Later calls return the same result. If ctx ends
-// first, Wait returns the error of ctx. The append continues, and Wait can be called again.
+// Wait blocks until the append completes and returns what [Client.Append] would have returned. Later calls return the
+// same result. If ctx is done first, the error wraps the context's error, but the append continues and you can call
+// Wait again.
 func (p *PendingWrite) Wait(ctx context.Context) (WriteResult, error) {
 	call := p.call
 	if call == nil {

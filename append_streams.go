@@ -12,33 +12,35 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// StreamAppend is one entry of AppendStreams: events for a stream. Without events, it only checks the expected version.
+// StreamAppend is one entry of [Client.AppendStreams]. An entry without events only checks the expected version of its
+// stream.
 type StreamAppend struct {
 	Stream   string
 	Expected ExpectedVersion
 	Events   []EventData
 }
 
-// AppendStreams writes events to several streams, either all or none. At least one stream must get an event.
+// AppendStreams atomically appends events to several streams. At least one entry must have events.
 //
-// It needs gRPC and a server from 25.1.1 on. An entry without events, and the order A, B, A, need 26.0.3. Types that are
-// not ASCII need 26.1. If the leader lacks a feature, the error matches errors.ErrUnsupported, and it gets no events.
+// It requires gRPC and a server from 25.1.1 on. Entries without events and interleaved streams (A, B, A) require
+// 26.0.3, and non-ASCII event types require 26.1. If the leader lacks a feature, no events are sent to it and the error
+// matches [errors.ErrUnsupported].
 //
-// The events are stored in the order of the entries. A stream may have several entries, such as for the order A, B, A,
-// if each of them has events. The server checks Expected of the first one. Expected of a later one is Any, or the number
-// of the last event before it if the first one expects a number. Any other value is an ErrArgument.
+// Events are stored in the order of the entries. A stream may appear in several entries if each of them has events. The
+// server checks only the stream's first Expected. A later one must be [Any] or, if the first is an event number, the
+// number of the stream's preceding event. Any other value fails with [ErrArgument].
 //
-// Each entry has a result with the numbers of its own events. Without events, First and Last are its expected version.
-// If streams are not in the expected state, the Err of the *OpError joins an *OpError for each of them, which wraps a
-// *WrongExpectedVersionError or ErrStreamDeleted. Servers before 26.0.3 name only one of these streams.
+// Each entry gets a result with the numbers of its own events. For an entry without events, First and Last are its
+// expected version. If checks fail, the Err field of the [*OpError] joins one *OpError per failed stream, each wrapping
+// a [*WrongExpectedVersionError] or [ErrStreamDeleted]. Servers before 26.0.3 report only one failed stream.
 //
-// The server stores metadata as a JSON object, and adds the keys $schema.name and $schema.format. Metadata that would
-// change in another way are an ErrArgument. So are links, and names of streams that differ only in case.
-// docs/reference/appends.md lists the rules.
+// The server re-encodes event metadata as a JSON object and adds the keys $schema.name and $schema.format. Metadata
+// that it would change in any other way is rejected with ErrArgument, as are links and stream names that differ only in
+// case. See docs/reference/appends.md, "Metadata and other restrictions".
 //
-// AppendStreams first waits for the results of the earlier appends of this client to these streams. When there is no
-// reply, it looks for the events in the streams before it sends them again. If it cannot tell whether they are stored,
-// and a repeat could store them twice, it fails, and MaybeApplied is true.
+// AppendStreams first waits for the client's earlier appends to the same streams to complete. When a reply is lost, it
+// looks for the events in the streams before it resends them. If that is inconclusive and resending could store them
+// twice, it fails with an error for which [MaybeApplied] reports true.
 func (c *Client) AppendStreams(ctx context.Context, appends []StreamAppend, opts ...CallOption) ([]WriteResult, error) {
 	a := &streamsAppend{c: c, failed: OpError{Op: "append to streams"}}
 	err := a.prepare(appends, opts)
@@ -97,7 +99,7 @@ func (a *streamsAppend) prepare(appends []StreamAppend, opts []CallOption) error
 			e := &s.Events[j]
 			// The server writes the metadata again, with up to 6 bytes for each of theirs.
 			if size := len(e.Data) + 6*len(e.Metadata) + 3*len(e.Type) + schemaKeysSize; size > maxEventSize {
-				return fmt.Errorf("stream %q: events[%d]: %w: it may need %d bytes, at most %d are allowed", shortened(s.Stream), j, ErrTooLarge, size, maxEventSize)
+				return fmt.Errorf("stream %q: events[%d]: %w: the event may take %d bytes on the server, but the limit is %d", shortened(s.Stream), j, ErrTooLarge, size, maxEventSize)
 			}
 			a.size += int64(len(e.Type) + len(e.Data) + len(e.Metadata))
 		}
@@ -122,12 +124,12 @@ func (a *streamsAppend) add(entry *messages.Append, partOf map[string]int) error
 	p, expected := &a.parts[i], ExpectedVersion(entry.Expected)
 	switch last := p.Expected + int64(len(p.Events)); {
 	case len(p.Events) == 0 || len(entry.Events) == 0:
-		return argument("a stream with several entries needs events in each: put its check into the first entry with events")
+		return argument("every entry of a repeated stream must have events: move the expected version to the first entry with events")
 	case expected == Any:
 	case p.Expected < 0: // also after NoStream, because a soft-deleted stream continues its numbers
-		return argument("it expects %v, which cannot be checked because the first entry of the stream expects no number: use Any here", expected)
+		return argument("expected version %v cannot be checked because the stream's first entry does not expect an event number: use Any here", expected)
 	case entry.Expected != last:
-		return argument("it expects %v, but the earlier entries end the stream at %d: use that number or Any", expected, last)
+		return argument("the expected version is %v, but the earlier entries leave the stream at %d: use that number or Any", expected, last)
 	}
 	a.entries = append(a.entries, streamsEntry{part: i, before: len(p.Events), events: len(entry.Events)})
 	p.Events = append(p.Events, entry.Events...)
@@ -200,7 +202,7 @@ func (a *streamsAppend) decode(body []byte) ([]WriteResult, error) {
 		return a.results(Position{Commit: m.Position, Prepare: m.Position}, func(p *messages.Append) (int64, error) {
 			last, ok := m.Last[p.Stream]
 			if !ok {
-				return 0, fmt.Errorf("%w: it lacks the stream %q", ErrProtocol, shortened(p.Stream))
+				return 0, fmt.Errorf("%w: no result for stream %q", ErrProtocol, shortened(p.Stream))
 			}
 			return last, nil
 		})
@@ -257,7 +259,7 @@ func (a *streamsAppend) conflicts(failed []tcpext.FailedStream) error {
 
 // errPartlyKnown explains a conflict that is not caused by an expected version.
 func errPartlyKnown(conflict error) error {
-	return fmt.Errorf("%w: the server knows the ids of only some events; repeat an append whole, or use new ids", conflict)
+	return fmt.Errorf("%w: the server already has some of the event IDs; retry with exactly the same events, or use new IDs", conflict)
 }
 
 // search returns the results if an earlier attempt is stored, and nil if none is. One stream that shows it is enough,

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Checkpoint is where a reader begins or continues: at the start or the end of a stream, or at or after one of its
-// events. Reads, subscriptions and listeners take one. ResolvedEvent.Checkpoint returns the checkpoint after an event.
+// Checkpoint is the place where a read, a subscription or a listener starts or resumes: the start or end of a stream,
+// or at or after one of its events. [ResolvedEvent.Checkpoint] returns the checkpoint after an event.
 //
-// In a stream, events are identified by numbers: use At and After. In AllStreams they are identified by positions: use
-// AtPosition and AfterPosition. The zero value is Start.
+// Use [At] and [After] for an ordinary stream, whose events are identified by number, and [AtPosition] and
+// [AfterPosition] for [AllStreams], whose events are identified by position. The zero value is [Start].
 type Checkpoint struct {
 	kind     checkpointKind
 	after    bool
@@ -28,7 +28,7 @@ const (
 	kindPosition
 )
 
-// The checkpoints that every stream has. Do not assign to them.
+// Checkpoints that are valid for every stream. Do not assign to them.
 var (
 	// Start is before the first event.
 	Start = Checkpoint{}
@@ -36,26 +36,25 @@ var (
 	End = Checkpoint{kind: kindEnd}
 )
 
-// At returns the checkpoint at the event with number n. A read from there begins with this event. Reads reject a
-// negative number.
+// At returns the checkpoint at event number n. A read from it starts with that event. Reads reject a negative n.
 func At(n int64) Checkpoint { return Checkpoint{kind: kindNumber, position: Position{Commit: n}} }
 
-// After returns the checkpoint after the event with number n. A read from there begins with the next event in its
-// direction. Reads reject a negative number.
+// After returns the checkpoint after event number n. A read from it starts with the next event in the direction of the
+// read. Reads reject a negative n.
 func After(n int64) Checkpoint {
 	return Checkpoint{kind: kindNumber, after: true, position: Position{Commit: n}}
 }
 
-// AtPosition returns the checkpoint at the event with position p in AllStreams.
+// AtPosition returns the checkpoint at the event with position p in [AllStreams].
 func AtPosition(p Position) Checkpoint { return Checkpoint{kind: kindPosition, position: p} }
 
-// AfterPosition returns the checkpoint after the event with position p in AllStreams.
+// AfterPosition returns the checkpoint after the event with position p in [AllStreams].
 func AfterPosition(p Position) Checkpoint {
 	return Checkpoint{kind: kindPosition, after: true, position: p}
 }
 
-// Position is where an event is in the log of all events. Commit and Prepare are equal, except for an event of a
-// transaction. There, Commit is the position of the commit, and Prepare that of the event.
+// Position is the location of an event in the log of all events. Commit and Prepare are equal unless the event was
+// written by a [Transaction], in which case Commit is the position of the commit and Prepare that of the event.
 type Position struct{ Commit, Prepare int64 }
 
 // Compare returns -1 if p is before q, 0 if they are equal, and 1 if p is after q.
@@ -63,7 +62,7 @@ func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Commit, q.Commit), cmp.Compare(p.Prepare, q.Prepare))
 }
 
-// String returns the position as "C:1/P:1".
+// String returns the position in the form "C:1/P:1".
 func (p Position) String() string { return fmt.Sprintf("C:%d/P:%d", p.Commit, p.Prepare) }
 
 func parsePosition(s string) (Position, error) {
@@ -83,7 +82,7 @@ func (c Checkpoint) check() error {
 	return nil
 }
 
-// Number returns the event number of a checkpoint made by At or After.
+// Number returns the event number of a checkpoint created by [At] or [After], and false for any other checkpoint.
 func (c Checkpoint) Number() (int64, bool) {
 	if c.kind != kindNumber {
 		return 0, false
@@ -91,7 +90,8 @@ func (c Checkpoint) Number() (int64, bool) {
 	return c.position.Commit, true
 }
 
-// Position returns the position of a checkpoint made by AtPosition or AfterPosition.
+// Position returns the position of a checkpoint created by [AtPosition] or [AfterPosition], and false for any other
+// checkpoint.
 func (c Checkpoint) Position() (Position, bool) {
 	if c.kind != kindPosition {
 		return Position{}, false
@@ -105,13 +105,12 @@ func (c Checkpoint) IsStart() bool { return c.kind == kindStart }
 // IsEnd reports whether the checkpoint is End.
 func (c Checkpoint) IsEnd() bool { return c.kind == kindEnd }
 
-// Exclusive reports whether a read from the checkpoint leaves out the event that the checkpoint names. That is so for
-// After and AfterPosition.
+// Exclusive reports whether a read from the checkpoint skips the event that it names, as it does for [After] and
+// [AfterPosition].
 func (c Checkpoint) Exclusive() bool { return c.after }
 
-// Compare returns -1 if the checkpoint is before g, 0 if they are equal, and 1 if it is after g. Start is before all
-// others, and End is after all others. After(n) is after At(n) and before At(n+1). An event number and a position
-// cannot be compared, which is an error.
+// Compare returns -1 if c is before g, 0 if they are equal, and 1 if c is after g. [Start] sorts first, [End] sorts
+// last, and After(n) is between At(n) and At(n+1). Comparing an event number with a position is an error.
 func (c Checkpoint) Compare(g Checkpoint) (int, error) {
 	if c.kind == g.kind {
 		after := 0
@@ -140,8 +139,8 @@ func (c Checkpoint) rank() int {
 	}
 }
 
-// String returns the checkpoint as text, such as "start", "end", "at 5", "after 5" or "after C:1/P:1". The Next of a
-// page of AllStreams that was read backward is "behind C:1/P:1".
+// String returns the checkpoint in a form such as "start", "end", "at 5", "after 5" or "after C:1/P:1". After a
+// backward read of [AllStreams], [Page.Next] has the form "behind C:1/P:1".
 func (c Checkpoint) String() string {
 	word := "at "
 	switch {
@@ -162,10 +161,10 @@ func (c Checkpoint) String() string {
 	}
 }
 
-// MarshalText returns the same text as String. It can be stored.
+// MarshalText returns the same text as [Checkpoint.String], which is suitable for storage.
 func (c Checkpoint) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
-// UnmarshalText parses the text that String returns.
+// UnmarshalText parses the output of [Checkpoint.MarshalText].
 func (c *Checkpoint) UnmarshalText(b []byte) error {
 	s := string(b)
 	switch s {

@@ -14,11 +14,12 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Client reads and writes events over one connection to a server or a cluster. When the connection is lost, the client
-// connects again until it succeeds, and repeats the calls in flight that are safe to repeat. All methods are safe for
-// concurrent use. A program needs one client only.
+// Client reads and writes events over one connection to a server or cluster. If the connection is lost, it keeps
+// reconnecting until it succeeds, and resends the calls in flight that are safe to repeat. A Client is safe for
+// concurrent use, and most programs need only one.
 //
-// To follow a stream, use package subscription, listener (stores checkpoints) or persistent (shares the work).
+// To receive events as they are written, pass the client to package subscription, to package listener, which also saves
+// checkpoints, or to package persistent, which distributes events among workers.
 type Client struct {
 	transport *transport.Transport
 	paging    *paging.Shared
@@ -26,25 +27,25 @@ type Client struct {
 	anyNode   bool // any node may handle calls without the option RequireLeader
 }
 
-// Phase is the state of a client's connection, without details.
+// Phase is the stage that a client's connection is in. [State] adds the details.
 type Phase int
 
-// The phases. A new client is Connecting. Then it is Connected and Reconnecting in turn, until it is Closed. Connect
-// returns the client when it is Connected.
+// A client starts out Connecting, and [Connect] returns it once it is Connected. It then alternates between Connected
+// and Reconnecting until it is Closed.
 const (
-	Connecting   = Phase(transport.Connecting)
-	Connected    = Phase(transport.Connected)
-	Reconnecting = Phase(transport.Reconnecting)
-	Closed       = Phase(transport.Closed)
+	Connecting   Phase = Phase(transport.Connecting)
+	Connected    Phase = Phase(transport.Connected)
+	Reconnecting Phase = Phase(transport.Reconnecting)
+	Closed       Phase = Phase(transport.Closed)
 )
 
-// String returns the phase as a word, such as "connected".
+// String returns the name of the phase, such as "connected".
 func (p Phase) String() string { return transport.Phase(p).String() }
 
 // State is the state of a client's connection.
 type State struct {
 	Phase Phase
-	Addr  string // of the server, when Connected
+	Addr  string // the server's address, when Connected
 	Err   error  // the last failure, when not Connected
 }
 
@@ -53,16 +54,16 @@ func (s State) String() string {
 	return transport.State{Phase: transport.Phase(s.Phase), Addr: s.Addr, Err: s.Err}.String()
 }
 
-// Connect returns a client that is connected. It tries until ctx ends, or for 10 s if ctx has no deadline. If it fails,
-// the error contains the last failure of each address.
+// Connect connects to the server or cluster named by the connection string target, whose forms are described at
+// [ParseTarget]. Options take precedence over the settings in the connection string.
 //
-// Connect returns ErrRefused at once when further attempts are useless, such as with a wrong port or certificate.
+// Connect retries until ctx is done, or for 10 seconds if ctx has no deadline, and then returns an error with the last
+// failure of each address. If retrying cannot help, for example because the port or the certificate is wrong, it fails
+// immediately with [ErrRefused].
 //
-// Connect checks the credentials only with the option WithAuthenticate. Otherwise the first call with wrong credentials
-// fails with ErrNotAuthenticated. A server that has just started may not know its users yet. In a cluster, Connect
-// waits until it does. For a single node, Connect waits only with WithAuthenticate.
-//
-// ParseTarget documents the forms of target. An option replaces the setting of the same kind in the target.
+// Credentials are verified only if you pass [WithAuthenticate]. Otherwise, wrong credentials cause the first call to
+// fail with [ErrNotAuthenticated]. A server that has just started may not have loaded its users yet. Connect always
+// waits for that in a cluster, but for a single node only with WithAuthenticate.
 func Connect(ctx context.Context, target string, opts ...Option) (*Client, error) {
 	t, err := ParseTarget(target)
 	if err != nil {
@@ -72,7 +73,7 @@ func Connect(ctx context.Context, target string, opts ...Option) (*Client, error
 	return c, hideUnknownHost(target, err)
 }
 
-// ConnectTarget is Connect with a parsed target, whose fields the program may have changed.
+// ConnectTarget is like [Connect] but takes a parsed connection string, whose fields you may have changed.
 func ConnectTarget(ctx context.Context, t Target, opts ...Option) (*Client, error) {
 	valid, err := target.Target(t).Validate()
 	if err != nil {
@@ -99,7 +100,7 @@ func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 	if c.transport, err = transport.Connect(ctx, o.Config); err != nil {
 		var failed *OpError
 		if errors.As(err, &failed) {
-			failed.Err = connectError{error: failed.Err, took: time.Since(begun)}
+			failed.Err = connectError{err: failed.Err, took: time.Since(begun)}
 		}
 		return nil, err
 	}
@@ -108,7 +109,7 @@ func connect(ctx context.Context, t Target, opts []Option) (*Client, error) {
 	return c, nil
 }
 
-// State returns the present state of the connection.
+// State returns the current state of the connection.
 func (c *Client) State() State {
 	s, _ := c.transport.State()
 	return newState(s)
@@ -116,8 +117,8 @@ func (c *Client) State() State {
 
 func newState(s transport.State) State { return State{Phase: Phase(s.Phase), Addr: s.Addr, Err: s.Err} }
 
-// Watch yields the present state of the connection, and then each change. It ends with ctx, or after the phase Closed.
-// If the loop is slow, it misses states in between, but never the last one.
+// Watch yields the current state of the connection and then each change, until ctx is done or it has yielded the phase
+// [Closed]. A slow loop may miss intermediate states, but never the latest one.
 func (c *Client) Watch(ctx context.Context) iter.Seq[State] {
 	return func(yield func(State) bool) {
 		for {
@@ -135,21 +136,21 @@ func (c *Client) Watch(ctx context.Context) iter.Seq[State] {
 	}
 }
 
-// Stats are counters and measurements of a client since Connect. Over gRPC, Sent, Received and RoundTrip do not measure
-// the network, but the frames that the client translates to gRPC calls inside the program.
+// Stats holds a client's counters and gauges. The counters start at [Connect]. Over gRPC, Sent, Received and RoundTrip
+// measure the in-process frames that the client translates to gRPC calls, not the network.
 type Stats struct {
-	InFlight      int64         // operations in flight. Those that wait for a connection or a retry are included
+	InFlight      int64         // operations in flight, including those waiting for a connection or a retry
 	InFlightBytes int64         // bytes of the appends in flight
-	Queued        int64         // calls that wait for WithMaxInFlight, for WithMaxInFlightBytes or for a connection
-	Sent          int64         // bytes sent over all connections, without the overhead of TLS
+	Queued        int64         // calls waiting for a connection, or because of WithMaxInFlight or WithMaxInFlightBytes
+	Sent          int64         // bytes sent over all connections, excluding TLS overhead
 	Received      int64         // bytes received, counted in the same way
 	Reconnects    int64         // connections after the first
 	LateFrames    int64         // replies that arrived after their call had ended
-	RoundTrip     time.Duration // of the last heartbeat, or of the handshake before the first one. 0 when not connected
+	RoundTrip     time.Duration // of the last heartbeat, or of the handshake before the first one; 0 when not connected
 	_             struct{}
 }
 
-// Stats returns the present values.
+// Stats returns the client's current statistics.
 func (c *Client) Stats() Stats {
 	s := c.transport.Stats()
 	return Stats{
@@ -162,16 +163,16 @@ func (c *Client) Stats() Stats {
 // Listeners, subscriptions and other packages that use the client log to it too. It is never nil.
 func (c *Client) Logger() *slog.Logger { return c.transport.Logger }
 
-// Ping sends a request that does nothing, and waits for the reply. It is queued and repeated like every other call.
-// It is sent after all appends that were made before it.
+// Ping sends a request that has no effect and waits for the reply. It is queued and retried like any other call, and
+// does not overtake earlier appends.
 func (c *Client) Ping(ctx context.Context) error {
 	_, err := c.exec(ctx, "ping", messages.Raw(messages.Ping, nil), c.defaultCall())
 	return err
 }
 
-// Authenticate checks whether the server accepts the credentials of the call or, without the option As or AsToken,
-// those of the client. If not, the error is ErrNotAuthenticated. Authenticate has no effect on other calls, which send
-// their own credentials.
+// Authenticate verifies the credentials passed with [As] or [AsToken], or else those of the client, and fails with
+// [ErrNotAuthenticated] if the server rejects them. It has no effect on other calls, each of which sends its own
+// credentials.
 func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	o, err := c.callOptions(opts)
 	if err == nil && o.credentials == nil && c.transport.Credentials() == nil && c.transport.Token == nil {
@@ -185,13 +186,13 @@ func (c *Client) Authenticate(ctx context.Context, opts ...CallOption) error {
 	return err
 }
 
-// Call sends any request of the TCP protocol and returns its reply. If another node is the leader, the client sends the
-// request there. The replies NotAuthenticated and BadRequest are returned as errors. All other results are in the body
-// of the reply, which the caller has to decode. Over gRPC, the client translates the request and the reply. A command
-// that it cannot translate fails with errors.ErrUnsupported.
+// Call sends a raw request of the TCP protocol and returns its reply, following a redirect to the leader if necessary.
+// The replies NotAuthenticated and BadRequest are returned as errors. Any other outcome is in the body of the reply,
+// which the caller must decode. Over gRPC, the client translates the request and the reply, and a command that it
+// cannot translate fails with [errors.ErrUnsupported].
 //
-// After a lost connection or a timeout, the client repeats reads. It also repeats WriteEvents, because the event ids
-// make that safe. It does not repeat other requests, which may have been applied: see MaybeApplied.
+// After a lost connection or a timeout, the client retries reads and also WriteEvents, which its event IDs make
+// idempotent. Other requests are not retried because they may have been applied; see [MaybeApplied].
 func (c *Client) Call(ctx context.Context, r messages.Request, opts ...CallOption) (messages.Reply, error) {
 	o, err := c.callOptions(opts)
 	if err != nil {
@@ -214,17 +215,20 @@ func (c *Client) exec(ctx context.Context, op string, r messages.Request, o call
 	return call.Answer, nil
 }
 
-// Close ends the client at once. Calls fail with ErrClosed, and subscriptions end. When Close returns, all goroutines
-// of the client have ended, unless a Hook, the logger, or the function of WithCredentialsFunc or WithTokenFunc is being
-// called. Close can be called several times, and from such a function too.
+// Close closes the client immediately: calls fail with [ErrClosed] and subscriptions end. Use [Client.Shutdown] to let
+// calls finish first.
+//
+// Close waits for the client's goroutines to exit, unless a [Hook], the logger, or a function passed to
+// [WithCredentialsFunc] or [WithTokenFunc] is running. It is safe to call Close more than once, and from within those
+// callbacks.
 func (c *Client) Close() error {
 	c.transport.Close()
 	c.hooks.stop()
 	return nil
 }
 
-// Shutdown rejects new calls with ErrClosed, waits until the other calls have ended, and then closes the client. If ctx
-// ends first, Shutdown closes the client at once and returns the error of ctx.
+// Shutdown closes the client gracefully. It rejects new calls with [ErrClosed], waits for the others to complete, and
+// then closes the client. If ctx is done first, it closes the client immediately and returns the context's error.
 func (c *Client) Shutdown(ctx context.Context) error {
 	err := c.transport.Shutdown(ctx)
 	c.hooks.stop()

@@ -12,22 +12,21 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Delete soft-deletes a stream. Reads then return ErrStreamNotFound, and the metadata of the stream is lost. The next
-// write creates the stream again, and its event numbers continue after the old ones. Of the result, only Position is
+// Delete soft-deletes a stream. Reads then fail with [ErrStreamNotFound], and the stream's metadata is lost. The next
+// append recreates the stream, with event numbers that continue after the old ones. Only the Position of the result is
 // set.
 //
-// With Any and NoStream, Delete also succeeds when there is nothing to delete, because the stream has never had events
-// or metadata. Servers from 21.10 on then store nothing, and the result is zero.
+// With [Any] or [NoStream], Delete also succeeds if the stream has never had events or metadata. Servers from 21.10 on
+// store nothing in that case, and the result is zero.
 //
-// Delete first waits for the results of the earlier appends of this client to the stream.
-//
-// When the reply is lost, the client reads the stream before it sends the delete again. If the stream is gone, Delete
-// succeeds with a zero result, even if another client has deleted it.
+// Delete first waits for the client's earlier appends to the stream to complete. When a reply is lost, it reads the
+// stream before it retries. If the stream is deleted by then, even by another client, Delete succeeds with a zero
+// result.
 func (c *Client) Delete(ctx context.Context, stream string, expected ExpectedVersion, opts ...CallOption) (WriteResult, error) {
 	return c.delete(ctx, "delete", stream, expected, false, opts)
 }
 
-// HardDelete deletes a stream permanently. Its name can never be used again. Apart from that it is like Delete.
+// HardDelete is like [Client.Delete] but deletes the stream permanently, so that its name can never be used again.
 func (c *Client) HardDelete(ctx context.Context, stream string, expected ExpectedVersion, opts ...CallOption) (WriteResult, error) {
 	return c.delete(ctx, "hard delete", stream, expected, true, opts)
 }
@@ -68,7 +67,7 @@ func (c *Client) delete(ctx context.Context, op, stream string, expected Expecte
 		}
 		gone, readErr := c.isGone(ctx, stream, hard, opts)
 		if readErr != nil {
-			err.Err = fmt.Errorf("%w (checking whether the stream is gone: %w)", err.Err, readErr)
+			err.Err = fmt.Errorf("%w (checking whether the stream was deleted: %w)", err.Err, readErr)
 			return WriteResult{}, err
 		}
 		if gone {

@@ -1,25 +1,31 @@
 package eventstore
 
-import "context"
+import (
+	"context"
 
-// This file has the names of earlier versions. They keep working.
+	"github.com/goeventstore/eventstore/internal/client/target"
+	"github.com/goeventstore/eventstore/internal/client/transport"
+	"github.com/goeventstore/eventstore/messages"
+)
 
-// From is a checkpoint.
+// This file holds the deprecated names, which keep working.
+
+// From is the former name of [Checkpoint].
 //
 // Deprecated: use Checkpoint.
 type From = Checkpoint
 
-// All is the stream of all events.
+// All is the former name of [AllStreams].
 //
 // Deprecated: use AllStreams.
 const All = AllStreams
 
-// ErrWrongVersion says that the last event of the stream is not the expected one.
+// ErrWrongVersion is the former name of [ErrWrongExpectedVersion].
 //
 // Deprecated: use ErrWrongExpectedVersion.
 var ErrWrongVersion = ErrWrongExpectedVersion
 
-// WrongVersionError is an ErrWrongExpectedVersion with the expected and the actual version.
+// WrongVersionError is the former name of [WrongExpectedVersionError].
 //
 // Deprecated: use WrongExpectedVersionError.
 type WrongVersionError = WrongExpectedVersionError
@@ -40,9 +46,9 @@ func ReadOptions(opts []CallOption) []ReadOption {
 type Slice struct {
 	Stream      string
 	Events      []ResolvedEvent
-	Next        int64 // where the next page in this direction begins; -1 at the end of a backward read
+	Next        int64 // where the next page in this direction starts; -1 at the end of a backward read
 	Last        int64 // the number of the last event of the stream
-	EndOfStream bool  // there are no further events in this direction now. An empty page is not always the end
+	EndOfStream bool  // there are currently no more events in this direction; an empty page alone does not mean that
 	Asked       int   // how many events the last request asked for
 }
 
@@ -66,8 +72,8 @@ func (c *Client) ReadSlice(ctx context.Context, stream string, from Checkpoint, 
 // Deprecated: use ReadPage and Page.
 type AllSlice struct {
 	Events []ResolvedEvent
-	Next   Checkpoint // where the next page in this direction begins
-	End    bool       // there are no further events in this direction now. An empty page is not always the end
+	Next   Checkpoint // where the next page in this direction starts
+	End    bool       // there are currently no more events in this direction; an empty page alone does not mean that
 	Asked  int        // how many events the last request asked for
 }
 
@@ -78,3 +84,25 @@ func (c *Client) ReadAllSlice(ctx context.Context, from Checkpoint, count int, o
 	p, asked, err := c.readPage(ctx, AllStreams, from, count, opts)
 	return AllSlice{Events: p.Events, Next: p.Next, End: p.End, Asked: asked}, err
 }
+
+// Exchange is a request with many replies.
+//
+// Deprecated: use package subscription or persistent.
+type Exchange = transport.Exchange
+
+// Window limits how much an Exchange buffers until Recv is called.
+//
+// Deprecated: use package subscription or persistent.
+type Window = transport.Window
+
+// Open sends a request and returns when its first reply has arrived.
+//
+// Deprecated: use package subscription or persistent. For a request with a single reply, use Call.
+func (c *Client) Open(ctx context.Context, r messages.Request, w Window, opts ...CallOption) (*Exchange, error) {
+	return c.Transport(opts...).Open(ctx, r, w)
+}
+
+// HTTPSide describes how to reach the HTTP API of a server.
+//
+// Deprecated: use package admin.
+type HTTPSide = target.HTTPSide

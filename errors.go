@@ -17,69 +17,70 @@ import (
 
 // Errors of the client and its connection.
 var (
-	// ErrClosed says that the client is closed, or that Shutdown was called.
+	// ErrClosed means that the client is closed or shutting down.
 	ErrClosed = transport.ErrClosed
-	// ErrConnectionLost says that the connection was lost during the operation.
+	// ErrConnectionLost means that the connection was lost during the operation.
 	ErrConnectionLost = conn.ErrLost
-	// ErrRefused is returned by Connect, without retries, when the port speaks another protocol than the target, when
-	// the server is too old for gRPC, when only one side uses TLS, or when the certificate of the server is not accepted.
+	// ErrRefused is returned by [Connect], without retrying, when the port speaks a different protocol than the
+	// connection string says, the server is too old for gRPC, only one side uses TLS, or the server's certificate is
+	// rejected.
 	ErrRefused = conn.ErrRefused
-	// ErrTimeout says that an attempt got no reply within the time of WithTimeout.
+	// ErrTimeout means that an attempt got no reply within the time set by [WithTimeout].
 	ErrTimeout = conn.ErrTimeout
-	// ErrRetriesExhausted says that a call has failed as often as WithMaxAttempts allows. The error also wraps the last
+	// ErrRetriesExhausted means that a call reached the limit set by [WithMaxAttempts]. The error also wraps the last
 	// failure.
 	ErrRetriesExhausted = transport.ErrRetriesExhausted
-	// ErrOverflow says that a subscription received more than its window holds, because the program did not take it in
-	// time.
+	// ErrOverflow means that a subscription's buffer overflowed because the program did not consume it fast enough.
 	ErrOverflow = transport.ErrOverflow
-	// ErrArgument says that an argument or an option is not valid. Nothing was sent.
+	// ErrArgument means that an argument or an option is invalid. Nothing was sent.
 	ErrArgument = transport.ErrArgument
-	// ErrTooLarge says that an event, a request or a reply is larger than the protocol allows. A request that is too
-	// large is not sent. A reply that is too large stays so when the call is repeated. Over gRPC, the server also
-	// refuses an append that is larger than its option MaxAppendSize, and a proxy may have a limit too.
+	// ErrTooLarge means that an event, a request or a reply exceeds the protocol's size limit. An oversized request is
+	// not sent, and retrying does not help with an oversized reply. Over gRPC, the server also rejects an append that
+	// exceeds its MaxAppendSize option, and a proxy may have a limit of its own.
 	ErrTooLarge = transport.ErrTooLarge
-	// ErrQueueFull says that as many calls wait as WithQueue allows. Nothing was sent.
+	// ErrQueueFull means that the number of waiting calls has reached the limit set by [WithQueue]. Nothing was sent.
 	ErrQueueFull = transport.ErrQueueFull
-	// ErrDisconnected says that the client has no connection, and does not wait for one because of WithFailFast. It
+	// ErrDisconnected means that the client has no connection and, because of [WithFailFast], does not wait for one. It
 	// also matches ErrConnectionLost.
 	ErrDisconnected = transport.ErrDisconnected
-	// ErrReadOnly says that the client has the option WithReadOnly. Nothing was sent.
+	// ErrReadOnly means that the client was created with [WithReadOnly]. Nothing was sent.
 	ErrReadOnly = transport.ErrReadOnly
-	// ErrProtocol says that the server sent a reply that does not belong to the request or cannot be decoded.
+	// ErrProtocol means that the server's reply does not match the request or cannot be decoded.
 	ErrProtocol = transport.ErrProtocol
-	// ErrHistoryChanged says that the server no longer has the events before the checkpoint of a subscription or a
-	// listener, and has others in their place. The database was restored from a backup or replaced, or a leader has lost
-	// events. Events that were truncated, deleted or scavenged do not cause it.
+	// ErrHistoryChanged means that the events before the checkpoint of a subscription or a listener have been replaced
+	// by different ones, because the database was restored from a backup or replaced, or because a leader lost events.
+	// Truncating, deleting and scavenging do not cause it.
 	ErrHistoryChanged = errors.New("the history before the checkpoint has changed")
 )
 
 // Errors that the server reports.
 var (
-	// ErrWrongExpectedVersion says that the last event of the stream is not the expected one. See
-	// WrongExpectedVersionError.
+	// ErrWrongExpectedVersion means that the stream is not at the expected version, usually because of a concurrent
+	// write. [WrongExpectedVersionError] has the details.
 	ErrWrongExpectedVersion = errors.New("wrong expected version")
-	// ErrStreamNotFound says that the stream does not exist or is soft-deleted.
+	// ErrStreamNotFound means that the stream does not exist or is soft-deleted.
 	ErrStreamNotFound = errors.New("stream not found")
-	// ErrStreamDeleted says that the stream is hard-deleted.
+	// ErrStreamDeleted means that the stream is hard-deleted, or that an append with [StreamExists] found it
+	// soft-deleted.
 	ErrStreamDeleted = errors.New("stream deleted")
-	// ErrEventNotFound says that the stream has no event with this number. It is not written yet, or it is truncated.
+	// ErrEventNotFound means that the requested event has not been written yet, or was truncated.
 	ErrEventNotFound = errors.New("event not found")
-	// ErrAccessDenied says that the user does not have the necessary rights.
+	// ErrAccessDenied means that the user lacks the required permission.
 	ErrAccessDenied = transport.ErrAccessDenied
-	// ErrNotAuthenticated says that the server does not accept the password, the token or the user certificate.
+	// ErrNotAuthenticated means that the server rejected the password, token or user certificate.
 	ErrNotAuthenticated = transport.ErrNotAuthenticated
-	// ErrNotReady says that the server or its cluster is starting or stopping, and does not accept requests.
+	// ErrNotReady means that the server is not accepting requests because it or its cluster is starting or stopping.
 	ErrNotReady = transport.ErrNotReady
-	// ErrBusy says that the server is too busy.
+	// ErrBusy means that the server is overloaded.
 	ErrBusy = transport.ErrBusy
-	// ErrNotLeader says that the request needs the leader of the cluster, and the node is not the leader.
+	// ErrNotLeader means that the request requires the cluster's leader but reached another node.
 	ErrNotLeader = transport.ErrNotLeader
-	// ErrInvalidTransaction says that the server does not know the transaction, or has no transactions. Over
-	// gRPC, each request of a transaction fails with it.
+	// ErrInvalidTransaction means that the server does not know the transaction or does not support transactions. Over
+	// gRPC, every transaction request fails with it.
 	ErrInvalidTransaction = errors.New("invalid transaction")
-	// ErrMetadata says that the stored metadata or system settings are not valid.
+	// ErrMetadata means that the stored stream metadata or system settings are invalid.
 	ErrMetadata = errors.New("malformed metadata")
-	// ErrServerReadOnly says that the node does not accept writes.
+	// ErrServerReadOnly means that the node does not accept writes.
 	ErrServerReadOnly = transport.ErrServerReadOnly
 )
 
@@ -88,18 +89,19 @@ type OpError struct {
 	Op       string // the operation: "append", "read", ...
 	Stream   string // "" if the operation has no stream
 	Addr     string // the server of the last attempt; "" if there was no attempt
-	Attempts int    // how often the request was sent
+	Attempts int    // how many times the request was sent
 	Unknown  bool   // the server may have applied the write; see MaybeApplied
 	Err      error
 }
 
 // connectError is the Err of a failed Connect. The text of the OpError contains the time.
 type connectError struct {
-	error
+	err  error // not embedded, or go doc would not list Connect under Client
 	took time.Duration
 }
 
-func (e connectError) Unwrap() error { return e.error }
+func (e connectError) Error() string { return e.err.Error() }
+func (e connectError) Unwrap() error { return e.err }
 
 // shortened returns a text for an error message. The name of a stream can have megabytes.
 func shortened(s string) string {
@@ -173,24 +175,24 @@ const projectionHint = " (the projection %s writes this stream; if it stays empt
 	"RunProjections=System and StartStandardProjections=true, or eventstore serve --projections system)"
 
 // indexHint is for users who take an index for a stream.
-const indexHint = " (an index is not a stream: read or follow $all with the filter StreamPrefix(%q))"
+const indexHint = " (an index is not a stream: read or subscribe to $all with the filter StreamPrefix(%q))"
 
 // allStreamsHint is for users who read $all without being administrators.
-const allStreamsHint = " ($all is for administrators, unless its metadata or the system settings say otherwise)"
+const allStreamsHint = " (only administrators may read $all, unless its metadata or the system settings say otherwise)"
 
 // systemStreamHint is for users who read the stream of a category before it has its first event.
-const systemStreamHint = " (streams whose names begin with $ are for administrators, unless their metadata or the system settings " +
+const systemStreamHint = " (only administrators may use streams whose names start with $, unless their metadata or the system settings " +
 	"say otherwise; a projection writes the metadata of its stream with the first event)"
 
 // Unwrap returns Err.
 func (e *OpError) Unwrap() error { return e.Err }
 
-// WrongExpectedVersionError is an ErrWrongExpectedVersion with the expected and the actual version.
+// WrongExpectedVersionError describes an optimistic concurrency conflict. It matches [ErrWrongExpectedVersion].
 type WrongExpectedVersionError struct {
 	Stream   string
 	Expected ExpectedVersion
-	// Actual is the number of the last event. It is NoStream if there is none, and Any if it is unknown, as with
-	// servers before 4.0.
+	// Actual is the number of the stream's last event. It is NoStream if there is none, and Any if the server does not
+	// report it, as is the case before 4.0.
 	Actual ExpectedVersion
 }
 
@@ -213,26 +215,27 @@ func (e *WrongExpectedVersionError) Error() string {
 	if e.Actual == NoStream {
 		return text + ", but the stream has no events"
 	}
-	return fmt.Sprintf("%s, but the last event has the number %d", text, e.Actual)
+	return fmt.Sprintf("%s, but the stream is at version %d", text, e.Actual)
 }
 
-// Is makes errors.Is(err, ErrWrongExpectedVersion) true.
+// Is reports whether target is [ErrWrongExpectedVersion].
 func (e *WrongExpectedVersionError) Is(target error) bool { return target == ErrWrongExpectedVersion }
 
-// ServerError is a refusal with a text of the server: the reply BadRequest, or a read that failed on the server.
+// ServerError is a failure that the server reports with a message of its own: a BadRequest reply, or a read that failed
+// on the server.
 type ServerError struct {
 	Command messages.Command // of the request, or BadRequest
 	Message string
 }
 
-// Error returns the command and the text of the server.
+// Error returns the command and the server's message.
 func (e *ServerError) Error() string {
 	return fmt.Sprintf("the server refused %s: %s", e.Command, strings.TrimSpace(e.Message))
 }
 
-// Is makes the error match ErrTooLarge if a server or a proxy has refused the size of a request over gRPC,
-// ErrAccessDenied if a proxy has denied it, ErrStreamNotFound if an index does not exist, ErrArgument if the embedded
-// server has given up on the pattern of a filter, and errors.ErrUnsupported if the request is not possible over gRPC.
+// Is makes the error match [ErrTooLarge] if a server or proxy rejected the size of a gRPC request, [ErrAccessDenied] if
+// a proxy denied the request, [ErrStreamNotFound] if an index does not exist, [ErrArgument] if a filter's pattern
+// exceeded the embedded server's step limit, and [errors.ErrUnsupported] if the request is not supported over gRPC.
 func (e *ServerError) Is(target error) bool {
 	reason, _ := tcpext.ParseReason(e.Message)
 	return target == transport.ErrBadRequest && e.Command == messages.BadRequest || // for the packages of this module
@@ -245,17 +248,19 @@ func (e *ServerError) Is(target error) bool {
 		target == errors.ErrUnsupported && reason == tcpext.Unsupported
 }
 
-// MaybeApplied reports whether a write that failed with err may have been stored. That is so when the client sent the
-// write and got no reply, or a reply that does not say. It is safe to append the same events again with the same ids
-// and an exact expected version.
+// MaybeApplied reports whether a write that failed with err may nevertheless have been stored, because it was sent and
+// the reply was missing or inconclusive. You can safely retry an append with the same event IDs and the same exact
+// expected version.
+//
+// Check MaybeApplied first, because such an error can also match [ErrWrongExpectedVersion].
 func MaybeApplied(err error) bool {
 	var op *OpError
 	return errors.As(err, &op) && op.Unknown
 }
 
-// Retryable reports whether the same call may succeed later. That is so after a lost connection, after a timeout, and
-// when the server or the client is too busy. It is not so when the server has refused the request, when an argument is
-// not valid, and when the context of the caller has ended.
+// Retryable reports whether a call that failed with err may succeed later. It is true for a lost connection, a timeout,
+// and a server or client that is too busy. It is false if the server rejected the request, an argument is invalid, or
+// the caller's context is done.
 func Retryable(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false
@@ -308,14 +313,14 @@ func resultError(r messages.OperationResult, message string) error {
 	return fmt.Errorf("%w: result %s %s", ErrProtocol, r, message)
 }
 
-// PanicError says that a handler of package listener or persistent, or the function of WithCredentialsFunc or
-// WithTokenFunc, has panicked.
+// PanicError reports a panic in a handler of package listener or persistent, or in a function passed to
+// [WithCredentialsFunc] or [WithTokenFunc].
 type PanicError struct {
 	Value any    // the argument of panic
-	Stack []byte // of the goroutine that panicked, as debug.Stack returns it
+	Stack []byte // the stack trace of the goroutine that panicked, from debug.Stack
 }
 
-// Error returns the value without the stack.
+// Error returns the panic value without the stack trace.
 func (e *PanicError) Error() string { return fmt.Sprintf("the handler panicked: %v", e.Value) }
 
 // Unwrap returns the value if it is an error, and nil otherwise.

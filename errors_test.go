@@ -12,7 +12,7 @@ import (
 
 func TestARefusedSystemStreamIsExplained(t *testing.T) {
 	refused := fmt.Errorf("%w: by somebody", ErrAccessDenied)
-	const system, all = " (streams whose names begin with $ are for administrators", " ($all is for administrators"
+	const system, all = " (only administrators may use streams whose names start with $", " (only administrators may read $all"
 	for stream, hint := range map[string]string{"$ce-account": system, "$$account-1": system, All: all, "account-1": "", "": ""} {
 		read := &OpError{Op: "read", Stream: stream, Err: refused}
 		for _, err := range []error{
@@ -66,6 +66,6 @@ func TestErrorsShortenALongStreamName(t *testing.T) {
 func TestAnIndexAsAStreamIsExplained(t *testing.T) {
 	for _, cause := range []error{ErrStreamNotFound, ErrAccessDenied} {
 		err := &OpError{Op: "read", Stream: "$idx-et-opened", Err: cause}
-		require.ErrorContains(t, err, `an index is not a stream: read or follow $all with the filter StreamPrefix("$idx-et-opened")`)
+		require.ErrorContains(t, err, `an index is not a stream: read or subscribe to $all with the filter StreamPrefix("$idx-et-opened")`)
 	}
 }

@@ -12,23 +12,28 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// AllStreams is the name of a stream that has the events of all streams, in the order of the log. Do not confuse it
-// with Any, which is an ExpectedVersion.
-const AllStreams = "$all"
+// Names of system streams.
+const (
+	// AllStreams is the stream that contains the events of all streams, in log order. Do not confuse it with [Any],
+	// which is an expected version.
+	AllStreams = "$all"
 
-// EventData is an event to be written.
+	settingsStream = "$settings"
+)
+
+// EventData is an event to be appended. Create one with [JSONEvent], or fill in the fields for other encodings.
 type EventData struct {
-	ID             uuid.UUID // if it is zero, the client makes an id and uses it for all attempts
+	ID             uuid.UUID // if zero, each append generates an ID and uses it for all of its attempts
 	Type           string    // must not be empty
-	JSON           bool      // says that Data is JSON. Data is not validated
+	JSON           bool      // marks Data as JSON, which is not validated
 	Data, Metadata []byte
 
 	err  error   // from JSONEvent or WithMetadata
 	made *madeID // from WithNewID
 }
 
-// JSONEvent returns an event with a new id and with v, encoded as JSON, as its data. If v cannot be encoded, the append
-// of the event returns the error, which matches ErrArgument.
+// JSONEvent returns an event with a new ID and the JSON encoding of v as its data. If v cannot be encoded, appending
+// the event fails with an error that matches [ErrArgument].
 func JSONEvent(eventType string, v any) EventData {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -37,8 +42,8 @@ func JSONEvent(eventType string, v any) EventData {
 	return EventData{Type: eventType, JSON: true, Data: data, err: err}.WithNewID()
 }
 
-// WithMetadata returns the event with v, encoded as JSON, as its metadata. The projections of the server use the keys
-// $correlationId and $causationId.
+// WithMetadata returns a copy of the event with the JSON encoding of v as its metadata. The server's projections use
+// the keys $correlationId and $causationId.
 func (e EventData) WithMetadata(v any) EventData {
 	metadata, err := json.Marshal(v)
 	if err != nil && e.err == nil {
@@ -48,8 +53,9 @@ func (e EventData) WithMetadata(v any) EventData {
 	return e
 }
 
-// WithError returns the event with an error. The append of the event returns it and stores nothing. So a function that
-// makes events needs no second result. The first error is kept.
+// WithError returns a copy of the event that carries err, so that a function that builds events does not need an error
+// result. Appending the event stores nothing and fails with err. If the event already carries an error, that one is
+// kept.
 func (e EventData) WithError(err error) EventData {
 	if e.err == nil {
 		e.err = err
@@ -57,21 +63,22 @@ func (e EventData) WithError(err error) EventData {
 	return e
 }
 
-// Err returns the error of JSONEvent, WithMetadata or WithError. The append of the event would return it.
+// Err returns the error recorded by [JSONEvent], [EventData.WithMetadata] or [EventData.WithError], with which
+// appending the event would fail.
 func (e *EventData) Err() error { return e.err }
 
 // Event is a stored event.
 type Event struct {
 	Stream         string
-	Number         int64 // the event number in its stream. The first event has 0
+	Number         int64 // the zero-based number of the event in its stream
 	ID             uuid.UUID
 	Type           string
 	JSON           bool
-	Data, Metadata []byte    // they share memory with the other events of the page; see ResolvedEvent.Clone
+	Data, Metadata []byte    // share memory with the other events of the page; see ResolvedEvent.Clone
 	Created        time.Time // in UTC, with a precision of 100 ns
 }
 
-// Decode decodes the data of the event from JSON into v.
+// Decode unmarshals the event's JSON data into v.
 func (e *Event) Decode(v any) error {
 	if err := json.Unmarshal(e.Data, v); err != nil {
 		return fmt.Errorf("decode %s %d@%s: %w", e.Type, e.Number, e.Stream, err)
@@ -79,20 +86,21 @@ func (e *Event) Decode(v any) error {
 	return nil
 }
 
-// Version returns the expected version for an Append to the stream of this event. The append fails if the stream has
-// newer events.
+// Version returns the expected version with which an append to the event's stream succeeds only if this event is still
+// the last one.
 func (e *Event) Version() ExpectedVersion { return ExpectedVersion(e.Number) }
 
-// ResolvedEvent is the result of reading an event: the event itself, or a link and the event that it points to.
+// ResolvedEvent is what reads and subscriptions deliver: either an ordinary event, or a link together with the event
+// that it points to.
 type ResolvedEvent struct {
-	Event    *Event   // the event, or the target of the link. nil if the link was not resolved
-	Link     *Event   // nil if the event was read without a link
-	Position Position // in the log. Over TCP, it is zero for the stored events of a stream, and for groups
-	All      bool     // read from AllStreams, so that the checkpoint is the position
+	Event    *Event   // the event, or the link's target; nil if the link was not resolved
+	Link     *Event   // nil unless the event was read through a link
+	Position Position // in the log; over TCP, zero for a stream's stored events and for persistent subscriptions
+	All      bool     // the event was read from AllStreams, so its checkpoint is a position
 }
 
-// Original returns the event that is in the stream that was read: the link if there is one, and the event otherwise.
-// Checkpoints and acknowledgements refer to it.
+// Original returns the event that is stored in the stream that was read: Link if there is one, and Event otherwise.
+// Checkpoints and acks refer to this event.
 func (r ResolvedEvent) Original() *Event {
 	if r.Link != nil {
 		return r.Link
@@ -100,11 +108,11 @@ func (r ResolvedEvent) Original() *Event {
 	return r.Event
 }
 
-// Version returns the expected version for an Append to the stream that was read. The append fails if the stream has
-// newer events.
+// Version returns the expected version with which an append to the stream that was read succeeds only if this event is
+// still the last one.
 func (r ResolvedEvent) Version() ExpectedVersion { return r.Original().Version() }
 
-// Checkpoint returns the checkpoint after this event. A program that has handled the event continues there.
+// Checkpoint returns the checkpoint after this event, from which a program resumes once it has handled the event.
 func (r ResolvedEvent) Checkpoint() Checkpoint {
 	if r.All {
 		return AfterPosition(r.Position)
@@ -112,11 +120,11 @@ func (r ResolvedEvent) Checkpoint() Checkpoint {
 	return After(r.Original().Number)
 }
 
-// StreamKey returns what follows the category in the name of the event's stream: "7" for account-7, and "eu-7" for
-// account-eu-7. That is the key of package eventsrc. It is empty if the name has no hyphen. For a link it is the key of the
-// target, also if the target was deleted.
+// StreamKey returns the part of the event's stream name after the category: "7" for account-7, and "eu-7" for
+// account-eu-7. This is the key that package eventsrc uses. It is empty if the name has no hyphen. For a link it is the
+// key of the target, even if the target was deleted.
 //
-// The result shares memory with the other events of the page. Use strings.Clone if you keep it for long.
+// The result shares memory with the other events of the page, so use [strings.Clone] if you keep it for long.
 func (r ResolvedEvent) StreamKey() string {
 	var stream string
 	switch {
@@ -129,8 +137,8 @@ func (r ResolvedEvent) StreamKey() string {
 	return key
 }
 
-// Clone returns a copy that does not share memory with other events. Keep copies when you need few events of a page,
-// because each event keeps the memory of the whole page.
+// Clone returns a deep copy of the event. Clone the events that you retain if they are only a few of a page, because
+// each event otherwise keeps its whole page in memory.
 func (r ResolvedEvent) Clone() ResolvedEvent {
 	r.Event, r.Link = r.Event.clone(), r.Link.clone()
 	return r
@@ -147,6 +155,8 @@ func (e *Event) clone() *Event {
 }
 
 // DecodeEvent converts an event from package messages. The result shares Data and Metadata with r.
+//
+// It is exported for the other packages of this module and is not meant for applications.
 func DecodeEvent(r *messages.ResolvedEvent) ResolvedEvent {
 	var e ResolvedEvent
 	s := slab{chunk: 1}
@@ -154,8 +164,10 @@ func DecodeEvent(r *messages.ResolvedEvent) ResolvedEvent {
 	return e
 }
 
-// EventDecoder converts many events from package messages. It allocates memory for 30 events at a time (4 KiB). The
-// zero value is ready for use. An EventDecoder is not safe for concurrent use.
+// EventDecoder converts events from package messages, allocating memory for 30 events (4 KiB) at a time. The zero value
+// is ready to use. It is not safe for concurrent use.
+//
+// It is exported for the other packages of this module and is not meant for applications.
 type EventDecoder struct{ slab slab }
 
 // Decode converts an event. The result shares Data and Metadata with r.
@@ -166,7 +178,8 @@ func (d *EventDecoder) Decode(r *messages.ResolvedEvent) ResolvedEvent {
 	return e
 }
 
-// Lend is Decode without an allocation. The result, with everything that it points to, is valid until the next call.
+// Lend is like [EventDecoder.Decode] but does not allocate. The result and everything that it points to are valid only
+// until the next call.
 func (d *EventDecoder) Lend(r *messages.ResolvedEvent) ResolvedEvent {
 	var e ResolvedEvent
 	d.slab.chunk = 2

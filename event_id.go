@@ -16,9 +16,9 @@ type madeID struct {
 	used atomic.Bool // an append or a transaction had the event
 }
 
-// WithNewID returns the event with a new random id. Appends of such an event keep their order and share requests, like
-// those of an event without an id. The event can also be appended again after an error, because the server recognizes its id.
-// JSONEvent and package typed call WithNewID.
+// WithNewID returns a copy of the event with a new random ID. Unlike with an ID that you set yourself, appends of such
+// an event are batched and keep their order, like those of an event without an ID. You can also append the event again
+// after an error, because the server recognizes its ID. [JSONEvent] and package typed call WithNewID for you.
 func (e EventData) WithNewID() EventData {
 	e.ID = newEventID()
 	e.made = &madeID{id: e.ID}

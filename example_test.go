@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/messages"
@@ -26,8 +27,8 @@ func connected(ctx context.Context) (*eventstore.Client, func()) {
 
 func Example() {
 	ctx := context.Background()
-	client, end := connected(ctx)
-	defer end()
+	client, cleanup := connected(ctx)
+	defer cleanup()
 
 	result, err := client.Append(ctx, "account-7", eventstore.NoStream, []eventstore.EventData{
 		eventstore.JSONEvent("opened", map[string]string{"owner": "Ada"}),
@@ -49,10 +50,33 @@ func Example() {
 	// 1 noted plain bytes
 }
 
+func ExampleConnect() {
+	// The embedded server stands in for a real one here.
+	srv, err := server.Start(server.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer srv.Close()
+
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	client, err := eventstore.Connect(ctx, srv.URL(), // such as "tcp://127.0.0.1:1113"
+		eventstore.WithCredentials("admin", "changeit"),
+		eventstore.WithAuthenticate(),
+		eventstore.WithName("billing"),
+	)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	fmt.Println(client.State().Phase)
+	// Output: connected
+}
+
 func ExampleWrongExpectedVersionError() {
 	ctx := context.Background()
-	client, end := connected(ctx)
-	defer end()
+	client, cleanup := connected(ctx)
+	defer cleanup()
 
 	_, err := client.Append(ctx, "account-7", 41, []eventstore.EventData{{Type: "noted"}})
 	var wrong *eventstore.WrongExpectedVersionError
@@ -67,8 +91,8 @@ func ExampleWrongExpectedVersionError() {
 
 func ExampleClient_ReadStream_backward() {
 	ctx := context.Background()
-	client, end := connected(ctx)
-	defer end()
+	client, cleanup := connected(ctx)
+	defer cleanup()
 
 	_, err := client.Append(ctx, "steps", eventstore.Any, []eventstore.EventData{{Type: "one"}, {Type: "two"}, {Type: "three"}})
 	if err != nil {
@@ -88,8 +112,8 @@ func ExampleClient_ReadStream_backward() {
 // To change metadata, read it, change the fields, and write it with the version that was read.
 func ExampleClient_SetMetadata() {
 	ctx := context.Background()
-	client, end := connected(ctx)
-	defer end()
+	client, cleanup := connected(ctx)
+	defer cleanup()
 
 	m, err := client.Metadata(ctx, "account-7")
 	if err != nil {
@@ -108,11 +132,11 @@ func ExampleClient_SetMetadata() {
 	// Output: 0 {"$acl":{"$w":"teller"},"$maxCount":1000}
 }
 
-// Call sends any request of the TCP protocol.
+// Call sends a raw request of the TCP protocol.
 func ExampleClient_Call() {
 	ctx := context.Background()
-	client, end := connected(ctx)
-	defer end()
+	client, cleanup := connected(ctx)
+	defer cleanup()
 
 	reply, err := client.Call(ctx, messages.Raw(messages.Ping, []byte("hello")))
 	if err != nil {
@@ -123,7 +147,7 @@ func ExampleClient_Call() {
 }
 
 func ExampleCheckpoint() {
-	// A checkpoint can be stored as text.
+	// A checkpoint can be stored as a string.
 	text, _ := eventstore.After(41).MarshalText()
 	var from eventstore.Checkpoint
 	if err := from.UnmarshalText(text); err != nil {

@@ -12,16 +12,17 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Filter selects events of AllStreams by the names of their streams or by their types. A link is selected by its own
-// stream and type, not by those of its target. A Filter is a ReadOption.
+// Filter is a [ReadOption] that selects events of [AllStreams] by stream name or event type. A link is matched by its
+// own stream and type, not by those of its target.
 //
-// Servers from 20.6 on apply the filter. Older servers send all events, and the client applies the filter. Over gRPC, the
-// client also filters the forward reads of servers before 23.10. The result is the same.
+// Servers from 20.6 on apply the filter themselves. Older servers send all events and the client filters them, with the
+// same result. Over gRPC, the client may also filter forward reads from servers before 23.10.
 //
-// Prefer prefixes, which are faster. Regular expressions have the syntax and the meaning of .NET, as on a server: \w, \d, \s
-// and \b know all of Unicode, and $ also matches before a final line feed. Only a server can apply a pattern that needs
-// backtracking, such as one with a lookahead or a backreference. Where the client would have to apply it, the call fails with
-// ErrArgument. A pattern that only Go accepts, such as (?P<name>x), has the meaning of Go, and the client applies it.
+// Prefer prefixes, which are faster than regular expressions. Regular expressions have .NET syntax and semantics, as on
+// the server: \w, \d, \s and \b are Unicode-aware, and $ also matches before a final newline. Only the server can apply
+// a pattern that needs backtracking, such as a lookahead or a backreference, so a call fails with [ErrArgument] if the
+// client would have to apply it. A pattern that only Go accepts, such as (?P<name>x), is applied by the client with Go
+// semantics.
 type Filter struct {
 	byType   bool
 	category bool      // the only prefix is a category and a dash
@@ -30,10 +31,10 @@ type Filter struct {
 	err      error
 }
 
-// StreamPrefix selects the events of streams whose names begin with one of the prefixes.
+// StreamPrefix selects the events of streams whose names start with one of the prefixes.
 //
-// A prefix that begins with "$idx-", such as "$idx-ce-account", selects a secondary index of KurrentDB instead, and must be
-// the only prefix. Indexes need gRPC and version 25.1 or later. With other servers, the error matches errors.ErrUnsupported.
+// A prefix that starts with "$idx-", such as "$idx-ce-account", selects a KurrentDB secondary index instead and must be
+// the only prefix. Indexes require gRPC and a server from 25.1 on. Otherwise the error matches [errors.ErrUnsupported].
 func StreamPrefix(prefixes ...string) Filter {
 	f := prefixFilter(false, prefixes)
 	if i := slices.IndexFunc(prefixes, index.IsName); i >= 0 && len(prefixes) > 1 {
@@ -42,12 +43,13 @@ func StreamPrefix(prefixes ...string) Filter {
 	return f
 }
 
-// Category selects the events of the streams whose names begin with the category and a dash, such as account-7 for
-// "account". It leaves out links and other events whose types begin with $. A category has no dash, and does not begin with $.
+// Category selects the events of streams whose names start with the category and a hyphen, such as account-7 for
+// "account". It excludes links and other events whose types start with $. The name must not contain a hyphen or start
+// with $.
 //
-// It selects the same events on every server, and its checkpoints stay valid after an upgrade. Forward reads and subscriptions
-// take the stored events from the server's index of the category if there is one, which saves scanning the log. Where the
-// index ends, they continue in the log, so they do not depend on how far the index is behind.
+// It selects the same events on every server version, so its checkpoints remain valid after an upgrade. If the server
+// has an index of the category, forward reads and subscriptions use it to avoid scanning the log. They continue in the
+// log where the index ends, so it does not matter how far the index lags.
 func Category(name string) Filter {
 	f := prefixFilter(false, []string{name + "-"})
 	if f.category = true; name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
@@ -56,25 +58,25 @@ func Category(name string) Filter {
 	return f
 }
 
-// EventTypePrefix selects events whose types begin with one of the prefixes.
+// EventTypePrefix selects events whose types start with one of the prefixes.
 func EventTypePrefix(prefixes ...string) Filter { return prefixFilter(true, prefixes) }
 
-// StreamRegexp selects the events of streams whose names contain a match of the pattern. To match the whole name, use ^
-// and $. Filter describes the syntax.
+// StreamRegexp selects the events of streams whose names contain a match of the pattern. Use ^ and $ to match the whole
+// name. See [Filter] for the syntax.
 func StreamRegexp(pattern string) Filter { return regexpFilter(false, pattern) }
 
-// EventTypeRegexp selects events whose types contain a match of the pattern. To match the whole type, use ^ and $.
-// Filter describes the syntax.
+// EventTypeRegexp selects events whose types contain a match of the pattern. Use ^ and $ to match the whole type. See
+// [Filter] for the syntax.
 func EventTypeRegexp(pattern string) Filter { return regexpFilter(true, pattern) }
 
-// ExcludeSystemEvents selects events whose types do not begin with $. This leaves out metadata, links, tombstones and
+// ExcludeSystemEvents selects events whose types do not start with $, which excludes metadata, links, tombstones and
 // statistics.
 func ExcludeSystemEvents() Filter { return EventTypeRegexp(`^[^\$]`) }
 
 func prefixFilter(byType bool, prefixes []string) Filter {
 	f := Filter{byType: byType, prefixes: &prefixes}
 	if len(prefixes) == 0 {
-		f.err = argument("the filter has no prefix; to read all events, leave the filter out")
+		f.err = argument("the filter has no prefix; to read all events, omit the filter")
 	}
 	return f
 }
@@ -112,7 +114,7 @@ func (f Filter) applyRead(o *readOptions) {
 
 func (f *Filter) check() error {
 	if f.IsZero() {
-		return argument("the Filter is empty: make it with Category, StreamPrefix, EventTypePrefix, StreamRegexp, EventTypeRegexp or ExcludeSystemEvents")
+		return argument("the Filter is empty: create it with Category, StreamPrefix, EventTypePrefix, StreamRegexp, EventTypeRegexp or ExcludeSystemEvents")
 	}
 	return f.err
 }
@@ -120,8 +122,8 @@ func (f *Filter) check() error {
 // IsZero reports whether the filter is the zero value, which reads reject.
 func (f Filter) IsZero() bool { return f.err == nil && f.pattern == nil && f.prefixes == nil }
 
-// CheckMatch returns nil if Match gives the same result as a server. Otherwise the error matches ErrArgument: the filter is
-// not valid, names a user-defined index, or has a pattern that needs backtracking.
+// CheckMatch returns nil if [Filter.Match] gives the same results as a server. It returns an error that matches
+// [ErrArgument] if the filter is invalid, names a user-defined index, or has a pattern that needs backtracking.
 func (f Filter) CheckMatch() error {
 	switch name := f.indexName(); {
 	case f.pattern != nil && f.pattern.matcher == nil:
@@ -133,8 +135,8 @@ func (f Filter) CheckMatch() error {
 	return f.check()
 }
 
-// Match reports whether the filter selects an event. If only a server can tell, which CheckMatch reports, Match returns true
-// for every event that the filter may select.
+// Match reports whether the filter selects an event. If only a server can decide that (see [Filter.CheckMatch]), Match
+// returns true for every event that the filter might select.
 func (f Filter) Match(e *Event) bool {
 	name := e.Stream
 	switch indexName := f.indexName(); {
@@ -188,7 +190,9 @@ func (f *Filter) prefixList() []string {
 	return *f.prefixes
 }
 
-// Message returns the filter in the form that servers expect, or an error if the filter is not valid.
+// Message returns the filter as a protocol message, or an error if the filter is invalid.
+//
+// It is exported for the other packages of this module and is not meant for applications.
 func (f *Filter) Message() (*pb.Filter, error) {
 	if err := f.check(); err != nil {
 		return nil, err

@@ -10,36 +10,36 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Hook is a value that implements at least one of the interfaces TraceCall, OnDial, OnConnect, OnDisconnect,
-// OnCallStart, OnCallEnd, OnHeartbeat, OnRetry and OnLateFrame. Several goroutines may call its methods at the same
-// time.
+// Hook is a value that implements at least one of [TraceCall], [OnDial], [OnConnect], [OnDisconnect], [OnCallStart],
+// [OnCallEnd], [OnHeartbeat], [OnRetry] and [OnLateFrame]. Install it with [WithHooks]. Its methods must be safe for
+// concurrent use.
 //
-// The goroutine that makes a call also calls TraceCall, OnCallStart and OnCallEnd. The goroutine that keeps the
-// connection calls OnDial, OnConnect and OnDisconnect. A slow method therefore delays the call or the connection. The
-// other hooks are called by a goroutine of their own, which has a queue of 1,024 entries. While the queue is full, the
-// client drops further entries.
+// TraceCall, OnCallStart and OnCallEnd run on the goroutine that makes the call, and OnDial, OnConnect and OnDisconnect
+// on the goroutine that maintains the connection, so a slow method delays the call or the connection. The other hooks
+// run on a separate goroutine with a queue of 1,024 notifications, and further notifications are dropped while that
+// queue is full.
 //
-// The methods may call Client.Close. It then does not wait for the goroutine that has called the method.
+// A hook may call [Client.Close], which then does not wait for the goroutine that runs the hook.
 type Hook any
 
 // The interfaces that a Hook can implement.
 type (
-	// TraceCall follows each call from its start to its end, as a tracer needs it. TraceCallStart gets the context of
-	// the caller, which may have the parent span. The context that it returns is used for the rest of the call and for
-	// TraceCallEnd. It must be derived from the context of the caller. One operation may make several calls. For
-	// AppendAsync, TraceCallEnd is called when Wait returns the result.
+	// TraceCall follows each call from start to end, for tracing. TraceCallStart receives the caller's context, which
+	// may carry the parent span. It must return a context derived from that one, which is used for the rest of the call
+	// and passed to TraceCallEnd. One operation may make several calls. For AppendAsync, TraceCallEnd is called when
+	// Wait returns the result.
 	TraceCall interface {
 		// TraceCallStart is called when a call starts, before OnCallStart. If it returns nil, the call keeps ctx.
 		TraceCallStart(ctx context.Context, info CallStartInfo) context.Context
-		// TraceCallEnd is called when the call has ended, after OnCallEnd. Several hooks are called in the reverse order of
-		// their TraceCallStart.
+		// TraceCallEnd is called when the call has ended, after OnCallEnd. Multiple hooks are called in the reverse
+		// order of their TraceCallStart.
 		TraceCallEnd(ctx context.Context, info CallEndInfo)
 	}
-	// OnDial is called after each attempt to connect, which includes TLS and the handshake.
+	// OnDial is called after each connection attempt, which includes the TLS and protocol handshakes.
 	OnDial interface{ OnDial(info DialInfo) }
-	// OnConnect is called when the client begins to use a new connection.
+	// OnConnect is called when the client starts using a new connection.
 	OnConnect interface{ OnConnect(info ConnectInfo) }
-	// OnDisconnect is called when a connection has ended, unless the program has closed the client.
+	// OnDisconnect is called when a connection ends for any reason other than the client being closed.
 	OnDisconnect interface{ OnDisconnect(info DisconnectInfo) }
 	// OnCallStart is called when a call is in flight. One operation may make several calls.
 	OnCallStart interface{ OnCallStart(info CallStartInfo) }
@@ -47,13 +47,13 @@ type (
 	OnCallEnd interface{ OnCallEnd(info CallEndInfo) }
 	// OnHeartbeat is called when the server has replied to a heartbeat of the client.
 	OnHeartbeat interface{ OnHeartbeat(info HeartbeatInfo) }
-	// OnRetry is called for each time that a call is sent again. The call does not wait for it, and may have ended by then.
+	// OnRetry is called each time a call is resent. It runs asynchronously, so the call may have ended by then.
 	OnRetry interface{ OnRetry(info RetryInfo) }
 	// OnLateFrame is called when a reply arrives after its call has ended.
 	OnLateFrame interface{ OnLateFrame(info LateFrameInfo) }
 )
 
-// DialInfo describes an attempt to connect.
+// DialInfo describes a connection attempt.
 type DialInfo struct {
 	Addr string
 	TLS  bool
@@ -71,11 +71,11 @@ type ConnectInfo struct {
 // DisconnectInfo describes a connection that has ended.
 type DisconnectInfo struct {
 	Addr string
-	Err  error // why it has ended
+	Err  error // why it ended
 	_    struct{}
 }
 
-// CallStartInfo describes a call that starts.
+// CallStartInfo describes a call that is starting.
 type CallStartInfo struct {
 	Command messages.Command
 	Stream  string // "" if the request is not for a stream
@@ -91,7 +91,7 @@ type CallEndInfo struct {
 	Sent     int // bytes of the request, counted once. For an append, only data, metadata and types count
 	Received int // bytes of the reply
 	Took     time.Duration
-	Err      error // not an OpError. nil if there is a reply, also when the server has refused the request
+	Err      error // not an OpError; nil if there was a reply, even one that rejects the request
 	_        struct{}
 }
 
@@ -102,11 +102,11 @@ type HeartbeatInfo struct {
 	_         struct{}
 }
 
-// RetryInfo describes a call that is sent again.
+// RetryInfo describes a call that is being retried.
 type RetryInfo struct {
 	Command messages.Command
 	Attempt int           // how many attempts have failed
-	After   time.Duration // the pause before the next attempt
+	After   time.Duration // the delay before the next attempt
 	Err     error         // of the last attempt
 	_       struct{}
 }
@@ -119,8 +119,8 @@ type LateFrameInfo struct {
 	_       struct{}
 }
 
-// WithHooks adds hooks. Connect rejects a value that implements none of the interfaces that Hook lists. Default: no
-// hooks.
+// WithHooks adds hooks that observe the client's calls and connections. [Connect] rejects a value that implements none
+// of the interfaces listed at [Hook].
 func WithHooks(hooks ...Hook) Option {
 	return option(func(o *options) {
 		for _, h := range hooks {

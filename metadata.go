@@ -27,46 +27,47 @@ const (
 	softDeleted32 = math.MaxInt32
 )
 
-// StreamMetadata is the metadata of a stream: how much of it can be read, who may use it, and values of the
-// application. A zero field is not set.
+// StreamMetadata holds a stream's retention settings, its access control list and application-defined values. A field
+// with its zero value is unset.
 type StreamMetadata struct {
-	// Version is the number of the metadata event, or NoStream if there is none. It is the expected version for
-	// SetMetadata. It is not written.
+	// Version is the number of the metadata event, or NoStream if there is none. Pass it to SetMetadata as the expected
+	// version. It is not stored.
 	Version ExpectedVersion
-	// MaxCount is how many events can be read, counted from the last one.
+	// MaxCount limits the stream to this many of its most recent events.
 	MaxCount int64
-	// MaxAge is how long an event can be read. It must be whole seconds.
+	// MaxAge hides events that are older than this. It must be a whole number of seconds.
 	MaxAge time.Duration
-	// TruncateBefore is the number of the first event that can be read. See SoftDeleted for an exception.
+	// TruncateBefore hides the events with lower numbers. See also [StreamMetadata.SoftDeleted].
 	TruncateBefore int64
-	// CacheControl is how long HTTP clients may cache the stream. It must be whole seconds.
+	// CacheControl is how long HTTP clients may cache the stream. It must be a whole number of seconds.
 	CacheControl time.Duration
-	// ACL says who may use the stream. With nil, the defaults of the server apply.
+	// ACL controls access to the stream. If it is nil, the server's defaults apply.
 	ACL *ACL
-	// Custom has all other keys with their JSON values. They are kept when metadata is read, changed and written again.
-	// It must not contain keys that have a field here.
+	// Custom holds all other keys with their JSON values, so that they survive when you read, modify and write the
+	// metadata. It must not contain a key that has a field of its own.
 	Custom map[string]json.RawMessage
-	// Raw is the data of the metadata event as it was read. It is not written.
+	// Raw is the data of the metadata event as it was read. It is ignored when writing.
 	Raw []byte
 }
 
-// SoftDeleted reports whether the stream is soft-deleted. TruncateBefore is then math.MaxInt64, or math.MaxInt32 if a
-// server before 4.0 has deleted the stream.
+// SoftDeleted reports whether the stream is soft-deleted. TruncateBefore is then math.MaxInt64, or math.MaxInt32 if the
+// stream was deleted by a server before 4.0.
 func (m *StreamMetadata) SoftDeleted() bool {
 	return m.TruncateBefore == softDeleted || m.TruncateBefore == softDeleted32
 }
 
-// ACL lists the users and groups that have each right on a stream. RoleAll stands for all users. A nil list means the
-// default of the server. With an empty list, only administrators have the right.
+// ACL is an access control list, which names the users and groups that have each permission on a stream. [RoleAll]
+// stands for all users. A nil list selects the server's default, and an empty list grants the permission only to
+// administrators.
 type ACL struct {
 	Read, Write, Delete, MetaRead, MetaWrite []string
 }
 
-// RoleAll stands for all users, also anonymous ones. RoleAdmins is the group of administrators.
-const (
-	RoleAll    = "$all"
-	RoleAdmins = "$admins"
-)
+// RoleAll stands for all users in an [ACL], including anonymous ones.
+const RoleAll = "$all"
+
+// RoleAdmins is the group of administrators in an [ACL].
+const RoleAdmins = "$admins"
 
 // The keys that servers use. See docs/maintainers/protocol.md, "Metadata JSON".
 const (
@@ -82,7 +83,7 @@ var metadataKeys = map[string]bool{
 	keyMaxCount: true, keyMaxAge: true, keyTruncateBefore: true, keyCacheControl: true, keyACL: true, "$tmp": true,
 }
 
-// MarshalJSON returns the metadata in the form that servers read. It leaves out zero fields.
+// MarshalJSON encodes the metadata in the server's format, omitting unset fields.
 func (m StreamMetadata) MarshalJSON() ([]byte, error) {
 	object := make(map[string]any, len(m.Custom)+5)
 	for key, value := range m.Custom {
@@ -124,8 +125,8 @@ func seconds(field string, d time.Duration) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// UnmarshalJSON parses metadata in strict JSON. If one value has the wrong type, the whole metadata is an error, because servers then
-// ignore all of it.
+// UnmarshalJSON parses metadata that is strictly valid JSON. A single value of the wrong type is an error, because
+// servers then ignore all of the metadata.
 func (m *StreamMetadata) UnmarshalJSON(b []byte) error {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(b, &object); err != nil {
@@ -204,7 +205,7 @@ func (a *ACL) rights() map[string]*[]string {
 	return map[string]*[]string{"$r": &a.Read, "$w": &a.Write, "$d": &a.Delete, "$mr": &a.MetaRead, "$mw": &a.MetaWrite}
 }
 
-// MarshalJSON returns the ACL in the form that servers read. It leaves out nil lists.
+// MarshalJSON encodes the ACL in the server's format, omitting nil lists.
 func (a ACL) MarshalJSON() ([]byte, error) {
 	object := make(map[string]roles, 5)
 	for key, list := range a.rights() {
@@ -215,7 +216,7 @@ func (a ACL) MarshalJSON() ([]byte, error) {
 	return json.Marshal(object)
 }
 
-// UnmarshalJSON parses an ACL. Each right has a single role or an array of roles.
+// UnmarshalJSON parses an ACL, in which each permission has a single role or an array of roles.
 func (a *ACL) UnmarshalJSON(b []byte) error {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(b, &object); err != nil {
@@ -226,7 +227,7 @@ func (a *ACL) UnmarshalJSON(b []byte) error {
 	for key, raw := range object {
 		list, known := rights[key]
 		if !known {
-			return fmt.Errorf("unknown right %q", key)
+			return fmt.Errorf("unknown permission %q", key)
 		}
 		var r roles
 		if err := r.UnmarshalJSON(raw); err != nil {
@@ -237,19 +238,19 @@ func (a *ACL) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// SystemSettings are the default rights on streams without an ACL. Without settings, all users have all rights on user
-// streams, and only administrators have rights on system streams, whose names begin with $.
+// SystemSettings holds the default ACLs for streams that have none of their own. Without settings, everyone has full
+// access to user streams, and only administrators have access to system streams, whose names start with $.
 type SystemSettings struct {
 	UserStreams   *ACL `json:"$userStreamAcl,omitempty"`
 	SystemStreams *ACL `json:"$systemStreamAcl,omitempty"`
 }
 
 // Metadata returns the metadata of a stream. If the stream has no metadata or does not exist, the result is empty and
-// its Version is NoStream. For a hard-deleted stream the error is ErrStreamDeleted.
+// its Version is [NoStream]. For a hard-deleted stream the error is [ErrStreamDeleted].
 //
-// Metadata reads what servers obey, which includes text that is not strict JSON, such as a trailing comma. If servers
-// ignore the stored metadata, the error is ErrMetadata, and the result has only Version and Raw. SetMetadata with this
-// Version replaces it.
+// Metadata parses as leniently as servers do, so it accepts some invalid JSON, such as a trailing comma. If the stored
+// metadata is so malformed that servers ignore it, the error is [ErrMetadata] and only Version and Raw are set. Pass
+// that Version to [Client.SetMetadata] to replace it.
 func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption) (StreamMetadata, error) {
 	m := StreamMetadata{Version: NoStream}
 	if err := checkMetadataOf(stream); err != nil {
@@ -271,13 +272,13 @@ func (c *Client) Metadata(ctx context.Context, stream string, opts ...CallOption
 	return m, nil
 }
 
-// SetMetadata replaces the metadata of a stream. If the last metadata event is not the expected one, it writes nothing
-// and returns a *WrongExpectedVersionError.
+// SetMetadata replaces the metadata of a stream. If the metadata is not at the expected version, nothing is written and
+// the error wraps a [*WrongExpectedVersionError].
 //
-// To change metadata, read it with Metadata, change the fields, and pass its Version as the expected version. Keys that
-// the client does not know are kept.
+// To modify metadata, read it with [Client.Metadata], change the fields, and pass its Version as the expected version.
+// This preserves keys that the client does not know.
 //
-// SetMetadata restores a soft-deleted stream. The server then writes a second metadata event after this one.
+// SetMetadata recreates a soft-deleted stream, in which case the server writes a second metadata event after this one.
 func (c *Client) SetMetadata(ctx context.Context, stream string, expected ExpectedVersion, m StreamMetadata, opts ...CallOption) (WriteResult, error) {
 	err := checkMetadataOf(stream)
 	var data []byte
@@ -290,7 +291,7 @@ func (c *Client) SetMetadata(ctx context.Context, stream string, expected Expect
 	return c.SetRawMetadata(ctx, stream, expected, data, opts...)
 }
 
-// SetRawMetadata is SetMetadata with JSON of the caller. The client does not check it.
+// SetRawMetadata is like [Client.SetMetadata] but takes the metadata as JSON, which it does not validate.
 func (c *Client) SetRawMetadata(ctx context.Context, stream string, expected ExpectedVersion, data []byte, opts ...CallOption) (WriteResult, error) {
 	if err := checkMetadataOf(stream); err != nil {
 		return WriteResult{}, &OpError{Op: "set metadata", Stream: stream, Err: err}
@@ -304,7 +305,7 @@ func checkMetadataOf(stream string) error {
 		return argument("the stream name is empty")
 	}
 	if strings.HasPrefix(stream, transport.MetadataPrefix) {
-		return argument("%q is a metadata stream, which has no metadata itself", stream)
+		return argument("%q is a metadata stream, which cannot have metadata of its own", stream)
 	}
 	return nil
 }
@@ -349,9 +350,9 @@ func (c *Client) changeMetadata(ctx context.Context, op, stream string, opts []C
 	}
 }
 
-// TruncateBefore hides the events of a stream before the given event number. It keeps the other metadata. If the stream
-// is already truncated at a higher number, TruncateBefore changes nothing. A scavenge can remove the hidden events
-// permanently. For a soft-deleted stream the error is ErrStreamNotFound.
+// TruncateBefore hides the events of a stream that have lower numbers than number, so that a scavenge can remove them
+// permanently. It preserves the rest of the metadata, and does nothing if the stream is already truncated further. For
+// a soft-deleted stream the error is [ErrStreamNotFound].
 func (c *Client) TruncateBefore(ctx context.Context, stream string, number int64, opts ...CallOption) error {
 	if number < 0 || number == softDeleted || number == softDeleted32 {
 		return &OpError{Op: "truncate", Stream: stream, Err: argument("event number must be 0 to %d, but not %d, got %d; to hide all events, use Delete", int64(softDeleted-1), softDeleted32, number)}
@@ -367,8 +368,8 @@ func (c *Client) TruncateBefore(ctx context.Context, stream string, number int64
 	return err
 }
 
-// Undelete restores a soft-deleted stream with its events, except those that a scavenge has removed. The metadata from
-// before the delete is lost. If the stream is not soft-deleted, Undelete changes nothing.
+// Undelete restores a soft-deleted stream with those of its events that have not been scavenged. The metadata that it
+// had before the delete is not restored. Undelete does nothing if the stream is not soft-deleted.
 func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption) error {
 	// This takes two writes. After the first one the server still hides the old events.
 	deleted := false
@@ -388,44 +389,45 @@ func (c *Client) Undelete(ctx context.Context, stream string, opts ...CallOption
 	return renameOp(err, "undelete", stream)
 }
 
-// SystemSettings returns the default rights on streams without an ACL. The fields are nil if there are no settings.
-// Like Metadata, it reads what servers obey, and returns ErrMetadata for settings that they ignore.
+// SystemSettings returns the default ACLs, which are nil if no settings are stored. Like [Client.Metadata], it parses
+// as leniently as servers do and returns [ErrMetadata] for settings that they ignore.
 func (c *Client) SystemSettings(ctx context.Context, opts ...CallOption) (SystemSettings, error) {
 	var s SystemSettings
-	e, err := c.ReadEvent(ctx, typeSettings, End, Options(opts...), RawLinks())
+	e, err := c.ReadEvent(ctx, settingsStream, End, Options(opts...), RawLinks())
 	switch {
 	case errors.Is(err, ErrStreamNotFound), errors.Is(err, ErrEventNotFound):
 		return s, nil
 	case err != nil:
-		return s, renameOp(err, "read settings", typeSettings)
+		return s, renameOp(err, "read settings", settingsStream)
 	}
 	if err := s.readEvent(e.Original()); err != nil {
 		err = fmt.Errorf("%w: servers ignore the stored settings: %w", ErrMetadata, err)
-		return SystemSettings{}, &OpError{Op: "read settings", Stream: typeSettings, Err: err}
+		return SystemSettings{}, &OpError{Op: "read settings", Stream: settingsStream, Err: err}
 	}
 	return s, nil
 }
 
-// SetSystemSettings replaces the default rights on streams without an ACL. Only administrators may do this.
+// SetSystemSettings replaces the default ACLs. Only administrators may call it.
 func (c *Client) SetSystemSettings(ctx context.Context, s SystemSettings, opts ...CallOption) error {
 	data, err := json.Marshal(s)
 	if err == nil {
 		err = c.transport.WaitForAppends(ctx, "") // the new rights must not apply to them
 	}
 	if err != nil {
-		return &OpError{Op: "set settings", Stream: typeSettings, Err: err}
+		return &OpError{Op: "set settings", Stream: settingsStream, Err: err}
 	}
-	_, err = c.Append(ctx, typeSettings, Any, []EventData{{Type: typeSettings, JSON: true, Data: data}}, opts...)
-	return renameOp(err, "set settings", typeSettings)
+	_, err = c.Append(ctx, settingsStream, Any, []EventData{{Type: typeSettings, JSON: true, Data: data}}, opts...)
+	return renameOp(err, "set settings", settingsStream)
 }
 
-// LastEvent returns the last event of a stream. The error is ErrStreamNotFound if the stream does not exist, and
-// ErrEventNotFound if its metadata hides the last event.
+// LastEvent returns the last event of a stream. The error is [ErrStreamNotFound] if the stream does not exist, and
+// [ErrEventNotFound] if its metadata hides the last event.
 func (c *Client) LastEvent(ctx context.Context, stream string, opts ...ReadOption) (ResolvedEvent, error) {
 	return c.ReadEvent(ctx, stream, End, opts...)
 }
 
-// StreamExists reports whether the stream has been written to and is not deleted. All its events may be truncated.
+// StreamExists reports whether the stream has been written to and is not deleted, even if all of its events have been
+// truncated.
 func (c *Client) StreamExists(ctx context.Context, stream string, opts ...ReadOption) (bool, error) {
 	// ReadEvent cannot be used here, because for some metadata streams that do not exist, the server reports success.
 	_, err := c.ReadPage(ctx, stream, End, 1, append(slices.Clip(opts), Backward(), RawLinks())...)

@@ -63,7 +63,7 @@ func (s *SystemSettings) readEvent(e *Event) error {
 		}
 	}
 	if access.ParseSettings(e.Data) == access.BuiltInSettings {
-		return fmt.Errorf("want a JSON object with access lists, got %.100q", e.Data)
+		return fmt.Errorf("want a JSON object with ACLs, got %.100q", e.Data)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Option configures a client. Connect checks all options together.
+// Option configures a [Client]. [Connect] validates all options together.
 type Option interface{ apply(*options) }
 
 type options struct {
@@ -35,21 +35,22 @@ type option func(*options)
 
 func (o option) apply(to *options) { o(to) }
 
-// WithCredentials sets the login and password for the requests of the client. They replace those of the target. The
-// option As replaces them for one call. Without any credentials, requests are anonymous.
+// WithCredentials sets the user name and password for the client's requests, overriding those in the connection string.
+// Use [As] to override them for one call. Without credentials, requests are anonymous.
 func WithCredentials(user, password string) Option {
 	return option(func(o *options) { o.User, o.Password = user, password })
 }
 
-// WithCredentialsFunc sets a function that returns the login and password. The client calls it before each connection,
-// and when the server rejects the credentials of a call. If the function then returns new credentials, the client
-// repeats the rejected call with them. If the server rejects these too, the call fails. Two empty strings make requests
-// anonymous. If the function returns an error, the call or the attempt to connect fails. Several goroutines may call the
-// function at the same time. It replaces WithCredentials and the credentials of the target.
+// WithCredentialsFunc sets a function that supplies the user name and password, so that you can rotate them while the
+// client runs. It overrides [WithCredentials] and the connection string, and must be safe for concurrent use.
 //
-// A panic in the function does not end the program. It becomes a *PanicError: a call whose credentials were rejected
-// fails at once with it and with ErrNotAuthenticated. An attempt to connect fails with it, as with a returned error, and
-// the client tries again. Connect and the calls that wait for a connection report it when their time is over.
+// The client calls f before each connection, and when the server rejects the credentials of a call. If f then returns
+// new credentials, the call is retried with them, and fails if those are rejected too. Two empty strings make requests
+// anonymous. If f returns an error, the call or the connection attempt fails.
+//
+// A panic in f is recovered and becomes a [*PanicError]. A call whose credentials were rejected fails immediately with
+// that error and [ErrNotAuthenticated]. A connection attempt fails and is retried, as after a returned error, and
+// [Connect] and the calls that are waiting for a connection report the panic when they time out.
 func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err error)) Option {
 	return option(func(o *options) {
 		o.Supply = func(ctx context.Context) (user, password string, err error) {
@@ -66,13 +67,15 @@ func WithCredentialsFunc(f func(ctx context.Context) (user, password string, err
 	})
 }
 
-// WithTokenFunc sets a function that returns a bearer token, such as one of OAuth. The token replaces WithCredentials,
-// WithCredentialsFunc and the credentials of the target. The options As and AsToken replace it for one call. The client
-// calls the function for each request to the server, also from several goroutines at the same time. So the function
-// should keep a token until it expires. If the function returns an error or panics, the request fails. Over gRPC,
-// appends share a request for up to 5 s.
+// WithTokenFunc sets a function that supplies a bearer token, such as an OAuth access token. It overrides
+// [WithCredentials], [WithCredentialsFunc] and the credentials in the connection string. Use [As] or [AsToken] to
+// override it for one call.
 //
-// Tokens work only with gRPC and with package admin. Without TLS they are sent only to a loopback address.
+// The client calls f for every request to the server, so f should cache the token until it expires and must be safe for
+// concurrent use. Appends share one gRPC request for up to 5 seconds. If f returns an error or panics, the request
+// fails.
+//
+// Tokens work only over gRPC and with package admin. Without TLS they are sent only to loopback addresses.
 func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option {
 	return option(func(o *options) {
 		o.Token = func(ctx context.Context) (token string, err error) {
@@ -95,93 +98,98 @@ func WithTokenFunc(f func(ctx context.Context) (token string, err error)) Option
 	})
 }
 
-// WithAuthenticate makes Connect check the credentials. If they are wrong, Connect fails with ErrNotAuthenticated. A
-// server that has just started does not know its users yet, so Connect fails only after the server has rejected the
-// credentials for 3 s. Default: the first call with wrong credentials fails.
+// WithAuthenticate makes [Connect] verify the credentials and fail with [ErrNotAuthenticated] if they are wrong.
+// Because a server that has just started has not loaded its users yet, Connect gives up only after the credentials have
+// been rejected for 3 seconds. By default, wrong credentials are not noticed until the first call.
 func WithAuthenticate() Option { return option(func(o *options) { o.Authenticate = true }) }
 
-// WithoutAuthenticate turns off the key authenticate=true of a target.
+// WithoutAuthenticate overrides authenticate=true in the connection string.
 func WithoutAuthenticate() Option { return option(func(o *options) { o.Authenticate = false }) }
 
-// WithTLS makes the client use TLS for its connection and HTTPS for gossip. The client never falls back to an
-// unencrypted connection. The server name defaults to the host of the address, and the lowest version to TLS 1.2.
-// WithTLS replaces the TLS keys of the target, but not gossip=http. Default: TLS over gRPC and no TLS over TCP, unless
-// the target says otherwise.
+// WithTLS makes the client use TLS for its connection and HTTPS for gossip. It never falls back to an unencrypted
+// connection. The server name defaults to the host of the address, and the minimum version to TLS 1.2. WithTLS
+// overrides the TLS keys in the connection string, but not gossip=http. By default, gRPC uses TLS and TCP does not,
+// unless the connection string says otherwise.
 func WithTLS(c *tls.Config) Option {
 	return option(func(o *options) { o.TLS = c })
 }
 
-// WithName sets the name of the connection, which the server shows in its statistics. Default: the name of the program.
+// WithName sets the connection name that the server shows in its statistics. The default is the program's name.
 func WithName(name string) Option { return option(func(o *options) { o.Name = name }) }
 
-// WithLogger sets the logger of the client, and of the listeners, workers and subscriptions that use the client. It gets
-// all records, also those below the level Warn. For no log, pass slog.New(slog.DiscardHandler). The client never logs data
-// or passwords. Default: warnings and errors go to slog.Default(), at most 10 a minute with the same message.
+// WithLogger sets the logger for the client and for the listeners, workers and subscriptions that use it. The logger
+// receives records of all levels, which never contain event data or passwords. To disable logging, pass
+// slog.New(slog.DiscardHandler). By default, warnings and errors go to [slog.Default], limited to 10 records per minute
+// for each message.
 func WithLogger(l *slog.Logger) Option { return option(func(o *options) { o.Logger = l }) }
 
-// WithTimeout sets how long one attempt of a call may wait for its reply, and how long each step of connecting may
-// take. After the timeout the client repeats the call, or returns ErrTimeout if that is not safe. To limit all attempts
-// of a call together, use its context. Default: 7 s.
+// WithTimeout sets how long one attempt of a call waits for its reply, and how long each step of connecting may take.
+// After a timeout the client retries the call, or returns [ErrTimeout] if that is not safe. Use the call's context to
+// limit all attempts together. The default is 7 seconds.
 func WithTimeout(d time.Duration) Option { return option(func(o *options) { o.Timeout = d }) }
 
-// WithHeartbeat sets the interval and the timeout of heartbeats. When the client has received nothing for the interval,
-// it sends a heartbeat. When the server does not reply within the timeout, the client opens a new connection. The sum
-// of both is also how often the client checks that its node still leads the cluster, if it prefers the leader. Default:
-// 2 s and 1.5 s over TCP, and 10 s and 10 s over gRPC, as in the official clients. The check of the leader runs every
-// 3.5 s with both.
+// WithHeartbeat configures how a dead connection is detected. The client sends a heartbeat when it has received nothing
+// for interval, and reconnects if there is no reply within timeout. The defaults are 2 and 1.5 seconds over TCP, and 10
+// seconds each over gRPC, as in the official clients.
+//
+// A client that prefers the leader also checks every interval+timeout that its node is still the leader. That period
+// defaults to 3.5 seconds with both protocols.
 func WithHeartbeat(interval, timeout time.Duration) Option {
 	return option(func(o *options) {
 		o.HeartbeatInterval, o.HeartbeatTimeout, o.LeaderCheckInterval = interval, timeout, interval+timeout
 	})
 }
 
-// WithMaxAttempts limits how often the client sends the request of a call. Default: 0, which means no limit except the
-// context of the call.
+// WithMaxAttempts limits how many times the request of a call is sent. The default is 0, which retries until the call's
+// context is done.
 func WithMaxAttempts(n int) Option { return option(func(o *options) { o.MaxAttempts = n }) }
 
-// WithBackoff sets the pauses between attempts to connect, and before a call is repeated because the server was not
-// ready. The client calls f for each new sequence of pauses. When a sequence ends with backoff.Stop, the call fails.
-// Connecting continues with a new sequence. Default: 100 ms, doubling to 5 s, with a jitter of 50 %.
+// WithBackoff sets the delays between connection attempts, and before a call is retried because the server was not
+// ready. The client calls f for each new sequence of delays. When a sequence ends with [backoff.Stop], a call fails,
+// whereas reconnecting continues with a new sequence. The default starts at 100 ms and doubles up to 5 seconds, with
+// 50% jitter.
 func WithBackoff(f func() backoff.BackOff) Option { return option(func(o *options) { o.Backoff = f }) }
 
-// WithMaxInFlight limits how many calls are in flight at the same time. Further calls wait until others end, or until
-// their context ends. Default: 5,000.
+// WithMaxInFlight limits the number of calls in flight. Further calls block until others complete or their context is
+// done. The default is 5,000.
 func WithMaxInFlight(n int) Option { return option(func(o *options) { o.MaxInFlight = n }) }
 
-// WithMaxInFlightBytes limits the bytes of the appends that are in flight at the same time: data, metadata and types.
-// Further appends wait until others end, or until their context ends. Reads do not wait for them. An append that is
-// larger than the limit is sent when no other append is in flight. Default: 64 MiB.
+// WithMaxInFlightBytes limits the total size of the appends in flight, counting event data, metadata and types. Further
+// appends block until others complete or their context is done, but reads are not affected. An append that exceeds the
+// limit on its own is sent once no other append is in flight. The default is 64 MiB.
 func WithMaxInFlightBytes(n int) Option { return option(func(o *options) { o.MaxInFlightBytes = n }) }
 
-// WithBatches sets whether pending appends to one stream may share a request, which makes them several times faster.
-// A cluster before 23.10 can keep only the first part of a request when its leader fails. docs/reference/appends.md says when
-// to use this option. Default: yes with a single node, and with a cluster whose gossip reports 23.10 or later.
+// WithBatches sets whether pending appends to the same stream may be batched into one request, which makes them several
+// times faster. By default, batching is enabled for a single node and for a cluster whose gossip reports version 23.10
+// or later, because an older cluster may keep only part of a request when its leader fails. See
+// docs/reference/appends.md, "Batching in a cluster".
 func WithBatches(yes bool) Option { return option(func(o *options) { o.Batches = &yes }) }
 
-// WithQueue limits how many calls may wait because of WithMaxInFlight or WithMaxInFlightBytes, or for a connection.
-// Further calls fail with ErrQueueFull. A call that was already sent, and waits for its next attempt, does not fail for
-// this reason. Default: no limit.
+// WithQueue limits how many calls may wait for a connection, or because of [WithMaxInFlight] or [WithMaxInFlightBytes].
+// Further calls fail with [ErrQueueFull], except for those that were already sent and are waiting to be retried. By
+// default there is no limit.
 func WithQueue(n int) Option { return option(func(o *options) { o.MaxWaiting = n }) }
 
-// WithFailFast makes calls return ErrDisconnected when the client has no connection, or loses it during the call.
-// Subscriptions still wait for the next connection. Default: calls wait for it until their context ends.
+// WithFailFast makes calls fail with [ErrDisconnected] if the client has no connection or loses it during the call.
+// Subscriptions still wait for the next connection. By default, calls wait too, until their context is done.
 func WithFailFast() Option { return option(func(o *options) { o.FailFast = true }) }
 
-// WithoutFailFast turns off the key failFast=true of a target.
+// WithoutFailFast overrides failFast=true in the connection string.
 func WithoutFailFast() Option { return option(func(o *options) { o.FailFast = false }) }
 
-// WithReadOnly makes all calls that may change something on the server fail with ErrReadOnly. They are not sent. Reads
-// and subscriptions work, and so does acknowledging the messages of a persistent subscription. To learn the last number
-// of a deleted stream over gRPC, the client may send an append without events, which the server always refuses.
+// WithReadOnly makes every call that could change something on the server fail with [ErrReadOnly] without being sent.
+// Reads and subscriptions still work, as does acknowledging the messages of a persistent subscription. To find the last
+// event number of a deleted stream over gRPC, the client may send an append without events that the server always
+// rejects.
 func WithReadOnly() Option { return option(func(o *options) { o.ReadOnly = true }) }
 
-// WithoutReadOnly turns off the key readOnly=true of a target.
+// WithoutReadOnly overrides readOnly=true in the connection string.
 func WithoutReadOnly() Option { return option(func(o *options) { o.ReadOnly = false }) }
 
-// WithResolver sets the resolver that returns the address of a node before each attempt to connect. The client then
-// ignores the address in the target, and uses its other settings. If the resolver also has the methods Leader and
-// Failed of *cluster.Gossip, the client treats the target as a cluster. It calls Leader when its node is not the
-// leader, and Failed when a connection fails. Default: a resolver for the target.
+// WithResolver sets the resolver that picks a node's address before each connection attempt. The client then ignores
+// the address in the connection string but still uses its settings. If r also has the Leader and Failed methods of
+// [*cluster.Gossip], the client assumes a cluster: it calls Leader when its node is not the leader, and Failed when a
+// connection fails. By default, the resolver is derived from the connection string.
 func WithResolver(r cluster.Resolver) Option {
 	return option(func(o *options) {
 		o.Resolver = r
@@ -194,21 +202,21 @@ func WithResolver(r cluster.Resolver) Option {
 // noResolver is the value for WithResolver(nil), which check rejects.
 type noResolver struct{ cluster.Resolver }
 
-// WithPreference sets which kind of node in a cluster the client connects to. If the cluster has none of that kind, the
-// client takes another. With cluster.Leader, the default, only the leader handles calls. With any other preference the
-// connected node handles them. WithRequireLeader and RequireLeader change this.
+// WithPreference sets which kind of cluster node the client connects to. If no node of that kind is available, it picks
+// another. With the default, [cluster.Leader], only the leader handles calls, and with any other preference the
+// connected node does. Use [WithRequireLeader] or [RequireLeader] to change that.
 func WithPreference(p cluster.Preference) Option {
 	return option(func(o *options) { o.Preference = p })
 }
 
-// WithAddressTranslation sets a function that translates the addresses of cluster nodes. Use it when the nodes
-// advertise addresses, host:port, that the client cannot reach, as behind NAT or in containers. The client calls it for
-// addresses from gossip, and for the address of the leader that a node reports. It does not translate the addresses in
-// the target. If the function returns an error, the client does not connect to that address. Use this to keep the
-// credentials away from unknown hosts.
+// WithAddressTranslation sets a function that maps the host:port that a cluster node advertises to one that the client
+// can reach, for example behind NAT or outside a container network. It applies to addresses from gossip and to the
+// leader address that a node reports, but not to those in the connection string. If f returns an error, the client does
+// not connect to that address, which lets you keep credentials away from unknown hosts. The function must be safe for
+// concurrent use.
 //
-// The certificate of a node must be valid for the advertised host. Errors and State contain the advertised address.
-// Several goroutines may call the function at the same time. Default: the advertised addresses are used.
+// A node's certificate must be valid for the advertised host, and errors and [State] show the advertised address. By
+// default, addresses are used as advertised.
 func WithAddressTranslation(f func(advertised string) (addr string, err error)) Option {
 	return option(func(o *options) {
 		o.Translate = f
@@ -218,9 +226,9 @@ func WithAddressTranslation(f func(advertised string) (addr string, err error)) 
 	})
 }
 
-// WithLookup sets the functions that resolve the name in discover:// and kurrentdb+discover://: host returns its
-// addresses, and srv its SRV records. If srv is nil, the client does not look for SRV records. The names of nodes are
-// resolved by the dialer. Default: net.DefaultResolver.
+// WithLookup sets the functions that resolve the DNS name in discover:// and kurrentdb+discover://. The function host
+// returns the name's addresses, and srv its SRV records. If srv is nil, SRV records are not used. The host names of
+// individual nodes are resolved by the dialer. The default is [net.DefaultResolver].
 func WithLookup(
 	host func(ctx context.Context, host string) (addrs []string, err error),
 	srv func(ctx context.Context, name string) ([]*net.SRV, error),
@@ -229,18 +237,18 @@ func WithLookup(
 		o.Lookup, o.LookupSRV = host, srv
 		if host == nil {
 			o.Lookup = func(context.Context, string) ([]string, error) {
-				return nil, errors.New("WithLookup: the function host is nil")
+				return nil, errors.New("WithLookup: the host function is nil")
 			}
 		}
 	})
 }
 
-// WithRequireLeader sets the default for calls without the option RequireLeader. Without WithRequireLeader, it is true
-// if the client prefers the leader.
+// WithRequireLeader sets the default of [RequireLeader] for all calls. Without this option, calls require the leader if
+// the client prefers the leader.
 func WithRequireLeader(yes bool) Option { return option(func(o *options) { o.RequireLeader = &yes }) }
 
-// WithDialer sets the function that opens network connections, also those for gossip. Use it for a proxy, or for a
-// network in memory. Default: a net.Dialer.
+// WithDialer sets the function that opens network connections, including those for gossip. Use it to connect through a
+// proxy or an in-memory network. The default is a [net.Dialer].
 func WithDialer(dial func(ctx context.Context, network, addr string) (net.Conn, error)) Option {
 	return option(func(o *options) { o.Dial = dial })
 }
@@ -312,9 +320,9 @@ func configure(t Target, opts []Option) (*options, error) {
 func (o *options) check() error {
 	switch {
 	case o.Timeout <= 0:
-		return argument("WithTimeout must be more than 0, got %v", o.Timeout)
+		return argument("WithTimeout must be positive, got %v", o.Timeout)
 	case o.HeartbeatInterval <= 0 || o.HeartbeatTimeout <= 0:
-		return argument("WithHeartbeat must have an interval and a timeout of more than 0, got %v and %v", o.HeartbeatInterval, o.HeartbeatTimeout)
+		return argument("WithHeartbeat must have a positive interval and timeout, got %v and %v", o.HeartbeatInterval, o.HeartbeatTimeout)
 	case o.MaxAttempts < 0:
 		return argument("WithMaxAttempts must not be negative, got %d", o.MaxAttempts)
 	case o.MaxInFlight < 1:
@@ -328,20 +336,20 @@ func (o *options) check() error {
 	case o.Resolver == noResolver{}:
 		return argument("WithResolver: the resolver is nil")
 	case o.Authenticate && o.Supply == nil && o.Token == nil && o.User == "" && o.Password == "":
-		return argument("WithAuthenticate needs credentials: use WithCredentials, or write them into the target")
+		return argument("WithAuthenticate needs credentials: use WithCredentials, or add them to the connection string")
 	case o.hooks.err != nil:
 		return o.hooks.err
 	case o.Backoff == nil:
 		return argument("WithBackoff: the function is nil")
 	case o.Logger == nil:
-		return argument("WithLogger: the logger is nil; for no log, pass slog.New(slog.DiscardHandler)")
+		return argument("WithLogger: the logger is nil; to disable logging, pass slog.New(slog.DiscardHandler)")
 	case o.Dial == nil:
 		o.Dial = (&net.Dialer{}).DialContext
 	}
 	return nil
 }
 
-// CallOption configures one call. A CallOption is also a ReadOption.
+// CallOption configures one call. Every CallOption is also a [ReadOption].
 type CallOption interface {
 	ReadOption
 	applyCall(*callOptions)
@@ -377,7 +385,7 @@ type readOption func(*readOptions)
 
 func (f readOption) applyRead(o *readOptions) { f(o) }
 
-// As sets the login and password for one call. They replace those of the client.
+// As sets the user name and password for one call, overriding the client's credentials.
 func As(user, password string) CallOption {
 	b, err := messages.AppendCredentials(nil, user, password)
 	return callOption(func(o *callOptions) {
@@ -388,19 +396,19 @@ func As(user, password string) CallOption {
 	})
 }
 
-// AsToken sets a bearer token for one call, such as that of the user for whom a service acts. It replaces the
-// credentials of the client, and may have 16 KiB. A subscription sends the same token after a reconnect, so use
-// WithTokenFunc for one that outlives its token.
+// AsToken sets a bearer token for one call, overriding the client's credentials, for example to act on behalf of a
+// user. The token may be up to 16 KiB long. A subscription resends the same token when it reconnects, so use
+// [WithTokenFunc] if it has to outlive the token.
 //
-// Tokens work only with gRPC: over TCP, the call fails with ErrArgument. Without TLS they are sent only to a loopback
-// address, and the call fails with ErrNotAuthenticated for any other.
+// Tokens work only over gRPC. Over TCP, the call fails with [ErrArgument]. Without TLS they are sent only to loopback
+// addresses, and a call to any other address fails with [ErrNotAuthenticated].
 func AsToken(token string) CallOption {
 	token, err := secure.Token(token)
 	var b []byte
 	switch {
 	case err != nil:
 	case len(token) > tcpext.MaxToken:
-		err = fmt.Errorf("the token has %d bytes, at most %d are allowed", len(token), tcpext.MaxToken)
+		err = fmt.Errorf("the token has %d bytes, but the limit is %d", len(token), tcpext.MaxToken)
 	default:
 		b = tcpext.TokenCredentials(token)
 	}
@@ -416,13 +424,12 @@ func AsToken(token string) CallOption {
 func (c *Client) checkToken(o *callOptions) {
 	if tcpext.IsToken(o.credentials) && !c.transport.Protocol().Tokens {
 		o.credentials = nil
-		o.err = argument("AsToken needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use As with a password", DefaultHTTPPort)
+		o.err = argument("AsToken needs a gRPC connection string, such as kurrentdb://host:%d; over TCP, use As with a password", DefaultHTTPPort)
 	}
 }
 
-// RequireLeader sets whether only the leader of a cluster may handle the call. With false, the node that receives the
-// request may handle it. It reads from its own copy, and forwards a write to the leader. Default: see
-// WithRequireLeader.
+// RequireLeader sets whether the call must be handled by the cluster's leader. If not, the connected node serves a read
+// from its own replica and forwards a write to the leader. See [WithRequireLeader] for the default.
 func RequireLeader(yes bool) CallOption {
 	return callOption(func(o *callOptions) { o.anyNode = !yes })
 }
@@ -430,7 +437,7 @@ func RequireLeader(yes bool) CallOption {
 // Backward reads from newer to older events.
 func Backward() ReadOption { return readOption(func(o *readOptions) { o.backward = true }) }
 
-// Limit ends a sequence after n events. It must be at least 1. Default: no limit.
+// Limit ends a read after n events. It must be at least 1. By default there is no limit.
 func Limit(n int64) ReadOption {
 	return readOption(func(o *readOptions) {
 		o.limit = n
@@ -443,9 +450,10 @@ func Limit(n int64) ReadOption {
 // MaxPageSize is the largest number of events that a server returns in one page.
 const MaxPageSize = 4096
 
-// PageSize sets how many events the client requests at a time, from 1 to MaxPageSize. Default: 500, more while a long
-// read is fast, and fewer if the events are large. Over TCP, the first page of a category that the client has not read yet has
-// 40. A filter that leaves out most events makes the server or the client examine more than n at a time.
+// PageSize sets how many events the client requests at a time, from 1 to [MaxPageSize]. By default, pages start at 500
+// events, grow during a long read if they arrive quickly, and shrink if the events are large. Over TCP, the first page
+// from a category that the client has not read before has 40 events. With a filter that rejects most events, the server
+// or the client examines more than n events at a time.
 func PageSize(n int) ReadOption {
 	return readOption(func(o *readOptions) {
 		if n < 1 || n > MaxPageSize {
@@ -456,11 +464,10 @@ func PageSize(n int) ReadOption {
 	})
 }
 
-// RawLinks returns links without the events that they point to. Default: the result has both, see ResolvedEvent.
+// RawLinks returns links without resolving them. By default, a [ResolvedEvent] has both the link and its target.
 func RawLinks() ReadOption { return readOption(func(o *readOptions) { o.rawLinks = true }) }
 
-// Options combines several call options into one. Use it to pass a slice of CallOptions to a read, which takes
-// ReadOptions.
+// Options combines several call options into one. Use it to pass a []CallOption to a method that takes ...ReadOption.
 func Options(opts ...CallOption) CallOption {
 	return callOption(func(o *callOptions) {
 		for _, opt := range opts {

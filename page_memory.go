@@ -9,9 +9,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Borrowed makes a sequence reuse the memory of its events, so that reading does not allocate memory for each event. An
-// event, with everything that it points to, is then valid only until the next step of the loop, like the result of
-// bufio.Scanner.Bytes. To keep an event, use ResolvedEvent.Clone. ReadPage ignores this option.
+// Borrowed makes a read reuse the memory of its events instead of allocating for each one. An event and everything that
+// it points to are then valid only until the next iteration of the loop, like the result of [bufio.Scanner.Bytes]. Use
+// [ResolvedEvent.Clone] to keep an event. [Client.ReadPage] ignores this option.
 func Borrowed() ReadOption { return readOption(func(o *readOptions) { o.borrowed = true }) }
 
 // pageMemory has the memory for the pages of a sequence. With the option Borrowed all pages use the same memory.

@@ -8,8 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
-// Pager is for the packages of this module that catch up on a stream. Programs use ReadStream or ReadPage. expected is how
-// many events the caller is likely to read, or 0 if it does not know.
+// Pager returns a reader of consecutive pages, for catching up on a stream. The argument expected is the number of
+// events that the caller is likely to read, or 0 if that is unknown.
+//
+// It is exported for the other packages of this module and is not meant for applications, which use [Client.ReadStream]
+// or [Client.ReadPage].
 func (c *Client) Pager(stream string, expected int64, opts ...ReadOption) paging.Pager[Checkpoint, Page] {
 	return &pager{c: c, stream: stream, expected: expected, opts: opts}
 }

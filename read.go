@@ -10,22 +10,21 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// ReadStream returns the events of a stream from a checkpoint on. It requests them page by page while the loop runs, and reads
-// ahead from the second page on. A sequence that ends without an error has reached the limit of the option Limit, or the end
-// that the stream had when the last page was read. An error is the last element of the sequence. It is ErrStreamNotFound if the stream does not exist or is
-// soft-deleted, and ErrStreamDeleted if it is hard-deleted.
+// ReadStream returns an iterator over the events of a stream, starting at a checkpoint. It fetches them page by page as
+// the loop runs, with read-ahead from the second page on. If the loop ends without an error, it has reached either the
+// [Limit] or the end that the stream had when the last page was read. An error is always the last element. It is
+// [ErrStreamNotFound] if the stream does not exist or is soft-deleted, and [ErrStreamDeleted] if it is hard-deleted.
 //
-// The stream AllStreams has the events of all streams in the order of the log. A read of it begins at Start, at End or
-// at a position. The events include those of the server itself. Events of deleted and truncated streams are included
-// until a scavenge removes them. Only administrators may read AllStreams, unless its metadata ($$$all) or the system
-// settings say otherwise. Other users get ErrAccessDenied.
+// [AllStreams] contains the events of all streams in log order, and is read from [Start], [End] or a position. It
+// includes the server's own events, and those of deleted and truncated streams until they are scavenged. Only
+// administrators may read it, unless its metadata ($$$all) or the system settings say otherwise. Other users get
+// [ErrAccessDenied].
 //
-// If a page is larger than 64 MiB or arrives too slowly, or if the connection ends while it arrives, the client
-// requests it again with fewer events. Later pages grow again, up to about 4 MiB. If a single event is
-// too large, the error is ErrTooLarge.
+// If a page exceeds 64 MiB, arrives too slowly or is interrupted by a lost connection, the client requests it again
+// with fewer events. Later pages grow back to about 4 MiB. If a single event is too large, the error is [ErrTooLarge].
 //
-// The events stay valid after the loop. The events of a page share memory, so that one event keeps the whole page in
-// memory. To avoid that, use ResolvedEvent.Clone, or the option Borrowed.
+// Events remain valid after the loop, but those of one page share memory, so retaining one event retains its whole
+// page. Use [ResolvedEvent.Clone] or [Borrowed] to avoid that.
 func (c *Client) ReadStream(ctx context.Context, stream string, from Checkpoint, opts ...ReadOption) iter.Seq2[ResolvedEvent, error] {
 	return func(yield func(ResolvedEvent, error) bool) {
 		fail := func(err error) { yield(ResolvedEvent{}, &OpError{Op: "read", Stream: stream, Err: err}) }
@@ -68,30 +67,30 @@ func (c *Client) ReadStream(ctx context.Context, stream string, from Checkpoint,
 	}
 }
 
-// ReadAll is ReadStream with the stream AllStreams.
+// ReadAll is shorthand for [Client.ReadStream] with [AllStreams].
 func (c *Client) ReadAll(ctx context.Context, from Checkpoint, opts ...ReadOption) iter.Seq2[ResolvedEvent, error] {
 	return c.ReadStream(ctx, AllStreams, from, opts...)
 }
 
-// Page is the result of one read request: consecutive events of a stream or of AllStreams.
+// Page is the result of one read request: consecutive events of a stream or of [AllStreams].
 type Page struct {
 	Stream string
 	Events []ResolvedEvent
-	Next   Checkpoint // where the next page in this direction begins
-	End    bool       // there are no further events in this direction now. An empty page is not always the end
+	Next   Checkpoint // where the next page in this direction starts
+	End    bool       // there are currently no more events in this direction; an empty page alone does not mean that
 	Last   int64      // the number of the stream's last event, or -1 for an empty stream and for AllStreams
-	// NextCount is how many events to request at most in the next page. It is less than the count of this page if so
-	// many events are larger than 4 MiB together, or if they did not arrive: within the timeout twice, or because the
-	// server closed the connection. After small and fast pages it grows.
+	// NextCount is the largest count to request for the next page. It is lower than this page's count if that many
+	// events exceed 4 MiB, if the request timed out twice, or if the server closed the connection. It grows after pages
+	// that are small and arrive quickly.
 	NextCount int
 }
 
-// Version returns the expected version for an Append after the page was read. The append fails if another client has
-// written to the stream since then.
+// Version returns the expected version with which an append succeeds only if the stream has not changed since the page
+// was read.
 func (p Page) Version() ExpectedVersion { return ExpectedVersion(p.Last) }
 
-// ReadPage reads one page of at most count events, from 1 to MaxPageSize. Its errors are those of ReadStream. For the
-// next page, call it again with Page.Next, and with a count of at most Page.NextCount.
+// ReadPage reads one page of up to count events, where count is between 1 and [MaxPageSize]. It returns the same errors
+// as [Client.ReadStream]. To get the next page, call it again with [Page.Next] and a count of at most [Page.NextCount].
 func (c *Client) ReadPage(ctx context.Context, stream string, from Checkpoint, count int, opts ...ReadOption) (Page, error) {
 	page, _, err := c.readPage(ctx, stream, from, count, opts)
 	return page, err
@@ -126,9 +125,10 @@ func (c *Client) readPage(ctx context.Context, stream string, from Checkpoint, c
 	}
 }
 
-// ReadEvent reads one event: the event n for At(n), the next one for After(n), the last one for End, and event 0 for
-// Start. In AllStreams, use AtPosition and AfterPosition in the same way. The error is ErrStreamNotFound if the stream
-// does not exist, and ErrEventNotFound if the event is not written yet, or is truncated or removed.
+// ReadEvent reads one event: event n for At(n), the one after it for After(n), event 0 for [Start], and the last event
+// for [End]. For [AllStreams], use [AtPosition] and [AfterPosition] in the same way. The error is [ErrStreamNotFound]
+// if the stream does not exist, and [ErrEventNotFound] if the event has not been written yet or was truncated or
+// removed.
 func (c *Client) ReadEvent(ctx context.Context, stream string, at Checkpoint, opts ...ReadOption) (ResolvedEvent, error) {
 	if stream == AllStreams {
 		return c.readEventOfAll(ctx, at, opts)

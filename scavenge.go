@@ -13,24 +13,27 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// ErrScavengeInProgress says that the server is already scavenging.
+// ErrScavengeInProgress means that the server is already running a scavenge.
 var ErrScavengeInProgress = errors.New("a scavenge is in progress")
 
-// ScavengeResult is the result of Scavenge. Servers from 5.0 on set only ID, and older servers set the other fields.
+// ScavengeResult is the result of [Client.Scavenge]. Servers from 5.0 on set only ID, and older servers set only the
+// other fields.
 type ScavengeResult struct {
 	ID    string        // of the scavenge that was started
 	Took  time.Duration // how long the scavenge took
-	Saved int64         // how many bytes it has removed
+	Saved int64         // how many bytes it reclaimed
 }
 
-// Scavenge makes one node permanently remove events that deletes, truncation and age have hidden. It keeps the last event
-// of each stream that is not hard-deleted, and before 22.10 everything in the last 256 MiB of the log. The user must
-// be an administrator or an operator. Otherwise the error is ErrAccessDenied. Over TCP it is ErrTimeout with servers
-// from 22.6 on, because they do not reply.
+// Scavenge makes one node reclaim disk space by permanently removing deleted, truncated and expired events. The server
+// keeps the last event of every stream that is not hard-deleted and, before 22.10, everything in the last 256 MiB of
+// the log.
 //
-// Servers from 5.0 on reply when the scavenge has started. Older servers reply when it has finished, which may take
-// hours. So WithTimeout limits the wait only for servers from 20.6 on. For older servers, use ctx. When ctx ends or the
-// connection is lost, the scavenge continues on the server.
+// The user must be an administrator or an operator. Other users get [ErrAccessDenied], except over TCP from servers
+// from 22.6 on, which do not reply to them, so that the error is [ErrTimeout].
+//
+// Servers from 5.0 on reply when the scavenge has started, but older ones only when it has finished, which can take
+// hours. [WithTimeout] therefore applies only to servers from 20.6 on, and you should use ctx to limit the wait for
+// older ones. The scavenge continues on the server if ctx is done or the connection is lost.
 func (c *Client) Scavenge(ctx context.Context, opts ...CallOption) (ScavengeResult, error) {
 	const op = "scavenge"
 	o, err := c.callOptions(opts)
@@ -50,7 +53,7 @@ func (c *Client) Scavenge(ctx context.Context, opts ...CallOption) (ScavengeResu
 	call.Untimed = !newer
 	if err := call.Do(ctx); err != nil {
 		if newer && errors.Is(err, ErrTimeout) {
-			err = fmt.Errorf("%w; servers from 22.6 on send none to users who are not administrators or operators", err)
+			err = fmt.Errorf("%w; servers from 22.6 on do not reply to users who are not administrators or operators", err)
 		}
 		return ScavengeResult{}, callError(call, op, "", err)
 	}

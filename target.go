@@ -8,62 +8,63 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
-// The default ports of a target.
+// The ports that are used if a connection string names none.
 const (
 	DefaultPort       = target.DefaultPort       // for the TCP protocol: tcp:// and tls://
 	DefaultGossipPort = target.DefaultGossipPort // for HTTP and gRPC: discover://, gossip:// and kurrentdb://
+	DefaultHTTPPort   = target.DefaultHTTPPort   // for the HTTP API of a server
 )
 
-// Target is a parsed target: which server or cluster to connect to, and the settings of the client. A program can
-// change the fields before it calls ConnectTarget.
+// Target is a parsed connection string, which names a server or cluster and holds the client's settings. You can change
+// its fields before you pass it to [ConnectTarget].
 type Target struct {
-	// Scheme is "tcp" for a single node, "discover" for a cluster that is found through DNS, or "gossip" for a cluster
-	// of which some nodes are known. ParseTarget returns "tcp" with TLS for tls://.
+	// Scheme is, for the TCP protocol, "tcp" for a single node, "discover" for a cluster that is found through DNS, or
+	// "gossip" for a cluster with seed nodes. ParseTarget turns tls:// into "tcp" with TLS set.
 	//
-	// For gRPC it is "kurrentdb" for a single node, and "kurrentdb+discover" for a cluster. ParseTarget returns these
-	// for all schemes of the official clients.
+	// For gRPC it is "kurrentdb" for a single node or "kurrentdb+discover" for a cluster. ParseTarget maps all schemes
+	// of the official clients to these two.
 	Scheme string
-	// Addr is the host:port of a single node. For "discover" it is the DNS name of the cluster with the HTTP port of
-	// its nodes. For "gossip" it is the HTTP address of each known node, separated by commas. For "kurrentdb+discover" it
-	// is one of these two.
+	// Addr is the host:port of a single node. For "discover" it is the cluster's DNS name with the HTTP port of its
+	// nodes, for "gossip" a comma-separated list of the seed nodes' HTTP addresses, and for "kurrentdb+discover" either
+	// of those.
 	Addr string
-	// TLS says that the client connects over TLS. For gRPC, ParseTarget sets it unless the target has tls=false.
+	// TLS enables TLS. For gRPC, ParseTarget sets it unless the connection string has tls=false.
 	TLS bool
-	// User and Password are the credentials of the client. Without any, requests are anonymous.
+	// User and Password are the client's credentials. Without them, requests are anonymous.
 	User, Password string
-	// Settings are the keys after the question mark, such as {"timeout": "2s"}. docs/reference/settings.md lists them.
+	// Settings holds the query parameters, such as {"timeout": "2s"}, which are listed in docs/reference/settings.md.
 	// ParseTarget translates the keys of other clients to these.
 	Settings map[string]string
 }
 
-// ParseTarget parses a target:
+// ParseTarget parses a connection string. These forms select the TCP protocol:
 //
-//	tcp://[user:password@]host[:port]          a single node; tls:// for the same over TLS
-//	discover://[user:password@]name[:port]     a cluster by its DNS name and the HTTP port of its nodes
-//	gossip://[user:password@]host[:port],...   a cluster by the HTTP addresses of some nodes
+//	tcp://[user:password@]host[:port]          a single node; use tls:// for TLS
+//	discover://[user:password@]name[:port]     a cluster, by its DNS name and the HTTP port of its nodes
+//	gossip://[user:password@]host[:port],...   a cluster, by the HTTP addresses of seed nodes
 //
-// These speak the TCP protocol. The connection strings of the official clients speak gRPC, with TLS unless they have
-// tls=false. They may also begin with kurrent, kdb or esdb:
+// The connection strings of the official clients select gRPC, which uses TLS unless you add tls=false. The schemes
+// kurrent, kdb and esdb are equivalent to kurrentdb:
 //
 //	kurrentdb://[user:password@]host[:port]            a single node
-//	kurrentdb://[user:password@]host[:port],...        a cluster by the addresses of some nodes
-//	kurrentdb+discover://[user:password@]name[:port]   a cluster by its DNS name
+//	kurrentdb://[user:password@]host[:port],...        a cluster, by the addresses of seed nodes
+//	kurrentdb+discover://[user:password@]name[:port]   a cluster, by its DNS name
 //
-// Settings follow after a question mark, such as tcp://node?name=billing&maxAttempts=3. docs/reference/settings.md lists them. A
-// connection string of the .NET client is a target too, such as "ConnectTo=tcp://node:1113; HeartbeatTimeout=500".
-// Errors never contain the password.
+// Settings are query parameters, as in tcp://node?name=billing&maxAttempts=3, and are listed in
+// docs/reference/settings.md. ParseTarget also accepts the connection strings of the .NET TCP client, such as
+// "ConnectTo=tcp://node:1113; HeartbeatTimeout=500". Its errors never contain the password.
 func ParseTarget(s string) (Target, error) {
 	t, err := target.Parse(s)
 	return Target(t), err
 }
 
-// String returns the target without its password, in a form that ParseTarget accepts.
+// String returns the connection string with the password redacted, in a form that [ParseTarget] accepts.
 func (t Target) String() string { return target.Target(t).String() }
 
-// GoString keeps the password out of the format %#v.
+// GoString implements [fmt.GoStringer], so that %#v does not print the password.
 func (t Target) GoString() string { return fmt.Sprintf("eventstore.Target(%q)", t.String()) }
 
-// LogValue keeps the password out of logs. A handler for JSON would write all fields.
+// LogValue implements [slog.LogValuer], so that a JSON handler does not log the password.
 func (t Target) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
 // hideUnknownHost returns the error of connecting to the target of a text. It removes an address that was not found and
@@ -77,19 +78,14 @@ func hideUnknownHost(text string, err error) error {
 	return err
 }
 
-// DefaultHTTPPort is the default port of the HTTP API of a server.
-const DefaultHTTPPort = target.DefaultHTTPPort
-
-// HTTPSide says how to reach the HTTP API of a target.
+// ParseHTTPSide returns the address and settings for a server's HTTP API. The argument text is a connection string or
+// the URL of the API, http(s)://[user:password@]host[:port].
 //
-// Deprecated: use package admin.
-type HTTPSide = target.HTTPSide
-
-// ParseHTTPSide returns how to reach the HTTP API of a server. Package admin uses it. text is a target of Connect, or
-// the URL of the HTTP API, http(s)://[user:password@]host[:port].
+// For tcp:// and tls:// the port is [DefaultHTTPPort], whereas cluster and gRPC connection strings already name the
+// HTTP port. HTTPS is used if the connection string or [WithTLS] enables TLS, unless the connection string has
+// gossip=http.
 //
-// For tcp:// and tls:// the port is DefaultHTTPPort. The targets for a cluster and for gRPC already have the HTTP port.
-// With a TLS target or WithTLS the API is reached over https, unless the target has gossip=http.
+// It is exported for package admin and is not meant for applications.
 func ParseHTTPSide(text string, opts ...Option) (target.HTTPSide, error) {
 	tcp, _ := target.FromHTTP(text)
 	t, err := ParseTarget(tcp)

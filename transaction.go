@@ -11,21 +11,22 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Transaction is a transaction on one stream. Its events become visible together when it is committed. A transaction
-// that is not committed stays in the log without effect, because the protocol has no rollback.
+// Transaction is a transaction on one stream, whose events become visible together when it is committed. The protocol
+// has no rollback, so a transaction that is never committed stays in the log without effect.
 //
-// Use Transaction only for existing programs. A single Append of many events is also atomic, within the limit that its
-// comment names. It checks the expected version at once and not at the commit, and the client repeats it safely when a
-// reply is lost. Servers from 21.10 on refuse transactions with ErrInvalidTransaction if they use the new log format.
-// gRPC has no transactions: the error matches ErrInvalidTransaction and errors.ErrUnsupported.
+// Transactions are provided for existing programs. Prefer a single [Client.Append], which is also atomic (with the
+// exception described there), checks the expected version immediately instead of at the commit, and is retried safely
+// when a reply is lost. Servers from 21.10 on reject transactions with [ErrInvalidTransaction] if they use the new log
+// format. gRPC has no transactions, so there the error matches both ErrInvalidTransaction and [errors.ErrUnsupported].
 //
-// Some servers lose the events of transactions in reads of AllStreams, and report no error. A subscription or listener
-// of AllStreams then misses them while it catches up. The events are still in their own stream. This was seen on 22.10.5,
-// in pages that also have a hidden record, such as that of an election. The code of 20.10.5, 21.10.11 and 23.10.1 has the
-// same fault. It is mended in 22.10.6 and 23.10.2. The events of Append are not affected.
+// Some servers silently omit the events of transactions from reads of [AllStreams], so that a subscription or listener
+// misses them while it catches up, although they are still in their own stream. This was observed on 22.10.5, in pages
+// that also contain a hidden record such as that of an election, and the source of 20.10.5, 21.10.11 and 23.10.1 has
+// the same bug. It is fixed in 22.10.6 and 23.10.2. Events written with Append are not affected.
 //
-// The client never repeats the requests of a transaction. If MaybeApplied is true for the error of Write, another Write
-// may store the events twice. It is safe to repeat Commit, unless the server was restarted in between.
+// The client never retries the requests of a transaction. If [MaybeApplied] reports true for an error from
+// [Transaction.Write], repeating the write may store the events twice. It is safe to repeat [Transaction.Commit] unless
+// the server was restarted in between.
 type Transaction struct {
 	c        *Client
 	id       int64
@@ -60,17 +61,17 @@ func (c *Client) StartTransaction(ctx context.Context, stream string, expected E
 	return &Transaction{c: c, id: m.GetTransactionId(), stream: stream, expected: expected, opts: opts}, nil
 }
 
-// ContinueTransaction returns the transaction with this ID. Another client may have started it.
+// ContinueTransaction returns the transaction with the given ID, which another client may have started.
 func (c *Client) ContinueTransaction(id int64, opts ...CallOption) *Transaction {
 	return &Transaction{c: c, id: id, expected: Any, opts: opts}
 }
 
-// ID returns the id of the transaction, for ContinueTransaction.
+// ID returns the ID of the transaction, for [Client.ContinueTransaction].
 func (t *Transaction) ID() int64 { return t.id }
 
-// Write adds events to the transaction. Servers up to 5.0 report no error if they do not know the transaction. A
-// Write after Commit can succeed too, but its events are lost. So wait until each Write has returned before you commit:
-// from 20.6 on, a Commit can overtake a Write that is in flight.
+// Write adds events to the transaction. Servers up to 5.0 report no error if they do not know the transaction. A Write
+// after Commit can also succeed, but its events are lost. Wait for every Write to return before you commit, because on
+// servers from 20.6 on a Commit can overtake a Write that is in flight.
 func (t *Transaction) Write(ctx context.Context, events []EventData) error {
 	const op = "write to transaction"
 	o, err := t.c.callOptions(t.opts)
@@ -110,11 +111,13 @@ func appendNewEvent(to []*pb.NewEvent, e *EventData) ([]*pb.NewEvent, error) {
 	}), nil
 }
 
-// Commit makes the events of the transaction visible. If the last event of the stream is not the one that
-// StartTransaction expected, the error is a *WrongExpectedVersionError. Another Commit of the same transaction succeeds,
-// but without the Position of the commit: it has -1/-1, or from 20.6 on the place where the last event was written. If
-// the server does not know the transaction, the error is ErrAccessDenied. From 20.6 on it can also be ErrTimeout,
-// because these servers do not reply to some wrong IDs.
+// Commit makes the events of the transaction visible. If the stream is not at the version that was passed to
+// [Client.StartTransaction], the error wraps a [*WrongExpectedVersionError].
+//
+// Committing the same transaction again succeeds, but the result does not have the position of the commit: it has -1/-1
+// or, from 20.6 on, the position at which the last event was written. If the server does not know the transaction, the
+// error is [ErrAccessDenied]. From 20.6 on it can also be [ErrTimeout], because those servers do not reply to some
+// invalid IDs.
 func (t *Transaction) Commit(ctx context.Context) (WriteResult, error) {
 	const op = "commit transaction"
 	o, err := t.c.callOptions(t.opts)

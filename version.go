@@ -2,22 +2,23 @@ package eventstore
 
 import "strconv"
 
-// ExpectedVersion is the number of the last event that a writer expects in the stream, or Any, NoStream or
-// StreamExists. If the stream is in another state, the write fails.
+// ExpectedVersion is the number of the event that a writer expects to be last in the stream, or one of [Any],
+// [NoStream] and [StreamExists]. A write fails with [ErrWrongExpectedVersion] if the stream is in another state, which
+// provides optimistic concurrency control.
 type ExpectedVersion int64
 
 const (
-	// NoStream requires a stream without events. It does not exist, or it is soft-deleted.
+	// NoStream requires that the stream does not exist or is soft-deleted.
 	NoStream ExpectedVersion = -1
-	// Any disables the check. The server recognizes a repeated write by its event ids, as long as it remembers them. Do
-	// not confuse Any with AllStreams, which is a stream.
+	// Any disables the check. The server detects a repeated write by its event IDs for as long as it remembers them. Do
+	// not confuse Any with [AllStreams], which is a stream name.
 	Any ExpectedVersion = -2
-	// StreamExists requires a stream that has an event or metadata.
+	// StreamExists requires that the stream has events or metadata.
 	StreamExists ExpectedVersion = -4
 )
 
-// Next returns the checkpoint after the event with this number. It returns Start for NoStream, and End for Any and
-// StreamExists.
+// Next returns the checkpoint after the event with this number. It returns [Start] for [NoStream], and [End] for [Any]
+// and [StreamExists].
 func (v ExpectedVersion) Next() Checkpoint {
 	switch {
 	case v >= 0:
@@ -28,7 +29,7 @@ func (v ExpectedVersion) Next() Checkpoint {
 	return End
 }
 
-// String returns the number, or a text such as "no stream" for the constants.
+// String returns the number, or a description such as "no stream" for the constants.
 func (v ExpectedVersion) String() string {
 	switch v {
 	case NoStream:

@@ -190,7 +190,7 @@ func TestErrorsOfTheServer(t *testing.T) {
 	var wrong *eventstore.WrongExpectedVersionError
 	require.ErrorAs(t, err, &wrong)
 	require.Equal(t, &eventstore.WrongExpectedVersionError{Stream: "s", Expected: 7, Actual: 2}, wrong)
-	require.EqualError(t, wrong, "wrong expected version: expected 7, but the last event has the number 2")
+	require.EqualError(t, wrong, "wrong expected version: expected 7, but the stream is at version 2")
 	var op *eventstore.OpError
 	require.ErrorAs(t, err, &op)
 	require.Equal(t, "append", op.Op)
@@ -268,13 +268,13 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 	}{
 		{"empty stream", func() error { _, err := c.Append(ctx, "", eventstore.Any, numbered(1)); return err }, eventstore.ErrArgument, "the stream name is empty"},
 		{"the stream $$", func() error { _, err := c.Append(ctx, "$$", eventstore.Any, numbered(1)); return err }, eventstore.ErrArgument, "crashes EventStore"},
-		{"append to a stream in Latin-1", func() error { _, err := c.Append(ctx, latin1, eventstore.Any, numbered(1)); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"read of a stream in Latin-1", func() error { _, err := c.ReadEvent(ctx, latin1, eventstore.Start); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"read of a page in Latin-1", func() error { _, err := c.ReadPage(ctx, latin1, eventstore.Start, 1); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"delete in Latin-1", func() error { _, err := c.Delete(ctx, latin1, eventstore.Any); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"transaction in Latin-1", func() error { _, err := c.StartTransaction(ctx, latin1, eventstore.Any); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"metadata of a stream in Latin-1", func() error { _, err := c.Metadata(ctx, latin1); return err }, eventstore.ErrArgument, "the stream name is not UTF-8"},
-		{"event type in Latin-1", appendOf(ok, eventstore.EventData{Type: latin1}), eventstore.ErrArgument, `events[1]: invalid argument: the event type "Z\xfcrich" is not UTF-8`},
+		{"append to a stream in Latin-1", func() error { _, err := c.Append(ctx, latin1, eventstore.Any, numbered(1)); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"read of a stream in Latin-1", func() error { _, err := c.ReadEvent(ctx, latin1, eventstore.Start); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"read of a page in Latin-1", func() error { _, err := c.ReadPage(ctx, latin1, eventstore.Start, 1); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"delete in Latin-1", func() error { _, err := c.Delete(ctx, latin1, eventstore.Any); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"transaction in Latin-1", func() error { _, err := c.StartTransaction(ctx, latin1, eventstore.Any); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"metadata of a stream in Latin-1", func() error { _, err := c.Metadata(ctx, latin1); return err }, eventstore.ErrArgument, "the stream name is not valid UTF-8"},
+		{"event type in Latin-1", appendOf(ok, eventstore.EventData{Type: latin1}), eventstore.ErrArgument, `events[1]: invalid argument: the event type "Z\xfcrich" is not valid UTF-8`},
 		{"expected -3", func() error { _, err := c.Append(ctx, "s", -3, numbered(1)); return err }, eventstore.ErrArgument, "got -3"},
 		{"expected -5", func() error { _, err := c.Append(ctx, "s", -5, numbered(1)); return err }, eventstore.ErrArgument, "got -5"},
 		{"empty type", appendOf(ok, eventstore.EventData{}), eventstore.ErrArgument, "events[1]: invalid argument: the event type is empty"},

@@ -460,7 +460,7 @@ func TestWithLookup(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = eventstore.Connect(ctx, "discover://cluster.example", eventstore.WithDialer(p.Dial), eventstore.WithLookup(nil, nil))
-		require.ErrorContains(t, err, "WithLookup: the function host is nil")
+		require.ErrorContains(t, err, "WithLookup: the host function is nil")
 	})
 }
 

@@ -154,8 +154,8 @@ func TestTextAroundATargetIsIgnored(t *testing.T) {
 
 func TestInvalidOptions(t *testing.T) {
 	for says, o := range map[string]eventstore.Option{
-		"WithTimeout must be more than 0, got 0s":             eventstore.WithTimeout(0),
-		"of more than 0, got 0s and 1s":                       eventstore.WithHeartbeat(0, time.Second),
+		"WithTimeout must be positive, got 0s":                eventstore.WithTimeout(0),
+		"positive interval and timeout, got 0s and 1s":        eventstore.WithHeartbeat(0, time.Second),
 		"WithMaxAttempts must not be negative, got -1":        eventstore.WithMaxAttempts(-1),
 		"WithMaxInFlight must be at least 1, got 0":           eventstore.WithMaxInFlight(0),
 		"WithBackoff: the function is nil":                    eventstore.WithBackoff(nil),

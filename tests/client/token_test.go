@@ -257,7 +257,7 @@ func TestTheTokenOfACallIsNotSentOverTCP(t *testing.T) {
 	for _, call := range calls {
 		err := call.do(eventstore.Options(eventstore.AsToken("s3cret")))
 		require.ErrorIs(t, err, eventstore.ErrArgument, call.name)
-		require.ErrorContains(t, err, "AsToken needs a target for gRPC", call.name)
+		require.ErrorContains(t, err, "AsToken needs a gRPC connection string", call.name)
 		require.NotContains(t, err.Error(), "s3cret")
 	}
 }
