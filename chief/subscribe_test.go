@@ -190,7 +190,7 @@ func TestASubscriptionWithoutRights(t *testing.T) {
 	stream, err := n.subscriptions.SubscribeAll(t.Context(), &chiefpb.SubscribeAllRequest{})
 	require.NoError(t, err)
 	_, err = stream.Recv()
-	requireStatus(t, err, codes.Internal, "$all is for administrators")
+	requireStatus(t, err, codes.Internal, "only administrators may read $all")
 }
 
 func TestASubscriptionToADeletedEntity(t *testing.T) {

@@ -245,7 +245,7 @@ func TestAccessDeniedSaysWhoMayRead(t *testing.T) {
 				require.NoError(t, err)
 				err = l.Run(t.Context())
 				require.ErrorIs(t, err, eventstore.ErrAccessDenied, stream)
-				require.Equal(t, 1, strings.Count(err.Error(), "for administrators"), "%v", err)
+				require.Equal(t, 1, strings.Count(err.Error(), "only administrators may"), "%v", err)
 				require.Equal(t, reading, strings.Contains(err.Error(), "read \""), "%v", err)
 			}
 		})

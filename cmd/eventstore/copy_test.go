@@ -27,7 +27,7 @@ func TestCopy(t *testing.T) {
 	require.Equal(t, exitFailed, code)
 	require.Equal(t, `{"copied":1,"failed":1}`, strings.TrimSpace(stdout))
 	require.Contains(t, stderr, `"account-1"`)
-	require.Contains(t, stderr, "differs in both storages")
+	require.Contains(t, stderr, "differs between the source and the target")
 
 	code, _, stderr = runWith(t, "", "copy", "account", "--connect="+from, "--to=nowhere://x")
 	require.Equal(t, exitUsage, code)

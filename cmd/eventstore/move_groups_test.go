@@ -42,7 +42,7 @@ func TestTheDryRunAsksTheTargetForItsProjections(t *testing.T) {
 	}
 	code, stderr := dryRun()
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, "$by_category does not run on the target")
+	require.Contains(t, stderr, "$by_category is not running on the target")
 	code, stderr = dryRun(eventstoretest.Projections())
 	require.Zero(t, code, stderr)
 	require.NotContains(t, stderr, "projection")

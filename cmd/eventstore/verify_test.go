@@ -54,7 +54,7 @@ func TestFollowFailsIfTheTargetHasRestartedEmpty(t *testing.T) {
 		require.NoError(t, err)
 	})
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, `stream "account-1": the target does not have it`)
+	require.Contains(t, stderr, `stream "account-1": it is missing from the target`)
 }
 
 func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
@@ -64,7 +64,7 @@ func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
 		succeed(t, "2\n", "append", "account-1", "--connect="+to)
 	})
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, `stream "account-1": the target has further events`)
+	require.Contains(t, stderr, `stream "account-1": the target has additional events`)
 	require.Contains(t, stderr, "repeat the copy")
 }
 
@@ -84,7 +84,7 @@ func TestACopyTellsAboutWritersThatAreRunning(t *testing.T) {
 
 	code, _, stderr := runWith(t, "", "copy", "--all", "--connect", from, "--to", to.URL())
 	require.Zero(t, code, stderr)
-	require.Contains(t, stderr, `Note: the source has changed streams since they were copied`)
+	require.Contains(t, stderr, `Note: streams have changed in the source since they were copied`)
 
 	code, stderr = followUntil(t, from, to.URL(), func() {})
 	require.Equal(t, exitFailed, code)

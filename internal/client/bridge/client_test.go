@@ -27,7 +27,7 @@ func TestPagesOfStreamsAreThoseOfTCP(t *testing.T) {
 			write(t, w.grpc, stream, 5)
 		}
 		_, err := w.grpc.Delete(t.Context(), "soft", 3)
-		require.ErrorContains(t, err, "the last event has the number 4")
+		require.ErrorContains(t, err, "the stream is at version 4")
 		_, err = w.grpc.Delete(t.Context(), "soft", 4)
 		require.NoError(t, err)
 		_, err = w.grpc.HardDelete(t.Context(), "hard", es.Any)

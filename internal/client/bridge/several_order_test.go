@@ -60,16 +60,16 @@ func TestAppendStreamsIgnoresNoCheckOfALaterEntry(t *testing.T) {
 			first, later es.StreamAppend
 			says         string
 		}{
-			{part("a", 4, 2), part("a", 4, 1), "end the stream at 6"},
-			{part("a", 4, 2), part("a", 0, 1), "end the stream at 6"}, // Expected was left out
-			{part("a", 4, 2), part("a", es.NoStream, 1), "end the stream at 6"},
-			{part("a", 4, 2), part("a", es.StreamExists, 1), "end the stream at 6"},
+			{part("a", 4, 2), part("a", 4, 1), "leave the stream at 6"},
+			{part("a", 4, 2), part("a", 0, 1), "leave the stream at 6"}, // Expected was left out
+			{part("a", 4, 2), part("a", es.NoStream, 1), "leave the stream at 6"},
+			{part("a", 4, 2), part("a", es.StreamExists, 1), "leave the stream at 6"},
 			{part("a", es.Any, 2), part("a", 0, 1), "cannot be checked"},
 			{part("a", es.Any, 1), part("a", es.NoStream, 1), "cannot be checked"},
 			{part("a", es.Any, 1), part("a", es.StreamExists, 1), "cannot be checked"},
 			{part("a", es.NoStream, 1), part("a", 0, 1), "cannot be checked"},
-			{part("a", 4, 0), part("a", es.Any, 1), "needs events in each"},
-			{part("a", 4, 1), part("a", 5, 0), "needs events in each"},
+			{part("a", 4, 0), part("a", es.Any, 1), "repeated stream must have events"},
+			{part("a", 4, 1), part("a", 5, 0), "repeated stream must have events"},
 		} {
 			_, err := appendParts(t, w.grpc, c.first, part("b", es.Any, 1), c.later)
 			require.ErrorIs(t, err, es.ErrArgument)

@@ -50,7 +50,7 @@ func TestAppendSessionStoresAllOrNothing(t *testing.T) {
 			require.JSONEq(t, `{"z":[1,null],"a":{"b":"ä"},"$schema.name":"t","$schema.format":"Json"}`, string(last.Event.Metadata))
 		}
 		_, err := appendParts(t, c, parts[2], part("new", es.Any, 1))
-		require.ErrorContains(t, err, "the ids of only some events")
+		require.ErrorContains(t, err, "already has some of the event IDs")
 
 		_, err = appendParts(t, c, part("new", es.NoStream, 1), part("a", 0, 1), part("b", 5, 1))
 		var conflict *es.WrongExpectedVersionError
@@ -271,7 +271,7 @@ func TestAppendSessionWithAnInternalError(t *testing.T) {
 			})
 			_, err := appendParts(t, c, part("a", es.Any, 1), part("b", es.Any, 1))
 			require.Equal(t, isConflict, errors.Is(err, es.ErrWrongExpectedVersion), err)
-			require.Equal(t, isConflict, strings.Contains(err.Error(), "the ids of only some events"), err)
+			require.Equal(t, isConflict, strings.Contains(err.Error(), "already has some of the event IDs"), err)
 			require.Equal(t, !isConflict, es.MaybeApplied(err), err)
 		})
 	}

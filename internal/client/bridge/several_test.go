@@ -84,7 +84,7 @@ func TestAppendStreamsStoresAllOrNothing(t *testing.T) {
 		}
 		require.Equal(t, callNames{"AppendStreams", "AppendStreams"}, calls)
 		_, err := appendParts(t, c, parts[2], part("new", es.Any, 1))
-		require.ErrorContains(t, err, "the ids of only some events")
+		require.ErrorContains(t, err, "already has some of the event IDs")
 
 		_, err = c.HardDelete(ctx, "b", es.Any)
 		require.NoError(t, err)
@@ -126,7 +126,7 @@ func TestAppendStreamsRefusesWhatTheServerWouldChange(t *testing.T) {
 		twice := es.EventData{Type: "t", ID: uuid.New()}
 		for says, parts := range map[string][]es.StreamAppend{
 			`"case" and "CASE"`:      {part("case", es.Any, 1), part("CASE", es.Any, 1)},
-			"needs events in each":   {part("a", es.Any, 1), part("a", 0, 0)},
+			"repeated stream must have events":   {part("a", es.Any, 1), part("a", 0, 0)},
 			"Any checks nothing":     {part("a", es.Any, 1), part("b", es.Any, 0)},
 			"no stream has an event": {part("a", 0, 0)},
 			"name is empty":          {part("", 0, 1)},
