@@ -1,5 +1,5 @@
-// Package feed keeps an index up to date with the events of a stream, such as the index of a search engine. It can
-// rebuild the index beside the old one, which answers searches until the new one is complete.
+// Package feed keeps an external index, such as that of a search engine, up to date with the events of a stream. It can
+// rebuild the index without downtime, because the old copy serves searches until the new one is complete.
 //
 //	f, err := feed.New(client, feed.Config{
 //		Listener: listener.Config{Name: "search", Stream: "$ce-article", Store: store},
@@ -10,25 +10,26 @@
 //	}
 //	return f.Run(ctx)
 //
-// You write the type of index. It implements Index, which has five short methods. The example examples/search does it
-// with SQLite.
+// A [Source] turns events into documents: [Values] produces the current state of each aggregate, and [Events] produces
+// one document per event. You connect the feed to your search engine by implementing [Index]. The program in
+// examples/search does this for SQLite.
 //
 // # Generations
 //
-// A generation is a complete copy of the index, with a number. Searches use one of them, which is the live generation. To
-// rebuild the index, start the program with another Config.Generation. Run then
+// A generation is a complete, numbered copy of the index. The one that serves searches is the live generation. To
+// rebuild the index, restart the program with a different [Config.Generation]. [Feed.Run] then
 //
-//  1. keeps the live generation up to date, as before,
-//  2. creates the new generation, and sends it the documents of all events,
-//  3. switches searches to it, when it includes all events that the live one includes,
+//  1. keeps updating the live generation,
+//  2. creates the new generation and fills it from all events,
+//  3. switches searches to it once it has caught up with the live one,
 //  4. deletes the old generation.
 //
-// The program can be stopped or killed at any moment. The next Run asks the index which generations there are, loads
-// their checkpoints, and continues. Searches always see one complete generation. There is none before the first one is
-// complete.
+// The program can be stopped or killed at any point, because the next run asks the index which generations exist and
+// resumes from their checkpoints. Searches always see a complete generation, so there is nothing to search until the
+// first one has been built.
 //
-// # Documents that are sent again
+// # Idempotent writes
 //
-// After a crash or a failed call, the index can get documents again that it has already stored. So each document needs an
-// id, and writing it must replace the document with the same id.
+// After a crash or a failed call, the index may receive documents that it has already stored. Each document therefore
+// needs an ID, and writing it must replace any document with the same ID.
 package feed

@@ -12,28 +12,29 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// Config says which events a feed sends to the index.
+// Config configures a [Feed].
 type Config struct {
-	// Listener says which stream the feed follows, and where it keeps its checkpoints. Each generation has a listener of
-	// its own, which is called Name/1 for the generation 1. Checkpoints and skipped events have this name. If Store has
-	// leases, several instances of the feed can run: one works, and the others wait.
+	// Listener selects the stream to follow and the checkpoint store. Each generation has its own listener, named
+	// "Name/1" for generation 1, and its checkpoint and skipped events are stored under that name. If Store supports
+	// leases, you can run several instances of the feed: one is active and the others stand by.
 	//
-	// If Where is a secondary index of the server, the feed switches to a new generation only when the server has indexed
-	// the events of the log. For a user-defined index, it waits only for the events that the live generation has passed.
+	// If Where selects a secondary index of the server, the feed does not switch to a new generation until that index
+	// has caught up with the log. With a user-defined index, it waits only for the events that the live generation has
+	// passed.
 	//
-	// SaveEvery is the largest number of events in a batch. Default: 100, or as many as Rate allows in a second if that is
-	// less. SaveAfter is how long a new event waits for others. Default: 100 ms. OnInit, OnCaughtUp and OnNotice must be
-	// nil, and Parallel must not be set.
+	// SaveEvery is the maximum number of events in a batch. It defaults to 100, or to Rate if that is lower. SaveAfter
+	// is how long a live event waits for a batch to fill, and defaults to 100 ms. OnInit, OnCaughtUp and OnNotice must
+	// be nil, and Parallel must not be set.
 	Listener listener.Config
-	// Generation is the number of the generation that the index should have. If another one is live, Run builds this one
-	// and switches to it. The number need not be higher than the old one. Default: 1.
+	// Generation is the generation that should serve searches. If a different one is live, Run builds this one and
+	// switches to it. The number does not have to be higher than the old one. Default: 1.
 	Generation int
-	// Rate is how many documents the index gets in a second, on average. After a pause, it can get those of one second at
-	// once. During a rebuild, the live generation can use the whole rate, and the new one gets the rest. Default: no limit.
+	// Rate limits the average number of documents written per second, with bursts of up to one second's worth. During a
+	// rebuild the live generation has priority, and the new one gets what is left. Default: no limit.
 	Rate float64
 }
 
-// Feed sends documents to an index. Its methods are safe for concurrent use.
+// Feed writes documents to an [Index]. Its methods are safe for concurrent use.
 type Feed struct {
 	client *eventstore.Client
 	cfg    Config
@@ -46,7 +47,7 @@ type Feed struct {
 	live, next *generation // nil if there is none, or if another instance works
 }
 
-// New makes a feed that sends the documents of source to the index. It checks the configuration. Run starts the feed.
+// New validates cfg and returns a feed that writes the documents from source to index. Call [Feed.Run] to start it.
 func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[D]) (*Feed, error) {
 	if cfg.Listener.Name == "" {
 		cfg.Listener.Name = cfg.Listener.Stream
@@ -111,41 +112,43 @@ func (cfg Config) invalid(reason string) error {
 	return fmt.Errorf("feed %q: %w: %s", cfg.Listener.Name, eventstore.ErrArgument, reason)
 }
 
-// Run keeps the index up to date until ctx ends, and then returns nil. If another instance has the lease, Run waits for
-// it.
+// Run keeps the index up to date until ctx is done, and then returns nil. If another instance holds the lease, Run
+// stands by until it can take over.
 //
-// If the index or the store of the checkpoints fails, Run tries again, however long that takes, and the client's logger
-// gets warnings. Run returns an error for the same reasons as listener.Listener.Run, such as a document that fails
-// after RetryThenStop. If the store of the checkpoints panics, the error is an *eventstore.PanicError.
+// If the index or the checkpoint store fails, Run logs warnings and retries indefinitely. It returns an error in the
+// same cases as [listener.Listener.Run], for example when a document still fails after the attempts of
+// [listener.RetryThenStop]. If the checkpoint store panics, the error is an [*eventstore.PanicError].
 func (f *Feed) Run(ctx context.Context) error {
 	err := f.holder.Run(ctx)
 	if ended := (*endError)(nil); errors.As(err, &ended) {
-		return ended.error // without the text of the holder
+		return ended.err // without the text of the holder
 	}
 	return err
 }
 
 // endError is the error of a listener that has ended the feed.
-type endError struct{ error }
+type endError struct{ err error }
 
-func (e *endError) Unwrap() error { return e.error }
+func (e *endError) Error() string { return e.err.Error() }
+func (e *endError) Unwrap() error { return e.err }
 
-// Status is what a feed does.
+// Status describes the state of a feed.
 type Status struct {
-	// Live is the generation that answers searches. Its number is 0 before the first one is complete, and while another
-	// instance has the lease. Status.Next then says who has the lease.
+	// Live is the generation that serves searches. Its Number is 0 until the first generation is complete, and while
+	// another instance holds the lease. In that case Live.Next names the instance.
 	Live GenerationStatus
-	// Next is the generation that is being built. Its number is 0 if there is none. Lag is how many events are left.
+	// Next is the generation that is being built, and its Lag is the number of events left. Its Number is 0 if no build
+	// is in progress.
 	Next GenerationStatus
 }
 
-// GenerationStatus is the number of a generation, and what its listener does.
+// GenerationStatus holds the number of a generation and the status of its listener.
 type GenerationStatus struct {
 	Number int
 	listener.Status
 }
 
-// Status returns the current status.
+// Status returns a snapshot of the feed's status.
 func (f *Feed) Status() Status {
 	f.mu.Lock()
 	live, next := f.live, f.next

@@ -21,7 +21,7 @@ import (
 
 func TestAFeedContinuesAndRebuilds(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		for run, generation := range []int{1, 1, 2, 1} { // a number can be used again
 			write(t, c, 250)
 			f, stop := start(t, c, p.config(generation), p)
@@ -42,7 +42,7 @@ func TestAFeedContinuesAndRebuilds(t *testing.T) {
 // A stream without events has an empty index.
 func TestTheIndexOfAnEmptyStream(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		_, stop := start(t, c, p.config(1), p)
 		after(time.Second)
 		p.want(t, 1, 0)
@@ -76,16 +76,16 @@ func TestCrashesAtEveryPointOfARebuild(t *testing.T) {
 func crashDuringARebuild(t *testing.T, call string, isAfter bool, n int) (crashed bool) {
 	t.Helper()
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		shared, store := newServer(t), listener.MemoryStore()
+		shared, store := newSearchEngine(t), listener.MemoryStore()
 		write(t, c, 30)
-		first := &process{server: shared, store: store}
+		first := &process{searchEngine: shared, store: store}
 		_, stop := start(t, c, first.config(1), first)
 		after(time.Second)
 		require.NoError(t, stop())
 
 		var count atomic.Int64
 		var dead atomic.Bool
-		victim := &process{server: shared, store: store, fault: func(name string, after bool) error {
+		victim := &process{searchEngine: shared, store: store, fault: func(name string, after bool) error {
 			if name == call && after == isAfter && count.Add(1) == int64(n) {
 				dead.Store(true)
 			}
@@ -106,7 +106,7 @@ func crashDuringARebuild(t *testing.T, call string, isAfter bool, n int) (crashe
 		crashed = dead.Load()
 
 		write(t, c, 5)
-		next := &process{server: shared, store: store}
+		next := &process{searchEngine: shared, store: store}
 		_, stop = start(t, c, next.config(2), next)
 		after(time.Second)
 		next.want(t, 2, 50)
@@ -125,7 +125,7 @@ func TestNoDocumentIsLostWithAFailingIndex(t *testing.T) {
 				choices <- random.IntN(4)
 			}
 			var repaired atomic.Bool
-			p := &process{server: newServer(t), store: listener.MemoryStore()}
+			p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 			p.fault = func(call string, after bool) error {
 				if choice := <-choices; !repaired.Load() && (choice == 0 || choice == 1 && after) {
 					return fmt.Errorf("%s has failed", call)
@@ -159,7 +159,7 @@ func TestTheSwitchWaitsForTheDocumentsOfAFailedWrite(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 			var switchFails, writesFail atomic.Bool
-			p := &process{server: newServer(t), store: listener.MemoryStore(), fault: func(call string, after bool) error {
+			p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore(), fault: func(call string, after bool) error {
 				if switchFails.Load() && call == "switch" || writesFail.Load() && (call == "write 1" && after || call == "write 2") {
 					return listener.ErrStoreUnavailable
 				}
@@ -198,7 +198,7 @@ func TestTheOldGenerationIsKeptUpToDate(t *testing.T) {
 	for _, broken := range []string{"load search/2", "create", "write 2", "switch"} {
 		t.Run(broken, func(t *testing.T) {
 			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-				p := &process{server: newServer(t), store: listener.MemoryStore()}
+				p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 				write(t, c, 10)
 				_, stop := start(t, c, p.config(1), p)
 				after(time.Second)
@@ -229,7 +229,7 @@ func TestTheOldGenerationIsKeptUpToDate(t *testing.T) {
 // A rebuild that was begun and is not wanted any more is deleted, and so is what is left of an old one.
 func TestOtherGenerationsAreDeleted(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		write(t, c, 10)
 		_, stop := start(t, c, p.config(1), p)
 		after(time.Second)
@@ -253,7 +253,7 @@ func TestALostIndexIsBuiltAgain(t *testing.T) {
 		store := listener.MemoryStore()
 		write(t, c, 10)
 		for range 2 {
-			p := &process{server: newServer(t), store: store}
+			p := &process{searchEngine: newSearchEngine(t), store: store}
 			_, stop := start(t, c, p.config(1), p)
 			after(time.Second)
 			p.want(t, 1, 10)
@@ -265,7 +265,7 @@ func TestALostIndexIsBuiltAgain(t *testing.T) {
 // Two processes share an index, and one has the lease. It is killed during a rebuild, and the other one completes it.
 func TestTwoProcessesWithALease(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
-		shared := newServer(t)
+		shared := newSearchEngine(t)
 		write(t, c, 100)
 		config := func(generation int) feed.Config {
 			return feed.Config{
@@ -273,12 +273,12 @@ func TestTwoProcessesWithALease(t *testing.T) {
 				Generation: generation, Rate: 10,
 			}
 		}
-		_, stop := start(t, c, config(1), &process{server: shared})
+		_, stop := start(t, c, config(1), &process{searchEngine: shared})
 		after(15 * time.Second)
 		require.NoError(t, stop())
 
 		var dead atomic.Bool
-		first := &process{server: shared, fault: func(string, bool) error {
+		first := &process{searchEngine: shared, fault: func(string, bool) error {
 			if dead.Load() {
 				return errors.New("the process was killed")
 			}
@@ -289,7 +289,7 @@ func TestTwoProcessesWithALease(t *testing.T) {
 		cfg.Listener.Store = listener.StreamStore(victim, "checkpoint-")
 		working, stopFirst := start(t, victim, cfg, first)
 		after(time.Second)
-		waiting, stopSecond := start(t, c, config(2), &process{server: shared})
+		waiting, stopSecond := start(t, c, config(2), &process{searchEngine: shared})
 		after(4 * time.Second)
 		require.Equal(t, 2, working.Status().Next.Number)
 		require.InDelta(t, 50, working.Status().Next.Lag, 10)
@@ -314,7 +314,7 @@ func TestRunReturnsTheErrorOfADocument(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 1)
 		broken := errors.New("broken")
-		p := &process{server: newServer(t), store: listener.MemoryStore(), fault: func(call string, _ bool) error {
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore(), fault: func(call string, _ bool) error {
 			if call == "write 1" {
 				return broken
 			}
@@ -334,7 +334,7 @@ func TestRunReturnsTheErrorOfADocument(t *testing.T) {
 
 func TestInvalidConfigurations(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		for reason, change := range map[string]func(cfg *feed.Config){
 			"Stream is empty":                  func(cfg *feed.Config) { cfg.Listener.Stream = "" },
 			"Generation must not be negative":  func(cfg *feed.Config) { cfg.Generation = -1 },
@@ -358,7 +358,7 @@ func TestInvalidConfigurations(t *testing.T) {
 
 func TestAFeedNoticesARestoreOfTheServer(t *testing.T) {
 	restore.Run(t, func(t *testing.T, servers *restore.Pair) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		write(t, servers.Original.Direct, 3)
 		write(t, servers.Backup.Direct, 5)
 		_, stop := start(t, servers.Original.Direct, p.config(1), p)

@@ -133,7 +133,7 @@ func (f *Feed) setGenerations(live, next *generation) {
 func (f *Feed) work(leased context.Context) error {
 	number, others, err := f.index.Generations(leased)
 	if err != nil {
-		return fmt.Errorf("%w: get the generations of the index: %w", listener.ErrStoreUnavailable, err)
+		return fmt.Errorf("%w: list the generations of the index: %w", listener.ErrStoreUnavailable, err)
 	}
 	ctx, fail := context.WithCancelCause(leased)
 	defer fail(nil)
@@ -281,7 +281,7 @@ func (f *Feed) repeat(ctx context.Context, step string, do func() error) {
 			return
 		}
 		if due, since := reminder.Due(); due {
-			cmp.Or(f.cfg.Listener.Logger, f.client.Logger()).LogAttrs(ctx, slog.LevelWarn, "a feed has a problem and tries again",
+			cmp.Or(f.cfg.Listener.Logger, f.client.Logger()).LogAttrs(ctx, slog.LevelWarn, "feed operation failed, retrying",
 				slog.String("feed", f.cfg.Listener.Name), slog.String("step", step), slog.Time("since", since), slog.Any("err", err))
 		}
 		if pause.For(ctx, waits.NextBackOff()) != nil {

@@ -2,23 +2,23 @@ package feed
 
 import "context"
 
-// Index is the index that a feed keeps up to date. D is the type of its documents.
+// Index is the external index that a feed keeps up to date. D is the type of its documents.
 //
-// A call that fails is repeated, also after a restart of the program. It can have had its effect before, for example when
-// only the reply was lost. Write can be called for two generations at the same time.
+// The methods must be idempotent, because the feed retries a failed call, even after a restart, and the call may
+// already have taken effect if only its reply was lost. Write may be called concurrently for two generations.
 type Index[D any] interface {
-	// Generations returns the number of the generation that answers searches, or 0 if there is none, and the numbers of all
-	// other generations that exist.
+	// Generations returns the number of the generation that serves searches, or 0 if there is none, and the numbers of
+	// all other existing generations.
 	Generations(ctx context.Context) (live int, others []int, err error)
-	// Create creates an empty generation. If there is one with this number, Create replaces it.
+	// Create creates an empty generation, replacing any existing one with the same number.
 	Create(ctx context.Context, generation int) error
-	// Write stores documents in a generation, in this order, and replaces those with the same ids. It must not create the
-	// generation: if that was lost, Write must fail. If the index cannot be reached, the error should wrap
-	// listener.ErrStoreUnavailable, so that no document is given up.
+	// Write stores documents in a generation, in order, replacing those with the same IDs. If the generation no longer
+	// exists, Write must fail rather than create it. If the index is unreachable, the error should wrap
+	// [listener.ErrStoreUnavailable], so that the feed retries instead of skipping documents.
 	Write(ctx context.Context, generation int, documents []D) error
-	// Switch makes a generation answer searches from now on. It keeps the old one.
+	// Switch directs searches to a generation. It does not delete the previous one.
 	Switch(ctx context.Context, generation int) error
-	// Delete deletes a generation. If there is none with this number, Delete returns nil.
+	// Delete deletes a generation. It returns nil if the generation does not exist.
 	Delete(ctx context.Context, generation int) error
 }
 

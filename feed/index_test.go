@@ -37,8 +37,8 @@ type written struct {
 	documents  []document
 }
 
-// server is the server of a search engine, which several processes use. It checks what searches see after each change.
-type server struct {
+// searchEngine is a search engine that several processes use. It checks what searches see after each change.
+type searchEngine struct {
 	t *testing.T
 
 	mu          sync.Mutex // guards the fields below
@@ -49,13 +49,13 @@ type server struct {
 	repeated    int // documents that a generation had already
 }
 
-func newServer(t *testing.T) *server {
+func newSearchEngine(t *testing.T) *searchEngine {
 	t.Helper()
-	return &server{t: t, generations: map[int]map[document]bool{}, found: map[document]bool{}}
+	return &searchEngine{t: t, generations: map[int]map[document]bool{}, found: map[document]bool{}}
 }
 
 // changed checks that searches still find all documents that they have found before. mu must be locked.
-func (s *server) changed() {
+func (s *searchEngine) changed() {
 	if s.live == 0 {
 		return
 	}
@@ -69,7 +69,7 @@ func (s *server) changed() {
 }
 
 // want requires that one generation exists, which is live and has the documents 0 to count-1.
-func (s *server) want(t *testing.T, generation, count int) {
+func (s *searchEngine) want(t *testing.T, generation, count int) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +82,7 @@ func (s *server) want(t *testing.T, generation, count int) {
 }
 
 // count returns how many documents a generation has.
-func (s *server) count(generation int) int {
+func (s *searchEngine) count(generation int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.generations[generation])
@@ -90,7 +90,7 @@ func (s *server) count(generation int) int {
 
 // process is the connection of one process to its index and its checkpoints.
 type process struct {
-	*server
+	*searchEngine
 	store listener.Store
 	// fault is called for each call that changes something, before and after the change. If it returns an error, the call
 	// fails at this point.

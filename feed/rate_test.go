@@ -13,7 +13,7 @@ import (
 )
 
 // requireRate requires that in each period, the index got at most the documents of that time and those of seconds more.
-func (s *server) requireRate(t *testing.T, rate, seconds float64) {
+func (s *searchEngine) requireRate(t *testing.T, rate, seconds float64) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -30,7 +30,7 @@ func (s *server) requireRate(t *testing.T, rate, seconds float64) {
 func TestTheRateHoldsOverRestarts(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 1000)
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		p.fault = func(call string, after bool) error {
 			if call == "write 1" && after && len(p.writes)%3 == 0 {
 				return errors.New("the reply was lost")
@@ -54,7 +54,7 @@ func TestTheRateHoldsOverRestarts(t *testing.T) {
 func TestARebuildDoesNotDelayTheLiveGeneration(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 1000)
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		cfg := p.config(1)
 		_, stop := start(t, c, cfg, p)
 		after(time.Second)

@@ -25,7 +25,7 @@ func (f *Feed) awaitServerIndex(ctx context.Context, live, next *generation) {
 	if x.Name == "" {
 		return
 	}
-	const step = "wait for the index of the server"
+	const step = "wait for the server's index"
 	var until eventstore.Checkpoint
 	f.repeat(ctx, step, func() (err error) {
 		until, err = f.required(ctx, x, live)
@@ -41,7 +41,7 @@ func (f *Feed) awaitServerIndex(ctx context.Context, live, next *generation) {
 			err = next.reach(limited, e.Checkpoint())
 			cancel()
 			if err != nil {
-				return fmt.Errorf("generation %d has not reached the event %d@%s, because the index %q has neither it nor a later one: %w",
+				return fmt.Errorf("generation %d has not reached event %d@%s, because index %q contains neither that event nor a later one: %w",
 					next.number, e.Original().Number, e.Original().Stream, x.Name, err)
 			}
 		}

@@ -40,7 +40,7 @@ func TestAGenerationWaitsForTheIndexOfTheServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
-				p := &process{server: newServer(t), store: listener.MemoryStore()}
+				p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 				writeArticles(t, c, 3)
 				release := srv.HoldIndexes()
 				writeArticles(t, c, 2)
@@ -54,7 +54,7 @@ func TestAGenerationWaitsForTheIndexOfTheServer(t *testing.T) {
 				after(5 * time.Second)
 				p.want(t, 1, 5)
 				require.NoError(t, stop())
-				require.Contains(t, log.String(), "generation 1 has not reached the event 3@article-1")
+				require.Contains(t, log.String(), "generation 1 has not reached event 3@article-1")
 			})
 		})
 	}
@@ -71,7 +71,7 @@ func TestARebuildFromAUserDefinedIndexLosesNoDocument(t *testing.T) {
 			}
 			return eventstoretest.Pass
 		})
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		writeArticles(t, c, 3)
 		release := srv.HoldIndexes()
 		writeArticles(t, c, 2)
@@ -99,7 +99,7 @@ func TestARebuildFromAUserDefinedIndexLosesNoDocument(t *testing.T) {
 func TestAFeedDoesNotWaitForEventsThatItDoesNotPick(t *testing.T) {
 	t.Setenv(string(testenv.GRPC), "26.1")
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		p := &process{server: newServer(t), store: listener.MemoryStore()}
+		p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 		writeArticles(t, c, 4)
 		cfg := p.configWhere(1, eventstore.StreamPrefix("$idx-ce-article"))
 		cfg.Listener.Pick = func(e eventstore.ResolvedEvent) bool { return e.Event.Number < 3 }
@@ -115,7 +115,7 @@ func TestAFeedOfACategoryDoesNotDependOnTheIndex(t *testing.T) {
 		t.Run("gRPC "+grpc, func(t *testing.T) {
 			t.Setenv(string(testenv.GRPC), grpc)
 			bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
-				p := &process{server: newServer(t), store: listener.MemoryStore()}
+				p := &process{searchEngine: newSearchEngine(t), store: listener.MemoryStore()}
 				writeArticles(t, c, 2)
 				defer srv.HoldIndexes()()
 				for generation := 1; generation <= 2; generation++ {

@@ -16,11 +16,13 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Source returns the documents of consecutive events, in the order in which the index stores them. Events and Values return
-// one. A Source is called for two generations at the same time. If it fails, Config.Listener.OnFailure says what happens.
+// Source converts a batch of consecutive events into documents, in the order in which they are to be written. [Events]
+// and [Values] return the usual ones. A Source may be called concurrently for two generations. If it returns an error,
+// the OnFailure policy of [Config.Listener] applies.
 type Source[D any] func(ctx context.Context, events []eventstore.ResolvedEvent) ([]D, error)
 
-// Events sends each event to the index, with its Go value. It skips the same events as typed.Events.
+// Events returns a [Source] that produces one document per event, with its decoded Go value. It skips the same events
+// as [typed.Events].
 func Events[E any](r *typed.Registry[E]) Source[typed.Event[E]] {
 	return func(ctx context.Context, events []eventstore.ResolvedEvent) (decoded []typed.Event[E], err error) {
 		err = typed.BatchHandler(r, func(_ context.Context, batch []typed.Event[E]) error {
@@ -31,20 +33,21 @@ func Events[E any](r *typed.Registry[E]) Source[typed.Event[E]] {
 	}
 }
 
-// Value is the value of a key after its last event. If Exists returns false, delete the document.
+// Value is the current state of one key of a view. If Exists returns false, delete the key's document.
 type Value[A any] struct {
 	Key string
 	eventsrc.State[A]
 }
 
-// Values sends the values that a view computes. After a batch of events, the index gets the current value of each key whose
-// events are in the batch, once. It never gets an older value after a newer one.
+// Values returns a [Source] that produces the states computed by a view. For each batch of events, the index receives
+// the current value of every affected key once. It never receives an older value after a newer one.
 //
-// keys returns the keys of the view whose values an event changes. If it is nil, the key is the StreamKey of the
-// event, as for all views without ViewConfig.Keys.
+// keys returns the keys whose values an event affects. If it is nil, the event's StreamKey is used, which is right for
+// every view that does not set [eventsrc.ViewConfig.Keys].
 //
-// If streams can be soft-deleted, set ViewConfig.AllowTruncated. Otherwise the view returns ErrTruncated for them, and
-// Config.Listener.OnFailure applies. It also applies if the view panics: the error is then an *eventstore.PanicError.
+// If streams can be soft-deleted, set [eventsrc.ViewConfig.AllowTruncated]. Otherwise the view returns
+// [eventsrc.ErrTruncated] for them, and the OnFailure policy of [Config.Listener] applies. The policy also applies if
+// the view panics, with an [*eventstore.PanicError] as the error.
 func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent) []string) Source[Value[A]] {
 	if keys == nil {
 		keys = streamKey
@@ -71,7 +74,7 @@ func Values[A any](view eventsrc.Reader[A], keys func(e eventstore.ResolvedEvent
 }
 
 // errGoexit is the error of a function that has ended its goroutine, as a failed assertion of a test does.
-var errGoexit = errors.New("a function of the program called runtime.Goexit")
+var errGoexit = errors.New("a callback called runtime.Goexit")
 
 func readValue[A any](ctx context.Context, view eventsrc.Reader[A], key string) (Value[A], error) {
 	// Without an option, Get returns the state after the last event of the stream. So it is never older than the one before.

@@ -7,15 +7,17 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
-// BatchHandler handles consecutive events. When it returns an error or panics, the listener calls it again for each
-// event of the batch, one at a time. Config.OnFailure then applies only to the event that fails. The handler must
-// accept events that it has handled before. It may keep the events, but not the slice.
+// BatchHandler handles a batch of consecutive events. If it returns an error or panics, the listener passes it the
+// events of the batch again one at a time, so that [Config.OnFailure] applies only to the event that fails. The handler
+// must be idempotent. It may retain the events, but not the slice.
 type BatchHandler func(ctx context.Context, batch []eventstore.ResolvedEvent) error
 
-// NewBatch makes a listener that calls h with many events at a time. A batch has Config.SaveEvery events. It has
-// fewer when Config.SaveAfter has passed since its first event, or when the listener has caught up with the stream.
-// So batches are full while the listener catches up, and a new event waits no longer than Config.SaveAfter. The
-// checkpoint is saved after each batch. Without Config.SaveEvery, it is saved once a second while the listener catches up.
+// NewBatch returns a listener that calls h with batches of up to [Config.SaveEvery] events. A batch is delivered early
+// once [Config.SaveAfter] has passed since its first event, or when the listener catches up with the stream. Batches
+// are therefore full during a catch-up, and a live event waits no longer than SaveAfter.
+//
+// The checkpoint is saved after each batch. If SaveEvery is not set, it is saved only once per second during a
+// catch-up.
 func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, error) {
 	if cfg.Store == nil {
 		cfg.Store = MemoryStore()

@@ -13,26 +13,26 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// ErrBeyondEnd is subscription.ErrBeyondEnd: the checkpoint is after the last event of the stream. See
-// BeyondEndError.
+// ErrBeyondEnd means that the checkpoint is past the last event of the stream. It is the same value as
+// [subscription.ErrBeyondEnd]. See [BeyondEndError].
 var ErrBeyondEnd = subscription.ErrBeyondEnd
 
-// BeyondEndError is returned by Run when the checkpoint is after the last event of the stream. This happens when the
-// database was replaced, or restored from an older backup. The listener does not wait, because it would miss the new
-// events up to the checkpoint. Check the data that the handler has written: it may contain results of events that no
-// longer exist. Then delete or correct the checkpoint.
+// BeyondEndError is returned by [Listener.Run] when the checkpoint is past the last event of the stream, which happens
+// when the database was replaced or restored from a backup. The listener stops, because it would otherwise skip new
+// events up to the checkpoint. Check the read model, which may reflect events that no longer exist, and then correct or
+// delete the checkpoint.
 type BeyondEndError struct {
 	Checkpoint eventstore.Checkpoint
 	End        eventstore.Checkpoint // after the last event; Start if the stream has none
 }
 
-// Error returns both checkpoints and says what to do.
+// Error describes both checkpoints and how to recover.
 func (e *BeyondEndError) Error() string {
 	end := "the stream has no events"
 	if !e.End.IsStart() {
 		end = fmt.Sprintf("the stream ends %v", e.End)
 	}
-	return fmt.Sprintf("%v: the checkpoint is %v, and %s; if the database was replaced or restored, correct what the handler has written, "+
+	return fmt.Sprintf("%v: the checkpoint is %v, and %s; if the database was replaced or restored, correct the read model, "+
 		"save a checkpoint within the stream and run the listener again", ErrBeyondEnd, e.Checkpoint, end)
 }
 
@@ -41,7 +41,7 @@ func (e *BeyondEndError) Is(target error) bool { return target == ErrBeyondEnd }
 
 // changedError adds what to do to eventstore.ErrHistoryChanged. name is that of the checkpoint.
 func changedError(err error, name string) error {
-	return fmt.Errorf("%w; the database was restored or replaced, or a leader has lost events: correct what the handler has written, "+
+	return fmt.Errorf("%w; the database was restored or replaced, or events were lost in a failover: correct the read model, "+
 		"save a checkpoint from before the change as %q with Store.Save, and run the listener again", err, name)
 }
 

@@ -34,7 +34,7 @@ func (c *calls) end() {
 const hangTime = time.Minute
 
 var (
-	errHangs     = fmt.Errorf("no call of the handler has returned for %v", hangTime)
+	errHangs     = fmt.Errorf("no handler call has returned for %v", hangTime)
 	errSaveHangs = fmt.Errorf("the store has not saved the checkpoint within %v", hangTime)
 )
 

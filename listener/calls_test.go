@@ -91,7 +91,7 @@ func TestAHandlerThatHangsIsReported(t *testing.T) {
 		require.NoError(t, err)
 		stop := start(t, l)
 		time.Sleep(5 * time.Minute)
-		require.EqualError(t, l.Status().LastError, "no call of the handler has returned for 1m0s")
+		require.EqualError(t, l.Status().LastError, "no handler call has returned for 1m0s")
 		time.Sleep(20 * time.Minute)
 		synctest.Wait()
 		require.NoError(t, l.Status().LastError)

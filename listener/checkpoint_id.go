@@ -8,15 +8,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
-// CheckpointID is for a Store that lets listeners notice the restore of a backup across restarts. It returns the id of the
-// checkpoint that Save got with ctx. In InTx it returns that of the checkpoint that do has returned; if do has not changed
-// the checkpoint, keep the stored id.
+// CheckpointID returns the ID that a [Store] should keep with a checkpoint, so that listeners can detect a restored
+// backup across restarts. Call it with the context passed to Save. In InTx it returns the ID of the checkpoint that do
+// returned; if do left the checkpoint unchanged, keep the stored ID.
 //
-// The id identifies the events before the checkpoint. It is one line of at most 255 ASCII characters. Store it atomically
-// with the checkpoint, and pass it to ReportCheckpointID in Load. It is empty if the listener does not know it, or if the
-// caller is not a listener. Then remove the stored id.
+// The ID identifies the history before the checkpoint, and is a single line of at most 255 ASCII characters. Store it
+// atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the listener does not
+// know it or the caller is not a listener, in which case you must remove the stored ID.
 //
-// The stores of this module do this. A store that wraps one of them only has to pass the context on.
+// All stores in this module do this. A store that wraps one of them only has to pass the context on.
 func CheckpointID(ctx context.Context) string {
 	c, ok := ctx.Value(storeCallKey{}).(*storeCall)
 	if !ok {
@@ -26,8 +26,8 @@ func CheckpointID(ctx context.Context) string {
 	return c.saving.ID()
 }
 
-// ReportCheckpointID is for the Load of a Store that got ctx. It passes the id that was stored with the checkpoint to the
-// listener. See CheckpointID.
+// ReportCheckpointID passes the ID that was stored with a checkpoint to the listener. A [Store] calls it from Load,
+// with the context that Load received. See [CheckpointID].
 func ReportCheckpointID(ctx context.Context, id string) {
 	if c, ok := ctx.Value(storeCallKey{}).(*storeCall); ok {
 		c.loaded.Store(&id)
@@ -92,7 +92,7 @@ func (l *Listener) noteSave(ctx context.Context, name string, call *storeCall, e
 	}
 	l.mu.Unlock()
 	if err == nil && !call.isAsked.Load() && !call.saving.Mark.IsZero() && !l.hasLoggedIDs.Swap(true) {
-		l.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the store of a listener does not keep the ids of checkpoints, "+
+		l.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the listener's store does not keep checkpoint IDs, "+
 			"so a restore of the server cannot be detected across restarts; see listener.CheckpointID", slog.String("listener", l.cfg.Name))
 	}
 }

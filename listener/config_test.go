@@ -84,7 +84,7 @@ func TestPageSize(t *testing.T) {
 		for _, size := range []int{-1, eventstore.MaxPageSize + 1} {
 			_, err = listener.New(c, listener.Config{Stream: "s", PageSize: size}, got.handle)
 			require.ErrorIs(t, err, eventstore.ErrArgument)
-			require.ErrorContains(t, err, "PageSize must be 1 to 4096, got")
+			require.ErrorContains(t, err, "PageSize must be between 1 and 4096, got")
 		}
 	})
 }

@@ -7,13 +7,15 @@ import (
 	"log"
 	"os"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Two runs of a listener. The second one continues after the last event of the first.
+// The listener runs twice, and the second run resumes from the checkpoint that the first one saved.
 func Example() {
 	ctx := context.Background()
 	srv, err := server.Start(server.Config{})
@@ -26,11 +28,11 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer func() { _ = client.Close() }()
-	folder, err := os.MkdirTemp("", "checkpoints")
+	dir, err := os.MkdirTemp("", "checkpoints")
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer func() { _ = os.RemoveAll(folder) }()
+	defer func() { _ = os.RemoveAll(dir) }()
 
 	for _, steps := range [][]string{{"one", "two"}, {"three"}} {
 		for _, step := range steps {
@@ -42,7 +44,7 @@ func Example() {
 		l, err = listener.New(client, listener.Config{
 			Name:       "printer",
 			Stream:     "steps",
-			Store:      listener.FileStore(folder),
+			Store:      listener.FileStore(dir),
 			OnCaughtUp: func(context.Context) { fmt.Println("caught up"); l.Stop() },
 		}, func(_ context.Context, e eventstore.ResolvedEvent) error {
 			fmt.Println(e.Event.Type)
@@ -63,7 +65,7 @@ func Example() {
 	// caught up
 }
 
-// One subscription with two consumers. The second consumer has a small buffer, and loses old events when it is slow.
+// Two consumers share one subscription. The second has a small buffer, and drops old events when it falls behind.
 func ExampleFanout() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -177,8 +179,8 @@ func ExampleNewBatch() {
 	// 1 from three
 }
 
-// Events of one account are handled in order, and events of different accounts at the same time. The listener follows
-// all streams and picks those whose name begins with "account-".
+// Events of one account are handled in order, and events of different accounts concurrently. The listener follows
+// $all and selects the streams whose names begin with "account-".
 func ExampleNew_parallel() {
 	ctx := context.Background()
 	client, end := connected(ctx)
@@ -208,6 +210,87 @@ func ExampleNew_parallel() {
 	fmt.Println(accounts)
 	// Output:
 	// map[account-1:[opened paid closed] account-2:[opened]]
+}
+
+// WaitFor lets a request read its own write from a read model that is updated in the background.
+func ExampleListener_WaitFor() {
+	ctx := context.Background()
+	client, end := connected(ctx)
+	defer end()
+
+	var deposits atomic.Int64 // the read model
+	l, err := listener.New(client, listener.Config{Stream: "account-7"}, func(context.Context, eventstore.ResolvedEvent) error {
+		deposits.Add(1)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	running, stop := context.WithCancel(ctx)
+	done := make(chan error)
+	go func() { done <- l.Run(running) }()
+
+	written, err := client.AppendOne(ctx, "account-7", eventstore.Any, eventstore.JSONEvent("deposited", 100))
+	if err != nil {
+		log.Fatal(err)
+	}
+	waiting, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if err := l.WaitFor(waiting, "account-7", int64(written.Last)); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("deposits:", deposits.Load())
+
+	stop()
+	if err := <-done; err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// deposits: 1
+}
+
+// The listener skips an event that its handler cannot process. Once the cause is fixed, ReplayFailed handles it.
+func ExampleListener_ReplayFailed() {
+	ctx := context.Background()
+	client, end := connected(ctx)
+	defer end()
+	appendTypes(ctx, client, "orders", "placed", "refunded", "shipped")
+
+	supported := map[string]bool{"placed": true, "shipped": true}
+	var l *listener.Listener
+	l, err := listener.New(client, listener.Config{
+		Name: "billing", Stream: "orders",
+		OnFailure:  listener.RetryThenSkip(1),
+		OnCaughtUp: func(context.Context) { l.Stop() },
+	}, func(_ context.Context, e eventstore.ResolvedEvent) error {
+		if !supported[e.Event.Type] {
+			return fmt.Errorf("unsupported event type %q", e.Event.Type)
+		}
+		fmt.Println("handled", e.Event.Type)
+		return nil
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := l.Run(ctx); err != nil {
+		log.Fatal(err)
+	}
+	for f, err := range listener.Failures(ctx, client, listener.SkippedStream("billing")) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("skipped %d@%s: %s\n", f.Number, f.Stream, f.Error)
+	}
+
+	supported["refunded"] = true
+	if _, err := l.ReplayFailed(ctx); err != nil {
+		log.Fatal(err)
+	}
+	// Output:
+	// handled placed
+	// handled shipped
+	// skipped 1@orders: unsupported event type "refunded"
+	// handled refunded
 }
 
 // Patch calls another handler for the first two events, to correct a mistake. The listener is paused during the

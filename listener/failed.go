@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// SkippedStream returns the stream in which the listener with this name stores links to the events that RetryThenSkip
-// has skipped.
+// SkippedStream returns the name of the stream in which the named listener records the events that [RetryThenSkip] has
+// skipped.
 func SkippedStream(name string) string { return "skipped-" + name }
 
 // linkTo is the event type of links.
@@ -23,16 +23,16 @@ const linkTo = "$>"
 // maxErrorText is how many bytes of a handler's error are stored.
 const maxErrorText = 8 << 10
 
-// Failure is an event that a listener has given up on.
+// Failure describes an event that a listener has skipped or parked.
 type Failure struct {
-	// Event is the event, and its Link is the stored record of the failure. Event.Event is nil if the event cannot be
-	// read any more.
+	// Event holds the failed event, with the failure record as its Link. Event.Event is nil if the event can no longer
+	// be read.
 	Event    eventstore.ResolvedEvent
 	Listener string // Config.Name of the listener
-	Stream   string // of the event as the listener received it: of the link if there was one
+	Stream   string // with Number, the event as the listener received it, which is the link if there was one
 	Number   int64
-	Attempts int    // calls of the handler, including those of ReplayFailed
-	Error    string // of the last call
+	Attempts int    // handler calls, including those made by ReplayFailed
+	Error    string // error message of the last call
 }
 
 // failureRecord is the metadata of the link to an event that a listener has given up on.
@@ -44,9 +44,9 @@ type failureRecord struct {
 	Error    string `json:"error"`
 }
 
-// Failures returns the events that listeners have given up on, the oldest first. For RetryThenPark, stream is the
-// stream of that policy. For RetryThenSkip, it is SkippedStream(name). ReplayFailed removes events from it. If the
-// stream does not exist, there are no failures.
+// Failures returns an iterator over the skipped or parked events that are recorded in stream, oldest first. Pass the
+// stream that you gave to [RetryThenPark], or [SkippedStream] for [RetryThenSkip]. A stream that does not exist has no
+// failures. [Listener.ReplayFailed] removes the events that it has handled.
 func Failures(
 	ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.ReadOption,
 ) iter.Seq2[Failure, error] {
@@ -64,15 +64,6 @@ func Failures(
 			}
 		}
 	}
-}
-
-// Failed is Failures.
-//
-// Deprecated: use Failures.
-func Failed(
-	ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.ReadOption,
-) iter.Seq2[Failure, error] {
-	return Failures(ctx, c, stream, opts...)
 }
 
 // parseFailure returns false for an event that no listener has written.
@@ -125,7 +116,7 @@ func (s *step) storeFailure(ctx context.Context) error {
 	}
 	current, err := l.client.Metadata(ctx, stream, l.cfg.CallOptions...)
 	if err != nil {
-		return fmt.Errorf("store the failed event: %w", err)
+		return fmt.Errorf("record the failed event: %w", err)
 	}
 	var target []byte
 	if e.Event != nil {
@@ -135,7 +126,7 @@ func (s *step) storeFailure(ctx context.Context) error {
 	}
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
-		return fmt.Errorf("store the failed event: load the checkpoint of ReplayFailed: %w", err)
+		return fmt.Errorf("record the failed event: load the checkpoint of ReplayFailed: %w", err)
 	}
 	name := fmt.Appendf(nil, "%q %q %q %d %d", stream, l.cfg.Name, o.Stream, o.Number, current.TruncateBefore)
 	if err == nil {
@@ -146,7 +137,7 @@ func (s *step) storeFailure(ctx context.Context) error {
 		{ID: id, Type: linkTo, Data: target, Metadata: metadata},
 	}, l.cfg.CallOptions...)
 	if err != nil {
-		return fmt.Errorf("store the failed event: %w", err)
+		return fmt.Errorf("record the failed event: %w", err)
 	}
 	return nil
 }

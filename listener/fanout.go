@@ -19,32 +19,32 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// FanoutConfig says which stream a fan-out follows. The zero value of each field but Stream is usable.
+// FanoutConfig configures a [Fanout]. Only Stream is required.
 type FanoutConfig struct {
-	// Stream is the stream to follow. It must not be empty. eventstore.AllStreams follows all streams, which needs
-	// the right to read $all.
+	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams, which requires permission to
+	// read $all.
 	Stream string
-	// Where picks events of $all on the server: Where: eventstore.StreamPrefix("account-"). See subscription.Config.
-	// Default: all events.
+	// Where filters the events, for example with eventstore.StreamPrefix("account-"). On $all the server applies the
+	// filter; see [subscription.Config]. Default: all events.
 	Where eventstore.Filter
-	// OnNotice is called with the notices of the subscription, between two events. It must not wait for a consumer,
-	// because no event is delivered until it returns.
+	// OnNotice is called between events with the subscription's notices. It must not wait for a consumer, because no
+	// event is delivered until it returns.
 	OnNotice func(subscription.Notice)
-	// CallOptions are used for each request of the fan-out.
+	// CallOptions apply to every request that the fan-out makes.
 	CallOptions []eventstore.CallOption
 
-	// Filter is a pointer to what Where takes by value. Only one of the two may be set.
+	// Filter is the pointer form of Where. At most one of the two may be set.
 	//
 	// Deprecated: use Where.
 	Filter *eventstore.Filter
-	// Call has options that are applied before CallOptions.
+	// Call holds options that are applied before CallOptions.
 	//
 	// Deprecated: use CallOptions.
 	Call []eventstore.CallOption
 }
 
-// Fanout delivers the events of one subscription to many consumers in the process. Each new event goes to every
-// consumer that is attached when the event arrives. Run starts it, and Attach adds a consumer:
+// Fanout delivers the live events of one subscription to many consumers in the process. Each event goes to every
+// consumer that is attached when it arrives. Start it with [Fanout.Run], and add consumers with [Fanout.Attach]:
 //
 //	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: "prices"})
 //	go fan.Run(ctx)
@@ -52,37 +52,37 @@ type FanoutConfig struct {
 //	defer consumer.Close()
 //	for e, err := range consumer.Events(ctx) { ... }
 //
-// What is promised:
+// A fan-out makes these guarantees:
 //
-//   - A consumer gets every event after its start, once and in order, also over lost connections. The start is known
-//     when the server has confirmed the subscription, and Consumer.Ready waits for that.
-//   - No event is lost without a notice. Each consumer has its own buffer, and AttachOptions.OnOverflow says what
-//     happens when the buffer is full: the fan-out waits, or the consumer gets a *GapError in place of the lost
-//     events, or the consumer ends with ErrSlow.
-//   - When Run returns, each consumer gets the events in its buffer, and then the reason as an error.
+//   - A consumer receives every event after its starting point, once and in order, even across reconnects. The starting
+//     point is known once the server has confirmed the subscription, which [Consumer.Ready] waits for.
+//   - No event is lost silently. Each consumer has its own buffer, and [AttachOptions.OnOverflow] decides what happens
+//     when it is full: the fan-out waits, the consumer receives a [*GapError] in place of the dropped events, or the
+//     consumer ends with [ErrSlow].
+//   - When Run returns, each consumer receives its buffered events, followed by an error that gives the reason.
 //
-// There is no checkpoint. After a crash or a restart, a consumer begins with the events that are written from then
-// on. To continue where it was, save Consumer.Checkpoint. After the restart, attach a consumer and call Ready. Read
-// the stream from the saved checkpoint to the Checkpoint of the new consumer, and then call Recv. A read of a secondary
-// index can end before that checkpoint, so for an index use a Listener with Config.Fanout instead.
+// A fan-out has no checkpoint, so after a restart a consumer sees only new events. To resume where it left off, save
+// [Consumer.Checkpoint]. After the restart, attach a consumer, call Ready, read the stream from the saved checkpoint up
+// to the new consumer's Checkpoint, and then call Recv. This does not work for a secondary index, because a read of it
+// can end before that checkpoint. Use a [Listener] with [Config.Fanout] there.
 //
-// Run has these states:
+// The methods are safe for concurrent use, and may be called by consumers and by OnNotice.
 //
-//	idle         Run is not running. Consumers that are attached now wait for the next run
+// # States
+//
+//	idle         Run is not running; consumers attached now wait for the next run
 //	subscribing  the server has not confirmed the subscription yet
-//	following    each event is put into the buffers of all consumers
-//	blocked      a consumer with OverflowWait has no room for the current event. The next event has to wait
+//	following    each event is added to the buffers of all consumers
+//	blocked      a consumer with OverflowWait has a full buffer, so the next event has to wait
 //
-//	idle        -> subscribing  Run
-//	subscribing -> following    the server has confirmed the subscription, and sends new events
-//	following   -> blocked      the buffer of a consumer is full
-//	blocked     -> following    all consumers have the event
-//	any         -> idle         ctx or the subscription has ended. All consumers end
+//	idle        -> subscribing  Run was called
+//	subscribing -> following    the server confirmed the subscription
+//	following   -> blocked      a consumer's buffer is full
+//	blocked     -> following    all consumers have received the event
+//	any         -> idle         ctx is done or the subscription ended; all consumers end
 //
-// A lost connection does not change the state. While the fan-out is blocked, the subscription keeps a limited number
-// of events in memory. It reads the others from the stream later.
-//
-// The methods are safe for concurrent use. Consumers and OnNotice may call them.
+// A lost connection does not change the state. While the fan-out is blocked, the subscription buffers a limited number
+// of events and reads the rest from the stream later.
 type Fanout struct {
 	client  *eventstore.Client
 	cfg     FanoutConfig
@@ -104,16 +104,16 @@ type Fanout struct {
 	events    int64
 }
 
-// FanoutStats is the state of a fan-out and what it has delivered.
+// FanoutStats is a snapshot of a fan-out's state and counters.
 type FanoutStats struct {
 	Following    bool               // the server has confirmed the subscription
 	Consumers    int                // attached consumers
-	Waiting      int                // consumers with a full buffer that the fan-out waits for
-	Events       int64              // events of all runs, each counted once, with or without a consumer
+	Waiting      int                // consumers whose full buffer is blocking the fan-out
+	Events       int64              // events received in all runs, regardless of the number of consumers
 	Subscription subscription.Stats // of the current run
 }
 
-// NewFanout makes a fan-out and checks the configuration. Run starts it.
+// NewFanout validates cfg and returns a fan-out. Call [Fanout.Run] to start it.
 func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 	f := &Fanout{client: c, cfg: cfg, hasRoom: make(chan struct{}, 1), consumers: map[string][]*Consumer{}}
 	switch {
@@ -133,13 +133,14 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 	return f, nil
 }
 
-// Run subscribes and delivers new events until ctx ends, and then returns nil. It returns an error when the
-// subscription ends, because the stream was hard-deleted, access was denied, the client was closed, the server has
-// rejected the credentials for 10 minutes, or its position in $all is invalid after a restore. In both cases all consumers end. They get the events in their buffers, and
-// then ErrStopped or the error of Run. Run can be called again, and then needs new consumers.
+// Run subscribes and delivers live events until ctx is done, and then returns nil. Events that arrive while no consumer
+// is attached are dropped. Use [Consumer.Ready] to wait until the server has confirmed the subscription.
 //
-// Events that arrive while no consumer is attached are dropped. Consumer.Ready waits until the server has confirmed
-// the subscription.
+// Run returns an error if the subscription ends because the stream was hard-deleted, access was denied, the client was
+// closed, the server rejected the credentials for 10 minutes, or a restore invalidated the position in $all.
+//
+// Either way, all consumers end: they receive their buffered events, followed by [ErrStopped] or the error of Run. You
+// can call Run again, but must attach new consumers.
 func (f *Fanout) Run(ctx context.Context) error {
 	if err := f.begin(); err != nil {
 		return f.wrap(err)
@@ -192,7 +193,7 @@ func (f *Fanout) run(ctx context.Context) error {
 			return err
 		}
 		if due, since := reminder.Due(); due {
-			f.client.Logger().WarnContext(ctx, "a fan-out has lost its subscription and subscribes again",
+			f.client.Logger().WarnContext(ctx, "fan-out lost its subscription, resubscribing",
 				slog.String("stream", f.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 		}
 		if pause.For(ctx, waits.NextBackOff()) != nil {
@@ -334,7 +335,7 @@ func (f *Fanout) waitForRoom(ctx context.Context) error {
 		case <-f.hasRoom:
 		case <-f.blocked.C:
 			if due, since := f.reminder.Due(); due {
-				f.client.Logger().WarnContext(ctx, "a fan-out waits for a consumer that takes no events",
+				f.client.Logger().WarnContext(ctx, "fan-out is blocked by a consumer that is not receiving",
 					slog.String("stream", f.cfg.Stream), slog.Int64("consumers", f.waiting.Load()), slog.Time("since", since))
 			}
 			f.blocked.Reset(hangTime)
@@ -369,7 +370,7 @@ func (f *Fanout) offer(list []*Consumer, e *eventstore.ResolvedEvent, size int) 
 	}
 }
 
-// Stats returns the current state.
+// Stats returns a snapshot of the fan-out's state and counters.
 func (f *Fanout) Stats() FanoutStats {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	// ErrStopped ends the consumers of a fan-out when the context of Run has ended.
+	// ErrStopped ends the consumers of a fan-out when the context of its Run is done.
 	ErrStopped = errors.New("the fan-out was stopped")
 	// ErrSlow ends a consumer with OverflowDetach when its buffer is full.
 	ErrSlow = errors.New("the consumer was too slow")
@@ -19,51 +19,35 @@ var (
 	ErrDetached = errors.New("the consumer was closed")
 )
 
-// Overflow says what happens to an event when the buffer of a consumer is full.
+// Overflow selects what happens to an event when a consumer's buffer is full.
 type Overflow int
 
-// What a consumer can do when its buffer is full.
+// The overflow policies.
 const (
-	// OverflowWait stops the fan-out until the consumer has room. No consumer loses events, but all wait for the
+	// OverflowWait blocks the fan-out until the buffer has space. No events are lost, but all consumers wait for the
 	// slowest one. It is the zero value.
 	OverflowWait Overflow = iota
-	// OverflowDropOldest drops the oldest events in the buffer. Recv then returns a *GapError in their place.
+	// OverflowDropOldest drops the oldest buffered events. Recv returns a *GapError in their place.
 	OverflowDropOldest
-	// OverflowDetach ends the consumer. Recv returns the events in the buffer, and then ErrSlow.
+	// OverflowDetach ends the consumer. Recv returns the buffered events, followed by ErrSlow.
 	OverflowDetach
 )
 
-// Older names of the same constants.
-const (
-	// Wait is OverflowWait.
-	//
-	// Deprecated: use OverflowWait.
-	Wait = OverflowWait
-	// DropOldest is OverflowDropOldest.
-	//
-	// Deprecated: use OverflowDropOldest.
-	DropOldest = OverflowDropOldest
-	// Detach is OverflowDetach.
-	//
-	// Deprecated: use OverflowDetach.
-	Detach = OverflowDetach
-)
-
-// String returns the name of the constant without its prefix: "Wait".
+// String returns the name of the constant without its prefix, such as "Wait".
 func (o Overflow) String() string { return [...]string{"Wait", "DropOldest", "Detach"}[o] }
 
-// AttachOptions say which events a consumer gets, and how many it can buffer. The zero value is usable.
+// AttachOptions selects a consumer's events and sizes its buffer. The zero value is valid.
 type AttachOptions struct {
-	// Stream selects the events of one stream. Default: all events. When the fan-out follows $all, only the events in
-	// this stream are selected, with links that are stored in it. When it follows a single stream, its links to
-	// events of this stream are.
+	// Stream restricts the consumer to one stream. If the fan-out follows $all, this selects the events and links that
+	// are stored in that stream. If it follows a single stream, it selects the links whose targets are in that stream.
+	// Default: all events.
 	Stream string
-	// OnOverflow says what happens when the buffer is full. Default: OverflowWait.
+	// OnOverflow selects what happens when the buffer is full. Default: OverflowWait.
 	OnOverflow Overflow
-	// Buffer is the largest number of events in the buffer. Default: 1024.
+	// Buffer is the maximum number of buffered events. Default: 1024.
 	Buffer int
-	// Bytes is the largest size of their data and metadata together. An event that is larger is buffered alone.
-	// Default: 8 MiB.
+	// Bytes is the maximum total size of their data and metadata. A larger event is buffered on its own. Default:
+	// 8 MiB.
 	Bytes int
 }
 
@@ -72,12 +56,12 @@ const (
 	defaultConsumerBytes  = 8 << 20
 )
 
-// GapError is returned by Recv in place of events that a consumer with OverflowDropOldest has lost. The next Recv
-// returns the event after them. Reading the stream from From to Until returns the lost events.
+// GapError is returned by [Consumer.Recv] in place of the events that [OverflowDropOldest] has dropped. The next call
+// returns the event after the gap. To recover the dropped events, read the stream from From to Until.
 type GapError struct {
-	Dropped int64                 // lost events
+	Dropped int64                 // number of dropped events
 	From    eventstore.Checkpoint // after the last event before the gap, or the start of the consumer
-	Until   eventstore.Checkpoint // after the last lost event
+	Until   eventstore.Checkpoint // after the last dropped event
 }
 
 // Error returns the number of lost events and both checkpoints.
@@ -85,12 +69,11 @@ func (e *GapError) Error() string {
 	return fmt.Sprintf("lost %s between %q and %q", count(e.Dropped, "event"), e.From, e.Until)
 }
 
-// Consumer receives the events of a Fanout through its own buffer. Only one goroutine at a time may call Ready, Recv
-// and Events. The other methods are safe for concurrent use.
+// Consumer receives the events of a [Fanout] through its own buffer. Only one goroutine at a time may call Ready, Recv
+// or Events. The other methods are safe for concurrent use.
 //
-// A consumer ends when Close is called, when the buffer of a consumer with OverflowDetach is full, and when
-// Fanout.Run returns. It cannot be attached again. Always call Close: a consumer with OverflowWait that is not read
-// stops the delivery to all others.
+// A consumer ends when Close is called, when its buffer overflows with [OverflowDetach], or when [Fanout.Run] returns,
+// and cannot be attached again. Always call Close, because an abandoned consumer with [OverflowWait] blocks all others.
 type Consumer struct {
 	fanout     *Fanout
 	opts       AttachOptions
@@ -112,17 +95,17 @@ type Consumer struct {
 	overflow     eventstore.ResolvedEvent
 }
 
-// ConsumerStats is what a consumer has received.
+// ConsumerStats is a snapshot of a consumer's counters.
 type ConsumerStats struct {
 	Delivered int64 // events that Recv has returned
-	Dropped   int64 // events lost with OverflowDropOldest
+	Dropped   int64 // events dropped by OverflowDropOldest
 	Buffered  int   // events in the buffer
-	Bytes     int   // data and metadata of the events in the buffer
+	Bytes     int   // total size of their data and metadata
 }
 
-// Attach adds a consumer. It never waits. The consumer gets all events that arrive from now on. An event that was
-// written just before can be among them. If Run has not subscribed yet, the consumer gets the events that are written
-// after the subscription is confirmed. If the options are not valid, Recv returns ErrArgument.
+// Attach adds a consumer without blocking. The consumer receives all events that arrive from now on, which can include
+// one that was written just before the call. If Run has not subscribed yet, it receives the events that are written
+// after the subscription is confirmed. If opts is invalid, Recv returns [eventstore.ErrArgument].
 func (f *Fanout) Attach(opts AttachOptions) *Consumer { return f.attach(opts, false) }
 
 // attach is Attach. With ofListener, the consumer also ends when the events of the stream may be gone.
@@ -148,9 +131,9 @@ func (f *Fanout) attach(opts AttachOptions, ofListener bool) *Consumer {
 	return c
 }
 
-// Ready waits until the server has confirmed the subscription. The consumer gets every event that is written after
-// Ready has returned nil. Checkpoint then returns where the consumer begins. To also get all earlier events, read the
-// stream up to that checkpoint first. Ready returns the error of ctx, or the error that has ended the consumer.
+// Ready blocks until the server has confirmed the subscription. Once it returns nil, the consumer receives every event
+// that is written, and Checkpoint returns its starting point. To get the earlier events too, first read the stream up
+// to that checkpoint. Ready fails if ctx is done or the consumer has ended.
 func (c *Consumer) Ready(ctx context.Context) error {
 	for {
 		c.mu.Lock()
@@ -169,10 +152,11 @@ func (c *Consumer) Ready(ctx context.Context) error {
 	}
 }
 
-// Recv returns the next event. It waits for an event until ctx ends. After an error of ctx or a *GapError, Recv can
-// be called again. After any other error the consumer has ended, and Recv returns the same error again. Do not change
-// the event, because the other consumers have the same one. Use ResolvedEvent.Clone to get a copy that can be
-// changed, or kept without the memory that it shares with other events.
+// Recv returns the next event, blocking until there is one or ctx is done. You can call it again after a context error
+// or a [*GapError]. Any other error is permanent, and later calls return it again.
+//
+// Do not modify the event, because all consumers share it. [eventstore.ResolvedEvent.Clone] returns a copy that you can
+// modify, or keep without pinning the memory that it shares with other events.
 func (c *Consumer) Recv(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	for {
 		if ctx.Err() != nil {
@@ -188,8 +172,8 @@ func (c *Consumer) Recv(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	}
 }
 
-// Events returns the events as a sequence. The last pair has the error that has ended the sequence. After an error of
-// ctx or a *GapError, a new sequence continues with the next event.
+// Events returns an iterator that calls [Consumer.Recv] repeatedly, and stops after yielding the first error. After a
+// context error or a [*GapError], a new iterator continues with the next event.
 func (c *Consumer) Events(ctx context.Context) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
@@ -201,23 +185,23 @@ func (c *Consumer) Events(ctx context.Context) iter.Seq2[eventstore.ResolvedEven
 	}
 }
 
-// Checkpoint returns the checkpoint after the last event that Recv has returned, or after the lost events that it has
-// reported. Before that, it is where the consumer begins, or End until Ready has returned.
+// Checkpoint returns the checkpoint after the last event or gap that Recv returned. Before that it returns the
+// consumer's starting point, or End while that is not known yet; see [Consumer.Ready].
 func (c *Consumer) Checkpoint() eventstore.Checkpoint {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.checkpoint
 }
 
-// Stats returns the current numbers.
+// Stats returns a snapshot of the consumer's counters.
 func (c *Consumer) Stats() ConsumerStats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.stats
 }
 
-// Close ends the consumer and drops the events in its buffer. A Recv that is waiting returns ErrDetached. Close
-// always returns nil.
+// Close ends the consumer and discards its buffered events. A blocked Recv returns [ErrDetached]. Close always returns
+// nil.
 func (c *Consumer) Close() error {
 	f := c.fanout
 	f.mu.Lock()

@@ -49,7 +49,7 @@ func TestAConsumerThatBlocksAFanoutIsReported(t *testing.T) {
 		time.Sleep(5*time.Minute + time.Second)
 		requireEvents(t, one, 0, 5)
 		synctest.Wait()
-		const says = `msg="a fan-out waits for a consumer that takes no events" stream=s consumers=1`
+		const says = `msg="fan-out is blocked by a consumer that is not receiving" stream=s consumers=1`
 		require.Equal(t, 3, strings.Count(log.String(), says), "after 1, 2 and 4 minutes")
 	})
 }

@@ -20,16 +20,17 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// FileStore returns a store that keeps each checkpoint in a file in dir. Each save creates the folder if it is
-// missing. The first line of a file is the text of the checkpoint. A listener adds a second line with its id (see
-// CheckpointID), which has no effect after the first line was edited. Save writes a new file, syncs it to the disk and
-// renames it, so that after a crash the file has either the old or the new checkpoint. This also holds when two
-// processes save at the same time. But the slower process can then move the checkpoint back. Use a Leaser if several
-// processes run the same listener.
+// FileStore returns a store that keeps each checkpoint in a file in dir, and creates the directory whenever a save
+// finds it missing. The first line of a file is the checkpoint in text form. A listener adds its ID (see
+// [CheckpointID]) as a second line, which is ignored if you edit the first.
 //
-// The file has the name of the checkpoint. Characters other than lower-case letters, digits, dots, hyphens and
-// underscores are replaced by "%" and their hexadecimal code, so that the name is valid on every system. A very long
-// name is cut and gets a checksum at the end.
+// Saves are atomic, because Save writes a temporary file, syncs it and renames it. That holds even if two processes
+// save concurrently, but the slower one can then move the checkpoint back, so use a [Leaser] if several processes run
+// the same listener.
+//
+// Each file is named after its checkpoint. To keep the name valid on every system, all characters except lowercase
+// letters, digits, dots, hyphens and underscores are percent-encoded, and a very long name is shortened and given a
+// checksum.
 func FileStore(dir string) Store { return &fileStore{dir: dir} }
 
 type fileStore struct {
@@ -103,11 +104,11 @@ func parseFile(content []byte) (at eventstore.Checkpoint, id string, err error) 
 	case text == "":
 		err = errors.New("it is empty")
 	case strings.Contains(text, "\x00"):
-		err = errors.New("it has zero bytes, as after a crash of the machine, or in UTF-16 without a byte-order mark")
+		err = errors.New("it contains NUL bytes, which suggests a system crash or UTF-16 without a byte-order mark")
 	case strings.Contains(line+id, "\n"):
 		err = errors.New("it has more than one line")
 	case !isWhole:
-		err = fmt.Errorf("the line %q has no line break at its end, so a part of it may be missing", line)
+		err = fmt.Errorf("the line %q does not end with a newline, so it may be truncated", line)
 	default:
 		err = at.UnmarshalText([]byte(line))
 	}

@@ -80,8 +80,8 @@ func (l *Listener) checkNoneUnindexed(ctx context.Context, from, until eventstor
 		if err != nil {
 			return err
 		}
-		return fmt.Errorf("the patch ends %v, but the index %q has no event from %v on, and may be behind the log; "+
-			"repeat the patch when it has a later event, or set Until to End for the events that it has", until, x.Name, e.Position)
+		return fmt.Errorf("the patch ends %v, but the index %q has no event at or after %v and may be lagging behind the log; "+
+			"retry when the index has a later event, or set Until to End to patch only the indexed events", until, x.Name, e.Position)
 	}
 	return nil
 }

@@ -264,7 +264,7 @@ func TestAPatchOfAUserDefinedIndexEndsWithinTheIndex(t *testing.T) {
 		until := endOfLogAfter(t, c, "other-1", "a")
 
 		got, err := patched(t, c, cfg, listener.PatchConfig{Name: "p", Until: until})
-		require.ErrorContains(t, err, `the index "$idx-user-accnt" has no event from`)
+		require.ErrorContains(t, err, `the index "$idx-user-accnt" has no event at or after`)
 		require.Empty(t, got, "it is refused before it begins")
 		for _, end := range []eventstore.Checkpoint{eventstore.End, onlySystem} {
 			got, err = patched(t, c, cfg, listener.PatchConfig{Name: "p", Until: end})
@@ -275,7 +275,7 @@ func TestAPatchOfAUserDefinedIndexEndsWithinTheIndex(t *testing.T) {
 		// An interrupted patch continues on a node whose index is behind.
 		require.NoError(t, cfg.Store.Save(t.Context(), "l/patch-until/p", until))
 		got, err = patched(t, c, cfg, listener.PatchConfig{Name: "p"})
-		require.ErrorContains(t, err, "may be behind the log")
+		require.ErrorContains(t, err, "may be lagging behind the log")
 		require.Equal(t, []string{"0@account-1"}, got)
 		release()
 		appendTo(t, c, "account-1", "a")

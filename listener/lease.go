@@ -16,59 +16,59 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// ErrFenced says that this instance has lost its lease, or may have lost it. The store did not save the checkpoint.
+// ErrFenced means that the store refused to save a checkpoint because this instance has lost its lease, or may have.
 var ErrFenced = errors.New("the lease is lost")
 
-// Leaser is a Store with leases. The lease of a name is the right to run the listener with that name. So you can
-// start several instances of a listener, in one process or many: one works, and the others wait to replace it. Run
-// acquires the lease, and uses it as its store.
+// Leaser is a [Store] that grants leases. A lease is the exclusive right to run the listener with a given name, so you
+// can start several instances, in one process or many: one is active and the others stand by. [Listener.Run] acquires
+// the lease and then uses it as its store.
 //
 // A lease is free, held or expired:
 //
-//	free, expired -> held     an instance acquires the lease. The store gives the lease a new token
-//	held          -> held     the instance renews the lease, every third of Config.LeaseTTL and with each save
-//	held          -> held     a new instance with the same owner reclaims the lease, with a new token
-//	held          -> free     Run returns and releases the lease
-//	held          -> expired  the lease was not renewed for Config.LeaseTTL
+//	free, expired -> held     an instance acquires the lease, which gets a new token
+//	held          -> held     the instance renews it, with each save and every third of Config.LeaseTTL
+//	held          -> held     a new instance with the same owner reclaims it, with a new token
+//	held          -> free     Run returns and releases it
+//	held          -> expired  it was not renewed for Config.LeaseTTL
 //
-// When Run returns, another instance continues within a tenth of Config.LeaseTTL. When an instance crashes or loses
-// its connection to the store, another one continues after Config.LeaseTTL. It begins at the last saved checkpoint,
-// so the events after that are handled again. With NewTx each result is still stored exactly once.
+// When Run returns, another instance takes over within a tenth of [Config.LeaseTTL]. When an instance crashes or loses
+// its connection to the store, the failover takes LeaseTTL. The new instance starts at the last saved checkpoint, so
+// later events are handled again, although with [NewTx] each still takes effect exactly once.
 //
-// What is promised:
+// Leases make these guarantees:
 //
-//   - An instance that has lost its lease cannot save a checkpoint. The store compares the token in the same step,
-//     and returns ErrFenced. This holds however long the instance was suspended, and does not depend on clocks.
-//   - With NewTx the token is compared in the transaction of the handler, under a lock that lasts until the commit.
-//     So the results of two instances are never mixed.
-//   - The context of the handler ends when a fifth of Config.LeaseTTL is left before another instance can acquire the
-//     lease. This does not hold for a lease that is reclaimed, see Config.ReclaimLease.
+//   - An instance that has lost its lease cannot save a checkpoint, because the store checks the token atomically with
+//     the save and returns [ErrFenced]. This does not depend on clocks, or on how long the instance was suspended.
+//   - With NewTx the token is checked in the handler's transaction, under a lock that is held until the commit, so the
+//     results of two instances are never mixed.
+//   - The handler's context is canceled a fifth of LeaseTTL before another instance can acquire the lease, unless the
+//     lease is reclaimed; see [Config.ReclaimLease].
 //
-// What is not promised: a handler that ignores its context, or a process that was suspended, can still be working
-// when the next instance begins. Its effects outside of a transaction can then happen late, and more than once. After a
-// machine was suspended, the listener finds out within a fifteenth of Config.LeaseTTL that it has lost the lease. Use
-// NewTx if this matters.
+// A handler that ignores its context, or a process that was suspended, may still be running when the next instance
+// starts, so its effects outside a transaction can happen late and more than once. Use NewTx if that matters. After a
+// suspended machine wakes up, the listener notices the lost lease within a fifteenth of LeaseTTL.
 type Leaser interface {
-	// Acquire waits until the lease of name is free or expired, and takes it for ttl. Each call makes a new lease.
-	// owner is shown to people, and two instances may use the same. Acquire may call MayReclaimLease, and
-	// ReportLeaseOwner while it waits.
+	// Acquire blocks until the lease for name is free or expired, and then takes it for ttl. Each call creates a new
+	// lease. owner is a display name and does not have to be unique. An implementation may call [MayReclaimLease], and
+	// [ReportLeaseOwner] while it waits.
 	Acquire(ctx context.Context, name, owner string, ttl time.Duration) (Lease, error)
 }
 
-// Lease is a Store for one name, and for as long as this instance holds the lease. Its methods compare the token of
-// the lease in the same step as they change the store. They return ErrFenced when another instance has acquired the
-// lease since. The lease of a TxStore[T] is a TxStore[T] too. The methods are safe for concurrent use, and return
-// when their context ends.
+// Lease is a [Store] that is valid for one name, and only while this instance holds the lease. Its methods check the
+// lease's token atomically with each change, and return [ErrFenced] if another instance has acquired the lease since.
+// They are safe for concurrent use, and return when their context is done. The lease of a TxStore[T] must also be a
+// TxStore[T].
 type Lease interface {
 	Store
 	// Renew extends the lease to ttl from now.
 	Renew(ctx context.Context) error
-	// Release makes the lease free, so that another instance can acquire it at once.
+	// Release frees the lease, so that another instance can acquire it immediately.
 	Release(ctx context.Context) error
 }
 
-// ReportLeaseOwner is for a Leaser whose Acquire waits with ctx. It says who has the lease, and when Acquire takes it
-// if nobody renews it before. Listener.Status and the log then say so too.
+// ReportLeaseOwner tells a waiting listener who holds the lease and when it expires unless renewed, so that
+// [Listener.Status] and the log can show this. A [Leaser] calls it from Acquire, with the context that Acquire
+// received.
 func ReportLeaseOwner(ctx context.Context, owner string, until time.Time) {
 	if report, ok := ctx.Value(leaseOwnerKey{}).(func(leaseOwner)); ok {
 		report(leaseOwner{name: owner, until: until})
@@ -88,7 +88,7 @@ func (o leaseOwner) next() string {
 	if !time.Now().Before(o.until) { // it is not known, or the store does not answer any more
 		return problemTexts[leaseTaken].next
 	}
-	return fmt.Sprintf("the listener begins when %q releases the lease, or at %s if the lease is not renewed before",
+	return fmt.Sprintf("the listener will start when %q releases the lease, or at %s unless the lease is renewed",
 		o.name, o.until.Format(time.RFC3339))
 }
 

@@ -5,12 +5,13 @@ import (
 	"fmt"
 )
 
-// MayReclaimLease is for a Leaser whose Acquire was called with ctx. If it returns true, and the lease is held under the
-// owner that was passed to Acquire, Acquire should treat the lease as expired. It must compare the owner in the same step
-// as it takes the lease. See Config.ReclaimLease.
+// MayReclaimLease reports whether the listener asks to take over a lease that is held under its own owner name; see
+// [Config.ReclaimLease]. A [Leaser] calls it from Acquire, with the context that Acquire received. If it returns true,
+// Acquire should treat a lease with the same owner as expired, and must compare the owner atomically with taking the
+// lease.
 //
-// The stores of this module do this. A store that wraps one of them only has to pass the context on. With a store that
-// does not call MayReclaimLease, the listener waits until the lease expires.
+// All stores in this module that grant leases do this, and a store that wraps one of them only has to pass the context
+// on. With a store that does not call MayReclaimLease, the listener waits for the lease to expire.
 func MayReclaimLease(ctx context.Context) bool {
 	may, _ := ctx.Value(reclaimKey{}).(bool)
 	return may
@@ -27,9 +28,9 @@ func (l *Listener) withReclaim(ctx context.Context) context.Context {
 // leaseAdvice says what to do about a wait for the lease.
 func (l *Listener) leaseAdvice() string {
 	if !l.cfg.ReclaimLease {
-		return "this is normal if another instance is running; to continue at once after a crash, " +
+		return "this is normal if another instance is running; to resume immediately after a crash, " +
 			"give each instance a fixed name in Config.Owner and set Config.ReclaimLease"
 	}
-	return fmt.Sprintf("this is normal if another instance is running, but it must not use the name %q too; "+
-		"Config.ReclaimLease takes over only a lease of that name, only at the start, and only if the store supports it", l.cfg.Owner)
+	return fmt.Sprintf("this is normal if another instance is running, but it must not also use the name %q; "+
+		"Config.ReclaimLease takes over only a lease with that owner, only at startup, and only if the store supports it", l.cfg.Owner)
 }

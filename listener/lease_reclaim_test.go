@@ -75,7 +75,7 @@ func TestTwoRunningInstancesWithOneOwnerChangePlacesOnce(t *testing.T) {
 		synctest.Wait()
 		require.ErrorIs(t, all[0].Status().LastError, listener.ErrFenced)
 		time.Sleep(time.Minute)
-		require.Contains(t, log.String(), `it must not use the name \"pod-0\" too`)
+		require.Contains(t, log.String(), `it must not also use the name \"pod-0\"`)
 
 		require.NoError(t, stops[0]())
 		stops[0] = start(t, all[0]) // a further Run does not reclaim the lease either
@@ -115,6 +115,6 @@ func TestReclaimLeaseNeedsAnOwner(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		_, err := listener.New(c, listener.Config{Stream: "s", ReclaimLease: true}, new(seen).handle)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
-		require.ErrorContains(t, err, "ReclaimLease needs an Owner")
+		require.ErrorContains(t, err, "ReclaimLease requires an Owner")
 	})
 }

@@ -363,7 +363,7 @@ func TestAListenerThatWaitsForALeaseSaysWhy(t *testing.T) {
 		status := l.Status()
 		require.Equal(t, "the listener waits for the lease", status.Problem)
 		require.WithinDuration(t, began, status.ProblemSince, time.Second)
-		next := fmt.Sprintf(`the listener begins when "killed" releases the lease, or at %s if the lease is not renewed before`,
+		next := fmt.Sprintf(`the listener will start when "killed" releases the lease, or at %s unless the lease is renewed`,
 			began.Add(15*time.Second).Format(time.RFC3339))
 		require.Equal(t, next, status.Next)
 		require.Equal(t, 1, strings.Count(log.String(), "level=WARN msg=\"a listener is waiting\" listener=l"))
@@ -392,13 +392,13 @@ func TestAnInstanceThatWaitsForHoursIsLoggedRarely(t *testing.T) {
 		stop := start(t, waits)
 		time.Sleep(5 * time.Hour)
 		synctest.Wait()
-		require.Equal(t, "the listener begins when it has acquired the lease", waits.Status().Next)
+		require.Equal(t, "the listener will start once it has acquired the lease", waits.Status().Next)
 		require.InDelta(t, 10, strings.Count(log.String(), `problem="the listener waits for the lease"`), 1)
 		require.Equal(t, 1, strings.Count(log.String(), "level=WARN"))
 		require.NoError(t, stopOwner())
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		require.Contains(t, log.String(), `msg="a problem of a listener is solved" listener=l problem="the listener waits for the lease" after=`)
+		require.Contains(t, log.String(), `msg="listener recovered from a problem" listener=l problem="the listener waits for the lease" after=`)
 		require.NoError(t, stop())
 	})
 }

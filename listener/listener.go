@@ -22,100 +22,99 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// Handler handles one event. When it returns an error or panics, it is called again with the same event, as
-// Config.OnFailure says. It must accept an event that it has handled before, because a run can end before the
-// checkpoint is saved.
+// Handler handles one event. If it returns an error or panics, the event is retried according to [Config.OnFailure]. A
+// handler must be idempotent, because a run can end before the checkpoint is saved.
 type Handler func(ctx context.Context, e eventstore.ResolvedEvent) error
 
-// Config says which stream a listener follows, and where it keeps the checkpoint. The zero value of each field but
-// Stream is usable.
+// Config configures a [Listener]. Only Stream is required.
 type Config struct {
 	// Name is the name of the checkpoint in the store. Default: Stream.
 	Name string
-	// Stream is the stream to follow. It must not be empty. eventstore.AllStreams follows all streams; see the
-	// package comment.
+	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams; the package documentation
+	// compares the choices.
 	Stream string
-	// Where picks events of $all on the server: Where: eventstore.StreamPrefix("account-"). In a single stream the
-	// client drops the events that are not picked. See subscription.Config. Default: all events.
+	// Where filters the events, for example with eventstore.StreamPrefix("account-"). The server applies the filter on
+	// $all, and the client on a single stream; see [subscription.Config]. Default: all events.
 	Where eventstore.Filter
-	// Pick picks events in the client, where Where cannot say which ones. The handler does not get the others. They only
-	// move the checkpoint. Pick must not wait, and a panic ends Run. WaitFor calls it too, on another goroutine. Default: all
-	// events.
+	// Pick filters events in the client, for conditions that Where cannot express. Events for which it returns false
+	// only advance the checkpoint. Pick must not block, and must be safe for concurrent use because WaitFor calls it
+	// too. A panic in it ends Run. Default: all events.
 	Pick func(eventstore.ResolvedEvent) bool
-	// Fanout delivers the new events, so that many listeners in a process need only one subscription. It must run, and
-	// follow the same Stream with the same Where. The listener reads stored events itself, and new ones too while the
-	// fan-out does not run. Default: each listener has a subscription of its own.
+	// Fanout supplies the live events, so that many listeners in a process can share one subscription. It must have the
+	// same Stream and Where, and you must run it. The listener reads stored events itself, and live ones too while the
+	// fan-out is not running. By default each listener has its own subscription.
 	Fanout *Fanout
-	// From is where the first run begins, when the store has no checkpoint. End delivers only new events. Default:
-	// Start.
+	// From is where the listener starts if the store has no checkpoint. End delivers only new events. Default: Start.
 	From eventstore.Checkpoint
-	// Store keeps the checkpoint. Default: memory, so that every process begins at From. NewTx has its own store, and
-	// Store must then be nil.
+	// Store holds the checkpoint. It must be nil for NewTx, which takes its store as an argument. Default:
+	// [MemoryStore], so that every process starts at From.
 	Store Store
-	// PageSize is how many stored events one read requests, 1 to eventstore.MaxPageSize. Default: 500, more while the
-	// listener catches up quickly, and fewer if the events are large.
+	// PageSize is the number of stored events requested per read, from 1 to [eventstore.MaxPageSize]. By default it
+	// starts at 500, grows during a fast catch-up, and shrinks if the events are large.
 	PageSize int
-	// SaveEvery is how many events are handled between two saves of the checkpoint. With NewTx and NewBatch it is the
-	// largest number of events in a transaction or batch. Default: 100. While the listener catches up, the default also
-	// leaves a second between two saves, unless SaveAfter is shorter or the listener is one of NewTx.
+	// SaveEvery is the number of events handled between checkpoint saves. With NewTx and NewBatch it is the maximum
+	// number of events in a transaction or batch. Default: 100. If it is not set, a listener that is catching up also
+	// saves at most once per second, unless SaveAfter is shorter or the listener uses NewTx.
 	SaveEvery int
-	// SaveAfter is the longest time between handling an event and saving the checkpoint. With NewTx and NewBatch it
-	// is how long they wait for more events. A handler that has not returned can delay the save. Default: 1 s.
+	// SaveAfter is the maximum time between handling an event and saving the checkpoint, although a handler call that
+	// is still running can delay the save. With NewTx and NewBatch it is how long the listener waits for more events.
+	// Default: 1 s.
 	SaveAfter time.Duration
-	// Owner is the name of this instance that a store with leases shows to people. Default: host, process and a
-	// random part.
+	// Owner is the display name under which this instance holds its lease. Default: the host name, the process ID and a
+	// random suffix.
 	Owner string
-	// ReclaimLease avoids the wait for LeaseTTL after a crash: a new listener takes over at once a lease that is held
-	// under its own Owner. Owner must then be set to a name that stays the same after a restart, and that no other
-	// running instance has, such as the name of a pod in a StatefulSet.
+	// ReclaimLease lets a new listener immediately take over a lease that is held under its own Owner, which avoids
+	// waiting for LeaseTTL after a crash. Owner must then be a name that survives a restart and is unique among running
+	// instances, such as the name of a pod in a StatefulSet.
 	//
-	// If the old instance is in fact running, it cannot save a checkpoint or commit a transaction of NewTx any more.
-	// But its handler can go on until its next save or renewal, for up to a third of LeaseTTL. It then waits like any
-	// other instance, because a Listener reclaims only the first lease that it acquires. Default: false.
+	// If the old instance is in fact still running, it can no longer save a checkpoint or commit a NewTx transaction,
+	// but its handler may continue until the next save or renewal, for up to a third of LeaseTTL. It then stands by,
+	// because a Listener reclaims only the first lease that it acquires.
 	ReclaimLease bool
-	// LeaseTTL is how long other instances wait, in a store with leases, before they replace one that does not renew
-	// its lease. Default: 15 s.
+	// LeaseTTL is how long a lease lasts without renewal, after which another instance can take over. It applies only
+	// if Store is a [Leaser]. Default: 15 s.
 	LeaseTTL time.Duration
-	// OnFailure says what to do when the handler fails. Default: RetryForever.
+	// OnFailure decides what happens when the handler fails. Default: [RetryForever].
 	OnFailure Policy
-	// Backoff returns the waits between the calls of a handler that fails, and between two attempts to use the store.
-	// When it returns backoff.Stop, the last attempt of OnFailure is over. Work that has no last attempt goes on with
-	// the waits of the default. Default: 100 ms, doubling up to 30 s.
+	// Backoff returns the delays between retries of the handler or the store. If it yields backoff.Stop, the retry
+	// limit of OnFailure counts as reached, while retries that have no limit continue with the default delays. Default:
+	// 100 ms, doubling up to 30 s.
 	Backoff func() backoff.BackOff
-	// OnCaughtUp is called when all events of the stream are handled, and again after each lost connection.
+	// OnCaughtUp is called once all stored events have been handled, and again whenever the listener catches up after
+	// falling behind or reconnecting.
 	OnCaughtUp func(ctx context.Context)
-	// OnNotice is called with the notices of the subscription. Each notice waits until all events before it are
-	// handled.
+	// OnNotice is called with the subscription's notices, each after all events before it have been handled.
 	OnNotice func(subscription.Notice)
-	// Logger gets the problems of the listener. Default: the logger of the client.
+	// Logger receives the listener's log messages. Default: the client's logger.
 	Logger *slog.Logger
-	// CallOptions are used for each request of the listener.
+	// CallOptions apply to every request that the listener makes.
 	CallOptions []eventstore.CallOption
 
-	// Parallel is how many events are handled at the same time. Events with the same Key are handled one after the
-	// other, in order. The checkpoint never passes an event that is not handled. Up to 64 times as many events are in
-	// memory, and may be handled again after a crash. Only New supports it. At most 10000. Default: 1.
+	// Parallel is the number of events that are handled concurrently, at most 10000. Events with the same Key are
+	// handled one at a time and in order, and the checkpoint never passes an unhandled event. Up to 64 times Parallel
+	// events are held in memory, and may be redelivered after a crash. Only New supports it. Default: 1.
 	Parallel int
-	// Key returns the key of an event for Parallel. Default: the event's stream, which for a link is the stream of
+	// Key returns the ordering key of an event for Parallel. Default: the event's stream, or for a link the stream of
 	// its target.
 	Key func(eventstore.ResolvedEvent) string
 
-	// OnInit is called when Run begins, before the checkpoint is loaded. With a store with leases it is called each
-	// time that this instance has acquired the lease. An error or a panic ends Run. After ErrStoreUnavailable it is
-	// called again instead.
+	// OnInit is called when Run starts, before the checkpoint is loaded. With a [Leaser] it is called each time this
+	// instance acquires the lease. An error or a panic ends Run, except that OnInit is retried after
+	// [ErrStoreUnavailable].
 	OnInit func(ctx context.Context) error
 
-	// Filter is a pointer to what Where takes by value. Only one of the two may be set.
+	// Filter is the pointer form of Where. At most one of the two may be set.
 	//
 	// Deprecated: use Where.
 	Filter *eventstore.Filter
-	// Call has options that are applied before CallOptions.
+	// Call holds options that are applied before CallOptions.
 	//
 	// Deprecated: use CallOptions.
 	Call []eventstore.CallOption
 }
 
-// Listener follows one stream. Its methods are safe for concurrent use.
+// Listener calls a handler for the events of one stream and saves its progress. Create one with [New], [NewBatch] or
+// [NewTx], and start it with [Listener.Run]. Its methods are safe for concurrent use, and work in every [State].
 type Listener struct {
 	client *eventstore.Client
 	cfg    Config
@@ -156,7 +155,7 @@ type Listener struct {
 	trouble     resubscribe.Trouble // of the subscriptions and leases since then
 }
 
-// New makes a listener that calls h with one event at a time. It checks the configuration. Run starts the listener.
+// New validates cfg and returns a listener that calls h with one event at a time. Call [Listener.Run] to start it.
 func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 	if cfg.Store == nil {
 		cfg.Store = MemoryStore()
@@ -188,7 +187,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	}
 	if cfg.Owner == "" {
 		if cfg.ReclaimLease {
-			return nil, cfg.invalid("ReclaimLease needs an Owner that stays the same after a restart")
+			return nil, cfg.invalid("ReclaimLease requires an Owner that stays the same after a restart")
 		}
 		cfg.Owner = defaultOwner()
 	}
@@ -207,7 +206,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	case cfg.Stream == "":
 		return nil, cfg.invalid("Stream is empty")
 	case cfg.PageSize < 0 || cfg.PageSize > eventstore.MaxPageSize:
-		return nil, cfg.invalid("PageSize must be 1 to %d, got %d", eventstore.MaxPageSize, cfg.PageSize)
+		return nil, cfg.invalid("PageSize must be between 1 and %d, got %d", eventstore.MaxPageSize, cfg.PageSize)
 	case cfg.SaveEvery < 0:
 		return nil, cfg.invalid("SaveEvery must not be negative, got %d", cfg.SaveEvery)
 	case cfg.SaveAfter < 0:
@@ -219,7 +218,7 @@ func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
 	case cfg.Parallel > maxParallel:
 		return nil, cfg.invalid("Parallel must be at most %d, got %d", maxParallel, cfg.Parallel)
 	case cfg.OnFailure.action == park && cfg.OnFailure.stream == "":
-		return nil, cfg.invalid("RetryThenPark needs the name of a stream")
+		return nil, cfg.invalid("RetryThenPark requires a stream name")
 	case cfg.OnFailure.action != stop && cfg.failureStream() == cfg.Stream:
 		return nil, cfg.invalid("OnFailure would store failed events in %q, which the listener follows; use another stream", cfg.Stream)
 	}
@@ -253,24 +252,25 @@ func defaultBackoff() backoff.BackOff {
 	return pause.Doubling(100*time.Millisecond, 30*time.Second)
 }
 
-// Run follows the stream until ctx ends or Stop is called. It then saves the checkpoint and returns nil. It returns
-// an error when
+// Run handles events until ctx is done or Stop is called, and then saves the checkpoint and returns nil. It returns an
+// error if
 //
+//   - the listener is already running,
 //   - OnInit fails,
-//   - the checkpoint cannot be loaded when Run begins, or not be saved within 5 s at the end,
-//   - the checkpoint is past the end of the stream (*BeyondEndError),
-//   - the server has other events before the checkpoint than the listener has handled (eventstore.ErrHistoryChanged),
-//   - the handler fails and Config.OnFailure does not allow more attempts (*HandlerError),
-//   - the client is closed (eventstore.ErrClosed), in any state. The context of the handler then ends too,
-//   - the subscription ends, because the stream was hard-deleted, access was denied, or the server has rejected the
+//   - the checkpoint cannot be loaded at the start, or cannot be saved within 5 s at the end,
+//   - the checkpoint is past the end of the stream ([*BeyondEndError]),
+//   - the events before the checkpoint differ from those that the listener handled ([eventstore.ErrHistoryChanged]),
+//   - the handler fails and [Config.OnFailure] allows no more attempts ([*HandlerError]),
+//   - the client is closed ([eventstore.ErrClosed]), which in any state also cancels the handler's context,
+//   - the subscription ends because the stream was hard-deleted, access was denied, or the server rejected the
 //     credentials for 10 minutes.
 //
-// After all other errors of the server and the store, Run waits and tries again. They are in Status.LastError. The
-// client's logger gets a warning when such a problem begins, and again after pauses that grow from a minute to an hour.
+// Run retries all other server and store errors with backoff, and reports them in [Status.LastError]. It logs a warning
+// when such a problem begins, and reminders at intervals that grow from a minute to an hour.
 //
-// If the store is a Leaser, Run first waits for the lease, without a time limit. Status and the log say who has it.
-// When the lease is lost, Run waits for it again. Errors of the store are then in Status.LastError, and Run returns
-// only those that a retry cannot solve, such as denied access.
+// If the store is a [Leaser], Run first waits indefinitely for the lease, and does so again whenever it loses it.
+// Status and the log show who holds the lease. Store errors then also go to Status.LastError, and Run returns only
+// those that a retry cannot fix, such as denied access.
 func (l *Listener) Run(ctx context.Context) error {
 	ctx, err := l.begin(ctx)
 	if err != nil {
@@ -336,8 +336,8 @@ func (l *Listener) end(err error) {
 	l.broadcast()
 }
 
-// Stop makes Run save the checkpoint and return. Stop does not wait for that. The handler may call it. Its event then
-// still counts as handled if the handler returns nil.
+// Stop tells Run to save the checkpoint and return, but does not wait for it. The handler may call Stop, and its event
+// still counts as handled if it returns nil. Stop has no effect if the listener is not running.
 func (l *Listener) Stop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,26 +14,28 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// PatchConfig says which events RunPatch handles again. The zero value means all events up to the checkpoint of the
-// listener.
+// PatchConfig selects the events that [Listener.RunPatch] processes. The zero value selects all events up to the
+// listener's checkpoint.
 type PatchConfig struct {
-	// Name is the name of the progress in the listener's store. After an interruption, the next RunPatch with this name
-	// continues where this one was, also after a restart of the program. Default: the progress is not saved.
+	// Name makes the patch resumable by saving its progress in the listener's store. After an interruption or a
+	// restart, the next RunPatch with the same name continues where this one left off. By default the progress is not
+	// saved.
 	Name string
 	// From is where the patch begins. Default: Start.
 	From eventstore.Checkpoint
-	// Until is where the patch ends: After(41) includes event 41, and At(41) does not. End is the end of the stream when
-	// the patch begins. Default: the checkpoint of the listener, which is loaded from the store if the listener is not
-	// running.
+	// Until is where the patch ends: After(41) includes event 41, and At(41) does not. End means the end of the stream
+	// at the time the patch starts. Default: the listener's checkpoint, which is loaded from the store if the listener
+	// is not running.
 	//
-	// A patch reads the events that an index does not have yet from the log. That is not possible for a user-defined
-	// index. There End is the end of the index, and a patch whose range has later events of the log fails.
+	// If the listener follows an index, the patch reads events that are not indexed yet from the log. That is
+	// impossible for a user-defined index, so there End means the end of the index, and the patch fails if its range
+	// includes later events of the log.
 	Until eventstore.Checkpoint
 }
 
-// Patch is RunPatch for the range between two checkpoints, without a name. Before the first Run, Status does not know
-// the checkpoint of the listener and returns Config.From. If until is Start then, the patch ends at the checkpoint in
-// the store.
+// Patch is shorthand for [Listener.RunPatch] with a range and no name. If until is Start and the listener has never
+// run, the patch ends at the stored checkpoint. This lets you pass Status().Checkpoint, which is only Config.From
+// before the first Run.
 func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint, h Handler) (eventstore.Checkpoint, error) {
 	l.mu.Lock()
 	isEmpty := until.IsStart() && l.hasSubscribed
@@ -44,22 +46,21 @@ func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint,
 	return l.RunPatch(ctx, PatchConfig{From: from, Until: until}, h)
 }
 
-// RunPatch calls h for a range of events again, for example to correct results that a mistake in the handler has
-// caused. h is called on the goroutine of the caller, with one event at a time. If it fails, it is called again as
-// Config.OnFailure says.
+// RunPatch calls h for a range of stored events, for example to correct what a bug in the regular handler wrote. It
+// calls h on the caller's goroutine, one event at a time, and retries failures according to [Config.OnFailure].
 //
-// RunPatch works in every state of the listener. The listener handles no events during a patch. Afterwards it continues
-// at its own checkpoint, which a patch does not change. A second patch waits for the first. The handler of the listener
-// cannot call RunPatch.
+// RunPatch works in any state and does not need the lease. The listener is paused during the patch and then resumes
+// from its own checkpoint, which the patch does not change. Concurrent patches run one after the other. The listener's
+// handler must not call RunPatch.
 //
-// RunPatch returns the checkpoint after the last event that h has handled, also with an error. When ctx ends, it
-// returns the error of ctx after the current event. To continue after an error, use that checkpoint as From, or give
-// the patch a name and repeat the call.
+// RunPatch returns the checkpoint after the last event that h handled, even with an error. If ctx is done, it returns
+// the context's error after the current event. To continue after an error, pass that checkpoint as From, or name the
+// patch and repeat the call.
 //
-// With PatchConfig.Name, the progress is saved as often as the checkpoint of a listener. So after a crash, h is called
-// again for the events since the last save. The range stays that of the first call until the patch is complete,
-// although the listener may be further by then. When it is complete, the saved progress is removed, and the next call
-// with this name begins a new patch. Run a patch with a name in one instance only.
+// With [PatchConfig.Name], the progress is saved as often as a listener's checkpoint, so after a crash h receives the
+// events since the last save again. A resumed patch keeps the range of the first call, even if the listener has
+// advanced since. On completion the progress is removed, and the next call with that name starts a new patch. Run a
+// named patch in only one instance.
 func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (eventstore.Checkpoint, error) {
 	if h == nil {
 		return cfg.From, l.cfg.invalid("the handler is nil")
@@ -156,7 +157,7 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 		return false, false, err
 	}
 	p.until = until
-	p.cfg.Logger.InfoContext(ctx, "a patch of a listener continues", slog.String("listener", p.cfg.Name),
+	p.cfg.Logger.InfoContext(ctx, "resuming a listener's patch", slog.String("listener", p.cfg.Name),
 		slog.String("patch", p.name), slog.String("from", p.at.String()), slog.String("until", until.String()))
 	return true, false, nil
 }

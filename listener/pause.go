@@ -37,17 +37,16 @@ func (l *Listener) markInside(ctx context.Context) context.Context {
 
 func (l *Listener) isInside(ctx context.Context) bool { return ctx.Value(insideKey{l}) != nil }
 
-// Pause lets the handler finish its current event, saves the checkpoint and ends the subscription. With NewBatch the
-// handler finishes its batch, and with Config.Parallel all events that the listener has received, except for those
-// that fail. Pause waits for this, and returns the checkpoint or the error of saving it. If ctx ends first, the
-// listener pauses all the same.
+// Pause lets the handler finish its current event, saves the checkpoint and closes the subscription. With NewBatch the
+// handler finishes its batch, and with [Config.Parallel] it finishes all received events except those that fail. Pause
+// waits for this, and returns the checkpoint or the error from saving it. If ctx is done first, the listener still
+// pauses. If no event is being handled, Pause returns the checkpoint immediately.
 //
-// The listener stays paused until Resume is called, also after Stop and another Run. If Pause is called while the
-// listener is not running, the next Run begins paused. A paused listener keeps its lease.
+// The listener stays paused until [Listener.Resume] is called, even across Stop and another Run, and it keeps its
+// lease. If it is not running, the next Run starts paused.
 //
-// The handler may call Pause with the context that it was called with. Pause then returns at once with the checkpoint
-// before the current event, and the listener pauses when the handler has returned. With any other context, Pause and
-// the handler would wait for each other forever.
+// The handler may call Pause with the context that it was given. Pause then immediately returns the checkpoint before
+// the current event, and the listener pauses once the handler returns. With any other context, the call would deadlock.
 func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
 	l.mu.Lock()
 	l.pauseRequested = true
@@ -60,9 +59,9 @@ func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
 	return l.waitUntilPaused(ctx)
 }
 
-// Resume ends a pause. It waits until the listener follows the stream again, from the checkpoint in the store. If Run
-// returns instead, Resume returns the error of Run. If the handler calls it, it does not wait. If the listener is not
-// paused, Resume does nothing.
+// Resume ends a pause, and blocks until the listener is following the stream again from the stored checkpoint. If Run
+// returns instead, Resume returns its error. Resume does not block if the handler calls it, or if the listener is not
+// running or is waiting for the lease. It has no effect if the listener is not paused.
 func (l *Listener) Resume(ctx context.Context) error {
 	l.mu.Lock()
 	l.pauseRequested = false
@@ -131,7 +130,7 @@ func (l *Listener) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, 
 // whilePaused pauses the listener for a patch or a replay, and calls work with the checkpoint of the listener.
 func (l *Listener) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
 	if l.isInside(ctx) {
-		return fmt.Errorf("%w: the handler of a listener cannot call its Patch or ReplayFailed", eventstore.ErrArgument)
+		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener", eventstore.ErrArgument)
 	}
 	return whileOpen(ctx, l.client, func(ctx context.Context) error {
 		if err := waitFor(ctx, l.replaySlot); err != nil {

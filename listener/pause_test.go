@@ -164,7 +164,7 @@ func TestPauseAndStopFromInsideTheHandler(t *testing.T) {
 				require.Equal(t, eventstore.Start, at, "the transaction is not committed yet")
 				_, err = l.Patch(ctx, eventstore.Start, eventstore.End, new(seen).handle)
 				require.ErrorIs(t, err, eventstore.ErrArgument)
-				require.ErrorContains(t, err, "the handler of a listener cannot call")
+				require.ErrorContains(t, err, "a handler cannot call Patch or ReplayFailed on its own listener")
 			case 5:
 				_, err := l.Pause(ctx)
 				require.NoError(t, err)

@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Policy says what a listener does with an event when its handler fails.
+// Policy decides what a listener does with an event when its handler fails. See [Config.OnFailure].
 type Policy struct {
 	attempts int // 0: no limit
 	action   failureAction
@@ -22,24 +22,24 @@ const (
 	park
 )
 
-// RetryForever calls the handler until it succeeds. No event is skipped, and the listener does not continue until the
+// RetryForever retries the handler until it succeeds. No event is skipped, so the listener makes no progress until the
 // cause is fixed. It is the zero Policy.
 var RetryForever = Policy{}
 
-// RetryThenStop calls the handler at most n times, at least once. Run then returns a *HandlerError, and the
-// checkpoint stays before the event.
+// RetryThenStop calls the handler up to n times, and at least once. If every attempt fails, Run returns a
+// [*HandlerError] without advancing the checkpoint past the event.
 func RetryThenStop(n int) Policy { return Policy{attempts: max(n, 1)} }
 
-// RetryThenSkip calls the handler at most n times, at least once, and then skips the event. It stores a link to the
-// event, with the error and the number of attempts, in the stream that SkippedStream returns. The event is skipped
-// only when the link is stored. See Failures and Listener.ReplayFailed.
+// RetryThenSkip calls the handler up to n times, and at least once. If every attempt fails, it appends a link to the
+// event, with the error and the number of attempts, to [SkippedStream], and skips the event only once that link is
+// stored. See [Failures] and [Listener.ReplayFailed].
 func RetryThenSkip(n int) Policy { return Policy{attempts: max(n, 1), action: skip} }
 
-// RetryThenPark does the same as RetryThenSkip, but stores the links in the given stream. Use one stream for each
-// listener. Several listeners can share a stream, but then ReplayFailed cannot always truncate it.
+// RetryThenPark is like [RetryThenSkip], but appends the links to the given dead-letter stream. Prefer one stream per
+// listener, because ReplayFailed cannot always truncate a shared one.
 //
-// The listener must not follow this stream, for example as a part of its category: it would receive the link as the
-// event that it points to. Only a listener of eventstore.AllStreams ignores the links that it has stored.
+// The listener must not follow this stream, not even as part of a category, because it would receive each link as the
+// failed event again. Only a listener on [eventstore.AllStreams] ignores its own links.
 func RetryThenPark(n int, stream string) Policy {
 	return Policy{attempts: max(n, 1), action: park, stream: stream}
 }
@@ -47,15 +47,15 @@ func RetryThenPark(n int, stream string) Policy {
 // PanicError is the error of a handler that panicked.
 type PanicError = eventstore.PanicError
 
-// HandlerError is returned by Run when the handler has failed in the last attempt that Config.OnFailure allows.
+// HandlerError is returned by [Listener.Run] when the handler fails on the last attempt that [Config.OnFailure] allows.
 type HandlerError struct {
-	Stream   string // Stream and Number are those of the event as the listener received it: of the link if there was one
+	Stream   string // with Number, the event as the listener received it, which is the link if there was one
 	Number   int64
 	Attempts int
 	Err      error
 }
 
-// Error returns the event, the number of attempts and the error of the handler.
+// Error describes the event, the number of attempts and the handler's error.
 func (e *HandlerError) Error() string {
 	return fmt.Sprintf("handle event %d@%s (%s): %v", e.Number, e.Stream, count(e.Attempts, "attempt"), e.Err)
 }

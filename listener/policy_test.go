@@ -271,9 +271,9 @@ func TestBadPoliciesAreRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		var got seen
 		for says, cfg := range map[string]listener.Config{
-			"RetryThenPark needs the name":  {Stream: "s", OnFailure: listener.RetryThenPark(1, "")},
-			"which the listener follows":    {Stream: "s", OnFailure: listener.RetryThenPark(1, "s")},
-			"Parallel must not be negative": {Stream: "s", Parallel: -1},
+			"RetryThenPark requires a stream name": {Stream: "s", OnFailure: listener.RetryThenPark(1, "")},
+			"which the listener follows":           {Stream: "s", OnFailure: listener.RetryThenPark(1, "s")},
+			"Parallel must not be negative":        {Stream: "s", Parallel: -1},
 		} {
 			_, err := listener.New(c, cfg, got.handle)
 			require.ErrorIs(t, err, eventstore.ErrArgument)

@@ -14,20 +14,20 @@ import (
 // replayBatch is how many events ReplayFailed handles before it saves its checkpoint and truncates the stream.
 const replayBatch = 100
 
-// ReplayFailed calls the handler of the listener again for the events that the listener has given up on, and returns
-// how many of them were handled. Config.OnFailure must be RetryThenSkip or RetryThenPark. Failures lists these
-// events. ReplayFailed handles those that are stored when it begins, and removes them by truncating their stream. An
-// event that fails again is stored again, at the end of the stream, and its attempts are added up.
-// ResolvedEvent.Event is the event, and ResolvedEvent.Link is the stored record of the failure.
+// ReplayFailed passes the events that the listener has skipped or parked to its handler again, and returns how many
+// were handled. It requires [RetryThenSkip] or [RetryThenPark]. The handler receives the failed event as
+// ResolvedEvent.Event and the failure record as ResolvedEvent.Link.
 //
-// The listener handles no other events during the replay. ReplayFailed does not need the lease, so call it in one
-// instance only. Events are replayed at least once, and with NewTx exactly once. For this, ReplayFailed has its own
-// checkpoint in the store of the listener, with the name of the listener and "/failed". If another listener stores
-// its failed events in the same stream, these are kept, and so are all events after them. They are not replayed
-// twice.
+// ReplayFailed processes the events that [Failures] lists when it starts, and removes them by truncating the failure
+// stream. An event that fails again is recorded anew at the end of the stream, with its attempts added up. If the
+// stream is shared, the first record of another listener and everything after it is kept, but not replayed twice.
+//
+// The listener is paused during the replay, and does not have to be running. ReplayFailed does not take the lease, so
+// call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
+// by "/failed", so that events are replayed at least once, and with NewTx exactly once.
 func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
-		return 0, l.cfg.invalid("ReplayFailed needs OnFailure to be RetryThenSkip or RetryThenPark")
+		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
 	}
 	err = l.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
 		handled, err = l.replay(ctx)

@@ -7,94 +7,86 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// State is what a listener does at the moment. The package comment lists the states and what changes them.
+// State is what a listener is currently doing, as reported by [Listener.Status]. It changes as follows:
+//
+//	idle, stopped       -> waiting    Run was called, and the store is a Leaser
+//	waiting             -> idle       the lease was acquired, and OnInit returned
+//	stopped             -> idle       Run was called without a Leaser, and OnInit returned
+//	idle                -> following  the checkpoint was loaded, and the server confirmed the subscription
+//	following           -> retrying   the handler returned an error or panicked, or a NewTx transaction failed
+//	retrying            -> following  a retry succeeded, or the event was skipped or parked
+//	following, retrying -> idle       another process moved the checkpoint back (NewTx only), the
+//	                                  checkpoint is past the end of the stream and is being rechecked,
+//	                                  or the subscription ended with an error that may be temporary
+//	idle, following,    -> paused     Pause, Patch, RunPatch or ReplayFailed was called
+//	retrying
+//	paused              -> idle       Resume was called, and no patch or replay is running
+//	all but stopped     -> waiting    the lease was lost, or may have been
+//	any                 -> stopped    ctx is done, Stop was called, or Run returned an error
+//
+// A listener that was paused while waiting or stopped enters paused instead of idle. After a patch or a replay it
+// resumes by itself, unless Pause was called. With [Config.Parallel], a retrying listener still handles events with
+// other keys. A lost connection does not change the state, because the subscription reconnects without losing or
+// repeating events.
 type State int
 
 // The states of a listener.
 const (
-	// StateIdle: Run was not called yet, or the listener is subscribing.
+	// StateIdle means that Run has not been called yet, or that the listener is loading its checkpoint and subscribing.
 	StateIdle State = iota
-	// StateFollowing: the listener handles events as they arrive.
+	// StateFollowing means that the listener is handling events as they arrive.
 	StateFollowing
-	// StateRetrying: the handler or the store has failed. The listener tries again after a wait.
+	// StateRetrying means that the handler or the store has failed, and the listener is retrying with backoff.
 	StateRetrying
-	// StatePaused: Pause, Patch or ReplayFailed keeps the listener from handling events.
+	// StatePaused means that Pause, a patch or ReplayFailed has suspended the listener.
 	StatePaused
-	// StateStopped: Run has returned.
+	// StateStopped means that Run has returned. It can be called again.
 	StateStopped
-	// StateWaiting: the listener waits for the lease.
+	// StateWaiting means that another instance holds the lease, or that the store cannot be reached to acquire it.
 	StateWaiting
 )
 
-// Older names of the same constants.
-const (
-	// Idle is StateIdle.
-	//
-	// Deprecated: use StateIdle.
-	Idle = StateIdle
-	// Following is StateFollowing.
-	//
-	// Deprecated: use StateFollowing.
-	Following = StateFollowing
-	// Retrying is StateRetrying.
-	//
-	// Deprecated: use StateRetrying.
-	Retrying = StateRetrying
-	// Paused is StatePaused.
-	//
-	// Deprecated: use StatePaused.
-	Paused = StatePaused
-	// Stopped is StateStopped.
-	//
-	// Deprecated: use StateStopped.
-	Stopped = StateStopped
-	// Waiting is StateWaiting.
-	//
-	// Deprecated: use StateWaiting.
-	Waiting = StateWaiting
-)
-
-// String returns the name of the constant in lower case and without its prefix: "idle".
+// String returns the name of the constant in lowercase and without its prefix, such as "idle".
 func (s State) String() string {
 	return [...]string{"idle", "following", "retrying", "paused", "stopped", "waiting"}[s]
 }
 
-// Status is what a listener does and has done.
+// Status is a snapshot of a listener's state and counters.
 type Status struct {
 	State State
-	Since time.Time // when the listener came to State; zero before the first Run
-	// Checkpoint is after the last handled event, saved or not. With Config.Parallel all events before it are handled
-	// too.
+	Since time.Time // when the listener entered State; zero before the first Run
+	// Checkpoint is the checkpoint after the last handled event, whether or not it has been saved. Even with
+	// Config.Parallel, all events before it have been handled.
 	Checkpoint eventstore.Checkpoint
-	Handled    int64 // events, in this process; with NewTx those of committed transactions
+	Handled    int64 // events handled in this process; with NewTx, only those that were committed
 	GivenUp    int64 // events that were skipped or parked
-	Failures   int64 // failed calls of the handler; with NewTx also failed transactions
-	// Lag is how many events are not handled yet. It can include events that the filter does not pick and events that were
-	// deleted, until the listener has passed them. While the listener is behind, it can miss the events of the last 5 s.
-	// It is -1 if it is not known: while the listener is not subscribed, and while it reads stored events of $all, whose
-	// positions do not count events. For $all it counts only events in memory. Behind has a figure in these cases too.
+	Failures   int64 // failed handler calls; with NewTx, also failed transactions
+	// Lag is the number of events that have not been handled yet. It can include filtered and deleted events until the
+	// listener passes them, and can miss the last 5 s of events while the listener is behind. On $all it counts only
+	// events in memory. It is -1 while the listener is not subscribed or is catching up on $all, whose positions do not
+	// count events. Behind is available in those cases too.
 	Lag int64
-	// Behind is the age of the oldest event that is not handled yet, and 0 when the listener has caught up. If the
-	// listener does not have the next event yet, it is the age of the last one. If the listener had caught up before a
-	// pause or a lost connection, it is the time since then. It is 0 in the states stopped and waiting. The age of an
-	// event is the difference between the clock of this machine and that of the server.
+	// Behind is the age of the oldest unhandled event, or 0 if the listener has caught up, is stopped or is waiting for
+	// the lease. If the next event has not been received yet, it is the age of the previous one. If the listener had
+	// caught up before a pause or a lost connection, it is the time since then. Ages compare this machine's clock with
+	// the server's timestamps, so they include any clock skew.
 	Behind    time.Duration
-	Heard     time.Time // when something was last received from the server; zero while not subscribed
-	Rate      float64   // handled events per second, in the last 10 s
-	LastError error     // of the handler, the store or the subscription; nil after the next event is handled
-	// Problem says in a few words what keeps the listener from its work, such as "the handler fails". It is empty if
-	// nothing does, and after Run has returned. The client's logger gets the same words.
+	Heard     time.Time // when data last arrived from the server; zero while not subscribed
+	Rate      float64   // events handled per second over the last 10 s
+	LastError error     // from the handler, the store or the subscription; cleared when an event is handled
+	// Problem briefly says what is keeping the listener from making progress, such as "the handler fails". The log uses
+	// the same text. It is empty if there is no problem, and after Run has returned.
 	Problem      string
 	ProblemSince time.Time // when Problem began; zero if there is none
-	// Next is what the listener does about Problem. If it waits for the lease, it is also who has the lease and until
-	// when, as far as the store knows.
+	// Next says what the listener is doing about Problem. While it is waiting for the lease, Next also says who holds
+	// the lease and until when, if the store reports that.
 	Next string
 }
 
-// Name returns the name of the listener, see Config.Name.
+// Name returns the listener's name; see [Config.Name].
 func (l *Listener) Name() string { return l.cfg.Name }
 
-// Status returns the current status.
+// Status returns a snapshot of the listener's state and counters.
 func (l *Listener) Status() Status {
 	l.mu.Lock()
 	defer l.mu.Unlock()

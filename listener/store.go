@@ -9,31 +9,32 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ErrNoCheckpoint says that the store has no checkpoint with this name.
+// ErrNoCheckpoint means that the store has no checkpoint with the given name.
 var ErrNoCheckpoint = errors.New("no checkpoint")
 
 // errNotCheckpoint says that something else is stored in the place of a checkpoint.
 var errNotCheckpoint = errors.New("is not a valid checkpoint")
 
-// Store stores checkpoints by name. A listener never uses an empty name. The methods are safe for concurrent use.
+// Store keeps checkpoints by name. Its methods must be safe for concurrent use. A listener never passes an empty name.
 //
-// A store may also keep an id with each checkpoint, see CheckpointID.
+// A store should also keep an ID with each checkpoint, so that listeners can detect a restored backup across restarts;
+// see [CheckpointID].
 type Store interface {
-	// Load returns the checkpoint. If there is none, errors.Is(err, ErrNoCheckpoint) is true.
+	// Load returns the checkpoint, or an error that matches [ErrNoCheckpoint] if there is none.
 	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
-	// Save replaces the checkpoint. When it returns nil, the checkpoint is as durable as the store. A checkpoint that a
-	// program saves itself has no id, so a listener accepts it after eventstore.ErrHistoryChanged.
+	// Save replaces the checkpoint, which is as durable as the store once Save returns nil. A checkpoint that you save
+	// yourself has no ID, which is why a listener accepts it after [eventstore.ErrHistoryChanged].
 	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
 }
 
-// Remover is a Store that can remove a checkpoint. RunPatch uses it to leave nothing behind. The stores of this package
-// have it.
+// Remover is a [Store] that can delete checkpoints. RunPatch uses it to clean up its progress. All stores in this
+// package implement it.
 type Remover interface {
-	// Remove removes the checkpoint, so that Load returns ErrNoCheckpoint. If there is none, it returns nil.
+	// Remove deletes the checkpoint, so that Load returns [ErrNoCheckpoint]. It returns nil if there is none.
 	Remove(ctx context.Context, name string) error
 }
 
-// MemoryStore returns a store that loses its checkpoints when the process ends.
+// MemoryStore returns a store that keeps checkpoints in memory, so that they are lost when the process exits.
 func MemoryStore() Store { return &memoryStore{at: make(map[string]storedCheckpoint)} }
 
 type memoryStore struct {

@@ -100,10 +100,10 @@ func TestErrorNamesTheInvalidCheckpointFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a.checkpoint")
 	for content, cause := range map[string]string{
-		"": "it is empty", "\x00\x00\x00": "it has zero bytes", "a\x00t\x00\n\x00": "UTF-16 without a byte-order mark",
-		"after": `the line "after" has no line break`, "17": `the line "17" has no line break`, "after 4": `the line "after 4" has no line break`,
+		"": "it is empty", "\x00\x00\x00": "it contains NUL bytes", "a\x00t\x00\n\x00": "UTF-16 without a byte-order mark",
+		"after": `the line "after" does not end with a newline`, "17": `the line "17" does not end with a newline`, "after 4": `the line "after 4" does not end with a newline`,
 		"after 4\n1\n": "it has more than one line", " after 4\n": `got " after 4"`, "after x\r\n": `"x" is not an event number`,
-		"\ufeff": "it is empty", "\xff\xfe4\x00": `the line "4" has no line break`,
+		"\ufeff": "it is empty", "\xff\xfe4\x00": `the line "4" does not end with a newline`,
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(content), 0o600))
 		_, err := listener.FileStore(dir).Load(t.Context(), "a")
@@ -141,7 +141,7 @@ func TestAMissingCheckpointIsLogged(t *testing.T) {
 		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: listener.FileStore(dir)}, new(seen).handle)
 		require.NoError(t, err)
 		stop := start(t, l)
-		says := fmt.Sprintf("level=INFO msg=\"a listener begins without a checkpoint\" listener=l from=start err=%q",
+		says := fmt.Sprintf("level=INFO msg=\"listener is starting without a checkpoint\" listener=l from=start err=%q",
 			"no checkpoint in "+filepath.Join(dir, "l.checkpoint"))
 		require.Contains(t, log.String(), says)
 		pauseAndResume := func() {

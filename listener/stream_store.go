@@ -17,22 +17,19 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// StreamStore returns a store that keeps each checkpoint in its own stream, as the last event. The name of the stream
-// is the prefix and the name of the checkpoint. The store is a Leaser: of several instances of a listener, one works.
+// StreamStore returns a store that keeps each checkpoint as the last event of its own stream, named prefix followed by
+// the checkpoint's name. The prefix must not be empty. The store is a [Leaser], so you can run standby instances. Each
+// record also describes the listener's stream, filter and state, which "eventstore status" and the web UI display.
 //
-// Do not follow these streams. The listener would receive its own checkpoints as events, and save a checkpoint for
-// each of them, forever. So a listener of eventstore.AllStreams needs a filter that does not pick them. The prefix
-// must not be empty.
+// A listener must not follow these streams, because it would receive its own checkpoints as events and save a new
+// checkpoint for each, forever. A listener on [eventstore.AllStreams] therefore needs a filter that excludes them.
 //
-// Each record also says which stream and filter the listener follows, and what it is doing. The command eventstore status
-// and the web UI show that.
+// The store keeps the last 10 records of each checkpoint by setting $maxCount, and restores that limit within 10 saves
+// if the limit or the stream is deleted. It removes a $maxAge that hides the checkpoint.
 //
-// The store keeps the last 10 records of a checkpoint with $maxCount. If the stream or this limit is deleted, it sets the
-// limit again within 10 saves. The store removes a $maxAge of the stream that hides the checkpoint.
-//
-// The store appends each record with the exact expected version, so that of two concurrent changes one fails and is
-// tried again with the new record. An instance that waits for a lease measures, by its own clock, that the stream has
-// not changed for the time of the lease. Clocks of different machines are not compared.
+// Records are appended with an exact expected version, so that one of two concurrent changes fails and is retried on
+// the new record. A waiting instance takes over a lease when, by its own clock, the stream has not changed for the
+// lease's duration, so the clocks of different machines are never compared.
 func StreamStore(c *eventstore.Client, prefix string) Store {
 	return &streamStore{client: c, prefix: prefix}
 }
@@ -109,7 +106,7 @@ func (s *streamStore) uncoverLast(ctx context.Context, stream string) (eventstor
 	if _, err := s.client.SetMetadata(ctx, stream, m.Version, m); err != nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) {
 		return 0, fmt.Errorf("the $maxAge of %v hides the checkpoint in stream %q, remove it from the metadata: %w", age, stream, err)
 	}
-	s.client.Logger().WarnContext(ctx, "removed the $maxAge of a stream with a checkpoint, because it has hidden the checkpoint",
+	s.client.Logger().WarnContext(ctx, "removed $maxAge from a checkpoint stream, because it was hiding the checkpoint",
 		slog.String("stream", stream), slog.Duration("max_age", age))
 	return page.Version(), nil
 }

@@ -12,18 +12,19 @@ import (
 )
 
 var (
-	// ErrStoreUnavailable says that a database cannot be used at the moment. It comes from a store, see TxStore. A
-	// handler can return it too, for a database or service of its own. The listener then waits and calls the handler
-	// again, and Config.OnFailure does not apply.
+	// ErrStoreUnavailable means that a database is temporarily unavailable. A [TxStore] returns it, and a handler can
+	// return it for a database or service of its own. The listener then retries with backoff, and [Config.OnFailure]
+	// does not apply.
 	ErrStoreUnavailable = errors.New("the store is not available")
-	// ErrCommitRefused says that a store has refused to commit what a handler has written. See TxStore.
+	// ErrCommitRefused means that the database refused to commit what a handler wrote. See [TxStore].
 	ErrCommitRefused = errors.New("the store has refused the transaction")
 )
 
 // storeError is an error of the store. It says nothing about the events, so that Config.OnFailure does not apply.
-type storeError struct{ error }
+type storeError struct{ err error }
 
-func (e storeError) Unwrap() error { return e.error }
+func (e storeError) Error() string { return e.err.Error() }
+func (e storeError) Unwrap() error { return e.err }
 
 func isStoreError(err error) bool {
 	var s storeError
@@ -68,17 +69,18 @@ const (
 	problemCount
 )
 
-// problemTexts says what happens, and what the listener does next.
+// problemTexts has the description of each problem, and what the listener does about it. A StreamStore saves the
+// description in its records, so that text is part of a stored format.
 var problemTexts = [problemCount]struct{ what, next string }{
-	handlerFails: {"the handler fails", "the listener calls it again, as Config.OnFailure says"},
-	handlerHangs: {"the handler hangs", "the listener waits until it returns"},
-	storeFails:   {"the store cannot be used", "the listener waits, and tries again until the store works"},
-	saveFails:    {"the checkpoint cannot be saved", "the listener handles more events, and tries again until the store works"},
+	handlerFails: {"the handler fails", "the listener retries according to Config.OnFailure"},
+	handlerHangs: {"the handler hangs", "the listener waits for the handler to return"},
+	storeFails:   {"the store cannot be used", "the listener retries until the store recovers"},
+	saveFails:    {"the checkpoint cannot be saved", "the listener keeps handling events and retries the save"},
 	saveHangs:    {"the store hangs", "the listener waits until the checkpoint is saved"},
-	renewFails:   {"the lease cannot be renewed", "the listener tries again, and stops its work before the lease expires"},
-	leaseTaken:   {"the listener waits for the lease", "the listener begins when it has acquired the lease"},
+	renewFails:   {"the lease cannot be renewed", "the listener retries, and stops handling events before the lease expires"},
+	leaseTaken:   {"the listener waits for the lease", "the listener will start once it has acquired the lease"},
 	leaseFails:   {"this instance has no lease", "the listener handles no events until it has acquired the lease"},
-	streamFails:  {"the stream cannot be followed", "the listener waits, and subscribes again until it succeeds"},
+	streamFails:  {"the stream cannot be followed", "the listener keeps trying to resubscribe"},
 	streamEmpty:  {"the stream has no events", "the listener waits for the first event"},
 }
 
@@ -134,7 +136,7 @@ func (l *Listener) report(p problem, err error) {
 // and drop its result. A closed client is how programs end.
 func logEnd(log *slog.Logger, err error) {
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
-		log.Error("a listener or a fan-out has stopped", slog.Any("err", err))
+		log.Error("listener or fan-out stopped with an error", slog.Any("err", err))
 	}
 }
 
@@ -168,7 +170,7 @@ func (l *Listener) solved(p problem) {
 	since, existed := l.reminders[p].Over()
 	l.mu.Unlock()
 	if existed {
-		l.cfg.Logger.Info("a problem of a listener is solved", slog.String("listener", l.cfg.Name),
+		l.cfg.Logger.Info("listener recovered from a problem", slog.String("listener", l.cfg.Name),
 			slog.String("problem", problemTexts[p].what), slog.Duration("after", time.Since(since)))
 	}
 }

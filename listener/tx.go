@@ -14,45 +14,44 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// TxHandler handles one event in a transaction of the store. It must neither commit the transaction nor roll it back.
-// What it writes in the transaction is stored exactly once. Other effects, such as an e-mail, can happen more than
-// once: when the handler fails or panics, or fails for a later event of the same transaction, the transaction is
-// rolled back and the handler is called again, as Config.OnFailure says.
+// TxHandler handles one event in a transaction of the store, which it must not commit or roll back. What it writes in
+// the transaction takes effect exactly once. Other side effects, such as sending an email, can be repeated: if the
+// handler fails or panics for this event or a later one in the same transaction, the transaction is rolled back and the
+// handler is called again according to [Config.OnFailure].
 type TxHandler[T any] func(ctx context.Context, tx T, e eventstore.ResolvedEvent) error
 
-// TxStore stores checkpoints in the same database as the results of a handler, so that one transaction changes both.
-// T is the type of the transaction.
+// TxStore is a [Store] that keeps checkpoints in the same database as the read model, so that one transaction can
+// update both. T is the type of the transaction.
 type TxStore[T any] interface {
 	Store
-	// InTx begins a transaction, reads and locks the checkpoint in it, and calls do with the checkpoint, or with the
-	// zero Checkpoint if there is none. The lock makes a second process with the same name wait. InTx stores the
-	// checkpoint that do returns, commits the transaction and returns nil. If do returns an error or panics, InTx
-	// rolls the transaction back, and returns an error or panics too. It may call do again after a rollback that the
-	// store has caused.
+	// InTx begins a transaction, reads and locks the named checkpoint, and calls do with it, or with the zero
+	// Checkpoint if there is none. The lock must block other processes that use the same name. InTx then stores the
+	// checkpoint that do returns and commits. If do returns an error or panics, InTx rolls back and returns an error or
+	// panics too. It may call do again after a rollback that the store itself caused.
 	//
-	// An error of InTx after do has returned nil, or without a call of do, is a failure of the store. The listener then
-	// waits and tries again, and Config.OnFailure does not apply. If the error matches ErrCommitRefused, it counts as a
-	// failure of the handler instead: the database does not accept what the handler has written. If do returns an error
-	// because the database has failed, such as after a lost connection, the error of InTx matches ErrStoreUnavailable.
-	// It then counts as a failure of the store.
+	// If InTx fails although do succeeded or was never called, the listener treats that as a failure of the store: it
+	// retries with backoff, and [Config.OnFailure] does not apply. An error that matches [ErrCommitRefused] counts as a
+	// failure of the handler instead, because the database rejected what the handler wrote. Conversely, if do fails
+	// because of the database, for example after a lost connection, InTx must return an error that matches
+	// [ErrStoreUnavailable], which counts as a failure of the store.
 	//
-	// See CheckpointID for what a store can keep besides the checkpoint.
+	// See [CheckpointID] for what a store should keep besides the checkpoint.
 	InTx(ctx context.Context, name string, do func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error
 }
 
-// NewTx makes a listener whose handler writes in the transaction that also stores the checkpoint. What it writes is
-// stored exactly once for each event, also after a crash, and also when several processes run listeners with the same
+// NewTx returns a listener whose handler runs in the transaction that also saves the checkpoint. What the handler
+// writes takes effect exactly once per event, even after a crash or when several processes run listeners with the same
 // name. Config.Store must be nil.
 //
-// Events that are already in memory share a transaction, up to Config.SaveEvery of them. No transaction is open while
-// the listener waits for the network. When the handler fails, the events of its transaction are handled again in one
-// transaction each. When the store fails, the listener waits and repeats the transaction, however long that takes.
+// Up to [Config.SaveEvery] events that are already in memory share a transaction, and no transaction stays open while
+// the listener waits for the network. If the handler fails, the events of that transaction are retried in separate
+// transactions. If the store fails, the listener retries the transaction indefinitely.
 //
-// When Run ends, a transaction that has begun is committed after the current event. So the context of the handler ends
-// 5 s later than that of Run, or at once if the lease is lost.
+// When Run is stopped, an open transaction is committed after the current event. To allow for that, the handler's
+// context is canceled 5 s after that of Run, or immediately if the lease is lost.
 //
-// Each transaction reads the checkpoint again. If another process has already handled some of the events, the
-// listener skips them. If somebody has moved the checkpoint back or removed it, the listener continues from there.
+// Every transaction rereads the checkpoint. The listener skips events that another process has already handled, and
+// continues from the new checkpoint if it was moved back or removed.
 func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]) (*Listener, error) {
 	switch {
 	case cfg.Store != nil:
@@ -184,7 +183,7 @@ func (s *txSink[T]) inTx(
 	case err != nil:
 		return progress{}, -1, wrapStoreError(fmt.Errorf("transaction: %w", err))
 	case !p.saved:
-		return progress{}, -1, errors.New("transaction: InTx returned nil without a call of its function")
+		return progress{}, -1, errors.New("transaction: InTx returned nil without calling its callback")
 	}
 	return p, 0, nil
 }

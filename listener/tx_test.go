@@ -236,7 +236,7 @@ func TestInTxThatDoesNothingIsAnError(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 1)
 		l := newTx(t, c, careless{newTxStore()}, record, stopAfter(1))
-		require.ErrorContains(t, l.Run(t.Context()), "InTx returned nil without a call of its function")
+		require.ErrorContains(t, l.Run(t.Context()), "InTx returned nil without calling its callback")
 		require.Zero(t, l.Status().Handled)
 	})
 }

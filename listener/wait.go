@@ -14,55 +14,65 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Errors of WaitFor.
+// Errors returned by [Listener.WaitFor].
 var (
-	// ErrNotFollowed says that the listener never gets the events of a stream.
+	// ErrNotFollowed means that the listener never receives the event.
 	ErrNotFollowed = errors.New("the listener does not follow this event")
-	// ErrGivenUp says that the listener has skipped or parked an event, so that its result is missing.
+	// ErrGivenUp means that the listener has skipped or parked the event, so the read model does not reflect it.
 	ErrGivenUp = errors.New("the listener has given up on an event")
-	// ErrUnconfirmed says that the listener may or may not have handled an event, because the server has removed the
-	// event, its link, or records of skipped and parked events. Waiting longer does not help as a rule.
+	// ErrUnconfirmed means that the listener may or may not have handled the event, because the server has removed the
+	// event, its link, or records of skipped and parked events. Waiting longer rarely helps.
 	ErrUnconfirmed = errors.New("cannot tell whether the listener has handled the event")
 )
 
-// WaitFor waits until the listener has handled the events of a stream up to the event with this number. The handler has
-// then returned, and with NewTx its transaction is committed. number is the last event of a write, such as
-// WriteResult.Last. For -1, WaitFor returns at once. For a write of package eventsrc, use eventsrc.WaitFor.
+// WaitFor blocks until the listener has handled the events of stream up to and including number, so that a query of the
+// read model sees them. At that point the handler has returned and, with NewTx, its transaction is committed. Pass the
+// last event number of a write, such as WriteResult.Last; for -1, WaitFor returns immediately. For a write made with
+// package eventsrc, use eventsrc.WaitFor.
 //
-// The listener must follow this stream, its category, the type of the event, or eventstore.AllStreams. Otherwise the
-// error is ErrNotFollowed, as it is if Config.Where leaves out the stream. An event that Config.Pick or a filter of
-// types leaves out counts as handled when the events before it are. So does an event before Config.From. If listeners
-// share the work with Pick, ask the listener that picks the event.
+// Give ctx a deadline, because WaitFor keeps waiting while the listener is paused or stopped. It returns the error of a
+// failed Run only if the store has no leases, or if the checkpoint predates a restore. If the event does not appear on
+// the server within 10 s, the error is [eventstore.ErrEventNotFound]. A handler must not call WaitFor on its own
+// listener.
 //
-// With an index as Config.Where, WaitFor also waits until the server has indexed the event. The error is ErrNotFollowed if
-// the index or an eventstore.Category cannot have the event. But the client cannot tell whether a user-defined index has
-// left out an event or is behind the log. For an event that it leaves out, WaitFor waits until the listener has handled a
-// later one.
+// # Filters and indexes
 //
-// If the listener has skipped or parked the event, or an earlier event of its stream since the write, the error is
-// ErrGivenUp, until ReplayFailed has handled that event. A client that reads from a follower that lags can miss this,
-// and WaitFor then returns nil. If the event does not appear within 10 s, the error is eventstore.ErrEventNotFound.
+// The listener must follow the stream, its category, the event's type or [eventstore.AllStreams]. Otherwise, or if
+// [Config.Where] excludes the stream, the error is [ErrNotFollowed]. An event that is excluded by [Config.Pick] or an
+// event type filter, or that precedes Config.From, counts as handled once the events before it are. If listeners
+// partition the work with Pick, ask the one that picks the event. If Where has a pattern that only the server can
+// evaluate, such as a lookahead, the error is [eventstore.ErrArgument].
 //
-// A truncation, $maxCount, $maxAge, a deletion or a scavenge can remove the event, its link, or the record of its failure.
-// A listener remembers the last 4,096 events that it has handled or given up on, and WaitFor has the right answer for
-// these. For other events the error is then ErrUnconfirmed, after up to 16 s. It also matches eventstore.ErrEventNotFound or
-// eventstore.ErrStreamDeleted if the event itself is gone. WaitFor does not notice that an earlier event of the write was
-// removed, or that an event was hidden while the listener passed it and was restored since.
+// If Where selects an index, WaitFor also waits for the server to index the event. It returns ErrNotFollowed if the
+// index or an [eventstore.Category] cannot contain the event. The client cannot tell whether a user-defined index has
+// excluded an event or is lagging, so for an excluded event WaitFor waits until the listener has handled a later one.
 //
-// While this instance does not follow the stream, WaitFor reads the checkpoint in the store. So it also works while
-// another instance has the lease, and in a process that makes a listener with the same Config and never runs it. It
-// keeps waiting while the listener is paused or stopped, so give ctx a deadline. Only if Run has failed, and the store
-// has no leases, it returns the error of Run. A checkpoint from before the restore of a backup does not count: WaitFor
-// keeps waiting, and its error also matches ErrBeyondEnd or eventstore.ErrHistoryChanged.
+// # Skipped and removed events
 //
-// Each call reads its event, and searches the followed stream for it, backward from the end. It reads the event again
-// every 5 s, and at the end unless the listener remembers it. Calls that wait at the same time share the search and the
-// reads of the checkpoint. If the event is not among the last 4,096, WaitFor waits for a later event instead. It tells by
-// the times of the events which is later, so the clocks of a cluster must agree. If the listener leaves out thousands of
-// events in a row, the wait can take 30 s, because its checkpoint passes them only so often.
+// If the listener has skipped or parked the event, or an earlier event of the same stream since the write, the error is
+// [ErrGivenUp] until ReplayFailed has handled that event. A client that reads from a lagging follower can miss this, in
+// which case WaitFor returns nil.
 //
-// The handler must not call WaitFor of its own listener. If Config.Where has a pattern that only a server can apply, such as
-// one with a lookahead, the error is eventstore.ErrArgument.
+// Truncation, $maxCount, $maxAge, a delete or a scavenge can remove the event, its link or its failure record. A
+// listener remembers the last 4,096 events that it has handled or given up on, and WaitFor answers correctly for those.
+// For any other removed event it returns [ErrUnconfirmed] within 16 s, which also matches eventstore.ErrEventNotFound
+// or [eventstore.ErrStreamDeleted] if the event itself is missing. WaitFor does not notice if an earlier event of the
+// write was removed, or if an event was hidden when the listener passed it and has been restored since.
+//
+// # Waiting from another process
+//
+// While this instance is not following the stream, WaitFor polls the stored checkpoint. It therefore also works in a
+// standby instance, and in a process that creates a listener with the same Config but never runs it. A stored
+// checkpoint from before the restore of a backup does not count: WaitFor keeps waiting, and its error also matches
+// [ErrBeyondEnd] or [eventstore.ErrHistoryChanged].
+//
+// # Cost
+//
+// Each call reads its event and searches the followed stream for it, backward from the end. It rereads the event every
+// 5 s, and once more at the end unless the listener remembers it. Concurrent calls share the search and the checkpoint
+// reads. If the event is not among the last 4,096, WaitFor waits for a later event instead, which it identifies by
+// timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
+// wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
 	if err := l.waitForEvent(ctx, stream, number); err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
@@ -77,7 +87,7 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
 	case l.isInside(ctx):
-		return fmt.Errorf("%w: the handler of a listener cannot call its WaitFor", eventstore.ErrArgument)
+		return fmt.Errorf("%w: a handler cannot call WaitFor on its own listener", eventstore.ErrArgument)
 	}
 	if err := filters.CheckPattern(l.filter); err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
@@ -128,7 +138,7 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 	}
 	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(l.filter) != ""
 	if likeIndex && !l.filter.Match(event) {
-		return nil, fmt.Errorf("%w: Config.Where leaves out its type %q", ErrNotFollowed, event.Type)
+		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)
 	}
 	w.created = event.Created
 	return w, nil
@@ -165,7 +175,7 @@ func (l *Listener) checkFollows(stream string) error {
 	m, err := l.filter.Message()
 	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
 	if err == nil && m.GetContext() == pb.Filter_StreamId && !l.filter.Match(anyEvent) {
-		err = fmt.Errorf("%w: Config.Where leaves out its stream", ErrNotFollowed)
+		err = fmt.Errorf("%w: Config.Where excludes its stream", ErrNotFollowed)
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func (l *Listener) checkRecord(ctx context.Context, w *waiter, e *eventstore.Res
 	if replayed, err := l.loadReplayed(ctx); err != nil || ordering.After(replayed, placeOf(e)) {
 		return err // ReplayFailed cannot always remove the records that it has passed
 	}
-	return fmt.Errorf("%w: %d@%s is recorded in %q; repair the cause and call ReplayFailed: %s",
+	return fmt.Errorf("%w: %d@%s is recorded in %q; fix the cause and call ReplayFailed: %s",
 		ErrGivenUp, failed.number, failed.stream, l.cfg.failureStream(), f.Error)
 }
 
@@ -100,8 +100,8 @@ func (l *Listener) checkNoRecordLost(ctx context.Context, w *waiter, kept keptRe
 		return fmt.Errorf("%w: the record of %d@%s was removed from %q, so ReplayFailed cannot handle it; use RunPatch",
 			ErrGivenUp, number, w.event.stream, stream)
 	}
-	return fmt.Errorf("%w: it may have given up on it, because %q has lost records that ReplayFailed has not handled; "+
-		"do not truncate or delete that stream, and give it no $maxAge or $maxCount", ErrUnconfirmed, stream)
+	return fmt.Errorf("%w: the event may have been skipped or parked, because %q has lost records that ReplayFailed has not handled; "+
+		"do not truncate or delete that stream, or set $maxAge or $maxCount on it", ErrUnconfirmed, stream)
 }
 
 // mayHaveLostRecords reports whether a record from this time on may have been removed before ReplayFailed has handled it.
@@ -144,7 +144,7 @@ func (l *Listener) noteLostRecords(ctx context.Context, before *eventstore.Event
 		_, err = l.client.SetMetadata(ctx, before.Stream, m.Version, m, l.cfg.CallOptions...)
 	}
 	if err != nil {
-		return fmt.Errorf("note that %q has lost records: %w", before.Stream, err)
+		return fmt.Errorf("record in the metadata of %q that it has lost records: %w", before.Stream, err)
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func TestWaitForAnEventThatAUserDefinedIndexLeavesOut(t *testing.T) {
 		appendTo(t, c, "other-1", "a")
 		err := waitBriefly(t, l, "other-1", 0)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, "has left out the event and has no later one")
+		require.ErrorContains(t, err, "has excluded the event and has no later one")
 		appendTo(t, c, "account-1", "a")
 		require.NoError(t, errors.Join(waitBriefly(t, l, "other-1", 0), stop()))
 	})

@@ -175,6 +175,6 @@ func (l *Listener) unconfirmed(removed error) error {
 	if removed != nil {
 		return fmt.Errorf("%w: %w; %s", ErrUnconfirmed, removed, advice)
 	}
-	return fmt.Errorf("%w: %q has lost links by truncation, expiry or deletion, and the link to this event was not found; %s",
+	return fmt.Errorf("%w: %q has lost links through truncation, expiry or deletion, and the link to this event was not found; %s",
 		ErrUnconfirmed, l.cfg.Stream, advice)
 }

@@ -104,7 +104,7 @@ func (l *Listener) await(ctx context.Context, w *waiter) error {
 	case s.Problem != "":
 		return fmt.Errorf("%w; %s", ctx.Err(), s.Problem)
 	case !l.running:
-		return fmt.Errorf("%w; the listener does not run in this process", ctx.Err())
+		return fmt.Errorf("%w; the listener is not running in this process", ctx.Err())
 	}
 	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, l.indexHint(&s))
 }
@@ -115,7 +115,7 @@ func (l *Listener) indexHint(s *Status) string {
 	case x.Name == "" || s.State != StateFollowing || s.Lag != 0:
 		return ""
 	case x.IsUserDefined():
-		return fmt.Sprintf("; the index %q is behind the log, or has left out the event and has no later one", x.Name)
+		return fmt.Sprintf("; the index %q is behind the log, or has excluded the event and has no later one", x.Name)
 	default:
 		return fmt.Sprintf("; the index %q may be behind the log", x.Name)
 	}
@@ -200,7 +200,7 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 		at = eventstore.Start
 	}
 	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (l.cfg.Stream == eventstore.AllStreams) {
-		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q is not one of the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
+		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
 	}
 	searchErr := l.search(ctx, list, at)
 	l.recallDoubtful(list)

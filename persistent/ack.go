@@ -9,10 +9,10 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Ack acknowledges messages: they are processed, and the server does not deliver them again. It returns without
-// waiting, because the protocol has no reply to an acknowledgement. It also works when ctx has ended. When the
-// connection is lost before the server has received the acknowledgement, the messages are delivered again. A
-// *StaleError has the messages that cannot be acknowledged.
+// Ack acknowledges that messages have been processed, so that the server does not redeliver them. It does not block,
+// because the protocol has no reply to an ack, and it works even if ctx is done. If the connection is lost before the
+// ack reaches the server, the messages are redelivered. Messages that can no longer be acknowledged are listed in a
+// [*StaleError].
 func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 	s.mu.Lock()
 	defer s.unlock()
@@ -40,9 +40,9 @@ func (s *Subscription) Ack(_ context.Context, m ...*Message) error {
 	return c.err()
 }
 
-// Nack gives messages back. With ActionPark the server stores the reason with the message, up to 4,096 bytes. It
-// ignores the reason of other actions. Like Ack, Nack does not wait, and a *StaleError has the messages that cannot be
-// given back.
+// Nack rejects messages and tells the server what to do with them. With [ActionPark] the server stores the first 4,096
+// bytes of reason with each message, and with other actions it ignores reason. Like Ack, Nack does not block, and lists
+// the messages that can no longer be rejected in a [*StaleError].
 func (s *Subscription) Nack(_ context.Context, a Action, reason string, m ...*Message) error {
 	if a < ActionPark || a > ActionStop {
 		return s.wrap("nack", argument("action must be ActionPark, ActionRetry, ActionSkip or ActionStop, got %d", int(a)))
@@ -62,11 +62,11 @@ func (s *Subscription) Nack(_ context.Context, a Action, reason string, m ...*Me
 	return c.err()
 }
 
-// RetryAfter gives messages back after d, to be delivered again. Until then they stay in the window. They are given
-// back earlier by Close, and when their Config.MessageTimeout is almost over.
+// RetryAfter nacks messages with [ActionRetry] after a delay of d, during which they stay in the window. The nack is
+// sent early if the subscription is closed or [Config.MessageTimeout] is about to expire.
 func (s *Subscription) RetryAfter(ctx context.Context, d time.Duration, reason string, m ...*Message) error {
 	if d < 0 || d >= s.cfg.MessageTimeout {
-		return s.wrap("nack", argument("delay must be 0 or more and less than the MessageTimeout of %v, got %v", s.cfg.MessageTimeout, d))
+		return s.wrap("nack", argument("delay must be at least 0 and less than the MessageTimeout of %v, got %v", s.cfg.MessageTimeout, d))
 	}
 	if d == 0 {
 		return s.Nack(ctx, ActionRetry, reason, m...)

@@ -179,7 +179,7 @@ func TestAnswersAreGivenOnce(t *testing.T) {
 		var stale *persistent.StaleError
 		require.ErrorAs(t, err, &stale)
 		require.Equal(t, all[:2], stale.Messages)
-		require.ErrorContains(t, err, "stale message: 2 answered before")
+		require.ErrorContains(t, err, "stale message: 2 already acked or nacked")
 		require.ErrorIs(t, other.Ack(t.Context(), all...), eventstore.ErrArgument)
 		require.ErrorIs(t, g.Ack(t.Context(), nil), eventstore.ErrArgument)
 		require.NoError(t, g.Ack(t.Context()))

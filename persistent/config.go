@@ -8,43 +8,46 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Config says which group to join. The zero value of each field but Stream and Group is usable.
+// Config selects the group to join and configures the consumer. Only Stream and Group are required.
 type Config struct {
 	Stream, Group string
-	// Where picks the messages that Recv and Run return. The others are acknowledged unseen, so all workers of a group must
-	// have the same filter. In eventstore.AllStreams a link is picked by its own stream and type, and in any other stream
-	// by those of its target. The other messages pass through the window too, so raise Window if they are many.
-	// Default: all messages.
+	// Where filters the messages that Recv and Run deliver. The others are acknowledged without being handled, so all
+	// workers of a group must use the same filter. They still pass through the window, so increase Window if there are
+	// many. A link is matched by its own stream and type on [eventstore.AllStreams], and by those of its target on any
+	// other stream. Default: all messages.
 	Where eventstore.Filter
-	// Window is how many messages the server may send to this client before they are acknowledged. They are all held in
-	// memory. Default: 10.
+	// Window is the maximum number of unacknowledged messages that the server sends to this consumer. They are all held
+	// in memory. Default: 10.
 	Window int
-	// AckEvery is how many acknowledgements are sent together. It is at most Window and 2,000. Fewer are sent after
-	// AckAfter, when the window is full and Recv waits, by Close, and at the end of Run. Default: half of Window.
+	// AckEvery is the number of acks that are sent in one batch, capped at Window and at 2,000. A smaller batch is sent
+	// after AckAfter, when Recv is blocked by a full window, on Close, and when Run returns. Default: half of Window.
 	AckEvery int
-	// AckAfter is the longest time that an acknowledgement waits for others. Default: 10 ms.
+	// AckAfter is the longest that an ack is held back for batching. Default: 10 ms.
 	AckAfter time.Duration
-	// MessageTimeout is the setting of the same name of the group. A retry is never delayed beyond it, because the
-	// server then delivers the message again by itself. Default: 30 s, as in DefaultSettings.
+	// MessageTimeout should equal the group's [Settings.MessageTimeout]. Retries are never delayed beyond it, because
+	// the server would redeliver the message anyway. Default: 30 s, as in [DefaultSettings].
 	MessageTimeout time.Duration
-	// RetryDelay is how long Run waits before it gives a message back whose handler has failed with an error that is
-	// not a NackError. The message stays in the window during that time. With Never it is given back at once. Default:
-	// 100 ms, doubling with each retry up to about 30 s or the MessageTimeout, so that 10 retries last about 75 s.
+	// RetryDelay is how long Run waits before it nacks a message whose handler failed with an error other than a
+	// [NackError]. The message stays in the window meanwhile. [Never] disables the delay. The default is an exponential
+	// backoff from 100 ms to about 30 s or MessageTimeout, with which 10 retries take about 75 s.
 	RetryDelay time.Duration
-	// MaxRetries is the setting of the same name of the group. When a handler of Run fails for the last time, Run parks
-	// the message with the error, which the server would not store. With a smaller number than that of the group, messages
-	// are parked too early. Servers before 4.1 do not report Message.Retries, and park the message themselves.
+	// MaxRetries should equal the group's [Settings.MaxRetries]. Run uses it to recognize the last attempt and park the
+	// message itself, because the server would not record the handler's error. If it is lower than the group's setting,
+	// messages are parked too early. Servers older than 4.1 do not report [Message.Retries], so they park the message
+	// themselves.
 	//
-	// Default: Run asks the server when a handler fails. Over gRPC each user may do that, and over TCP only administrators.
+	// By default Run asks the server for the setting when a handler fails. Any user may do that over gRPC, but only
+	// administrators over TCP.
 	MaxRetries int
-	// StallAfter is the time after which NoticeNotJoined and NoticeWindowFull are reported. Default: 30 s.
+	// StallAfter is how long a stall must last before [NoticeNotJoined] or [NoticeWindowFull] is reported. Default:
+	// 30 s.
 	StallAfter time.Duration
-	// OnNotice is called by Join, Recv and Run, one call at a time. It must not call them.
+	// OnNotice is called by Join, Recv and Run, never concurrently. It must not call any of them.
 	OnNotice func(Notice)
-	// CallOptions are used for each request of the subscription.
+	// CallOptions apply to every request that the subscription makes.
 	CallOptions []eventstore.CallOption
 
-	// Call has options that are applied before CallOptions.
+	// Call holds options that are applied before CallOptions.
 	//
 	// Deprecated: use CallOptions.
 	Call []eventstore.CallOption
@@ -87,9 +90,9 @@ func (c *Config) check(client *eventstore.Client) error {
 	}
 	switch {
 	case c.Window < 1 || c.Window > math.MaxInt32:
-		return argument("Window must be 1 to %d, got %d", math.MaxInt32, c.Window)
+		return argument("Window must be between 1 and %d, got %d", math.MaxInt32, c.Window)
 	case c.MaxRetries < 0:
-		return argument("MaxRetries must be the MaxRetries of the group, or 0, got %d", c.MaxRetries)
+		return argument("MaxRetries must be 0 or the group's MaxRetries, got %d", c.MaxRetries)
 	case c.AckEvery < 1:
 		return argument("AckEvery must be at least 1, got %d", c.AckEvery)
 	case c.AckAfter < 0 || c.MessageTimeout < 0 || c.StallAfter < 0 || c.RetryDelay < 0 && c.RetryDelay != Never:

@@ -15,15 +15,16 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// CreateAndJoin creates a group if it is missing, and joins it. Each process of a service can call it at its start. Leave
-// MessageTimeout and MaxRetries of cfg zero, because s has them.
+// CreateAndJoin creates a group if it does not exist, and joins it. Every instance of a service can call it at startup.
+// Leave MessageTimeout and MaxRetries zero in cfg, because they are taken from s.
 //
-// If the group exists with other settings, CreateAndJoin returns ErrSettingsDiffer and does not join: call Update to change
-// them, or Join to accept them. From is not compared, because it applies only to a new group. A user who may not create
-// groups can join one that exists. If the user may not read its settings, a warning says that they were not compared.
+// If the group exists with different settings, CreateAndJoin returns [ErrSettingsDiffer] without joining. Call [Update]
+// to change the settings, or [Join] to accept them. From is not compared, because it applies only to a new group. A
+// user without permission to create groups can still join an existing one. If the user cannot read its settings either,
+// a warning is logged that they were not compared.
 //
-// A new group on eventstore.AllStreams with cfg.Where gets RawLinks, so that the server does not send each event once more
-// for each link to it.
+// A new group on [eventstore.AllStreams] is created with RawLinks if cfg.Where is set, because the server would
+// otherwise send each event again for every link to it.
 func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Settings) (*Subscription, error) {
 	if err := cfg.takeFrom(c, &s); err != nil {
 		return nil, wrap("join", cfg.Stream, cfg.Group, err)
@@ -46,7 +47,7 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 	}
 	sub, joinErr := join(ctx, c, &cfg)
 	if denied && errors.Is(joinErr, ErrGroupNotFound) {
-		return nil, managed("create group", t.stream, t.group, fmt.Errorf("%w, and the user may not create it: %w", ErrGroupNotFound, err))
+		return nil, managed("create group", t.stream, t.group, fmt.Errorf("%w, and the user has no permission to create it: %w", ErrGroupNotFound, err))
 	}
 	if sub != nil { // links are taken as resolved, with which a filter leaves out the fewest replayed messages
 		sub.settings.given = &groupconfig.Group{Settings: groupconfig.Settings{MaxRetries: s.MaxRetries, ResolveLinks: true}}
@@ -57,7 +58,7 @@ func CreateAndJoin(ctx context.Context, c *eventstore.Client, cfg Config, s Sett
 // takeFrom completes the Config with the settings of its group, and checks both.
 func (c *Config) takeFrom(client *eventstore.Client, s *Settings) error {
 	if c.MessageTimeout != 0 || c.MaxRetries != 0 {
-		return argument("set MessageTimeout and MaxRetries only in the Settings, got %v and %d in the Config", c.MessageTimeout, c.MaxRetries)
+		return argument("MessageTimeout and MaxRetries must be set in Settings only, got %v and %d in Config", c.MessageTimeout, c.MaxRetries)
 	}
 	if err := c.target(client).check(s); err != nil {
 		return err
@@ -73,16 +74,16 @@ func (t target) compare(ctx context.Context, want *Settings, links bool) error {
 	g, knowsFilter, err := t.settingsWithFilter(ctx)
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		t.logger().WarnContext(ctx, "the settings of a group were not compared", slog.Any("err", err))
+		t.logger().WarnContext(ctx, "group settings were not compared", slog.Any("err", err))
 		return nil
 	case err != nil:
-		return fmt.Errorf("read the settings of the group: %w", err)
+		return fmt.Errorf("read the group's settings: %w", err)
 	case g == nil: // joining says so
 		return nil
 	}
 	differences := want.differences(g, links)
 	if knowsFilter && !sameFilter(g.Filter.Where(), want.Where) {
-		differences = append(differences, fmt.Sprintf("Where is %s, which only a new group can change", cmp.Or(g.Filter.String(), "none")))
+		differences = append(differences, fmt.Sprintf("Where is %s, which can only be changed by recreating the group", cmp.Or(g.Filter.String(), "none")))
 	}
 	if len(differences) > 0 {
 		return fmt.Errorf("%w: %s; change the group with Update, or accept it with Join", ErrSettingsDiffer, strings.Join(differences, ", "))

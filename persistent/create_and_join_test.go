@@ -123,7 +123,7 @@ func TestAUserWhoMayNotCreateGroupsJoinsOneThatExists(t *testing.T) {
 			_, err = persistent.CreateAndJoin(ctx, w.client, cfg, settingsWith(func(s *persistent.Settings) { s.MaxRetries = 1 }))
 			require.ErrorIs(t, err, persistent.ErrSettingsDiffer)
 		} else {
-			require.Contains(t, w.log.String(), "the settings of a group were not compared")
+			require.Contains(t, w.log.String(), "group settings were not compared")
 		}
 	})
 }

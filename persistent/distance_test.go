@@ -50,7 +50,7 @@ func TestAClientThatPrefersFollowersManagesGroups(t *testing.T) {
 				require.ErrorIs(t, err, persistent.ErrSettingsDiffer)
 				w.client = onFollower()
 				require.Len(t, w.fail(cfg, errors.New("broken"), nil), 1)
-				require.Contains(t, log.String(), `msg="a message is parked" event=1@`+stream)
+				require.Contains(t, log.String(), `msg="message parked" event=1@`+stream)
 				require.NotContains(t, log.String(), endWarning)
 			})
 		})

@@ -7,39 +7,40 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Errors that concern a group.
+// Errors about a group. Test for them with [errors.Is].
 var (
-	// ErrGroupExists says that the stream already has a group with this name.
+	// ErrGroupExists means that the stream already has a group with this name.
 	ErrGroupExists = errors.New("the group exists")
-	// ErrGroupNotFound says that the stream has no group with this name.
+	// ErrGroupNotFound means that the stream has no group with this name.
 	ErrGroupNotFound = errors.New("group not found")
-	// ErrSettingsDiffer says that CreateAndJoin has found the group with other settings. The text names them.
+	// ErrSettingsDiffer means that CreateAndJoin found an existing group with different settings. The error message
+	// lists the differences.
 	ErrSettingsDiffer = errors.New("the group exists with other settings")
-	// ErrTooManySubscribers says that as many clients have joined the group as its settings allow.
+	// ErrTooManySubscribers means that the group has reached its Settings.MaxSubscribers.
 	ErrTooManySubscribers = errors.New("the group has too many subscribers")
 )
 
-// ErrStale says that messages cannot be acknowledged or given back any more; see StaleError.
+// ErrStale means that messages can no longer be acked or nacked. See [StaleError].
 var ErrStale = errors.New("stale message")
 
-// StaleError is ErrStale with the messages that it is about. Either they were answered before, or the connection that
-// delivered them was lost. In the second case the server delivers them again. The other messages of the same call were
-// answered.
+// StaleError lists the messages that could not be acked or nacked, and matches [ErrStale]. Either they had already been
+// answered, or the connection that delivered them was lost, in which case the server redelivers them. The call
+// succeeded for all other messages.
 type StaleError struct {
 	Messages []*Message
-	Err      error // why the connection was lost, if that has just happened
+	Err      error // why the connection was lost, if that just happened
 }
 
 // Error returns the number of messages and the reason.
 func (e *StaleError) Error() string {
-	s := fmt.Sprintf("%v: %d answered before, or delivered on a lost connection", ErrStale, len(e.Messages))
+	s := fmt.Sprintf("%v: %d already acked or nacked, or delivered on a lost connection", ErrStale, len(e.Messages))
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
 	}
 	return s
 }
 
-// Is makes errors.Is(err, ErrStale) hold.
+// Is reports whether target is [ErrStale].
 func (e *StaleError) Is(target error) bool { return target == ErrStale }
 
 // Unwrap returns Err.

@@ -14,7 +14,7 @@ import (
 
 // connect starts a server, writes three events to the stream orders and creates the group billing for them.
 func connect(ctx context.Context) (client *eventstore.Client, end func()) {
-	srv, err := server.Start(server.Config{}) // a program connects to a server that runs already
+	srv, err := server.Start(server.Config{}) // an application would connect to an existing server
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func Example() {
 	defer func() { _ = sub.Close() }()
 	err = sub.Run(ctx, 1, func(_ context.Context, m *persistent.Message) error {
 		if m.Retries > 3 {
-			return &persistent.NackError{Action: persistent.ActionPark, Reason: "failed three times"}
+			return &persistent.NackError{Action: persistent.ActionPark, Reason: "failed too often"}
 		}
 		fmt.Println(m.Event.Number, m.Event.Type)
 		if m.Event.Type == "shipped" {
@@ -69,7 +69,7 @@ func Example() {
 	// 2 shipped
 }
 
-// A program that receives messages itself acknowledges each one, or gives it back.
+// If you call Recv yourself, you must ack or nack each message.
 func ExampleMessage_Ack() {
 	ctx := context.Background()
 	client, end := connect(ctx)

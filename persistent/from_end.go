@@ -41,8 +41,8 @@ func (t target) createAtEnd(ctx context.Context, s Settings) (err error) {
 	}
 	if s.From.IsEnd() {
 		t.logger().WarnContext(ctx, "a group that starts at End can lose events", slog.String("why",
-			"the user may not read the end of the stream, so until the first checkpoint each restart, election or update moves the group "+
-				"to the new end; let the user read the stream, or set From to an event number or a position"))
+			"the user has no permission to read the stream, so until the first checkpoint each restart, election or update moves the group "+
+				"to the new end; grant read permission, or set From to an event number or a position"))
 	}
 	t.passLastEvent(ctx, s)
 	return nil
@@ -76,7 +76,7 @@ func (t target) updateInPlace(ctx context.Context, s Settings) error {
 	why := "it was created with End by another client or an earlier release"
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		why = "the user may not read where it starts"
+		why = "the user has no permission to read where it starts"
 	case err != nil:
 		return fmt.Errorf("read where the group starts: %w", err)
 	case g != nil && g.Err == nil && !g.From.IsEnd():
@@ -88,7 +88,7 @@ func (t target) updateInPlace(ctx context.Context, s Settings) error {
 		return err
 	}
 	t.logger().WarnContext(ctx, "a group that starts at End can lose events", slog.String("why",
-		why+", so if it had no checkpoint yet, this update has skipped the events that were waiting"))
+		why+", so if it had no checkpoint yet, this update skipped the pending events"))
 	t.passLastEvent(ctx, s)
 	return nil
 }

@@ -69,6 +69,6 @@ func TestAGroupFromAnEndThatTheUserMayNotReadWarns(t *testing.T) {
 		require.Equal(t, []string{"1@$restricted"}, w.drain(w.join(persistent.Config{Stream: "$restricted", Group: group})))
 
 		require.NoError(t, persistent.Update(ctx, w.client, "$restricted", group, fromEnd, operator))
-		require.Equal(t, !w.client.Transport().GRPC(), strings.Contains(w.log.String(), "the user may not read where it starts"))
+		require.Equal(t, !w.client.Transport().GRPC(), strings.Contains(w.log.String(), "the user has no permission to read where it starts"))
 	})
 }

@@ -31,11 +31,11 @@ func TestTroubleIsLogged(t *testing.T) {
 		"no trouble": {run(func() error { return nil }), 0, map[string]int{"level=": 0}},
 		"a panic": {
 			run(func() error { panic("a mistake") }), 2,
-			map[string]int{"notice=Failed": 1, `msg="a message is parked" event=`: 2, `retries=2 err="the handler panicked: a mistake"`: 2},
+			map[string]int{"notice=Failed": 1, `msg="message parked" event=`: 2, `retries=2 err="the handler panicked: a mistake"`: 2},
 		},
 		"the handler parks": {
 			run(func() error { return &persistent.NackError{Action: persistent.ActionPark, Reason: "why"} }), 0,
-			map[string]int{"notice=Failed": 0, "a message is parked": 2},
+			map[string]int{"notice=Failed": 0, "message parked": 2},
 		},
 		"the handler asks for retries": {
 			run(func() error { return &persistent.NackError{Delay: time.Millisecond} }), 0, map[string]int{"notice=Failed": 1},

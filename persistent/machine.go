@@ -99,7 +99,7 @@ func confirmation(ctx context.Context, x *transport.Exchange) (*pb.PersistentSub
 	case messages.SubscriptionDropped:
 		return nil, dropReason(r)
 	}
-	return nil, fmt.Errorf("%w: %s to ConnectToPersistentSubscription", eventstore.ErrProtocol, r.Command)
+	return nil, fmt.Errorf("%w: the reply to ConnectToPersistentSubscription is %s", eventstore.ErrProtocol, r.Command)
 }
 
 func dropReason(r messages.Reply) error {
@@ -227,7 +227,7 @@ func (s *Subscription) handlePending(ctx context.Context, x *transport.Exchange)
 		}
 		return s.retries.Dropped(ctx)
 	}
-	return fmt.Errorf("%w: %s in a persistent subscription", eventstore.ErrProtocol, r.Command)
+	return fmt.Errorf("%w: the server sent %s to a persistent subscription", eventstore.ErrProtocol, r.Command)
 }
 
 const (
@@ -381,7 +381,7 @@ func (s *Subscription) reportFullWindow() {
 	if !stalled {
 		return
 	}
-	err := fmt.Errorf("no message was finished for %v, because handlers hang or messages are not acknowledged", idle.Round(time.Second))
+	err := fmt.Errorf("no message was acked or nacked for %v, because handlers are blocked or Ack is not being called", idle.Round(time.Second))
 	if hasLeft {
 		err = fmt.Errorf("%w; this worker has left the group until one of its handlers returns", err)
 	}

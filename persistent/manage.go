@@ -11,18 +11,21 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Create creates a group on a stream, which need not exist yet. It returns ErrGroupExists when the stream has a group
-// with this name, whatever its settings are. Create, Update and Delete need the rights of an administrator, or from 5.0
-// on those of $ops. They are not sent again when the reply is lost; see eventstore.MaybeApplied.
+// Create creates a group on a stream, which does not have to exist yet. Over gRPC the stream may be
+// [eventstore.AllStreams]. If the stream already has a group with this name, Create returns [ErrGroupExists] regardless
+// of its settings. [CreateAndJoin] combines Create and [Join].
 //
-// Over gRPC the stream may be eventstore.AllStreams. CreateAndJoin is Create and Join in one call.
+// Create, [Update] and [Delete] require an administrator or, since server 5.0, a member of $ops. They are not retried
+// when the reply is lost; see [eventstore.MaybeApplied].
 func Create(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
 	return managed("create group", stream, group, target{c, stream, group, opts}.create(ctx, s))
 }
 
-// Update replaces all settings of a group. The server drops all clients of the group, which then join again. The group
-// continues after its stored checkpoint, and delivers later events again. With From set to End, it keeps the start that it
-// has. A group on eventstore.AllStreams keeps its filter. Over gRPC, Update cannot set StrategyPinnedByCorrelation.
+// Update replaces all settings of a group. The server drops the group's consumers, which rejoin automatically, and
+// resumes from the stored checkpoint, so that later events are redelivered.
+//
+// If From is End, the group keeps its current starting point. A group on [eventstore.AllStreams] keeps its filter. Over
+// gRPC, Update cannot set [StrategyPinnedByCorrelation].
 func Update(ctx context.Context, c *eventstore.Client, stream, group string, s Settings, opts ...eventstore.CallOption) error {
 	return managed("update group", stream, group, target{c, stream, group, opts}.update(ctx, s))
 }
@@ -71,7 +74,7 @@ func (t target) update(ctx context.Context, s Settings) (err error) {
 		return err
 	}
 	if !s.Where.IsZero() {
-		return argument("Update cannot change the filter: leave Where empty to keep it, or delete the group and create it again")
+		return argument("Update cannot change the filter: leave Where empty to keep it, or delete and recreate the group")
 	}
 	if t.isAll() && !s.RawLinks {
 		if s.RawLinks, err = t.needsRawLinks(ctx); err != nil {
@@ -92,8 +95,8 @@ func (t target) sendUpdate(ctx context.Context, s Settings) error {
 	return groupconfig.Send(ctx, t.client, s.request(messages.UpdatePersistentSubscription, t.stream, t.group), ErrGroupNotFound, t.opts...)
 }
 
-// Delete deletes a group with its checkpoint and its parked messages. The subscriptions of its clients end with
-// ErrGroupNotFound.
+// Delete deletes a group, including its checkpoint and parked messages. The subscriptions of its consumers end with
+// [ErrGroupNotFound].
 func Delete(ctx context.Context, c *eventstore.Client, stream, group string, opts ...eventstore.CallOption) error {
 	err := checkNames(c, stream, group)
 	if err == nil {
@@ -112,12 +115,12 @@ func managed(op, stream, group string, err error) error {
 func checkNames(c *eventstore.Client, stream, group string) error {
 	switch {
 	case stream == "":
-		return argument("the name of the stream is empty")
+		return argument("the stream name is empty")
 	case stream == eventstore.AllStreams && (c == nil || !c.Transport().Protocol().GroupsOnAll):
-		return fmt.Errorf("%w: %w: over TCP a group follows a single stream, not %s; connect with kurrentdb:// to a server from 22.10 on",
+		return fmt.Errorf("%w: %w: a group on %s is not available over TCP; connect with kurrentdb:// to server 22.10 or later",
 			eventstore.ErrArgument, errors.ErrUnsupported, stream)
 	case group == "":
-		return argument("the name of the group is empty: a server creates such a group, but no client can join it")
+		return argument("the group name is empty: the server would create the group, but no client could join it")
 	}
 	return nil
 }

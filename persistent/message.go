@@ -11,14 +11,14 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Message is an event that the group has sent to this client. Call Ack when it is processed, or Nack or RetryAfter to
-// give it back, within the MessageTimeout of the group. A Message belongs to the caller and shares memory with others;
-// see ResolvedEvent.Clone.
+// Message is an event that a group has delivered to this consumer. Answer it within the group's MessageTimeout, with
+// Ack once it is processed or with Nack or RetryAfter to reject it. The caller owns a Message, but it shares memory
+// with other messages; see [eventstore.ResolvedEvent.Clone].
 type Message struct {
 	eventstore.ResolvedEvent // Event is nil for a link whose target cannot be read
 
-	// Retries is how often the message was delivered before. Servers before 4.1 do not report it. Servers from 4.1 to
-	// 20.10.1 report 1 for a message that they deliver again after a lost connection.
+	// Retries is the number of earlier deliveries of the message. Servers older than 4.1 do not report it. Servers 4.1
+	// to 20.10.1 report 1 for a message that they redeliver after a lost connection.
 	Retries int
 
 	membership *membership   // that delivered the message
@@ -33,7 +33,7 @@ type Message struct {
 // membership is the time from one confirmation of the server to the loss of its connection.
 type membership struct{ sub *Subscription }
 
-// Ack acknowledges the message: it is processed. It does the same as Subscription.Ack.
+// Ack acknowledges that the message has been processed. See [Subscription.Ack].
 func (m *Message) Ack(ctx context.Context) error {
 	s, err := m.subscription()
 	if err != nil {
@@ -42,7 +42,7 @@ func (m *Message) Ack(ctx context.Context) error {
 	return s.Ack(ctx, m)
 }
 
-// Nack gives the message back. It does the same as Subscription.Nack.
+// Nack rejects the message. See [Subscription.Nack].
 func (m *Message) Nack(ctx context.Context, a Action, reason string) error {
 	s, err := m.subscription()
 	if err != nil {
@@ -51,7 +51,7 @@ func (m *Message) Nack(ctx context.Context, a Action, reason string) error {
 	return s.Nack(ctx, a, reason, m)
 }
 
-// RetryAfter gives the message back after d, to be delivered again. It does the same as Subscription.RetryAfter.
+// RetryAfter asks for the message to be redelivered after d. See [Subscription.RetryAfter].
 func (m *Message) RetryAfter(ctx context.Context, d time.Duration, reason string) error {
 	s, err := m.subscription()
 	if err != nil {
@@ -62,47 +62,27 @@ func (m *Message) RetryAfter(ctx context.Context, d time.Duration, reason string
 
 func (m *Message) subscription() (*Subscription, error) {
 	if m == nil || m.membership == nil {
-		return nil, argument("cannot acknowledge or give back this Message: it does not come from Recv, Messages or Run")
+		return nil, argument("cannot ack or nack this Message: it did not come from Recv, Messages or Run")
 	}
 	return m.membership.sub, nil
 }
 
-// Action says what the server does with a message that is given back.
+// Action tells the server what to do with a nacked message.
 type Action int
 
 // The actions of Nack.
 const (
-	// ActionPark moves the message to the parked messages of the group, where it stays until they are replayed.
+	// ActionPark moves the message to the group's parked (dead-letter) stream, where it stays until it is replayed.
 	ActionPark = Action(messages.NakPark)
-	// ActionRetry delivers the message again at once, or parks it after as many retries as the group allows.
+	// ActionRetry redelivers the message immediately, or parks it if the group's retry limit is reached.
 	ActionRetry = Action(messages.NakRetry)
-	// ActionSkip counts the message as processed.
+	// ActionSkip treats the message as processed.
 	ActionSkip = Action(messages.NakSkip)
-	// ActionStop does the same as ActionSkip: the protocol has this action, but servers do not stop.
+	// ActionStop has the same effect as ActionSkip. The protocol defines it, but servers do not stop.
 	ActionStop = Action(messages.NakStop)
 )
 
-// Older names of the same constants.
-const (
-	// Park is ActionPark.
-	//
-	// Deprecated: use ActionPark.
-	Park = ActionPark
-	// Retry is ActionRetry.
-	//
-	// Deprecated: use ActionRetry.
-	Retry = ActionRetry
-	// Skip is ActionSkip.
-	//
-	// Deprecated: use ActionSkip.
-	Skip = ActionSkip
-	// Stop is ActionStop.
-	//
-	// Deprecated: use ActionSkip, which does the same.
-	Stop = ActionStop
-)
-
-// String returns the name of the constant without its prefix: "Park".
+// String returns the name of the constant without its prefix, such as "Park".
 func (a Action) String() string { return messages.NakAction(a).String() }
 
 // window lists the messages that the server counts as in flight for this client, as far as the client knows, the oldest

@@ -6,80 +6,53 @@ import (
 	"log/slog"
 )
 
-// Kind says what a Notice reports.
+// Kind identifies what a [Notice] reports.
 type Kind int
 
 // The kinds of notices.
 const (
-	// NoticeJoined: the server has confirmed the subscription for the first time.
+	// NoticeJoined means that the server has confirmed the subscription for the first time.
 	NoticeJoined Kind = iota
-	// NoticeLost: the connection was lost, the server dropped the subscription, or more messages arrived than the
-	// window allows. Err says which. Messages that were not acknowledged are delivered again, to this client or
-	// another. Servers from 20.10.2 on count a lost connection as a failure of these messages, and park those that have
-	// no retry left; see Settings.MaxRetries.
+	// NoticeLost means that the connection was lost, the server dropped the subscription, or the window overflowed. Err
+	// says which. Unacknowledged messages are redelivered to this consumer or another. Since 20.10.2, servers count a
+	// lost connection as a failure of these messages and park those that have no retries left; see
+	// [Settings.MaxRetries].
 	NoticeLost
-	// NoticeRejoined: the server has confirmed the subscription again.
+	// NoticeRejoined means that the server has confirmed the subscription again.
 	NoticeRejoined
-	// NoticeNotJoined: the server has not confirmed for Config.StallAfter, or the group has no room. Err says which.
-	// The subscription keeps trying. There is one such notice after each loss.
+	// NoticeNotJoined means that the server has not confirmed a rejoin within Config.StallAfter, or has refused it, for
+	// example because the group is full. Err says which. The subscription keeps retrying, and sends this notice at most
+	// once after each NoticeLost.
 	NoticeNotJoined
-	// NoticeWindowFull: the window is full, and for Config.StallAfter no message was acknowledged or given back.
-	// Handlers hang, or Ack was not called. The server sends nothing until that changes. The notice is not repeated
-	// until a message is acknowledged or given back.
+	// NoticeWindowFull means that the window is full and no message has been acked or nacked for Config.StallAfter,
+	// because handlers are blocked or Ack is not being called. The server sends nothing more until a message is
+	// answered, and the notice is not repeated before then.
 	NoticeWindowFull
-	// NoticeFailed: a handler of Run returned an error that is not a NackError, or panicked. Err is that error. The
-	// message was given back. If that was its last retry, it is parked; see Config.MaxRetries.
+	// NoticeFailed means that a handler of Run panicked or returned an error other than a NackError, which is in Err.
+	// The message was nacked, and parked if that was its last retry; see [Config.MaxRetries].
 	NoticeFailed
-	// NoticeNoStream: the stream does not exist yet. The subscription waits for its first event. If a projection of the
-	// server writes the stream, as that of a category, Err names the options that start the projection. The notice is not
-	// repeated while this lasts.
+	// NoticeNoStream means that the stream does not exist yet, so the subscription is waiting for its first event. If
+	// the stream is written by a server projection, as category streams are, Err names the server options that enable
+	// the projection. The notice is not repeated while the stream is missing.
 	NoticeNoStream
 )
 
-// Older names of the same constants.
-const (
-	// Joined is NoticeJoined.
-	//
-	// Deprecated: use NoticeJoined.
-	Joined = NoticeJoined
-	// Lost is NoticeLost.
-	//
-	// Deprecated: use NoticeLost.
-	Lost = NoticeLost
-	// Rejoined is NoticeRejoined.
-	//
-	// Deprecated: use NoticeRejoined.
-	Rejoined = NoticeRejoined
-	// NotJoined is NoticeNotJoined.
-	//
-	// Deprecated: use NoticeNotJoined.
-	NotJoined = NoticeNotJoined
-	// WindowFull is NoticeWindowFull.
-	//
-	// Deprecated: use NoticeWindowFull.
-	WindowFull = NoticeWindowFull
-	// Failed is NoticeFailed.
-	//
-	// Deprecated: use NoticeFailed.
-	Failed = NoticeFailed
-)
-
-// String returns the name of the constant without its prefix: "Joined".
+// String returns the name of the constant without its prefix, such as "Joined".
 func (k Kind) String() string {
 	return [...]string{"Joined", "Lost", "Rejoined", "NotJoined", "WindowFull", "Failed", "NoStream"}[k]
 }
 
-// Notice reports a change of the subscription that is not a message.
+// Notice reports a change in the state of a subscription. See [Config.OnNotice].
 type Notice struct {
 	Kind          Kind
 	Stream, Group string
 	Err           error
-	Message       *Message // of NoticeFailed
-	InFlight      int      // messages that were delivered and not answered
-	Unsent        int      // of NoticeLost: acknowledgements that were not sent; their messages are delivered again
+	Message       *Message // for NoticeFailed: the message that failed
+	InFlight      int      // messages that were delivered but not yet acked or nacked
+	Unsent        int      // for NoticeLost: acks that were not sent, so that their messages are redelivered
 }
 
-// String returns the notice in one line.
+// String formats the notice on one line.
 func (n Notice) String() string {
 	s := fmt.Sprintf("%v %q", n.Kind, n.Stream+"::"+n.Group)
 	if n.InFlight > 0 {
@@ -143,7 +116,7 @@ func (s *Subscription) logGivenBack(a Action, reason string, all []*Message) {
 	for _, m := range all {
 		switch {
 		case a == ActionPark, a == ActionRetry && s.isLastRetry(m, s.settings.last.Load()):
-			s.loggerOf(m).Warn("a message is parked", slog.Int("retries", m.Retries), slog.String("err", reason))
+			s.loggerOf(m).Warn("message parked", slog.Int("retries", m.Retries), slog.String("err", reason))
 		case a == ActionRetry:
 			s.logProblem(Notice{Kind: NoticeFailed, Err: errors.New(reason), Message: m})
 		}

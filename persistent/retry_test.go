@@ -53,7 +53,7 @@ func TestAFailingHandlerBacksOffAndParksWithItsError(t *testing.T) {
 			require.Less(t, pause, 30*time.Second)
 		}
 		require.Equal(t, []string{parkedByWorker + "kein Kunde: ü"}, w.parkedReasons(stream))
-		require.Equal(t, 1, strings.Count(w.log.String(), "a message is parked"))
+		require.Equal(t, 1, strings.Count(w.log.String(), "message parked"))
 	})
 }
 

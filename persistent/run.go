@@ -11,12 +11,12 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 )
 
-// NackError is returned by a handler of Run or RunEvents to say what the server does with the message. After any other
-// error the message is delivered again, or parked when it has no retry left.
+// NackError is an error that a handler of Run or RunEvents returns to choose what the server does with the message.
+// After any other error the message is retried, or parked if it has no retries left.
 type NackError struct {
 	Action Action        // default: ActionRetry
-	Reason string        // the server stores it if the message is parked
-	Delay  time.Duration // before an ActionRetry, as in RetryAfter; at most Config.MessageTimeout
+	Reason string        // stored by the server if the message is parked
+	Delay  time.Duration // delay of an ActionRetry, as in RetryAfter; capped at Config.MessageTimeout
 }
 
 // Error returns the action and the reason.
@@ -32,15 +32,19 @@ func (e *NackError) action() Action {
 // PanicError is the error of a handler that panicked.
 type PanicError = eventstore.PanicError
 
-// Run calls h for each message, on as many goroutines as there are workers. When h returns nil, the message is
-// acknowledged. When it returns a *NackError, the message is given back as that says. After any other error, and after
-// a panic, the message is delivered again after Config.RetryDelay, or parked with the error if it has no retry left. h
-// must not acknowledge the message itself or give it back. With several workers the order of the messages is lost.
+// Run calls h for each message, using the given number of worker goroutines. With more than one worker, messages are
+// not handled in order. Run answers each message according to the result of h, so h must not ack or nack it:
 //
-// Run returns nil when ctx ends or Close is called, and an error when the subscription ends. ctx is also the context of
-// h. Run waits for the calls of h that have begun, and sends the acknowledgements that wait. If h returns an error
-// after ctx has ended, its message does not count as failed, unless the error is a *NackError: the next Recv or Run
-// gets the message again, and Close leaves it to other clients.
+//   - If h returns nil, the message is acked.
+//   - If h returns a [*NackError], the message is nacked as the error specifies.
+//   - If h returns any other error or panics, the message is retried after [Config.RetryDelay], or parked with the
+//     error if it has no retries left.
+//
+// Run returns nil when ctx is done or Close is called, and an error if the subscription ends for another reason. Before
+// returning, it waits for running calls of h and sends the pending acks.
+//
+// The context of h is derived from ctx. An error other than a *NackError that h returns after ctx is done does not
+// count as a failure: the next Recv or Run receives the message again, and Close releases it to other consumers.
 func (s *Subscription) Run(ctx context.Context, workers int, h func(ctx context.Context, m *Message) error) error {
 	switch {
 	case workers < 1:
@@ -78,9 +82,8 @@ func (s *Subscription) Run(ctx context.Context, workers int, h func(ctx context.
 	return failure
 }
 
-// RunEvents is Run with a handler that takes the event of the message, as the handler of a listener does. The same
-// function can handle the events of a listener.New and of a persistent subscription. A *NackError that it returns is an
-// ordinary error for a listener.
+// RunEvents is like [Subscription.Run], but h receives only the event, so that you can use the same handler for a
+// listener and for a persistent subscription. A listener treats a [*NackError] like any other error.
 func (s *Subscription) RunEvents(ctx context.Context, workers int, h func(ctx context.Context, e eventstore.ResolvedEvent) error) error {
 	if h == nil {
 		return s.Run(ctx, workers, nil)

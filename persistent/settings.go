@@ -13,115 +13,95 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Strategy decides which client of a group receives an event.
+// Strategy determines which consumer of a group receives an event.
 type Strategy string
 
-// The strategies that servers know.
+// The strategies that servers support.
 const (
-	// StrategyRoundRobin sends events to all clients in turn, and leaves out a client whose window is full.
+	// StrategyRoundRobin sends events to the consumers in turn, skipping any whose window is full.
 	StrategyRoundRobin Strategy = "RoundRobin"
-	// StrategyDispatchToSingle sends all events to one client until its window is full, and from then on to the next
-	// one.
+	// StrategyDispatchToSingle sends all events to one consumer until its window is full, and then moves on to the
+	// next.
 	StrategyDispatchToSingle Strategy = "DispatchToSingle"
-	// StrategyPinned sends all events of the same source stream to the same client, until a client joins or leaves.
-	// For a link, the stream of its target counts. So use it with a stream such as $ce-order.
+	// StrategyPinned sends all events of a source stream to the same consumer, until a consumer joins or leaves. The
+	// source of a link is the stream of its target, which makes this strategy useful for streams such as $ce-order.
 	StrategyPinned Strategy = "Pinned"
-	// StrategyPinnedByCorrelation sends all events with the same $correlationId to the same client. It needs a server
-	// from 20.6 on.
+	// StrategyPinnedByCorrelation sends all events with the same $correlationId to the same consumer. It requires
+	// server 20.6 or later.
 	StrategyPinnedByCorrelation Strategy = "PinnedByCorrelation"
 )
 
-// Older names of the same constants.
-const (
-	// RoundRobin is StrategyRoundRobin.
-	//
-	// Deprecated: use StrategyRoundRobin.
-	RoundRobin = StrategyRoundRobin
-	// DispatchToSingle is StrategyDispatchToSingle.
-	//
-	// Deprecated: use StrategyDispatchToSingle.
-	DispatchToSingle = StrategyDispatchToSingle
-	// Pinned is StrategyPinned.
-	//
-	// Deprecated: use StrategyPinned.
-	Pinned = StrategyPinned
-	// PinnedByCorrelation is StrategyPinnedByCorrelation.
-	//
-	// Deprecated: use StrategyPinnedByCorrelation.
-	PinnedByCorrelation = StrategyPinnedByCorrelation
-)
-
-// Never switches off a time of Settings, and Config.RetryDelay.
+// Never disables a duration in [Settings], or [Config.RetryDelay].
 const Never time.Duration = -1
 
 // longestTimeout is the longest MessageTimeout that servers have. It is 24 days.
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
-// Settings are the settings of a group, as Create and Update take them. Begin with DefaultSettings: with most zero
-// values the group would deliver nothing, so that they are refused.
+// Settings holds the server-side settings of a group for [Create] and [Update]. Start from [DefaultSettings], because
+// most zero values would keep the group from delivering anything and are rejected.
 //
-// Package admin reads the settings of an existing group, as admin.GroupSettings. Its method ForCreate returns them as
+// To read the settings of an existing group, use package admin, whose GroupSettings.ForCreate converts them to
 // Settings.
 type Settings struct {
-	// From is the first event that the group delivers: Start, End (only new events), or At or After an event number.
+	// From is the first event that the group delivers: Start, End (new events only), or At or After an event number.
 	// Default: Start.
 	//
-	// Create replaces End with the present end of the stream, and Update keeps that. A server would move a group that is
-	// stored with End to the new end at each restart, until its first checkpoint. If the user may not read the end, Create
-	// and Update log a warning.
+	// Create replaces End with the current end of the stream, and Update preserves that, because a server moves a group
+	// stored with End to the new end at every restart until its first checkpoint. If the user has no permission to read
+	// the stream, Create and Update log a warning.
 	//
-	// For eventstore.AllStreams it is AtPosition instead of an event number. Servers cannot begin after a position, so
-	// with AfterPosition the group delivers the event at the position too. Use the position of an event: a server accepts
-	// other numbers, such as a position plus one, but then drops each consumer.
+	// For [eventstore.AllStreams], use AtPosition instead of an event number. Servers cannot start after a position, so
+	// AfterPosition delivers the event at that position too. The position must be that of an event: a server accepts
+	// other values, such as a position plus one, but then drops every consumer.
 	From eventstore.Checkpoint
-	// RawLinks delivers links as they are. Default: a link is delivered with the event that it points to.
+	// RawLinks disables link resolution. By default a link is delivered together with its target.
 	RawLinks bool
-	// MessageTimeout is how long the server waits for the acknowledgement of a message before it delivers the message
-	// again. Servers check it once a second. The time begins when the server sends the message, not when Recv returns
-	// it, so that it must be long enough to process a whole window. Default: 30 s.
+	// MessageTimeout is how long the server waits for an ack before it redelivers a message, which it checks once per
+	// second. The timeout starts when the server sends the message, not when Recv returns it, so it must be long enough
+	// to process a whole window. Default: 30 s.
 	//
-	// Never is sent as the longest timeout that servers have, 24 days. Other clients may create a group with 0. Only
-	// servers from 4.1 to 5.x take 0 as no limit. Other servers deliver each message again after a second, and park it
-	// while its handler still works. Update repairs such a group.
+	// [Never] is sent as 24 days, the longest timeout that servers support. Other clients may create a group with a
+	// timeout of 0, which only servers 4.1 to 5.x treat as unlimited. All others redeliver each message after a second
+	// and park it while its handler is still running. Update repairs such a group.
 	MessageTimeout time.Duration
-	// MaxRetries is how often a message is delivered again before it is parked. With 0 the first failure parks it.
+	// MaxRetries is how many times a message is redelivered before it is parked. With 0, the first failure parks it.
 	// Default: 10.
 	//
-	// Use at least 1. Servers from 20.10.2 on count a lost connection as a failure of each message that was in flight
-	// on it, even when no handler has seen the message. With 0, a worker that crashes parks messages. These servers
-	// also stop at the first message that they park for this reason: they deliver the others of the connection again
-	// only after MessageTimeout. Close parks no message, but it uses up a retry of each one in flight.
+	// Use at least 1. Since 20.10.2, servers count a lost connection as a failure of every message in flight on it,
+	// even if no handler has seen the message, so with 0 a crashing worker parks messages. These servers also stop at
+	// the first message that they park for this reason, and redeliver the connection's other messages only after
+	// MessageTimeout. Close never parks a message, but uses up one retry of each message in flight.
 	MaxRetries int
-	// Buffer is how many events the server holds for the group, with those in flight. It must be larger than the
-	// windows of all clients and ReadBatch together, or the windows are never full. Default: 500.
+	// Buffer is the number of events that the server holds for the group, including those in flight. It must exceed the
+	// sum of ReadBatch and the windows of all consumers, or the windows never fill up. Default: 500.
 	Buffer int
-	// ReadBatch is how many events the server reads at a time. It must be less than Buffer. Servers read no more than
-	// 100. Default: 20.
+	// ReadBatch is the number of events that the server reads at a time. It must be less than Buffer, and servers cap
+	// it at 100. Default: 20.
 	ReadBatch int
-	// LiveBuffer is how many new events the server holds while it still reads older ones. Default: 500.
+	// LiveBuffer is the number of live events that the server holds while it is still catching up. Default: 500.
 	LiveBuffer int
-	// CheckpointAfter, CheckpointMin and CheckpointMax say when the server stores the checkpoint of the group: after
-	// CheckpointAfter if at least CheckpointMin events were processed since the last time, and at once after
-	// CheckpointMax events. A server that is started again continues after the stored checkpoint, and delivers later
-	// events again. With CheckpointAfter Never only CheckpointMax counts. Default: 2 s, 10 and 1000.
+	// CheckpointAfter, CheckpointMin and CheckpointMax control when the server saves the group's checkpoint: after
+	// CheckpointAfter if at least CheckpointMin events have been processed since the last save, and immediately after
+	// CheckpointMax events. If CheckpointAfter is Never, only CheckpointMax applies. A restarted server resumes from
+	// the saved checkpoint and redelivers later events. Default: 2 s, 10 and 1000.
 	CheckpointAfter              time.Duration
 	CheckpointMin, CheckpointMax int
-	// MaxSubscribers is how many clients may join the group. 0 is no limit, the default.
+	// MaxSubscribers is the maximum number of consumers. Default: 0, which means no limit.
 	MaxSubscribers int
-	// Strategy decides which client receives an event. Default: StrategyRoundRobin.
+	// Strategy determines which consumer receives an event. Default: StrategyRoundRobin.
 	Strategy Strategy
-	// ExtraStatistics makes the server measure how long messages take.
+	// ExtraStatistics makes the server measure the processing time of messages.
 	ExtraStatistics bool
-	// Where makes the server filter a group on eventstore.AllStreams. Use Config.Where instead, because such a group loses
-	// events: the server moves its checkpoint past events that it has not delivered yet, and skips them after a restart, an
-	// election or an Update. Creating or joining such a group logs a warning.
+	// Where makes the server filter a group on [eventstore.AllStreams]. Prefer [Config.Where], because a group with a
+	// server-side filter can lose events: the server advances its checkpoint past events that it has not delivered yet,
+	// and skips them after a restart, an election or an Update. Creating or joining such a group logs a warning.
 	//
-	// Only Create takes a filter, and it implies RawLinks. Servers have no groups on an index, so an index and
-	// eventstore.Category are refused.
+	// Only Create accepts a filter, which implies RawLinks. Indexes and [eventstore.Category] are rejected, because
+	// servers do not support groups on an index.
 	Where eventstore.Filter
 }
 
-// DefaultSettings returns the default of each setting.
+// DefaultSettings returns Settings in which every field has its default value.
 func DefaultSettings() Settings {
 	return Settings{
 		MessageTimeout: 30 * time.Second, MaxRetries: 10,
@@ -146,17 +126,17 @@ func (s *Settings) check(stream string) error {
 	refuse(isPosition && !onAll, "From must be an event number, got the position %q", s.From)
 	refuse(isNumber && onAll, "From must be a position in %s, got the event number %q", stream, s.From)
 	refuse(position.Commit < 0 || position.Prepare < 0, "From must not be negative, got %q", s.From)
-	refuse(!onAll && !s.Where.IsZero(), "Where needs a group on %s: set Config.Where of the workers instead", eventstore.AllStreams)
+	refuse(!onAll && !s.Where.IsZero(), "Where requires a group on %s: set Config.Where in the workers instead", eventstore.AllStreams)
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
 	}
 	category := filters.CategoryOf(&s.Where)
 	refuse(onAll && category != "",
-		"Where must not be a Category, because a server cannot apply that to a group: set Category(%q) as Config.Where of the workers", category)
+		"Where must not be a Category, because a server cannot apply that to a group: set Category(%q) as Config.Where in the workers", category)
 	followed := cmp.Or(filters.IndexOf(stream, &s.Where).Name, stream)
 	refuse(index.IsName(followed), "a group cannot follow the index %q, because the server would deliver nothing: "+
-		"create it on %s, and pick its events with Config.Where", followed, eventstore.AllStreams)
-	refuse(isNumber && number < 0, "From must not be negative, got %q: servers take it as End", s.From)
+		"create it on %s, and filter its events with Config.Where", followed, eventstore.AllStreams)
+	refuse(isNumber && number < 0, "From must not be negative, got %q: servers treat it as End", s.From)
 	refuse(isNumber && s.From.Exclusive() && number == math.MaxInt64, "From must be less than the largest event number, got %q", s.From)
 	for _, d := range []struct {
 		name string
@@ -172,12 +152,12 @@ func (s *Settings) check(stream string) error {
 		why  string
 	}{
 		{"MaxRetries", s.MaxRetries, 0, "0 parks a message at its first failure, which can be a lost connection"},
-		{"Buffer", s.Buffer, 1, "with less the server delivers nothing"},
-		{"ReadBatch", s.ReadBatch, 1, "with less the server reads nothing"},
-		{"LiveBuffer", s.LiveBuffer, 1, "with less this group and those that are created after it deliver nothing"},
-		{"CheckpointMin", s.CheckpointMin, 1, "with less the server stores the same checkpoint again and again"},
-		{"CheckpointMax", s.CheckpointMax, 1, "with less the server stores a checkpoint for every message"},
-		{"MaxSubscribers", s.MaxSubscribers, 0, "0 is no limit"},
+		{"Buffer", s.Buffer, 1, "otherwise the server delivers nothing"},
+		{"ReadBatch", s.ReadBatch, 1, "otherwise the server reads nothing"},
+		{"LiveBuffer", s.LiveBuffer, 1, "otherwise this group and all groups created after it deliver nothing"},
+		{"CheckpointMin", s.CheckpointMin, 1, "otherwise the server saves the same checkpoint repeatedly"},
+		{"CheckpointMax", s.CheckpointMax, 1, "otherwise the server saves a checkpoint for every message"},
+		{"MaxSubscribers", s.MaxSubscribers, 0, "0 means no limit"},
 	} {
 		refuse(n.n < n.min, "%s must be at least %d, got %d: %s", n.name, n.min, n.n, n.why)
 		refuse(n.n > math.MaxInt32, "%s must be at most %d, got %d", n.name, math.MaxInt32, n.n)

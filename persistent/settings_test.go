@@ -23,7 +23,7 @@ func TestBadSettingsAreRefused(t *testing.T) {
 		"ReadBatch must be at least 1, got -1":                   func(s *persistent.Settings) { s.ReadBatch = -1 },
 		"Buffer must be at least 1, got 0":                       func(s *persistent.Settings) { s.Buffer = 0 },
 		"LiveBuffer must be at least 1, got 0":                   func(s *persistent.Settings) { s.LiveBuffer = 0 },
-		"those that are created after it deliver nothing":        func(s *persistent.Settings) { s.LiveBuffer = -1 },
+		"all groups created after it deliver nothing":            func(s *persistent.Settings) { s.LiveBuffer = -1 },
 		"MaxRetries must be at least 0, got -1":                  func(s *persistent.Settings) { s.MaxRetries = -1 },
 		"MaxSubscribers must be at least 0, got -1":              func(s *persistent.Settings) { s.MaxSubscribers = -1 },
 		"CheckpointMin must be at least 1, got 0":                func(s *persistent.Settings) { s.CheckpointMin = 0 },
@@ -57,9 +57,9 @@ func TestBadSettingsAreRefused(t *testing.T) {
 
 func TestBadNamesAreRefused(t *testing.T) {
 	for says, names := range map[string][2]string{
-		"the name of the stream is empty": {"", group},
-		"not $all":                        {eventstore.AllStreams, group},
-		"no client can join it":           {stream, ""},
+		"the stream name is empty":                  {"", group},
+		"a group on $all is not available over TCP": {eventstore.AllStreams, group},
+		"no client could join it":                   {stream, ""},
 	} {
 		_, joined := persistent.Join(t.Context(), nil, persistent.Config{Stream: names[0], Group: names[1]})
 		for _, err := range []error{
@@ -76,7 +76,7 @@ func TestBadNamesAreRefused(t *testing.T) {
 
 func TestBadConfigsAreRefused(t *testing.T) {
 	for says, cfg := range map[string]persistent.Config{
-		"Window must be 1 to":            {Window: -1},
+		"Window must be between 1 and":   {Window: -1},
 		"AckEvery must be at least 1":    {AckEvery: -1},
 		"durations must not be negative": {StallAfter: -1},
 		"AckAfter must be less":          {AckAfter: 30 * time.Second},

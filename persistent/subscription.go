@@ -21,8 +21,38 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Subscription receives the messages that a group sends to this client. Its methods are safe for concurrent use. When
-// several goroutines call Recv, one at a time waits for the server.
+// Subscription receives the messages that a group sends to this consumer. Its methods are safe for concurrent use. If
+// several goroutines call Recv, they take turns waiting for the server.
+//
+// # States
+//
+// A Subscription is a state machine that is driven by Recv. It has no goroutine of its own, only timers for acks and
+// delayed retries.
+//
+//	joining  asks the server to join the group, with a new correlation ID
+//	joined   receives messages and sends acks
+//	ended    final
+//
+//	joining -> joined   the server confirmed
+//	joining -> joining  the connection was lost or the server did not reply;
+//	                    on a rejoin also when the group is full, because the
+//	                    server may still be counting the old connection
+//	joining -> ended    the group does not exist, access was denied, the
+//	                    credentials are wrong, the group is full on the first
+//	                    join, or the retry limit was reached
+//	joined  -> joining  the connection was lost, the window overflowed, or the
+//	                    server dropped the subscription without a reason, as it
+//	                    does when the group is updated or deleted and when the
+//	                    node is no longer the leader
+//	joined  -> ended    access was denied, the credentials are wrong, the server
+//	                    sent an invalid message, or it stopped the group because
+//	                    the stream is hard-deleted
+//	any     -> ended    the subscription or the client was closed
+//
+// Whenever the subscription returns to joining, the server takes back all unacknowledged messages. The subscription
+// discards buffered messages and unsent acks, and reports [NoticeLost] with the counts. Ack and Nack return [ErrStale]
+// for messages that were delivered earlier. If the group was deleted, the next attempt to join fails with
+// [ErrGroupNotFound].
 type Subscription struct {
 	target
 	cfg      Config
@@ -80,27 +110,22 @@ type Subscription struct {
 	reminders    [NoticeNoStream + 1]throttle.Reminder
 }
 
-// Group is a Subscription.
-//
-// Deprecated: use Subscription.
-type Group = Subscription
-
-// Stats has counters of a subscription.
+// Stats is a snapshot of a subscription's state and counters.
 type Stats struct {
 	Joined    bool
 	Rejoins   int64
-	InFlight  int // messages that Recv returned and that are not answered
-	Buffered  int // messages that wait for Recv
-	Queued    int // acks that are not sent yet
+	InFlight  int // messages that Recv returned and that have not been acked or nacked
+	Buffered  int // messages waiting for Recv
+	Queued    int // acks that have not been sent yet
 	Delivered int64
-	Filtered  int64 // messages that Config.Where has left out; they count neither as Delivered nor as Acked
+	Filtered  int64 // messages that did not match Config.Where; not included in Delivered or Acked
 	Acked     int64
 	Nacked    int64
-	Stale     int64 // acks and nacks that were refused with ErrStale, or not sent before the connection was lost
+	Stale     int64 // acks and nacks that failed with ErrStale, or were still unsent when the connection was lost
 }
 
-// Join joins a group and returns when the server has confirmed. It waits until ctx ends. It fails at once when the
-// server replies with ErrGroupNotFound, ErrTooManySubscribers or eventstore.ErrAccessDenied.
+// Join joins an existing group, blocking until the server confirms or ctx is done. It does not retry after
+// [ErrGroupNotFound], [ErrTooManySubscribers] or [eventstore.ErrAccessDenied].
 func Join(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
 	if err := cfg.check(c); err != nil {
 		return nil, wrap("join", cfg.Stream, cfg.Group, err)
@@ -131,10 +156,12 @@ func (s *Subscription) wrap(op string, err error) error {
 	return wrap(op, s.cfg.Stream, s.cfg.Group, err)
 }
 
-// Recv returns the next message, and waits for it until ctx ends. An error of ctx does not end the subscription. Every
-// other error is final, and each later call returns it again. When the connection is lost, Recv joins the group again
-// and goes on. When the stream is deleted for ever, servers from 21.6 on may stop the group, and Recv returns
-// eventstore.ErrStreamDeleted. Otherwise Recv waits, although no new event can come.
+// Recv returns the next message, blocking until there is one or ctx is done. It rejoins the group automatically after a
+// lost connection. A context error leaves the subscription usable. Any other error is permanent, and later calls return
+// it again.
+//
+// If the stream is hard-deleted, servers since 21.6 may stop the group, and Recv returns [eventstore.ErrStreamDeleted].
+// Otherwise it keeps waiting, although no more events can arrive.
 func (s *Subscription) Recv(ctx context.Context) (*Message, error) {
 	if ctx.Err() == nil {
 		if m := s.nextReady(); m != nil { // the usual case
@@ -217,8 +244,8 @@ func (s *Subscription) checkProgress() {
 	}
 }
 
-// Messages returns the messages as a sequence. Its last pair has the error that ended it, of ctx or of the
-// subscription.
+// Messages returns an iterator that calls [Subscription.Recv] repeatedly. It stops after yielding the first error,
+// which comes from ctx or from the subscription.
 func (s *Subscription) Messages(ctx context.Context) iter.Seq2[*Message, error] {
 	return func(yield func(*Message, error) bool) {
 		for {
@@ -230,7 +257,7 @@ func (s *Subscription) Messages(ctx context.Context) iter.Seq2[*Message, error] 
 	}
 }
 
-// Stats returns the counters of the subscription.
+// Stats returns a snapshot of the subscription's state and counters.
 func (s *Subscription) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,10 +269,11 @@ func (s *Subscription) Stats() Stats {
 	return stats
 }
 
-// Close leaves the group. It sends the acknowledgements that wait and gives back the messages whose retry is delayed.
-// The server then delivers all messages that were not acknowledged to other clients. Close waits up to 2 s for the
-// server to receive the last acknowledgements. An error says that they may be lost, and then their messages are
-// delivered again. A Recv that waits returns eventstore.ErrClosed. Calling Close again does nothing.
+// Close leaves the group, after which the server redelivers all unacknowledged messages to other consumers. It first
+// sends the pending acks and delayed nacks, and waits up to 2 s for the server to receive them. An error means that
+// they may have been lost, in which case their messages are redelivered too.
+//
+// A blocked Recv returns [eventstore.ErrClosed]. Calling Close again has no effect.
 func (s *Subscription) Close() error {
 	s.mu.Lock()
 	if s.err == nil {

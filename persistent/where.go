@@ -23,11 +23,11 @@ func checkWhere(where eventstore.Filter) error {
 	}
 	m, err := where.Message()
 	if name := index.Of(m); name != "" && index.IsUserDefined(name) {
-		return argument("only the server can evaluate the index %q, so it cannot be the Where of a worker: use a prefix or a Category", name)
+		return argument("only the server can evaluate the index %q, so it cannot be used in Config.Where: use a prefix or a Category", name)
 	}
 	if err == nil {
 		if err = where.CheckMatch(); err != nil {
-			return fmt.Errorf("a worker applies its Where itself: %w", err)
+			return fmt.Errorf("the client evaluates Config.Where itself: %w", err)
 		}
 	}
 	return err
@@ -83,11 +83,11 @@ func (t target) needsRawLinks(ctx context.Context) (bool, error) {
 		g, err = groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
 		if filtered = g != nil && !g.ResolveLinks; filtered {
 			t.logger().WarnContext(ctx, "a group keeps RawLinks", slog.String("why",
-				"a group with a server-side filter needs them, and the user may not read whether it has one; update it as an administrator"))
+				"a server-side filter requires it, and the user has no permission to check whether the group has one; update it as an administrator"))
 		}
 	}
 	if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
-		return false, fmt.Errorf("read the filter of the group: %w", err)
+		return false, fmt.Errorf("read the group's filter: %w", err)
 	}
 	return filtered, nil
 }

@@ -52,7 +52,7 @@ func Example() {
 	// 1 after
 }
 
-// A filter picks the streams of all accounts. The server applies it, so that other events are not sent.
+// This subscription selects the events of all accounts. The server applies the filter, so other events are never sent.
 func ExampleConfig_where() {
 	ctx := context.Background()
 	srv, err := server.Start(server.Config{})

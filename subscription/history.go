@@ -56,7 +56,7 @@ func (s *Subscription) checkHistory(ctx context.Context) error {
 	}
 	if s.reported != s.trail.Mark {
 		s.reported = s.trail.Mark
-		s.client.Logger().WarnContext(ctx, "a subscription has found other events before its checkpoint", slog.Any("err", err))
+		s.client.Logger().WarnContext(ctx, "the history before a subscription's checkpoint has changed", slog.Any("err", err))
 		s.notify(NoticeBeyond, err)
 	}
 	return ctx.Err() // OnNotice may have ended it, to get no further event
@@ -115,7 +115,7 @@ func (s *Subscription) checkPastEnd(ctx context.Context) error {
 	}
 	s.pastEndChecked = true
 	if pastEnd && !s.pastEnd {
-		s.notify(NoticeBeyond, fmt.Errorf("%w: it is %q, and the end is %q", ErrBeyondEnd, s.from, s.confirmed))
+		s.notify(NoticeBeyond, fmt.Errorf("%w: the checkpoint is %q, but the stream ends at %q", ErrBeyondEnd, s.from, s.confirmed))
 	}
 	s.pastEnd = pastEnd
 	return nil

@@ -21,7 +21,7 @@ import (
 
 type state int
 
-// The package comment describes the states. A subscription has ended when its err is set.
+// The comment of Subscription describes the states. A subscription has ended when its err is set.
 const (
 	subscribing state = iota
 	reading

@@ -7,39 +7,37 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// Stats has the state and the counters of a subscription.
+// Stats is a snapshot of a subscription's state and counters.
 type Stats struct {
-	// Live is true when Recv has returned all stored events and the subscription receives new ones as they are written.
-	// NoticeCaughtUp and NoticeFellBehind report its changes.
+	// Live is true when Recv has returned all stored events and the subscription is receiving live ones. NoticeCaughtUp
+	// and NoticeFellBehind report when it changes.
 	Live bool
-	// Lag is how many events Recv has not returned yet, as far as the client knows. It is -1 when the client does not
-	// know:
+	// Lag is the number of known events that Recv has not returned yet, or -1 if it is unknown:
 	//
-	//   - While the subscription receives new events, Lag is Buffered.
-	//   - While it reads a stream, or has lost the connection, Lag is the number of event numbers from the checkpoint to
-	//     End. This counts deleted events and events that the filter does not pick. It does not count events that were
-	//     written after the last page.
-	//   - While it reads AllStreams, or has lost the connection, Lag is -1, because positions do not count events. The
-	//     difference between the Commit of End and that of the checkpoint is a number of bytes in the log, and shows the
-	//     progress.
+	//   - While the subscription is receiving live events, Lag equals Buffered.
+	//   - While it is catching up or reconnecting on a single stream, Lag is the distance from the checkpoint to End in
+	//     event numbers. This includes deleted and filtered events, but not events written since the last page was
+	//     read.
+	//   - While it is catching up or reconnecting on $all, Lag is -1, because positions do not count events. To measure
+	//     progress in bytes of the log, subtract the checkpoint's Commit from that of End.
 	Lag int64
-	// End is the end of the stream, as far as the client knows from the confirmation, the pages and the new events.
+	// End is the latest end of the stream that the subscription has seen.
 	End eventstore.Checkpoint
-	// Buffered is how many events the client has received that Recv has not returned yet.
+	// Buffered is the number of events that have been received but not yet returned by Recv.
 	Buffered int
-	// Pages is how many pages were read.
+	// Pages is the number of pages read.
 	Pages int64
-	// Resubscriptions is how often the server has confirmed the subscription again, after lost connections and after
-	// too many events had waited for Recv.
+	// Resubscriptions counts how often the subscription was re-established after a lost connection or a buffer
+	// overflow.
 	Resubscriptions int64
-	// Heard is when the last byte arrived on the connection of the subscription. Without new events the server sends
-	// heartbeats. While the connection works, the last byte is therefore never older than the interval and the timeout
-	// of WithHeartbeat together. Over gRPC, Heard also advances while the client waits for the reply to a ping.
+	// Heard is when data last arrived on the subscription's connection. Because an idle connection carries heartbeats,
+	// Heard on a healthy one is never older than the interval plus the timeout of [eventstore.WithHeartbeat]. Over
+	// gRPC, it also advances while the client is waiting for the reply to a ping.
 	Heard time.Time
 	_     struct{}
 }
 
-// Stats returns the state and the counters of the subscription.
+// Stats returns a snapshot of the subscription's state and counters.
 func (s *Subscription) Stats() Stats {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,45 +21,45 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Config says which stream to follow, and where to begin. The zero value of each field but Stream is usable.
+// Config configures a [Subscription]. Only Stream is required.
 type Config struct {
-	// Stream is the stream to follow. It must not be empty. eventstore.AllStreams follows all streams, which needs the
-	// right to read $all.
+	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams, which requires permission to
+	// read $all.
 	Stream string
-	// From is where the subscription begins: Start, End (only new events), or At or After an event number. For
-	// AllStreams it is AtPosition or AfterPosition instead of an event number. Default: Start.
+	// From is where the subscription begins: Start, End (live events only), or At or After an event number. For
+	// AllStreams, use AtPosition or AfterPosition instead of an event number. Default: Start.
 	From eventstore.Checkpoint
-	// Where picks the events to deliver, for example eventstore.StreamPrefix("account-"). Default: all events.
+	// Where filters the events, for example with eventstore.StreamPrefix("account-"). Default: all events.
 	//
-	// With AllStreams the server applies the filter. Servers before 20.6 cannot do that. Then, and when Stream is a
-	// single stream, the client receives all events and drops those that the filter does not pick. In AllStreams the
-	// filter is applied to a link itself, in a single stream to the event that the link points to.
+	// On AllStreams the server applies the filter. On a single stream, or with a server older than 20.6, the client
+	// receives all events and filters them itself. A link is matched by its own stream and type on AllStreams, and by
+	// those of its target on a single stream.
 	//
-	// The checkpoint also advances over events that are not picked, so that a later subscription does not read them
+	// The checkpoint also advances past events that do not match, so that a later subscription does not read them
 	// again.
 	Where eventstore.Filter
-	// RawLinks delivers links as they are. Default: a link is delivered with the event that it points to.
+	// RawLinks disables link resolution. By default a link is delivered together with its target.
 	RawLinks bool
-	// Borrowed avoids copying new events. An event is then valid only until the next Recv, as with bufio.Scanner.Bytes.
-	// Clone makes a copy to keep.
+	// Borrowed avoids copying live events. An event is then valid only until the next call to Recv, like the result of
+	// [bufio.Scanner.Bytes]. Use [eventstore.ResolvedEvent.Clone] to keep it longer.
 	Borrowed bool
-	// Buffer is how many new events may wait for Recv. When more arrive, or more than 8 MiB, the subscription reads
-	// them from the stream later. Default: 4096.
+	// Buffer is the maximum number of live events that are held for Recv. When they exceed this number or 8 MiB, the
+	// subscription reads them from the stream later instead. Default: 4096.
 	Buffer int
-	// PageSize is how many events one read requests, 1 to eventstore.MaxPageSize. Default: 500, more while the
-	// subscription catches up quickly, and fewer if the events are large.
+	// PageSize is the number of events requested per read, from 1 to [eventstore.MaxPageSize]. By default it starts at
+	// 500, grows during a fast catch-up, and shrinks if the events are large.
 	PageSize int
-	// OnNotice is called when the subscription changes its state, in order and between events. It is called by Recv,
-	// also while Recv waits.
+	// OnNotice is called when the subscription changes state. Recv calls it, in order with the events and also while it
+	// is waiting for one. [Subscription] lists when each notice is sent.
 	OnNotice func(Notice)
-	// CallOptions are used for each request of the subscription.
+	// CallOptions apply to every request that the subscription makes.
 	CallOptions []eventstore.CallOption
 
-	// Filter is a pointer to what Where takes by value. Only one of the two may be set.
+	// Filter is the pointer form of Where. At most one of the two may be set.
 	//
 	// Deprecated: use Where.
 	Filter *eventstore.Filter
-	// Call has options that are applied before CallOptions.
+	// Call holds options that are applied before CallOptions.
 	//
 	// Deprecated: use CallOptions.
 	Call []eventstore.CallOption
@@ -70,8 +70,52 @@ const (
 	bufferBytes   = 8 << 20 // of new events that wait for Recv
 )
 
-// Subscription delivers the events of a stream. Recv and Events are for one goroutine at a time. The other methods are
-// safe for concurrent use.
+// Subscription delivers the events of a stream. Only one goroutine at a time may call Recv or Events. The other methods
+// are safe for concurrent use.
+//
+// # States
+//
+// A Subscription is a state machine that is driven by Recv and has no goroutine of its own.
+//
+//	subscribing  requests live events; the server's confirmation names the
+//	             last event of the stream
+//	reading      reads pages up to that event, while live events are buffered
+//	receiving    returns live events, except those that were in the pages
+//	ended        final
+//
+//	subscribing -> reading      the server confirmed
+//	subscribing -> subscribing  the connection was lost before the confirmation
+//	reading     -> receiving    the pages reached the confirmed event and the
+//	                            end of the stream, or the stream does not exist
+//	                            or is deleted
+//	reading     -> subscribing  the connection was lost
+//	receiving   -> subscribing  the connection was lost, Config.Buffer
+//	                            overflowed, or the server dropped the
+//	                            subscription without a reason, as it does when
+//	                            it shuts down
+//	any         -> ended        the subscription or the client was closed, the
+//	                            stream was hard-deleted, access was denied, the
+//	                            server rejected the credentials for 10 minutes,
+//	                            a reply or the position was invalid, or the
+//	                            retry limit was reached
+//
+// The subscription also retries when the server replies that it temporarily cannot read the stream. [Open] does not
+// retry rejected credentials.
+//
+// [Config.OnNotice] is called at these points:
+//
+//	NoticeResubscribed  subscribing -> reading, except the first time
+//	NoticeBeyond        before the first event of a new connection
+//	NoticeNoStream,     reading -> receiving, when the stream does not exist
+//	NoticeSoftDeleted
+//	NoticeCaughtUp      receiving, once Recv has returned the events that were
+//	                    buffered while it read pages
+//	NoticeRecreated     before the first event after NoticeSoftDeleted
+//	NoticeFellBehind    receiving -> subscribing, after NoticeCaughtUp
+//	NoticeRetrying      any state, before retrying a request that the server
+//	                    refused
+//
+// NoticeBeyond, NoticeNoStream and NoticeSoftDeleted are not repeated while their cause persists.
 type Subscription struct {
 	client *eventstore.Client
 	cfg    Config
@@ -124,9 +168,9 @@ type Subscription struct {
 	stats    Stats
 }
 
-// Open subscribes and returns when the server has confirmed. With From End, every event that is written after Open has
-// returned is delivered. Open waits until ctx ends. It returns an error when the stream is hard-deleted or access is
-// denied. The stream need not exist yet.
+// Open subscribes to a stream, which does not have to exist yet. It blocks until the server confirms the subscription
+// or ctx is done, so with From set to End, every event written after Open returns is delivered. Open fails if the
+// stream is hard-deleted or access is denied.
 func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription, error) {
 	s := &Subscription{
 		client: c, cfg: cfg, all: cfg.Stream == eventstore.AllStreams, from: cfg.From,
@@ -156,7 +200,7 @@ func (s *Subscription) check() error {
 	_, isNumber := s.cfg.From.Number()
 	switch {
 	case s.cfg.Stream == "":
-		return invalid("the name of the stream is empty")
+		return invalid("the stream name is empty")
 	case s.all && isNumber:
 		return invalid("From must be a position for %s, got the event number %q", eventstore.AllStreams, s.cfg.From)
 	case !s.all && isPosition:
@@ -166,7 +210,7 @@ func (s *Subscription) check() error {
 	case s.cfg.Buffer < 1:
 		return invalid("Buffer must be at least 1, got %d", s.cfg.Buffer)
 	case s.cfg.PageSize < 0 || s.cfg.PageSize > eventstore.MaxPageSize:
-		return invalid("PageSize must be 1 to %d, got %d", eventstore.MaxPageSize, s.cfg.PageSize)
+		return invalid("PageSize must be between 1 and %d, got %d", eventstore.MaxPageSize, s.cfg.PageSize)
 	}
 	var err error
 	if s.filter, err = filters.FromConfig(s.cfg.Stream, s.cfg.Where, s.cfg.Filter); err == nil && s.filter != nil && s.all {
@@ -181,9 +225,11 @@ func isNegative(c eventstore.Checkpoint) bool {
 	return number < 0 || p.Commit < 0 || p.Prepare < 0
 }
 
-// Recv returns the next event, and waits for it until ctx ends. An error of ctx does not end the subscription. Every
-// other error is final, and each later call returns it again. The event belongs to the caller, unless Config.Borrowed
-// is set. It shares memory with other events; see ResolvedEvent.Clone.
+// Recv returns the next event, blocking until there is one or ctx is done. A context error leaves the subscription
+// usable. Any other error is permanent, and later calls return it again.
+//
+// The caller owns the event unless [Config.Borrowed] is set. It shares memory with other events, so use
+// [eventstore.ResolvedEvent.Clone] if you keep it for long.
 func (s *Subscription) Recv(ctx context.Context) (eventstore.ResolvedEvent, error) {
 	for {
 		if err := s.ended(); err != nil {
@@ -218,7 +264,8 @@ func (s *Subscription) Recv(ctx context.Context) (eventstore.ResolvedEvent, erro
 	}
 }
 
-// Events returns the events as a sequence. Its last pair has the error that ended it, of ctx or of the subscription.
+// Events returns an iterator that calls [Subscription.Recv] repeatedly. It stops after yielding the first error, which
+// comes from ctx or from the subscription.
 func (s *Subscription) Events(ctx context.Context) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
@@ -230,16 +277,16 @@ func (s *Subscription) Events(ctx context.Context) iter.Seq2[eventstore.Resolved
 	}
 }
 
-// Checkpoint returns the checkpoint after the last event that Recv returned. Another subscription continues there.
-// Before the first event it is Config.From. With From End it is then the end of the stream that the server confirmed,
-// and the earliest one if the server confirmed several times.
+// Checkpoint returns the checkpoint after the last event that Recv returned. Pass it as [Config.From] to resume there.
+// Before the first event it is Config.From, or with From set to End, the earliest end of the stream that the server has
+// confirmed.
 func (s *Subscription) Checkpoint() eventstore.Checkpoint {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.from
 }
 
-// Close ends the subscription. A Recv that waits returns eventstore.ErrClosed. Close does not wait for the server.
+// Close ends the subscription without waiting for the server. A blocked Recv returns [eventstore.ErrClosed].
 func (s *Subscription) Close() error {
 	s.mu.Lock()
 	if s.err == nil {

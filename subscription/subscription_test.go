@@ -397,17 +397,17 @@ func TestEventsEndWithTheReason(t *testing.T) {
 func TestBadConfigurationsAreRefused(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		for text, cfg := range map[string]subscription.Config{
-			"the name of the stream is empty": {},
+			"the stream name is empty": {},
 			`From must be a position for $all, got the event number "at 0"`: {
 				Stream: eventstore.AllStreams, From: eventstore.At(0),
 			},
 			`From must be an event number for a single stream, got the position "at C:0/P:0"`: {
 				Stream: "s", From: eventstore.AtPosition(eventstore.Position{}),
 			},
-			`From must not be negative, got "at -1"`: {Stream: "s", From: eventstore.At(-1)},
-			"Buffer must be at least 1, got -1":      {Stream: "s", Buffer: -1},
-			"PageSize must be 1 to 4096, got 5000":   {Stream: "s", PageSize: 5000},
-			"PageSize must be 1 to 4096, got -1":     {Stream: "s", PageSize: -1},
+			`From must not be negative, got "at -1"`:        {Stream: "s", From: eventstore.At(-1)},
+			"Buffer must be at least 1, got -1":             {Stream: "s", Buffer: -1},
+			"PageSize must be between 1 and 4096, got 5000": {Stream: "s", PageSize: 5000},
+			"PageSize must be between 1 and 4096, got -1":   {Stream: "s", PageSize: -1},
 		} {
 			_, err := subscription.Open(t.Context(), c, cfg)
 			require.ErrorIs(t, err, eventstore.ErrArgument)

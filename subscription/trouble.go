@@ -15,7 +15,7 @@ func (s *Subscription) retryLater(ctx context.Context, err error) error {
 	}
 	due, since := s.reminder.Due()
 	if due {
-		s.client.Logger().LogAttrs(ctx, slog.LevelWarn, "a subscription has failed and tries again",
+		s.client.Logger().LogAttrs(ctx, slog.LevelWarn, "subscription failed, retrying",
 			slog.String("stream", s.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 	}
 	if !s.retrying {
@@ -40,6 +40,6 @@ func (s *Subscription) endTrouble() {
 	s.trouble.Over()
 	s.retries.Received()
 	if since, existed := s.reminder.Over(); existed {
-		s.client.Logger().Info("a subscription works again", slog.String("stream", s.cfg.Stream), slog.Time("since", since))
+		s.client.Logger().Info("subscription recovered", slog.String("stream", s.cfg.Stream), slog.Time("since", since))
 	}
 }

@@ -1,14 +1,15 @@
-// Package boltstore stores the checkpoints of listeners in a bbolt database. If the handler writes its results in the
-// same database, listener.NewTx changes both in one transaction. Each result is then stored exactly once.
+// Package boltstore stores listener checkpoints in a bbolt database. If the handler writes to the same database,
+// [listener.NewTx] commits its changes and the checkpoint in one transaction, so that each event takes effect exactly
+// once.
 //
 //	db, err := bbolt.Open("balances.db", 0o600, nil)
 //	store, err := boltstore.New(db, "checkpoints")
 //	l, err := listener.NewTx(client, listener.Config{Name: "balances", Stream: "bank"}, store,
 //		func(ctx context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error { ... })
 //
-// Close the database only after Run has returned. bbolt allows one writing transaction at a time, so all listeners
-// with the same database wait for each other. A handler must use the transaction that it gets. If it begins another
-// one, it waits for itself forever.
+// Close the database only after Run has returned. Because bbolt allows only one write transaction at a time, listeners
+// that share a database take turns, and a handler deadlocks if it begins another transaction instead of using the one
+// it is given.
 package boltstore
 
 import (
@@ -22,9 +23,9 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// Store is a listener.TxStore[*bbolt.Tx]. In its bucket, the keys are the names of checkpoints, and the values are
-// the checkpoints as text. The id of a checkpoint (see listener.CheckpointID) has the key "$id:" and its name. The store is
-// safe for concurrent use.
+// Store is a [listener.TxStore] for *bbolt.Tx. Its bucket maps checkpoint names to checkpoints in text form, and holds
+// the ID of each checkpoint (see [listener.CheckpointID]) under the key "$id:" followed by the name. A Store is safe
+// for concurrent use.
 type Store struct {
 	db     *bbolt.DB
 	bucket []byte
@@ -37,8 +38,9 @@ var (
 
 func idKey(name string) []byte { return []byte("$id:" + name) }
 
-// New returns a store in a bucket of db, and creates the bucket if needed. If the bucket is removed, the next save
-// creates it again. It must not be used for anything else. With bbolt.Options.NoSync, a crash can lose checkpoints.
+// New returns a store that uses the named bucket of db, which must not hold anything else. The bucket is created if it
+// does not exist, and recreated by the next save if it is deleted. With bbolt.Options.NoSync, a crash can lose
+// checkpoints.
 func New(db *bbolt.DB, bucket string) (*Store, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)
@@ -54,7 +56,7 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 	return s, nil
 }
 
-// Load returns the checkpoint with this name, or listener.ErrNoCheckpoint.
+// Load returns the named checkpoint, or [listener.ErrNoCheckpoint].
 func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint, err error) {
 	if err := ctx.Err(); err != nil {
 		return at, err
@@ -68,7 +70,7 @@ func (s *Store) Load(ctx context.Context, name string) (at eventstore.Checkpoint
 	return at, err
 }
 
-// Save replaces the checkpoint with this name, in its own transaction.
+// Save replaces the named checkpoint in a transaction of its own.
 func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -81,7 +83,7 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	})
 }
 
-// Remove removes the checkpoint with this name, in its own transaction.
+// Remove deletes the named checkpoint in a transaction of its own.
 func (s *Store) Remove(ctx context.Context, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -94,7 +96,7 @@ func (s *Store) Remove(ctx context.Context, name string) error {
 	})
 }
 
-// InTx implements listener.TxStore. If another transaction is writing, InTx waits for it, even when ctx ends.
+// InTx implements [listener.TxStore]. It waits for any other write transaction to finish, even if ctx is done.
 func (s *Store) InTx(ctx context.Context, name string, do func(tx *bbolt.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -12,10 +12,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
-// Dialect is the kind of database.
+// Dialect identifies the database engine.
 type Dialect int
 
-// The dialects.
+// The supported databases.
 const (
 	Postgres Dialect = iota + 1 // PostgreSQL 9.6 or later
 	SQLite                      // SQLite 3.24 or later
@@ -117,20 +117,20 @@ var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Z
 
 func quote(table string) (string, error) {
 	if !tableName.MatchString(table) {
-		return "", fmt.Errorf("%w: table %q: the name must have 1 to 63 letters, digits and underscores, optionally with a schema and a dot in front",
+		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, optionally qualified with a schema",
 			eventstore.ErrArgument, table)
 	}
 	return `"` + strings.ReplaceAll(table, ".", `"."`) + `"`, nil
 }
 
-// CreateTable creates the table of a store if it does not exist. An existing table is not changed. That includes
-// one in a later schema of the search path. The table has these columns:
+// CreateTable creates the table for a [Store] unless it already exists, even in a later schema of the search path. It
+// never alters an existing table. The table has these columns:
 //
 //	name       TEXT NOT NULL PRIMARY KEY
-//	checkpoint TEXT                        -- NULL: no checkpoint
-//	owner      TEXT NOT NULL DEFAULT ''    -- of the lease, for people
-//	token      BIGINT NOT NULL DEFAULT 0   -- of the last lease; it only grows
-//	expires    BIGINT NOT NULL DEFAULT 0   -- milliseconds since 1970 by the clock of the database; 0: the lease is free
+//	checkpoint TEXT                        -- NULL if there is no checkpoint
+//	owner      TEXT NOT NULL DEFAULT ''    -- display name of the lease holder
+//	token      BIGINT NOT NULL DEFAULT 0   -- fencing token of the latest lease; only increases
+//	expires    BIGINT NOT NULL DEFAULT 0   -- Unix milliseconds by the database clock; 0 if the lease is free
 func CreateTable(ctx context.Context, db *sql.DB, d Dialect, table string) error {
 	s, err := open(db, d, table)
 	if err != nil {

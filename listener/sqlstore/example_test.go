@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// Start this in several processes: one of them works, and the others wait to replace it. Each event changes the
-// balances exactly once. The database can be opened with any PostgreSQL driver.
+// You can run this in several processes: one is active and the others stand by. Each event changes the balances
+// exactly once. Any PostgreSQL driver works.
 func Example() {
 	project := func(ctx context.Context, db *sql.DB, client *eventstore.Client) error {
 		if err := sqlstore.CreateTable(ctx, db, sqlstore.Postgres, "checkpoints"); err != nil {

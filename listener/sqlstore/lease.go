@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// Acquire implements listener.Leaser. The lease is also a listener.TxStore[*sql.Tx].
+// Acquire implements [listener.Leaser]. The returned lease is also a [listener.TxStore] for *sql.Tx.
 func (s *Store) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
 	if err := s.checkName(name); err != nil {
 		return nil, err

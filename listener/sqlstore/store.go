@@ -1,60 +1,59 @@
-// Package sqlstore stores the checkpoints of listeners in a table of PostgreSQL or SQLite. If the handler writes its
-// results in the same database, listener.NewTx changes both in one transaction. Each result is then stored exactly
-// once. The store also has leases, so that of several instances of a listener one works. The package uses
-// database/sql, and you choose the driver.
+// Package sqlstore stores listener checkpoints in a PostgreSQL or SQLite table. If the handler writes to the same
+// database, [listener.NewTx] commits its changes and the checkpoint in one transaction, so that each event takes effect
+// exactly once. The store also grants leases, so that you can run standby instances. It uses [database/sql] with a
+// driver of your choice.
 //
 //	err := sqlstore.CreateTable(ctx, db, sqlstore.Postgres, "checkpoints") // or create the table yourself
 //	store, err := sqlstore.New(ctx, db, sqlstore.Postgres, "checkpoints")
 //	l, err := listener.NewTx(client, listener.Config{Name: "balances", Stream: "bank"}, store,
 //		func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error { ... })
 //
-// The id of a checkpoint (see listener.CheckpointID) is in a row of its own, whose name is "$id:" and the name of the
-// checkpoint. Both rows change in one transaction. The id has no effect after a statement has changed only the checkpoint.
+// The ID of a checkpoint (see [listener.CheckpointID]) is kept in a second row, named "$id:" followed by the
+// checkpoint's name, and is updated in the same transaction. It is ignored if you change only the checkpoint with SQL.
 //
 // # Leases
 //
-// The lease of a listener is in the same row as its checkpoint. It has an owner, a token that grows each time an
-// instance acquires the lease, and an expiry time by the clock of the database. Each transaction first locks the row
-// and compares the token. So an instance that has lost its lease gets listener.ErrFenced and changes nothing, and the
+// A listener's lease is stored in the same row as its checkpoint. It consists of an owner, a fencing token that
+// increases with each acquisition, and an expiry time by the database's clock. Every transaction first locks the row
+// and checks the token, so an instance that has lost its lease gets [listener.ErrFenced] and changes nothing, and the
 // results of two instances are never mixed.
 //
-// The lease cannot be acquired by another instance during a transaction, and each commit renews it. If a transaction
-// takes longer than the lease and then fails, another instance can acquire the lease. What a handler does outside its
-// transaction is not protected: it can happen twice, and for a moment in two processes at the same time.
+// No other instance can acquire the lease during a transaction, and each commit renews it. If a transaction outlasts
+// the lease and then fails, another instance can take over. Side effects outside the transaction are not protected:
+// they can happen twice, and briefly in two processes at once.
 //
-// An instance that waits for the lease also measures with its own clock. When nobody has renewed the lease for its
-// whole time, the instance acquires it, even if it expires later by the clock of the database. That clock was then set
-// back. With listener.Config.ReclaimLease, a new instance with the same owner waits only for a transaction in progress.
+// In case the database's clock is set back, a waiting instance also uses its own clock, and acquires a lease that has
+// not been renewed for its full duration. With [listener.Config.ReclaimLease], a new instance with the same owner waits
+// only for a transaction in progress.
 //
 // # PostgreSQL
 //
-// The transactions have the isolation level READ COMMITTED, whatever the default of the database is. PostgreSQL ends
-// a transaction that is idle for longer than the lease, so that a machine that has failed does not keep the lock. So
-// a handler must not wait for something else for that long. Set Config.LeaseTTL to a longer time if it has to.
+// Transactions use the READ COMMITTED isolation level, regardless of the database's default. PostgreSQL aborts a
+// transaction that is idle for longer than the lease, so that a failed machine cannot keep the lock. If your handler
+// has to wait that long for something else, increase [listener.Config.LeaseTTL].
 //
 // # PgBouncer
 //
-// A pooler such as PgBouncer in transaction mode gives each transaction another connection to PostgreSQL. With pgx, add
-// default_query_exec_mode=exec to the connection string. By default pgx prepares each statement once, and later
-// executes it on a connection that may not have it. PostgreSQL then returns an error with the SQLSTATE 26000 or 42P05.
-// For the store this is no failure of an event: it repeats the transaction on a new connection, with new calls of the
-// handler. So listeners work without the setting too, but more slowly. Statements of your own outside of the store
-// fail. PgBouncer from 1.21 on can also be set up for pgx, with max_prepared_statements.
+// A pooler such as PgBouncer in transaction mode may run each transaction on a different server connection. With pgx,
+// add default_query_exec_mode=exec to the connection string, or set max_prepared_statements in PgBouncer 1.21 or later.
+// Otherwise pgx prepares a statement on one connection and executes it on another, which fails with SQLSTATE 26000 or
+// 42P05. The store does not count that as a failure of the event, and retries the transaction on a new connection,
+// calling the handler again. Listeners therefore still work, more slowly, but your own statements outside the store
+// fail.
 //
-// With lib/pq, statements in transactions work without a setting, and so do the store and its handlers. For statements
-// of your own outside of transactions, add binary_parameters=yes to the connection string.
+// With lib/pq, statements in transactions need no setting, which covers the store and its handlers. For your own
+// statements outside transactions, add binary_parameters=yes to the connection string.
 //
 // # SQLite
 //
-// SQLite allows one writing transaction at a time, so all listeners with the same database wait for each other. A
-// handler must use the transaction that it gets. If it writes in another one, it waits for itself forever. With
-// PRAGMA journal_mode = WAL, other connections can read during a transaction. Without it, a commit waits until nobody
-// reads, and after 5 s the transaction is repeated, with new calls of the handler. During its transactions the store
-// sets the busy_timeout of the connection itself. All instances must run on the machine that has the database, whose
-// clock measures the leases.
+// Because SQLite allows only one write transaction at a time, listeners that share a database take turns, and a handler
+// deadlocks if it writes in another transaction than the one it is given. With PRAGMA journal_mode = WAL, other
+// connections can read during a transaction. Without it, a commit waits for all readers, and after 5 s the transaction
+// is retried, calling the handler again. The store sets the connection's busy_timeout itself during its transactions.
+// All instances must run on the machine that holds the database, whose clock times the leases.
 //
-// Each connection to ":memory:" has a database of its own. Call SetMaxOpenConns(1) for such a database, or the table is
-// missing on the second connection.
+// Each connection to ":memory:" has its own database, so call SetMaxOpenConns(1), or the table will be missing on the
+// second connection.
 package sqlstore
 
 import (
@@ -71,8 +70,8 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// Store is a listener.TxStore[*sql.Tx] and a listener.Leaser. It is safe for concurrent use. Several stores can use
-// the same table.
+// Store is a [listener.TxStore] for *sql.Tx and a [listener.Leaser]. It is safe for concurrent use, and several stores
+// can share a table.
 type Store struct {
 	*statements
 	tx    sqltx.DB
@@ -85,9 +84,9 @@ var (
 	_ listener.Remover          = (*Store)(nil)
 )
 
-// New returns a store in an existing table of db. CreateTable creates the table. Close the database only after Run
-// has returned. The name of the table has letters, digits and underscores, and optionally a schema and a dot in
-// front. It is quoted, so upper and lower case differ.
+// New returns a store that uses an existing table of db; see [CreateTable]. The table name may contain letters, digits
+// and underscores, and may be qualified with a schema. It is quoted and therefore case-sensitive. Close the database
+// only after Run has returned.
 func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, error) {
 	s, err := open(db, d, table)
 	if err != nil {
@@ -97,7 +96,7 @@ func New(ctx context.Context, db *sql.DB, d Dialect, table string) (*Store, erro
 		return nil, err
 	}
 	if err := s.check(ctx); err != nil {
-		return nil, fmt.Errorf("sqlstore: table %s does not exist or has other columns; create it with CreateTable: %w", table, err)
+		return nil, fmt.Errorf("sqlstore: table %s does not exist or has the wrong columns; create it with CreateTable: %w", table, err)
 	}
 	return s, nil
 }
@@ -130,12 +129,12 @@ func (s *Store) checkDialect(ctx context.Context) error {
 		return tx.QueryRowContext(ctx, s.clock).Scan(&now)
 	})
 	if err != nil {
-		return fmt.Errorf("sqlstore: read the time of the database; the dialect is %v, check whether the database is too: %w", s.dialect, err)
+		return fmt.Errorf("sqlstore: read the database clock; check that the database matches the dialect %v: %w", s.dialect, err)
 	}
 	return nil
 }
 
-// Load returns the checkpoint with this name, or listener.ErrNoCheckpoint.
+// Load returns the named checkpoint, or [listener.ErrNoCheckpoint].
 func (s *Store) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
 	if err := s.checkName(name); err != nil {
 		return eventstore.Checkpoint{}, err
@@ -158,7 +157,7 @@ func (s *Store) Load(ctx context.Context, name string) (eventstore.Checkpoint, e
 	return s.parse(name, checkpoint)
 }
 
-// Save replaces the checkpoint with this name, also while an instance has its lease.
+// Save replaces the named checkpoint, even while an instance holds its lease.
 func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
 	if err := s.checkName(name); err != nil {
 		return err
@@ -167,7 +166,7 @@ func (s *Store) Save(ctx context.Context, name string, at eventstore.Checkpoint)
 	return s.wrap(ctx, name, err)
 }
 
-// Remove implements listener.Remover. It does not change the lease.
+// Remove implements [listener.Remover]. It leaves the lease unchanged.
 func (s *Store) Remove(ctx context.Context, name string) error {
 	if err := s.checkName(name); err != nil {
 		return err
@@ -213,7 +212,7 @@ func (s *Store) idWriter(ctx context.Context, name, id string) func(*sql.Tx) err
 	}
 }
 
-// InTx implements listener.TxStore. It does not need the lease. The transaction is rolled back when ctx ends.
+// InTx implements [listener.TxStore]. It does not require the lease. The transaction is rolled back when ctx is done.
 func (s *Store) InTx(ctx context.Context, name string, do func(tx *sql.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
 	return s.inTx(ctx, name, 0, func(*row) error { return nil }, do, func(tx *sql.Tx, next string) error {
 		_, err := tx.ExecContext(ctx, s.setCheckpoint, next, name)
@@ -321,7 +320,7 @@ func (s *Store) parse(name string, checkpoint sql.NullString) (at eventstore.Che
 // checkName returns an error for a name that PostgreSQL cannot store as text.
 func (s *Store) checkName(name string) error {
 	if !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
-		return fmt.Errorf("%w: checkpoint %q: the name must be valid UTF-8 without zero bytes", eventstore.ErrArgument, name)
+		return fmt.Errorf("%w: checkpoint %q: the name must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, name)
 	}
 	return nil
 }

@@ -1,12 +1,12 @@
-// Package bookkeeping has what the packages share that keep checkpoints, leases and snapshots in streams.
+// Package bookkeeping holds the code shared by the packages that keep checkpoints, leases and snapshots in streams.
 package bookkeeping
 
 import "context"
 
 type markKey struct{}
 
-// Mark returns a context for calls that a timer causes and not the program, such as the renewal of a lease. They get no
-// spans, because each of them would be a trace of its own.
+// Mark returns a context for background calls, such as the renewal of a lease. They get no spans, because each would
+// start a trace of its own.
 func Mark(ctx context.Context) context.Context { return context.WithValue(ctx, markKey{}, true) }
 
 // IsMarked reports whether ctx comes from Mark.

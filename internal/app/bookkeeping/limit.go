@@ -8,9 +8,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Limit gives a stream a $maxCount if it has none, and keeps its other metadata. Deleting a stream removes the limit, and
-// the next append does not show that. So call Limit again after some appends. An error is only logged, because the events
-// are stored and the next call tries again.
+// Limit sets $maxCount on a stream that has none, preserving its other metadata. Deleting a stream removes the limit
+// without the next append revealing it, so call Limit again every few appends. Errors are only logged, because the
+// events are already stored and the next call retries.
 func Limit(ctx context.Context, c *eventstore.Client, stream string, count int64, opts ...eventstore.CallOption) {
 	m, err := c.Metadata(ctx, stream, opts...)
 	if err == nil && m.MaxCount == 0 && !m.SoftDeleted() {
@@ -18,7 +18,7 @@ func Limit(ctx context.Context, c *eventstore.Client, stream string, count int64
 		_, err = c.SetMetadata(ctx, stream, m.Version, m, opts...)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrWrongExpectedVersion) { // another writer was first
-		c.Logger().LogAttrs(ctx, slog.LevelWarn, "cannot limit the length of a stream",
+		c.Logger().LogAttrs(ctx, slog.LevelWarn, "cannot set $maxCount on a stream",
 			slog.String("stream", stream), slog.Any("err", err))
 	}
 }

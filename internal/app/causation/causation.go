@@ -26,12 +26,12 @@ func HandlerContext(ctx context.Context, e eventstore.ResolvedEvent) context.Con
 
 type causeKey struct{}
 
-// With returns a context that says which event the program works on.
+// With returns a context that carries the event being handled.
 func With(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	return context.WithValue(ctx, causeKey{}, e)
 }
 
-// Of returns the event of With. It returns false if there is none, or if it is the zero value.
+// Of returns the event passed to With. It returns false if there is none, or if it is the zero value.
 func Of(ctx context.Context) (eventstore.ResolvedEvent, bool) {
 	e, _ := ctx.Value(causeKey{}).(eventstore.ResolvedEvent)
 	return e, e.Original() != nil

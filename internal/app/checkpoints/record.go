@@ -1,4 +1,4 @@
-// Package checkpoints has the format in which listener.StreamStore stores checkpoints. Package health reads it too.
+// Package checkpoints defines the format in which listener.StreamStore stores checkpoints. Package health reads it too.
 package checkpoints
 
 import (
@@ -52,7 +52,7 @@ const (
 	Failed   = "failed" // Run has returned an error
 )
 
-// Position returns how far the listener has come. r.Listener must not be nil.
+// Position returns the listener's progress. r.Listener must not be nil.
 func (r *Record) Position() eventstore.Checkpoint {
 	switch {
 	case r.Listener.Handled != nil:
@@ -63,7 +63,8 @@ func (r *Record) Position() eventstore.Checkpoint {
 	return r.Listener.From
 }
 
-// Reached is Position, except that it does not go back at a restart. So repeating events does not count as progress.
+// Reached is like Position, but does not move back after a restart, so that redelivered events do not count as
+// progress.
 func (r *Record) Reached() eventstore.Checkpoint {
 	if r.Listener.Furthest != nil {
 		return *r.Listener.Furthest

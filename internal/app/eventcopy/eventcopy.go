@@ -12,9 +12,9 @@ const (
 	sharedBytes  = 64 << 10
 )
 
-// Cloner copies events that are valid for a short time only, such as those that point into a frame. Events that have
-// arrived together share their memory, so that there are few allocations. After the last of them a Cloner keeps nothing.
-// The zero value is ready to use. A Cloner is for one goroutine at a time, but the copies can be read by any.
+// Cloner copies short-lived events, such as those that point into a frame. To save allocations, the copies of events
+// that arrived together share memory, which the Cloner releases after the last of them. The zero value is ready to use.
+// A Cloner is not safe for concurrent use, but any goroutine may read the copies.
 type Cloner struct {
 	events []eventstore.Event // not used yet
 	bytes  []byte             // not used yet
@@ -65,8 +65,8 @@ func (c *Cloner) cloneBytes(b []byte) []byte {
 	return clone
 }
 
-// Forget makes a record and the decoder that has lent it refer to no frame. A consumer calls it after a burst,
-// because a reference to one frame keeps the buffer of a whole burst.
+// Forget clears the frame references of a record and of the decoder that lent it. A consumer calls it after a burst,
+// because a reference to one frame pins the buffer of the whole burst.
 func Forget(record *messages.ResolvedEvent, d *eventstore.EventDecoder) {
 	*record = messages.ResolvedEvent{HasEvent: true, HasLink: true}
 	d.Lend(record) // overwrites the event and the link that were lent last

@@ -10,9 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// FromConfig returns the filter of a configuration that has two fields for it: where holds a filter by value, and filter is
-// the older field with a pointer. It returns nil when neither is set, and an error when both are, or when the filter is
-// not valid for the stream.
+// FromConfig returns the filter of a configuration, given its Where field and its deprecated Filter field. It returns
+// nil if neither is set, and an error if both are or if the filter is invalid for the stream.
 func FromConfig(stream string, where eventstore.Filter, filter *eventstore.Filter) (*eventstore.Filter, error) {
 	isSet := !reflect.ValueOf(where).IsZero()
 	switch {
@@ -28,7 +27,7 @@ func FromConfig(stream string, where eventstore.Filter, filter *eventstore.Filte
 		return nil, err
 	}
 	if name := index.Of(m); name != "" && index.IsUserDefined(name) && stream != eventstore.AllStreams {
-		return nil, fmt.Errorf("%w: only the server can evaluate the index %q, so it cannot filter the stream %q; follow %s with it",
+		return nil, fmt.Errorf("%w: only the server can evaluate the index %q, so it cannot filter the stream %q; use it with %s instead",
 			eventstore.ErrArgument, name, stream, eventstore.AllStreams)
 	}
 	if err := CheckPattern(filter); err != nil && stream != eventstore.AllStreams {
@@ -48,8 +47,8 @@ func CheckPattern(f *eventstore.Filter) error {
 	return f.CheckMatch()
 }
 
-// Matches reports whether a filter picks an event that was delivered. A nil filter picks every event. An event of $all
-// is compared by itself. In any other stream a link is compared by its target, unless the target cannot be read.
+// Matches reports whether a delivered event matches a filter. A nil filter matches every event. In $all a link is
+// matched by its own stream and type, and in any other stream by those of its target, unless the target cannot be read.
 func Matches(f *eventstore.Filter, e *eventstore.ResolvedEvent) bool {
 	switch {
 	case f == nil:

@@ -40,11 +40,11 @@ func IndexOf(stream string, f *eventstore.Filter) Index {
 	return Index{Name: index.Of(m)}
 }
 
-// IsUserDefined reports whether only the server knows which events belong into the index.
+// IsUserDefined reports whether only the server knows which events belong in the index.
 func (x Index) IsUserDefined() bool { return x.Name != "" && index.IsUserDefined(x.Name) }
 
-// InLog returns the events between two checkpoints that belong into the index. It reads the log, so it also returns those
-// that the index does not have yet. For a user-defined index, it returns every event that the server may put into it.
+// InLog returns the events between two checkpoints that belong in the index. It reads the log, so it includes events
+// that are not indexed yet. For a user-defined index, it returns every event that the server might index.
 func (x Index) InLog(
 	ctx context.Context, c *eventstore.Client, from, until eventstore.Checkpoint, opts ...eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {

@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Verdict is what a server has in the place of a mark.
+// Verdict is the result of comparing a mark with the server.
 type Verdict int
 
 // The verdicts.
@@ -95,7 +95,7 @@ func (s Stream) Check(ctx context.Context, m Mark) (Verdict, error) {
 	v := m.In(&page)
 	if v == Changed {
 		found := After(&page.Events[0]).Mark
-		err = fmt.Errorf("%w: the event %v of %q had the id %v, and now has %v",
+		err = fmt.Errorf("%w: the event %v of %q had the ID %v, but now has %v",
 			eventstore.ErrHistoryChanged, m.At, s.Name, cmp.Or(m.Target, m.ID), cmp.Or(found.Target, found.ID))
 	}
 	return v, err
@@ -120,8 +120,8 @@ func (s Stream) read(ctx context.Context, at eventstore.Checkpoint, opts []event
 	return page, err
 }
 
-// CheckPosition is for a reader of $all whose read from a checkpoint has failed. It returns eventstore.ErrHistoryChanged if
-// no record begins there, and otherwise nil.
+// CheckPosition explains a failed read of $all. It returns eventstore.ErrHistoryChanged if no record begins at the
+// checkpoint, and otherwise nil.
 func (s Stream) CheckPosition(ctx context.Context, from eventstore.Checkpoint) error {
 	if p, ok := from.Position(); ok {
 		_, err := s.readAll(bookkeeping.Mark(ctx), eventstore.AtPosition(p), s.options(eventstore.RawLinks()))

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// End returns the last valid checkpoint, to which a reader compares the checkpoint that it doubts. Unlike the last event
-// that a read returns, it counts events that were deleted, and the records that $all hides.
+// End returns the last valid checkpoint, against which a reader checks the checkpoint that it doubts. Unlike the last
+// event of a read, it accounts for deleted events and for the records that $all hides.
 func (s Stream) End(ctx context.Context, doubted eventstore.Checkpoint) (eventstore.Checkpoint, error) {
 	if s.isAll() {
 		return endOfLog(ctx, s.Client, doubted, s.Options)

@@ -1,9 +1,9 @@
-// Package history finds out whether a server still has the events that a reader has passed. It has not after the restore
-// of a backup, or after a leader has stepped down with events that it had already delivered. New events then reuse the
-// numbers and positions of the lost ones, so a checkpoint alone cannot show the change.
+// Package history detects whether a server still has the events that a reader has passed. It loses them when a backup
+// is restored, or when a leader steps down after delivering events that were not replicated. New events then reuse the
+// numbers and positions of the lost ones, so a checkpoint alone cannot reveal the change.
 //
 // A reader keeps a Mark, which identifies a record at or just before its checkpoint, and compares it with the server on
-// each new connection. That is enough, because a server closes its connections before it removes the end of its log.
+// each new connection. That is sufficient, because a server closes its connections before it truncates its log.
 package history
 
 import (
@@ -20,8 +20,8 @@ import (
 type Mark struct {
 	At eventstore.Checkpoint // at the record
 	ID uuid.UUID             // of the record, also if it is a link
-	// Target is the id of the event to which a link points. It counts more than that of the link: a projection that writes
-	// a lost link again gives it another id, and a program may derive the id of a link from its number.
+	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
+	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
 	Target  uuid.UUID
 	IsLarge bool // see inTurn
 }

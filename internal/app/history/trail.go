@@ -8,10 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// Trail is what a reader knows about the history that it has passed. It is for one goroutine at a time.
+// Trail is what a reader knows about the history that it has passed. It is not safe for concurrent use.
 //
-// Point is the last checkpoint that a mark vouches for. The checkpoint of the reader can be later, because a server does
-// not send the events that a filter leaves out. Extend closes this gap.
+// Point is the last checkpoint that a mark vouches for. The reader's checkpoint can be further ahead, because the
+// server does not send events that a filter excludes. Extend closes this gap.
 type Trail struct {
 	Stream
 	Point

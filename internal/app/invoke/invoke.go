@@ -1,4 +1,4 @@
-// Package invoke calls the functions of an application in such a way that a panic becomes an error.
+// Package invoke calls application callbacks and converts their panics into errors.
 package invoke
 
 import (

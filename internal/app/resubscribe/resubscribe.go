@@ -16,13 +16,13 @@ import (
 // all credentials for some seconds.
 const renewalTime = 10 * time.Minute
 
-// Trouble decides whether a subscription tries again after an error that the server has replied. The zero value is
-// ready for use, by one goroutine at a time.
+// Trouble decides whether a subscription retries after an error reply from the server. The zero value is ready to use.
+// It is not safe for concurrent use.
 type Trouble struct{ rejected time.Time }
 
-// MayPass reports whether the error can end by itself. That is so for ErrNotAuthenticated during the first 10 minutes,
-// and for a ServerError that is not BadRequest: the server could not read its own data at that moment. Over gRPC it is
-// also so when a proxy has refused the call, or the server has failed on it.
+// MayPass reports whether the error may be temporary. That is true of ErrNotAuthenticated for the first 10 minutes, and
+// of any ServerError except BadRequest, which means that the server could not read its own data. Over gRPC it is also
+// true when a proxy refused the call or the server failed while handling it.
 func (t *Trouble) MayPass(err error) bool {
 	if errors.Is(err, eventstore.ErrArgument) { // such as a pattern that is too slow
 		return false
@@ -37,14 +37,14 @@ func (t *Trouble) MayPass(err error) bool {
 	return errors.As(err, &refused) && refused.Command.String() != "BadRequest" || errors.Is(err, transport.ErrMayPass)
 }
 
-// Over notes that the server has done what it was asked for.
+// Over records that a request has succeeded.
 func (t *Trouble) Over() { t.rejected = time.Time{} }
 
 // renewTimeout is how long the source of the credentials may take. It can hang.
 const renewTimeout = 30 * time.Second
 
-// RenewCredentials asks for new credentials if err says that the server has rejected the present ones. Unlike a
-// subscription, Authenticate does that. The next attempt to subscribe shows the result.
+// RenewCredentials fetches new credentials if err means that the server rejected the current ones. It calls
+// Authenticate, because subscribing does not renew them. The next attempt to subscribe shows the result.
 func RenewCredentials(ctx context.Context, c *eventstore.Client, err error, opts ...eventstore.CallOption) {
 	if !errors.Is(err, eventstore.ErrNotAuthenticated) {
 		return

@@ -1,5 +1,5 @@
-// Package seek finds the place of a time in a stream or in $all. It assumes that the clock of the server has not gone
-// back. A link counts with its own time.
+// Package seek finds the checkpoint that corresponds to a point in time, in a stream or in $all. It assumes that the
+// server's clock has never moved backward. For a link it uses the link's own timestamp.
 package seek
 
 import (
@@ -34,7 +34,7 @@ func (e *LimitError) Error() string {
 		eventstore.AllStreams, e.Created.UTC().Format(time.RFC3339), e.Position)
 }
 
-// Forward returns where a read begins that returns the events created at or after t.
+// Forward returns the checkpoint from which a read returns the events created at or after t.
 func (f Finder) Forward(ctx context.Context, stream string, t time.Time) (eventstore.Checkpoint, error) {
 	e, err := f.LastBefore(ctx, stream, t)
 	if e == nil {
@@ -43,8 +43,8 @@ func (f Finder) Forward(ctx context.Context, stream string, t time.Time) (events
 	return e.Checkpoint(), nil
 }
 
-// Backward returns where a backward read begins that returns the events created at or before t. found is false if there
-// are none.
+// Backward returns the checkpoint from which a backward read returns the events created at or before t. found is false
+// if there are none.
 func (f Finder) Backward(ctx context.Context, stream string, t time.Time) (from eventstore.Checkpoint, found bool, err error) {
 	e, err := f.LastBefore(ctx, stream, t.Add(time.Nanosecond))
 	switch {

@@ -154,7 +154,7 @@ func TestMistakesWithEvents(t *testing.T) {
 	_, err = sqlstorage.New(t.Context(), db, d.dialect, "bank", sqlstorage.PollInterval(0))
 	require.ErrorContains(t, err, "the poll interval must be positive")
 	_, err = sqlstorage.New(t.Context(), db, sqlstore.SQLite, "other")
-	require.ErrorContains(t, err, "the dialect is SQLite, check whether the database is too")
+	require.ErrorContains(t, err, "check that the database matches the dialect SQLite")
 	_, err = sqlstorage.New(t.Context(), sqlite(t).open(t), sqlstore.Postgres, "other")
-	require.ErrorContains(t, err, "the dialect is PostgreSQL, check whether the database is too")
+	require.ErrorContains(t, err, "check that the database matches the dialect PostgreSQL")
 }

@@ -135,13 +135,13 @@ func TestOutagesWhileATransactionIsRepeated(t *testing.T) {
 func TestWrongDialects(t *testing.T) {
 	lite := sqlite(t, usual...)
 	lite.dialect = sqlstore.Postgres
-	requireWrongDialect(t, lite, "the dialect is PostgreSQL, check whether the database is too")
+	requireWrongDialect(t, lite, "check that the database matches the dialect PostgreSQL")
 }
 
 func TestWrongDialectsPostgres(t *testing.T) {
 	d := postgres(t)
 	d.dialect = sqlstore.SQLite
-	requireWrongDialect(t, d, "the dialect is SQLite, check whether the database is too")
+	requireWrongDialect(t, d, "check that the database matches the dialect SQLite")
 }
 
 func requireWrongDialect(t *testing.T, d database, says string) {

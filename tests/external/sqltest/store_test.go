@@ -127,11 +127,11 @@ func tables(t *testing.T, d database) {
 	t.Helper()
 	db := d.open(t)
 	_, err := sqlstore.New(t.Context(), db, d.dialect, "checkpoints")
-	require.ErrorContains(t, err, "table checkpoints does not exist or has other columns; create it with CreateTable")
+	require.ErrorContains(t, err, "table checkpoints does not exist or has the wrong columns; create it with CreateTable")
 	_, err = db.ExecContext(t.Context(), `CREATE TABLE other (name TEXT, checkpoint TEXT)`)
 	require.NoError(t, err)
 	_, err = sqlstore.New(t.Context(), db, d.dialect, "other")
-	require.ErrorContains(t, err, "table other does not exist or has other columns")
+	require.ErrorContains(t, err, "table other does not exist or has the wrong columns")
 
 	var all sync.WaitGroup
 	for range 8 {
