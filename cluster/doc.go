@@ -1,30 +1,39 @@
-// Package cluster finds the node to which a client connects. A client calls its Resolver before every attempt to
-// connect. Static is a Resolver for one fixed address, and Gossip is one for a cluster.
+// Package cluster finds the node to which a client connects. The client calls its [Resolver] before every connection
+// attempt. [Static] is a Resolver for one fixed address, and [Gossip] discovers the nodes of a cluster.
+//
+// Most programs do not need this package, because eventstore.Connect builds a resolver from the connection string. To
+// use a configuration that a connection string cannot express, pass your own:
+//
+//	gossip, err := cluster.NewGossip(cluster.Config{Seeds: []string{"node1:2113", "node2:2113"}})
+//	if err != nil {
+//		return err
+//	}
+//	client, err := eventstore.Connect(ctx, "tcp://admin:changeit@unused", eventstore.WithResolver(gossip))
 //
 // # Gossip
 //
-// Every node of a cluster describes all nodes in a document, which it serves over HTTP at /gossip. Gossip reads this
-// document from one node after the other. These can be the configured seeds, the addresses of a name in DNS, and the
-// members in the last document. It tries them in random order. When a node does not reply soon, Gossip tries the next
-// one at the same time. A node or a DNS record that cannot be used does not keep Gossip from trying the others.
+// Every node serves a description of the whole cluster, its gossip document, over HTTP at /gossip. Gossip requests it
+// from the configured seeds, the addresses of a DNS name and the members in the last document, in random order. If a
+// node is slow to reply, it asks the next one concurrently, so that an unusable node or DNS record does not hold up
+// discovery.
 //
-// From the members in a document, Gossip picks the best one for its Preference. If the document has no member of the
-// preferred kind, Gossip reads more documents until the timeout, and picks the best member of all. This is because a
-// new leader knows of its election before the other nodes do. Among equal members, Gossip keeps the one that it picked
-// before, unless Failed was called for it.
+// It then picks the member that best fits its [Preference]. If a document has no member of the preferred kind, it reads
+// more documents until the timeout and picks the best member of all, because a new leader learns of its election before
+// the other nodes do. Among equally good members it keeps its previous choice, unless [Gossip.Failed] was called for
+// that one.
 //
 // Gossip never picks a member that:
 //
 //   - is dead, shutting down, or a manager node
-//   - does not accept the wanted kind of connection: plain TCP, TCP with TLS, or gRPC
-//   - is refused by Config.Translate
+//   - does not accept the required kind of connection: plain TCP, TCP with TLS, or gRPC
+//   - is rejected by [Config.Translate]
 //
-// It understands the state names and JSON keys of all server versions, such as Master before 20.6 and Leader from 20.6
-// on. A member in an unknown state is picked only if there is no other.
+// It understands the state names and JSON keys of all server versions, such as Master before 20.6 and Leader since. A
+// member in an unknown state is picked only as a last resort.
 //
-// With Config.GRPC, Gossip reads the members with a gRPC call over HTTP/2, as the official clients do. It then requests
-// the document on the same connection, for the versions and TCP ports of the members, and does without them if that
-// fails. If the call fails or takes half of the timeout, it requests the document over HTTP/1.1.
+// With [Config.GRPC], Gossip gets the members through a gRPC call, as the official clients do. It then requests the
+// document on the same connection for the members' versions and TCP ports, which are optional. If the gRPC call fails
+// or takes half of the timeout, it requests the document over HTTP/1.1.
 //
-// With Config.TLS, Gossip uses HTTPS, and without it HTTP. It never falls back from one to the other.
+// Gossip uses HTTPS if [Config.TLS] is set and HTTP otherwise, and never falls back from one to the other.
 package cluster

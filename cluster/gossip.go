@@ -15,48 +15,48 @@ import (
 	"time"
 )
 
-// Config has the nodes to ask and the kind of node to pick. Seeds or DNS is required.
+// Config specifies which nodes to ask for gossip and which kind of node to pick. Either Seeds or DNS is required.
 type Config struct {
 	// Seeds are the HTTP addresses, host:port, of some nodes.
 	Seeds []string
-	// DNS is a host name with the HTTP port of the nodes, host:port. It is resolved for each call. Gossip uses all its
-	// addresses, and the hosts and ports in the SRV records of _eventstore._tcp.NAME. If the name begins with an
-	// underscore, it is itself the name of SRV records.
+	// DNS is the cluster's DNS name with the HTTP port of its nodes, as host:port. It is resolved on every call. Gossip
+	// uses all of its addresses, plus the hosts and ports in the SRV records of _eventstore._tcp.NAME. A name that
+	// starts with an underscore is itself looked up as an SRV name.
 	DNS string
 	// Preference is the kind of node to pick. The default is Leader.
 	Preference Preference
-	// GRPC picks the HTTP address of a node, where it serves gRPC, instead of a TCP port. Gossip then asks the nodes over
-	// gRPC too.
+	// GRPC selects a node's HTTP address, where it serves gRPC, instead of a TCP port. Gossip then also queries the
+	// nodes over gRPC.
 	GRPC bool
 	// Secure picks the TLS port of a node instead of the plain one. It has no effect with GRPC.
 	Secure bool
-	// TLS makes Gossip use HTTPS instead of HTTP. The certificate must be for the host of the seed, for the advertised
-	// host of the member or for the name in DNS, unless the configuration has a ServerName.
+	// TLS makes Gossip use HTTPS instead of HTTP. Unless it sets ServerName, a node's certificate must be valid for the
+	// host of the seed, the advertised host of the member, or the DNS name.
 	TLS *tls.Config
-	// LoadTLS returns the configuration for each request, and replaces TLS, which must be set too. Use it for
-	// certificates that change while the client runs. It is optional.
+	// LoadTLS, if set, is called for each request and its result is used instead of TLS, which must still be set. Use
+	// it to rotate certificates while the client runs.
 	LoadTLS func() *tls.Config
-	// Timeout is how long one node may take to reply. The default is 1 s. Other nodes are asked before it is over.
+	// Timeout is how long one node may take to reply. Other nodes are queried in the meantime. The default is 1 second.
 	Timeout time.Duration
-	// Translate returns where to reach an address that a node advertises, for nodes behind NAT or in containers. If it
-	// returns an error, Gossip does not use the node. This can protect credentials, which a client sends to the picked
-	// node.
+	// Translate, if set, maps an address that a node advertises to one that can be reached, for nodes behind NAT or in
+	// containers. If it returns an error, Gossip does not use the node, which lets you keep credentials away from
+	// unknown hosts.
 	//
-	// Gossip uses the result for its own requests only. Resolve returns the advertised address, because the certificate
-	// is for its host, and the client must translate it too.
+	// Gossip uses the result only for its own requests. Resolve returns the advertised address, because the certificate
+	// is issued for that host, so the client must translate it too.
 	Translate func(advertised string) (addr string, err error)
-	// Dial opens the connections of Gossip. The default is that of a net.Dialer.
+	// Dial opens the connections for gossip requests. The default is a net.Dialer.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Lookup resolves the name in DNS. The default is that of net.DefaultResolver.
+	// Lookup resolves the DNS name. The default is net.DefaultResolver.
 	Lookup func(ctx context.Context, host string) (addrs []string, err error)
-	// LookupSRV resolves SRV records. If it is nil, Gossip uses net.DefaultResolver, or no SRV records if Lookup is
-	// set.
+	// LookupSRV resolves SRV records. The default is net.DefaultResolver if Lookup is nil too. Otherwise SRV records
+	// are not used.
 	LookupSRV func(ctx context.Context, name string) ([]*net.SRV, error)
-	// Logger gets a warning for each unknown state of a member, once. The default is no log.
+	// Logger receives one warning for each unknown member state. By default nothing is logged.
 	Logger *slog.Logger
 }
 
-// Gossip is a Resolver for a cluster. It is safe for concurrent use.
+// Gossip is a [Resolver] for a cluster. It is safe for concurrent use.
 type Gossip struct {
 	cfg  Config
 	dns  string // host of Config.DNS
@@ -81,11 +81,11 @@ type failure struct {
 // failureLifetime is how long a failure makes a node less preferred.
 const failureLifetime = 10 * time.Second
 
-// NewGossip returns a Gossip. It does not connect to any node yet.
+// NewGossip validates cfg and returns a Gossip. It does not contact any node.
 func NewGossip(cfg Config) (*Gossip, error) {
 	g := &Gossip{cfg: cfg, failures: make(map[string]failure), warned: make(map[string]struct{})}
 	if len(cfg.Seeds) == 0 && cfg.DNS == "" {
-		return nil, errors.New("seeds or a DNS name required")
+		return nil, errors.New("seeds or a DNS name are required")
 	}
 	if cfg.DNS != "" {
 		var err error
@@ -140,8 +140,8 @@ func lookupSRV(ctx context.Context, name string) ([]*net.SRV, error) {
 	return records, err
 }
 
-// Resolve returns the address of the best member, as the package documentation describes. If no node replies, the error
-// matches ErrNoGossip and has the failure of each node. If no member is suitable, the error is a *NoNodeError.
+// Resolve returns the address of the best member, as described in the package documentation. If no node replies, the
+// error matches [ErrNoGossip] and includes each node's failure. If no member is suitable, it is a [*NoNodeError].
 func (g *Gossip) Resolve(ctx context.Context) (string, error) {
 	found, err := g.findNode(ctx, g.cfg.Preference, nil)
 	if err != nil {
@@ -153,25 +153,25 @@ func (g *Gossip) Resolve(ctx context.Context) (string, error) {
 	return found.addr, nil
 }
 
-// Leader returns the address of the leader, whatever the preference is. The caller passes the addresses of nodes that
-// it knows not to lead, and Leader ignores gossip that names one of them as the leader. Without a leader, the error is
-// a *NoNodeError.
+// Leader returns the address of the leader, regardless of the preference. Pass the addresses of nodes that are known
+// not to be the leader, so that stale gossip about them is ignored. If there is no leader, the error is a
+// [*NoNodeError].
 func (g *Gossip) Leader(ctx context.Context, not ...string) (string, error) {
 	found, err := g.findNode(ctx, Leader, func(m Member, addr string) string {
 		switch {
 		case slices.Contains(not, addr):
-			return "is known not to lead"
+			return "is known not to be the leader"
 		case Leader.rank(m.State) != preferredRank:
-			return "does not lead"
+			return "is not the leader"
 		}
 		return ""
 	})
 	return found.addr, err
 }
 
-// Failed reports that connecting to a returned address has failed, or, with connected, that an existing connection was
-// lost. For 10 s the node is then less preferred. After a failed connect, all nodes without such a failure come first.
-// After a lost connection, only equally good nodes come first.
+// Failed reports that connecting to addr failed or, if connected is true, that an established connection to it was
+// lost. The node is then ranked lower for 10 seconds: after a failed attempt behind all nodes without one, and after a
+// lost connection only behind nodes that are otherwise equally good.
 func (g *Gossip) Failed(addr string, connected bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -188,18 +188,18 @@ func (g *Gossip) Failed(addr string, connected bool) {
 	g.failures[addr] = f
 }
 
-// TCPNeedsOption reports whether the nodes accept TCP connections only with an option. That is so from 20.6 on, and
-// some of these versions advertise the TCP port even when it is closed. It is false before a node has replied, and
-// with Config.GRPC.
+// TCPNeedsOption reports whether the nodes accept TCP connections only if a server option enables them. That is the
+// case from 20.6 on, and some of those versions advertise the TCP port even when it is closed. It is false until a node
+// has replied, and always with [Config.GRPC].
 func (g *Gossip) TCPNeedsOption() bool { return !g.cfg.GRPC && g.tcpNeedsOption.Load() }
 
-// WriteGuarantees reports how the cluster handles writes, according to the last gossip. whole says that a request is
-// stored completely or not at all, also when the leader fails. That is so from 23.10 on. ordered says that the requests
-// of a connection are handled in their order. That is so up to 5.0. Both are false before a node has replied.
-// If only gRPC reaches the nodes, their versions are unknown, and whole is true only for a single node.
+// WriteGuarantees reports what the cluster guarantees for writes, according to the latest gossip. The result whole
+// means that a request is atomic even if the leader fails, which holds from 23.10 on. The result ordered means that the
+// requests of a connection are processed in order, which holds up to 5.0. Both are false until a node has replied. If
+// the nodes can be reached only over gRPC, their versions are unknown and whole is true only for a single node.
 func (g *Gossip) WriteGuarantees() (whole, ordered bool) { return g.whole.Load(), g.ordered.Load() }
 
-// Members returns the members of the cluster, including dead ones, as the first node that replies describes them.
+// Members returns the members of the cluster, including dead ones, as reported by the first node that replies.
 func (g *Gossip) Members(ctx context.Context) (members []Member, err error) {
 	err = g.surveyNodes(ctx, func(m []Member) bool {
 		members = m
@@ -278,7 +278,7 @@ func (g *Gossip) warnUnknownState(state string) {
 	}
 }
 
-// NoNodeError is an ErrNoNode with the members of the cluster.
+// NoNodeError reports that no member of the cluster is suitable. It matches [ErrNoNode].
 type NoNodeError struct {
 	Members []Member
 	why     []string
@@ -289,5 +289,5 @@ func (e *NoNodeError) Error() string {
 	return fmt.Sprintf("%v: %s", ErrNoNode, strings.Join(e.why, "; "))
 }
 
-// Is makes errors.Is(err, ErrNoNode) hold.
+// Is reports whether target is [ErrNoNode].
 func (e *NoNodeError) Is(target error) bool { return target == ErrNoNode }

@@ -235,11 +235,11 @@ func TestASilentNode(t *testing.T) {
 
 func TestAnInvalidConfigIsAnError(t *testing.T) {
 	for says, cfg := range map[string]Config{
-		"seeds or a DNS name required": {},
-		"seed: address a":              {Seeds: []string{"a"}},
-		"DNS name: address a":          {DNS: "a"},
-		"unknown Preference(7)":        {DNS: "a:1", Preference: 7},
-		"DNS name: address a:b":        {DNS: "a:b:c"},
+		"seeds or a DNS name are required": {},
+		"seed: address a":                  {Seeds: []string{"a"}},
+		"DNS name: address a":              {DNS: "a"},
+		"unknown Preference(7)":            {DNS: "a:1", Preference: 7},
+		"DNS name: address a:b":            {DNS: "a:b:c"},
 	} {
 		_, err := NewGossip(cfg)
 		require.ErrorContains(t, err, says)

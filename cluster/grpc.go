@@ -123,7 +123,7 @@ func parseGRPC(body io.Reader) ([]Member, error) {
 	}
 	b, err := io.ReadAll(body)
 	if err != nil || int64(len(b)) != size {
-		return nil, fmt.Errorf("the reply has %d bytes after a head that announces %d", len(b), size)
+		return nil, fmt.Errorf("the reply has %d bytes, but its header announces %d", len(b), size)
 	}
 	var gossip rpcpb.Gossip
 	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(b, &gossip); err != nil {

@@ -34,10 +34,10 @@ func TestARecordedClusterOf261(t *testing.T) {
 	_, err = gossip(t, Config{Seeds: []string{addr}, TLS: trust, Secure: true}).Resolve(t.Context())
 	require.ErrorContains(t, err, "or use gRPC with kurrentdb://")
 	_, err = gossip(t, Config{Seeds: []string{addr}, GRPC: true}).Resolve(t.Context())
-	require.ErrorContains(t, err, "remove tls=false from the target")
+	require.ErrorContains(t, err, "remove tls=false from the connection string")
 	plain := node(t, serving(t, "kurrentdb-26.1.0.json"))
 	_, err = gossip(t, Config{Seeds: []string{plain}, TLS: trust, GRPC: true}).Resolve(t.Context())
-	require.ErrorContains(t, err, "add tls=false to the target")
+	require.ErrorContains(t, err, "add tls=false to the connection string")
 }
 
 // Official clients send the name of the cluster as the host, so proxies may rely on it.

@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// Member is one node of a cluster, with the addresses that a client needs to connect to it. For all that a node reports
-// about the others, such as their positions in the log, use admin.Member.
+// Member is a node of a cluster, with the addresses that a client needs in order to connect to it. For everything else
+// that gossip reports, such as log positions, use admin.Member.
 type Member struct {
 	State  string // as the node spells it: Master, Slave, Leader, Follower, ...
 	Alive  bool   // a dead node keeps the last state that was seen
@@ -74,7 +74,7 @@ func checkCount(members int) error {
 	case members == 0:
 		return errors.New("the reply has no members")
 	case members > maxMembers:
-		return fmt.Errorf("the reply has %d members, at most %d are allowed", members, maxMembers)
+		return fmt.Errorf("the reply has %d members, but the limit is %d", members, maxMembers)
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func address(host string, port int) string {
 	return net.JoinHostPort(host, strconv.Itoa(port))
 }
 
-// String names the member by an address and its state.
+// String returns the member's address and state.
 func (m Member) String() string {
 	return fmt.Sprintf("%s (%q)", cmp.Or(m.TCP, m.Secure, m.HTTP, "a member without an address"), m.State)
 }

@@ -66,7 +66,7 @@ var notServing = map[string]bool{"Manager": true, "ShuttingDown": true, "Shutdow
 func (g *Gossip) addressOf(m Member) (addr, why string) {
 	switch secure := g.cfg.Secure; {
 	case !m.Alive:
-		return "", "dead"
+		return "", "is dead"
 	case notServing[m.State]:
 		return "", "serves no clients"
 	case g.cfg.GRPC && m.HTTP == "":
@@ -78,7 +78,7 @@ func (g *Gossip) addressOf(m Member) (addr, why string) {
 	case !secure && m.TCP != "":
 		return m.TCP, ""
 	case m.TCP != "":
-		return "", "offers no TLS over TCP, only plain at " + m.TCP
+		return "", "offers no TLS over TCP, only plain TCP at " + m.TCP
 	case m.Secure != "":
 		return "", "offers no plain TCP, only TLS at " + m.Secure
 	}

@@ -117,15 +117,15 @@ func TestPick(t *testing.T) {
 		want       string
 		says       []string // parts of the error
 	}{
-		{file: "cluster-4.1.4/steady-n2-01.json", secure: true, says: []string{`127.0.0.1:41313 ("Master") offers no TLS over TCP, only plain at 127.0.0.1:41313`, `("Slave")`}},
-		{file: "cluster-4.1.4/lone-node.json", secure: true, says: []string{`127.0.0.1:41822 ("Manager") dead`, `127.0.0.1:41722 ("Manager") dead`, `127.0.0.1:41613 ("Unknown") offers no TLS`}},
+		{file: "cluster-4.1.4/steady-n2-01.json", secure: true, says: []string{`127.0.0.1:41313 ("Master") offers no TLS over TCP, only plain TCP at 127.0.0.1:41313`, `("Slave")`}},
+		{file: "cluster-4.1.4/lone-node.json", secure: true, says: []string{`127.0.0.1:41822 ("Manager") is dead`, `127.0.0.1:41722 ("Manager") is dead`, `127.0.0.1:41613 ("Unknown") offers no TLS`}},
 		{file: "leader-20.json", secure: true, want: "node2.example:1113"},
 		{file: "leader-20.json", secure: true, preference: Follower, want: "node1.example:1113"},
 		{file: "leader-20.json", secure: true, preference: ReadOnlyReplica, want: "node3.example:1113"},
 		{file: "leader-20.json", secure: true, preference: Random, want: "node1.example:1113 node2.example:1113 node3.example:1113"},
 		{file: "leader-20.json", says: []string{`node2.example:1113 ("Leader") offers no plain TCP, only TLS at node2.example:1113`}},
 		{file: "odd.json", want: "10.0.0.1:1113"},
-		{file: "odd.json", secure: true, says: []string{"offers no TCP", `[::1]:1113 ("") dead`, "without an address"}},
+		{file: "odd.json", secure: true, says: []string{"offers no TCP", `[::1]:1113 ("") is dead`, "without an address"}},
 	}
 	for _, tt := range tests {
 		m := members(t, tt.file)

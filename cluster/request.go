@@ -82,7 +82,7 @@ func (g *Gossip) fetchOverHTTP1(ctx context.Context, s seed) (view, error) {
 func sameHost(req *http.Request, via []*http.Request) error {
 	first := via[0].URL
 	if req.URL.Host != first.Host || req.URL.Scheme != first.Scheme {
-		return fmt.Errorf("it redirects to %s://%s; if this belongs to the cluster, use it in the target", req.URL.Scheme, req.URL.Host)
+		return fmt.Errorf("it redirects to %s://%s; if that address belongs to the cluster, use it in the connection string", req.URL.Scheme, req.URL.Host)
 	}
 	if len(via) > 3 {
 		return errors.New("it redirects more than 3 times")
@@ -170,9 +170,9 @@ func (g *Gossip) explainError(err error) error {
 	}
 	switch {
 	case errors.Is(err, http.ErrSchemeMismatch) && g.cfg.GRPC:
-		return &refusedError{"the node speaks plain HTTP on this port; add tls=false to the target", err}
+		return &refusedError{"the node speaks plain HTTP on this port; add tls=false to the connection string", err}
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return &refusedError{"the node speaks plain HTTP on this port (up to 5.x it always does); add gossip=http to the target", err}
+		return &refusedError{"the node speaks plain HTTP on this port (up to 5.x it always does); add gossip=http to the connection string", err}
 	case errors.As(err, &certificate):
 		names := ""
 		if len(certificate.UnverifiedCertificates) > 0 {
@@ -180,9 +180,9 @@ func (g *Gossip) explainError(err error) error {
 		}
 		return &refusedError{fmt.Sprintf("the node's certificate is not accepted%s: %v", names, err), err}
 	case g.cfg.TLS == nil && speaksTLS(err) && g.cfg.GRPC:
-		return &refusedError{"the node speaks HTTPS on this port; remove tls=false from the target", err}
+		return &refusedError{"the node speaks HTTPS on this port; remove tls=false from the connection string", err}
 	case g.cfg.TLS == nil && speaksTLS(err):
-		return &refusedError{"the node speaks HTTPS on this port; add tls=true to the target", err}
+		return &refusedError{"the node speaks HTTPS on this port; add tls=true to the connection string", err}
 	case strings.Contains(err.Error(), "malformed HTTP") && strings.Contains(err.Error(), `\x00`) && g.cfg.GRPC:
 		return errors.New("the reply is binary, as from a port that speaks only HTTP/2") // gRPC may work at the next attempt
 	case strings.Contains(err.Error(), "malformed HTTP"):

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Resolver returns the node to which a client connects. The client calls it before each attempt, from one goroutine at
-// a time. addr is the host:port of a TCP port of EventStore, or of the HTTP port for a gRPC target. With TLS, the
-// certificate must be for this host, unless the TLS configuration has a ServerName.
+// Resolver picks the node to which a client connects. The client calls it before each connection attempt, from one
+// goroutine at a time. The address is the host:port of the node's TCP port or, for gRPC, of its HTTP port. With TLS,
+// the certificate must be valid for that host unless the TLS configuration sets ServerName.
 type Resolver interface {
-	// Resolve returns the address for the next attempt to connect. It must return when ctx ends.
+	// Resolve returns the address for the next connection attempt. It must return when ctx is done.
 	Resolve(ctx context.Context) (addr string, err error)
 }
 
@@ -24,7 +24,7 @@ func (s Static) Resolve(context.Context) (string, error) { return string(s), nil
 // Preference is the kind of node to which a client connects.
 type Preference int
 
-// The preferences. If the cluster has no node of the preferred kind, Gossip picks another.
+// If the cluster has no node of the preferred kind, [Gossip] picks another.
 const (
 	Leader          Preference = iota // accepts writes
 	Follower                          // has a copy of the log, and forwards writes to the leader
@@ -34,7 +34,7 @@ const (
 
 var preferenceNames = [...]string{"leader", "follower", "readOnlyReplica", "random"}
 
-// String returns the name of the preference in a target: leader, follower, readOnlyReplica or random.
+// String returns the name of the preference in a connection string: leader, follower, readOnlyReplica or random.
 func (p Preference) String() string {
 	if p < 0 || int(p) >= len(preferenceNames) {
 		return fmt.Sprintf("Preference(%d)", int(p))
@@ -42,7 +42,8 @@ func (p Preference) String() string {
 	return preferenceNames[p]
 }
 
-// ParsePreference parses the result of String in upper or lower case, and master and slave, the names before 20.6.
+// ParsePreference parses the result of [Preference.String], ignoring case. It also accepts master and slave, the names
+// used before 20.6.
 func ParsePreference(s string) (Preference, error) {
 	switch strings.ToLower(s) {
 	case "leader", "master":
@@ -58,12 +59,12 @@ func ParsePreference(s string) (Preference, error) {
 }
 
 var (
-	// ErrNoNode says that no node of the cluster is suitable for the client. The error is a *NoNodeError with the
-	// reason for each node.
+	// ErrNoNode means that no node of the cluster is suitable. The error is a [*NoNodeError] that gives the reason for
+	// each node.
 	ErrNoNode = errors.New("no suitable node in the cluster")
-	// ErrNoGossip says that no node has sent its gossip document. The error has the failure of each node.
+	// ErrNoGossip means that no node returned its gossip document. The error includes each node's failure.
 	ErrNoGossip = errors.New("no gossip from any node")
-	// ErrRefused says that another attempt is useless: only one side uses TLS, or the certificates of the nodes are not
-	// accepted.
+	// ErrRefused means that retrying cannot help, because only one side uses TLS or the nodes' certificates are
+	// rejected.
 	ErrRefused = errors.New("wrong port or TLS setting")
 )

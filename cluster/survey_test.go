@@ -166,7 +166,7 @@ func TestNodesAreAskedUntilOneKnowsTheLeader(t *testing.T) {
 				require.Equal(t, "c:1", addr)
 				_, err = g.Leader(t.Context(), "x:1", "c:1")
 				require.ErrorIs(t, err, ErrNoNode)
-				require.ErrorContains(t, err, ") is known not to lead")
+				require.ErrorContains(t, err, ") is known not to be the leader")
 			}
 		})
 	}
@@ -181,7 +181,7 @@ func TestNodesAreAskedUntilOneKnowsTheLeader(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(w.begun))
 		_, err = g.Leader(t.Context())
 		require.ErrorIs(t, err, ErrNoNode)
-		require.ErrorContains(t, err, `a:1 ("Master") dead; b:1 ("Slave") does not lead`)
+		require.ErrorContains(t, err, `a:1 ("Master") is dead; b:1 ("Slave") is not the leader`)
 	})
 }
 

@@ -31,7 +31,7 @@ func (c *Conn) clockLoop() {
 		// Waking up this late means that the process was suspended. Replies may have arrived meanwhile, so the read
 		// loop gets time to read them before the server counts as silent.
 		if pause := now - wake; pause > c.cfg.HeartbeatTimeout/2 {
-			c.log.Warn("this process did not run for a while: it was suspended, or the machine is overloaded", slog.Duration("for", pause))
+			c.log.Warn("process stalled: it was suspended, or the machine is overloaded", slog.Duration("for", pause))
 			queued = 0
 			c.lastRead.Store(int64(now))
 			if writeStarted := c.writeStarted.Load(); writeStarted > 0 {

@@ -1,26 +1,16 @@
-// Package conn is one connection from a client to an EventStore server. It opens the connection, sends and receives
-// heartbeats, writes requests, and passes each reply to the Waiter of its request. A connection that has ended is never
-// opened again: every Waiter gets the error, and the owner of the connection dials a new one.
+// Package conn implements one connection of the EventStoreDB TCP protocol. It handles the handshake and heartbeats,
+// writes requests, and passes each reply to the [Waiter] of its request. Applications use package eventstore instead,
+// which adds reconnects and retries.
 //
-// It speaks the TCP protocol. For a gRPC target, the client gives it a pipe whose other end translates the frames.
+//	c, err := conn.Dial(ctx, cfg)
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
+//	err = c.Call(c.NextTicket(), messages.Raw(messages.Ping, nil), nil, waiter, false)
 //
-// # Goroutines
-//
-// Each connection has three goroutines, which end with it:
-//
-//	readLoop   reads frames and calls the waiters. It never waits for anything but the socket
-//	writeLoop  writes the queued requests. Only Flush also writes, when the write loop is idle
-//	clockLoop  sends heartbeats, and ends calls whose timeout is over
-//
-// # States
-//
-//	dialling -> live   Dial has connected and identified the client, and returns the connection
-//	dialling -> ended  Dial returns an error
-//	live     -> ended  the first of: an error of the socket; bytes that are not a frame; a BadRequest without a
-//	                   correlation id; a heartbeat without a reply; a server that does not read; Close
-//
-// Only the method end ends a connection, and it keeps the first cause. From then on Call, Open and Send return the
-// cause. Then the read loop calls End of each waiter, and at last the channel Done is closed.
+// A [Conn] never reconnects. When it ends, every Waiter gets the error and its owner has to [Dial] a new one. For gRPC,
+// the client runs it over a pipe whose other end translates the frames.
 package conn
 
 import (
@@ -43,19 +33,19 @@ var (
 	ErrLost = errors.New("connection lost")
 	// ErrClosed is the error of a connection after Close.
 	ErrClosed = errors.New("connection closed")
-	// ErrTimeout says that a request got no reply within Config.Timeout.
+	// ErrTimeout means that a request got no reply within [Config.Timeout].
 	ErrTimeout = errors.New("timeout: no reply from the server")
-	// ErrAnswerTooLarge says that the reply to a request is larger than a frame may be. The connection ends. Only the
-	// request with this reply gets ErrAnswerTooLarge, and all others get ErrLost.
+	// ErrAnswerTooLarge means that a reply exceeds the maximum frame size, which ends the connection. Only the request
+	// with that reply gets this error, and all others get ErrLost.
 	ErrAnswerTooLarge = errors.New("the reply is larger than 64 MiB")
-	// ErrHeartbeatTimeout says that the server sent nothing, not even the reply to a heartbeat.
+	// ErrHeartbeatTimeout means that the server sent nothing, not even a reply to a heartbeat.
 	ErrHeartbeatTimeout = errors.New("the server did not reply to a heartbeat")
-	// ErrRefused says that dialling the address again is useless. The port speaks HTTP, only one side uses TLS, or the
-	// certificate of the server is not accepted.
+	// ErrRefused means that redialing cannot help, because the port speaks HTTP, only one side uses TLS, or the
+	// server's certificate is rejected.
 	ErrRefused = errors.New("wrong port or TLS setting")
 )
 
-// Config has the address to dial and the timeouts. All durations must be positive.
+// Config configures a connection. All durations must be positive.
 type Config struct {
 	Addr    string                                                            // host:port
 	Dial    func(ctx context.Context, network, addr string) (net.Conn, error) // optional: replaces net.Dialer
@@ -63,17 +53,33 @@ type Config struct {
 	Name    string                                                            // the server shows it in its statistics
 	Timeout time.Duration                                                     // for a reply, and for each step of Dial
 
-	HeartbeatInterval time.Duration // a heartbeat is sent when nothing was received for this time
+	HeartbeatInterval time.Duration // a heartbeat is sent after nothing has been received for this long
 	HeartbeatTimeout  time.Duration // for the reply to a heartbeat
 	Logger            *slog.Logger  // optional
 
-	// OnHeartbeat is called with the time between a heartbeat and its reply. OnLate is called for a frame that arrives
-	// when its request has ended. Both run on goroutines of the connection and must not wait.
+	// OnHeartbeat is called with the round-trip time of each heartbeat, and OnLate for a frame that arrives after its
+	// request has ended. Both run on the connection's goroutines and must not block.
 	OnHeartbeat func(roundTrip time.Duration)
 	OnLate      func(command messages.Command, size int)
 }
 
-// Conn is a connection to a server. All methods are safe for concurrent use.
+// Conn is a connection to a server. It is safe for concurrent use.
+//
+// It has three goroutines, which exit when it ends:
+//
+//	readLoop   reads frames and calls the waiters; it blocks only on the socket
+//	writeLoop  writes the queued requests; Flush also writes while this loop is idle
+//	clockLoop  sends heartbeats and times out calls
+//
+// Its state changes as follows:
+//
+//	dialing -> live   Dial has connected and identified the client
+//	dialing -> ended  Dial returns an error
+//	live    -> ended  a socket error, bytes that are not a frame, a BadRequest without a correlation ID,
+//	                  an unanswered heartbeat, a server that stops reading, or Close
+//
+// The first cause is kept, and [Conn.Call], [Conn.Open] and [Conn.Send] return it from then on. The read loop then
+// calls End on each waiter, and finally [Conn.Done] is closed.
 type Conn struct {
 	cfg       Config
 	nc        net.Conn
@@ -108,7 +114,7 @@ type Conn struct {
 }
 
 // Dial connects to cfg.Addr and identifies the client. Connecting, the TLS handshake and identification may each take
-// up to cfg.Timeout. Dial returns early when ctx ends.
+// up to cfg.Timeout. Dial returns early if ctx is done.
 func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	nc, err := connect(ctx, cfg)
 	if err != nil {
@@ -130,7 +136,7 @@ func Dial(ctx context.Context, cfg Config) (*Conn, error) {
 	}
 	if _, err := rand.Read(c.table.prefix[:]); err != nil {
 		_ = nc.Close()
-		return nil, fmt.Errorf("make correlation ids: %w", err)
+		return nil, fmt.Errorf("generate correlation IDs: %w", err)
 	}
 	c.goroutines.Go(c.readLoop)
 	c.goroutines.Go(c.writeLoop)
@@ -164,45 +170,43 @@ func (c *Conn) end(cause error) {
 // lost ends the connection with an ErrLost that has the address and the cause.
 func (c *Conn) lost(cause error) { c.end(fmt.Errorf("%w: %s: %w", ErrLost, c.cfg.Addr, cause)) }
 
-// Close ends the connection and waits until its goroutines have returned. A Waiter must not call it.
+// Close ends the connection and waits for its goroutines to exit. It must not be called from a [Waiter].
 func (c *Conn) Close() {
 	c.end(ErrClosed)
 	<-c.done
 }
 
-// Done returns a channel that is closed when every waiter has got the error and all goroutines have returned.
+// Done returns a channel that is closed once every waiter has received the error and all goroutines have exited.
 func (c *Conn) Done() <-chan struct{} { return c.done }
 
-// Err returns why the connection has ended, and nil while it is live.
+// Err returns the reason why the connection ended, or nil while it is live.
 func (c *Conn) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.cause
 }
 
-// Addr returns the address that was dialled.
+// Addr returns the address that was dialed.
 func (c *Conn) Addr() string { return c.cfg.Addr }
 
-// Numbers32 reports whether the server is older than 3.9.4, because it did not know IdentifyClient. Its event numbers
-// have 32 bits, and messages.DeletedNumber32 is the number of a tombstone.
+// Numbers32 reports whether the server rejected IdentifyClient and is therefore older than 3.9.4. Such a server uses
+// 32-bit event numbers, and [messages.DeletedNumber32] for a tombstone.
 func (c *Conn) Numbers32() bool { return c.numbers32 }
 
-// LateFrames returns how many frames arrived when their request had already ended.
+// LateFrames returns how many frames arrived after their request had ended.
 func (c *Conn) LateFrames() int64 { return c.lateFrames.Load() }
 
-// Bytes returns how many bytes were written to the socket and read from it, without the overhead of TLS.
+// Bytes returns how many bytes were sent and received, excluding TLS overhead.
 func (c *Conn) Bytes() (sent, received int64) { return c.sent.Load(), c.received.Load() }
 
-// RoundTrip returns the time between the last heartbeat and its reply, or that of IdentifyClient before the first
-// heartbeat.
+// RoundTrip returns the round-trip time of the last heartbeat, or of IdentifyClient before the first heartbeat.
 func (c *Conn) RoundTrip() time.Duration { return time.Duration(c.roundTrip.Load()) }
 
 // Heard returns when the last byte arrived.
 func (c *Conn) Heard() time.Time { return c.epoch.Add(time.Duration(c.lastRead.Load())) }
 
-// Retire ends the connection with an ErrLost for the given cause. Before that it waits until all calls have their
-// reply, until Config.Timeout is over, or until ctx ends. It returns when the goroutines of the connection have
-// returned.
+// Retire drains the connection and then ends it with an [ErrLost] that wraps cause. It drains until all calls have been
+// answered, [Config.Timeout] has elapsed or ctx is done, and returns once the connection's goroutines have exited.
 func (c *Conn) Retire(ctx context.Context, cause error) {
 	overall := time.NewTimer(c.cfg.Timeout)
 	defer overall.Stop()

@@ -147,7 +147,7 @@ func (c *Conn) identify(ctx context.Context) error {
 		}
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	case errors.Is(err, ErrTimeout):
-		text := fmt.Sprintf("the server accepted the connection and did not answer IdentifyClient within %v", c.cfg.Timeout)
+		text := fmt.Sprintf("the server accepted the connection but did not answer IdentifyClient within %v", c.cfg.Timeout)
 		return &explainedError{text, []error{err}}
 	case err != nil && c.cfg.TLS == nil && c.lastRead.Load() == 0 && c.speaksTLS(ctx):
 		return &explainedError{"the server uses TLS on this port; use tls:// or WithTLS", []error{ErrRefused, err}}

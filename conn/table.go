@@ -13,38 +13,39 @@ import (
 )
 
 // Waiter receives the replies to a request. The connection calls its methods one at a time, from its own goroutines and
-// with no lock held. They must not wait.
+// with no lock held. They must not block.
 type Waiter interface {
-	// Reply is called with a reply. The body is valid during the call only.
+	// Reply is called with a reply. The body is valid only during the call.
 	Reply(command messages.Command, body []byte)
-	// End is called when no further reply will come. err is ErrTimeout, or why the connection has ended. It is the last
-	// call.
+	// End is the last call, made when no more replies will come. The error is ErrTimeout or the reason why the
+	// connection ended.
 	End(err error)
 }
 
-// Patient is a Waiter that can extend its timeout while its request is not written yet.
+// Patient is a [Waiter] that can extend its timeout while its request has not been written yet.
 type Patient interface {
 	Waiter
-	// Unsent is called when the timeout is over. If it returns true, the request waits longer. If it returns false, End
-	// is called, unless a reply has arrived. Unsent may be called at the same time as Reply.
+	// Unsent is called when the timeout expires. If it returns true, the request keeps waiting. Otherwise End is
+	// called, unless a reply has arrived. Unsent may be called concurrently with Reply.
 	Unsent(k Ticket, err *UnsentError) bool
 }
 
-// Many is a Waiter of an exchange that takes all frames that arrived together with one call.
+// Many is a [Waiter] for [Conn.Open] that receives all frames that arrived together in one call.
 type Many interface {
 	Waiter
-	// Replies is called instead of Reply. The frames are valid during the call only.
+	// Replies is called instead of Reply. The frames are valid only during the call.
 	Replies(frames []messages.Frame)
 }
 
-// UnsentError is the ErrTimeout of a request that is not written completely, because the network or the server is slow.
+// UnsentError is the [ErrTimeout] of a request that has not been fully written because the network or the server is
+// slow.
 type UnsentError struct {
 	Size  int64 // of the request, in bytes
 	Left  int64 // bytes of the request that are not written yet
 	Ahead int64 // bytes of other requests that must be written first
 }
 
-// Error returns how much of the request is not written yet.
+// Error reports how much of the request has not been written.
 func (e *UnsentError) Error() string {
 	s := fmt.Sprintf("%v: %d of the request's %d bytes were still to be written", ErrTimeout, e.Left, e.Size)
 	if e.Ahead > 0 {
@@ -56,8 +57,8 @@ func (e *UnsentError) Error() string {
 // Unwrap returns ErrTimeout.
 func (e *UnsentError) Unwrap() error { return ErrTimeout }
 
-// SlowError is the ErrTimeout of a request whose reply may have been arriving, because many other bytes arrived than
-// the reply.
+// SlowError is the [ErrTimeout] of a request during which a lot of data arrived, so that its reply may only have been
+// slow.
 type SlowError struct {
 	Received int64 // bytes since the request was queued
 }
@@ -73,8 +74,8 @@ func (e *SlowError) Error() string {
 // Unwrap returns ErrTimeout.
 func (e *SlowError) Unwrap() error { return ErrTimeout }
 
-// CutError is the error of a request whose reply had begun to arrive when the connection ended. It wraps the cause.
-// Perhaps the reply was too large: a server closes a connection when too many bytes wait to be sent on it.
+// CutError is the error of a request whose reply had partly arrived when the connection ended. It wraps the cause. The
+// reply may have been too large, because a server closes a connection when too much data is waiting to be sent on it.
 type CutError struct {
 	Size int // of the whole reply
 	err  error
@@ -279,14 +280,15 @@ func (t *table) takeAll() []Waiter {
 	return waiters
 }
 
-// NextTicket returns a new ticket. The caller takes it before the request is sent, so that it can call Forget before
-// the first reply arrives.
+// NextTicket returns a new ticket. Taking the ticket before sending the request lets the caller call [Conn.Forget]
+// before the first reply arrives.
 func (c *Conn) NextTicket() Ticket { return Ticket(c.table.last.Add(1)) }
 
-// Call sends r. It calls w with the one reply, or with ErrTimeout when there is none within Config.Timeout. If wait is
-// true, the call has no timeout. credentials is a block made by messages.AppendCredentials, or nil. If Call returns an
-// error, nothing was sent and w is not called. The error is then why the connection has ended, or why r cannot be
-// encoded.
+// Call sends r and passes its single reply to w, or [ErrTimeout] if none arrives within [Config.Timeout]. If wait is
+// true, there is no timeout. The credentials come from [messages.AppendCredentials] and may be nil.
+//
+// If Call returns an error, because the connection has ended or r cannot be encoded, nothing was sent and w is not
+// called.
 func (c *Conn) Call(k Ticket, r messages.Request, credentials []byte, w Waiter, wait bool) error {
 	if wait {
 		return c.start(k, r, credentials, w, untimed)
@@ -294,13 +296,13 @@ func (c *Conn) Call(k Ticket, r messages.Request, credentials []byte, w Waiter, 
 	return c.start(k, r, credentials, w, once)
 }
 
-// Open sends r, and calls w with every frame that has its correlation id, until Forget is called. Errors are as in
-// Call.
+// Open starts an exchange: it sends r and passes every frame with the same correlation ID to w until [Conn.Forget] is
+// called. It returns the same errors as [Conn.Call].
 func (c *Conn) Open(k Ticket, r messages.Request, credentials []byte, w Waiter) error {
 	return c.start(k, r, credentials, w, exchange)
 }
 
-// Send sends r with the correlation id of an open exchange.
+// Send sends r with the correlation ID of an open exchange.
 func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -311,7 +313,7 @@ func (c *Conn) Send(k Ticket, r messages.Request, credentials []byte) error {
 	return err
 }
 
-// Queue is Send for a caller that calls Flush next. Without Flush, the request may not be written.
+// Queue is like [Conn.Send], but the request may not be written until the caller calls [Conn.Flush].
 func (c *Conn) Queue(k Ticket, r messages.Request, credentials []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -326,8 +328,8 @@ func (c *Conn) queue(k Ticket, r messages.Request, credentials []byte) error {
 	return err
 }
 
-// Forget removes the waiter of a request. It is not called again, except by a call that has already begun. Forget
-// reports whether the waiter was still there.
+// Forget removes the waiter of a request and reports whether it was still registered. The waiter gets no further calls,
+// although one that has already begun may still be running.
 func (c *Conn) Forget(k Ticket) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,8 +15,8 @@ const (
 	keepBuffer = 1 << 20   // larger buffers are released after use
 )
 
-// ErrStuck says that the server reads nothing of what the client sends.
-var ErrStuck = errors.New("the server does not read")
+// ErrStuck means that the server has stopped reading what the client sends.
+var ErrStuck = errors.New("the server stopped reading")
 
 // outbox has the frames that wait to be written. Callers append frames under the lock of the connection. The write loop
 // takes the whole buffer and leaves an empty one, so that many requests share one write.
@@ -143,9 +143,9 @@ func (c *Conn) writeLoop() {
 	}
 }
 
-// Flush writes what was queued if the socket takes it without waiting. Then no goroutine has to wake up for a few small
-// frames. It leaves the rest to the write loop, and leaves everything to it when that is writing or when there is more
-// than a little.
+// Flush writes the queued requests directly if the socket accepts them without blocking, which saves waking a goroutine
+// for a few small frames. The write loop writes whatever remains, and everything if it is already busy or a lot is
+// queued.
 func (c *Conn) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -2,7 +2,7 @@ package messages
 
 import "strconv"
 
-// Command is the first byte of a frame after the length. It says what the body is.
+// Command identifies the kind of a frame's body. It is the first byte after the length prefix.
 type Command byte
 
 // The commands that clients and servers exchange. The codes 05 to 17 are for connections between nodes.
@@ -60,11 +60,11 @@ const (
 	FilteredSubscribeToStream Command = 0xD2
 	CheckpointReached         Command = 0xD3
 
-	BadRequest       Command = 0xF0 // the body is a text
+	BadRequest       Command = 0xF0 // the body is a plain-text message
 	NotHandled       Command = 0xF1
 	Authenticate     Command = 0xF2 // checks the credentials of the frame
 	Authenticated    Command = 0xF3
-	NotAuthenticated Command = 0xF4 // the body is a text
+	NotAuthenticated Command = 0xF4 // the body is a plain-text message
 	IdentifyClient   Command = 0xF5 // servers from 3.9.4 on
 	ClientIdentified Command = 0xF6
 )
@@ -147,5 +147,5 @@ func (c Command) String() string {
 	return "command 0x" + strconv.FormatUint(uint64(c), 16)
 }
 
-// Known reports whether c is one of the commands above.
+// Known reports whether c is one of the exported commands.
 func (c Command) Known() bool { return commandNames[c] != "" }

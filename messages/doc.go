@@ -1,12 +1,21 @@
-// Package messages encodes and decodes what EventStore servers and their clients send over TCP: frames, commands, ids
-// and messages.
+// Package messages encodes and decodes the frames and messages of the EventStoreDB TCP protocol. Applications need it
+// only to send raw requests with eventstore.Client.Call, or to name a [Command] in a hook or a test.
 //
-// Package pb has all messages, as generated from our own schema. Frequent messages also have a faster form in this
-// package, which appends to a slice and decodes without copying. These are the messages for writes, reads,
-// subscriptions and acknowledgements. A fuzz test checks that both forms have the same result.
+// [AppendFrame] encodes a [Request], and a [Reader] returns the [Frame] values in a byte stream:
 //
-// Decoding treats a missing field as zero, because servers from 22.6 on leave out fields that are zero. Encoding writes
-// every field that the protocol requires.
+//	b, err := messages.AppendFrame(nil, messages.ID{1}, nil, messages.Raw(messages.Ping, []byte("hello")))
+//	if err != nil {
+//		return err
+//	}
+//	frame, err := messages.NewReader(bytes.NewReader(b), 0).Next()
 //
-// No function of this package waits, starts a goroutine or panics, whatever the input is.
+// Package [pb] has generated types for all messages, which [Of] turns into requests. The frequent messages for writes,
+// reads, subscriptions and acks also have a faster form in this package, such as [Append] and [StreamPage], which
+// encodes by appending to a slice and decodes without copying. A fuzz test checks that both forms agree.
+//
+// Decoding treats a missing field as zero, because servers from 22.6 on omit zero values. Encoding writes every field
+// that the protocol requires.
+//
+// Nothing in this package starts a goroutine, blocks on anything but the io.Reader that you pass, or panics on any
+// input.
 package messages

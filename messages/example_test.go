@@ -61,7 +61,7 @@ func ExampleOf() {
 	// AccessDenied <nil>
 }
 
-// The protocol has the bytes of an id in another order than its text.
+// The protocol orders the bytes of an ID differently from its string form.
 func ExampleParseGUID() {
 	id := uuid.MustParse("33221100-5544-7766-8899-aabbccddeeff")
 	wire := messages.AppendGUID(nil, id)

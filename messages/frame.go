@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// MaxFrame is the largest allowed length of a frame, without the four bytes of the length itself. Servers and clients
-// close the connection when they receive a larger one.
+// MaxFrame is the maximum length of a frame, excluding its four-byte length prefix. Servers and clients close the
+// connection when they receive a larger one.
 const MaxFrame = 64 << 20
 
 const (
@@ -22,9 +22,9 @@ const (
 )
 
 var (
-	// ErrMalformed is wrapped by the errors for all bytes that do not follow the protocol.
+	// ErrMalformed is wrapped by every error about bytes that violate the protocol.
 	ErrMalformed = errors.New("malformed")
-	// ErrFrameTooLarge says that a frame is larger than MaxFrame.
+	// ErrFrameTooLarge means that a frame is larger than MaxFrame.
 	ErrFrameTooLarge = errors.New("frame too large")
 )
 
@@ -37,7 +37,7 @@ type LengthError struct {
 
 // Error returns the first bytes and, if they look like another protocol, its name.
 func (e *LengthError) Error() string {
-	return fmt.Sprintf("the length prefix % x announces %d bytes, 1 to %d are allowed%s", e.prefix, e.Length, MaxFrame, e.protocol)
+	return fmt.Sprintf("the length prefix % x announces %d bytes, want 1 to %d%s", e.prefix, e.Length, MaxFrame, e.protocol)
 }
 
 // Is makes the error match ErrFrameTooLarge if the length is too large, and ErrMalformed if it is not positive.
@@ -45,7 +45,7 @@ func (e *LengthError) Is(target error) bool {
 	return target == ErrFrameTooLarge && e.Length > 0 || target == ErrMalformed && e.Length <= 0
 }
 
-// ID is a correlation id. A reply has the same id as its request. Any 16 bytes are valid.
+// ID is a correlation ID, which a reply shares with its request. Any 16 bytes are valid.
 type ID [16]byte
 
 // Frame is a decoded frame. Its slices refer to the memory from which it was decoded.
@@ -69,7 +69,7 @@ func ParseFrame(b []byte) (Frame, error) {
 
 func (f *Frame) parse(b []byte) error {
 	if len(b) < headerSize {
-		return fmt.Errorf("%w: a frame of %d bytes, at least %d are needed", ErrMalformed, len(b), headerSize)
+		return fmt.Errorf("%w: the frame has %d bytes, want at least %d", ErrMalformed, len(b), headerSize)
 	}
 	*f = Frame{
 		Command:        Command(b[0]),
@@ -99,14 +99,12 @@ func cutCredential(b []byte, name string) (field, rest []byte, err error) {
 	return b[1:n:n], b[n:], nil
 }
 
-// AppendCredentials appends a login and password, as AppendFrame needs them. It returns an error in these cases:
+// AppendCredentials appends a login and password in the form that [AppendFrame] takes. It returns an error if either is
+// empty, because servers up to 5.x close the connection after some frames with an empty password, or longer than 255
+// bytes, because the length is encoded in one byte.
 //
-//   - The login or the password is empty. Servers up to 5.x close the connection after some frames with an empty
-//     password.
-//   - The login or the password is longer than 255 bytes, because the length has one byte.
-//
-// Servers from 20.6 on close the connection if the login or the password is longer than 127 bytes, or if the login
-// begins with a letter beyond ASCII. AppendCredentials does not know the version, and allows both.
+// Servers from 20.6 on also close the connection if either is longer than 127 bytes or if the login starts with a
+// non-ASCII character. AppendCredentials allows both, because it does not know the server's version.
 func AppendCredentials(b []byte, login, password string) ([]byte, error) {
 	const limit = 255
 	switch {
@@ -115,9 +113,9 @@ func AppendCredentials(b []byte, login, password string) ([]byte, error) {
 	case password == "":
 		return b, errors.New("the password is empty: servers up to 5.x close the connection")
 	case len(login) > limit:
-		return b, fmt.Errorf("the login has %d bytes, at most %d are allowed", len(login), limit)
+		return b, fmt.Errorf("the login has %d bytes, but the limit is %d", len(login), limit)
 	case len(password) > limit:
-		return b, fmt.Errorf("the password has %d bytes, at most %d are allowed", len(password), limit)
+		return b, fmt.Errorf("the password has %d bytes, but the limit is %d", len(password), limit)
 	}
 	b = append(b, byte(len(login)))
 	b = append(b, login...)
@@ -125,8 +123,8 @@ func AppendCredentials(b []byte, login, password string) ([]byte, error) {
 	return append(b, password...), nil
 }
 
-// AppendFrame appends a complete frame with the body of r. credentials is the result of AppendCredentials, or nil. On
-// an error it returns b unchanged.
+// AppendFrame appends a complete frame with the body of r. The credentials come from [AppendCredentials] and may be
+// nil. On error it returns b unchanged.
 func AppendFrame(b []byte, id ID, credentials []byte, r Request) ([]byte, error) {
 	start := len(b)
 	b = AppendFrameStart(b, r.Command(), id, credentials)
@@ -137,8 +135,8 @@ func AppendFrame(b []byte, id ID, credentials []byte, r Request) ([]byte, error)
 	return EndFrame(b, start)
 }
 
-// AppendFrameStart appends a frame up to the beginning of the body. The caller then appends the body, and calls
-// EndFrame with the length that b had before.
+// AppendFrameStart appends the part of a frame that precedes the body. The caller then appends the body and calls
+// [EndFrame] with the original length of b.
 func AppendFrameStart(b []byte, c Command, id ID, credentials []byte) []byte {
 	b = slices.Grow(b, prefixSize+headerSize+len(credentials))
 	b = append(b, 0, 0, 0, 0, byte(c), 0)
@@ -149,20 +147,20 @@ func AppendFrameStart(b []byte, c Command, id ID, credentials []byte) []byte {
 	return append(b, credentials...)
 }
 
-// EndFrame completes the frame that begins at start, by writing its length. If the frame is larger than MaxFrame,
-// EndFrame returns an error and b without the frame.
+// EndFrame completes the frame at offset start by writing its length. If the frame is larger than [MaxFrame], it
+// returns an error and b without the frame.
 func EndFrame(b []byte, start int) ([]byte, error) {
 	n := len(b) - start - prefixSize
 	if n > MaxFrame {
-		return b[:start], fmt.Errorf("%w: %d bytes, at most %d", ErrFrameTooLarge, n, MaxFrame)
+		return b[:start], fmt.Errorf("%w: %d bytes, but the limit is %d", ErrFrameTooLarge, n, MaxFrame)
 	}
 	binary.LittleEndian.PutUint32(b[start:], uint32(n))
 	return b, nil
 }
 
-// Reader reads frames from a stream of bytes. Its buffer at most doubles when it is full, so a peer cannot make it
-// allocate memory by announcing a large frame. The buffer becomes small again after a large frame. A Reader is not safe
-// for concurrent use.
+// Reader reads frames from a byte stream. Its buffer at most doubles when it is full, so that a peer cannot force a
+// large allocation by announcing a large frame, and shrinks again after a large frame. A Reader is not safe for
+// concurrent use.
 type Reader struct {
 	r               io.Reader
 	buf             []byte
@@ -173,15 +171,15 @@ type Reader struct {
 	err             error
 }
 
-// NewReader returns a Reader. size is the initial length of its buffer, and is raised to 64 if it is smaller.
+// NewReader returns a Reader whose buffer initially has the given size, but at least 64 bytes.
 func NewReader(r io.Reader, size int) *Reader {
 	size = max(size, 64)
 	return &Reader{r: r, buf: make([]byte, size), baseSize: size, nothingReturned: true}
 }
 
-// Next returns the next frame. The frame is valid until the next call, or longer if Ready was true before that call. At
-// the end of the stream, Next returns io.EOF between two frames and an error with io.ErrUnexpectedEOF inside a frame.
-// It repeats an error in later calls.
+// Next returns the next frame. The frame is valid until the next call, or longer if [Reader.Ready] was true before that
+// call. At the end of the stream, Next returns [io.EOF] between frames and an error that wraps [io.ErrUnexpectedEOF]
+// inside a frame. After an error, later calls return the same error.
 func (r *Reader) Next() (Frame, error) {
 	var f Frame
 	if err := r.ReadTo(&f); err != nil {
@@ -190,7 +188,7 @@ func (r *Reader) Next() (Frame, error) {
 	return f, nil
 }
 
-// ReadTo is like Next, and stores the frame in f. After an error, f is not valid.
+// ReadTo is like [Reader.Next] but stores the frame in f, which is not valid after an error.
 func (r *Reader) ReadTo(f *Frame) error {
 	for r.err == nil {
 		b := r.buf[r.start:r.end]
@@ -212,7 +210,8 @@ func (r *Reader) ReadTo(f *Frame) error {
 	return r.err
 }
 
-// Refused returns the correlation id of a frame that was too large for Next. It reads on until the id has arrived.
+// Refused returns the correlation ID of a frame that [Reader.Next] rejected as too large. It keeps reading until the ID
+// has arrived.
 func (r *Reader) Refused() (id ID, ok bool) {
 	refused := r.err
 	if !errors.Is(refused, ErrFrameTooLarge) {
@@ -230,8 +229,8 @@ func (r *Reader) Refused() (id ID, ok bool) {
 	return id, ok
 }
 
-// Partial returns the correlation id and the announced size of a frame that has begun to arrive. It returns false if
-// its header is not complete.
+// Partial returns the correlation ID and the announced size of a frame that has partly arrived, or false if its header
+// is incomplete.
 func (r *Reader) Partial() (id ID, size int, ok bool) {
 	b := r.buf[r.start:r.end]
 	if len(b) < prefixSize+headerSize {
@@ -305,7 +304,7 @@ func (r *Reader) guessProtocol(b []byte) string {
 	case strings.HasPrefix(s, "HTTP"):
 		return ": the peer replies in HTTP; is this the HTTP port?"
 	case b[0] == 0x15 && b[1] == 0x03, b[0] == 0x16 && b[1] == 0x03:
-		return ": the peer speaks TLS, but this connection is plain"
+		return ": the peer speaks TLS, but this connection does not"
 	case strings.HasPrefix(s, "SSH-"):
 		return ": the peer speaks SSH"
 	}

@@ -17,13 +17,14 @@ func AppendGUID(b []byte, id uuid.UUID) []byte {
 		id[8], id[9], id[10], id[11], id[12], id[13], id[14], id[15])
 }
 
-// ParseGUID decodes an id. It returns the zero id for an empty slice, and an error if b has neither 0 nor 16 bytes.
+// ParseGUID decodes an ID from the byte order of the protocol. It returns the zero ID for an empty slice, and an error
+// for any other length but 16.
 func ParseGUID(b []byte) (uuid.UUID, error) {
 	if len(b) == 0 {
 		return uuid.UUID{}, nil
 	}
 	if len(b) != 16 {
-		return uuid.UUID{}, fmt.Errorf("%w: an event id of %d bytes, expected 16", ErrMalformed, len(b))
+		return uuid.UUID{}, fmt.Errorf("%w: the event ID has %d bytes, want 16", ErrMalformed, len(b))
 	}
 	return parseGUID(b), nil
 }

@@ -2,9 +2,9 @@ package messages
 
 import "hash/maphash"
 
-// Names keeps the stream names and event types that were decoded last. Consecutive events mostly have the same names,
-// and then need no new strings. Names keeps up to 256 names of up to 128 bytes. The zero value is ready to use, and a
-// nil *Names keeps nothing. It is not safe for concurrent use.
+// Names interns recently decoded stream names and event types, which saves allocations because consecutive events
+// usually share them. It holds up to 256 names of up to 128 bytes. The zero value is ready to use, and a nil *Names
+// interns nothing. It is not safe for concurrent use.
 type Names struct {
 	seed  maphash.Seed
 	slots []string
@@ -22,7 +22,7 @@ const (
 	nameLength = 128
 )
 
-// String returns b as a string with its own memory.
+// String returns b as a string that does not share memory with b.
 func (n *Names) String(b []byte) string {
 	if n == nil || len(b) > nameLength || len(b) == 0 {
 		return string(b)

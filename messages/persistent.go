@@ -8,10 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// NakAction says what the server does with events that a consumer does not acknowledge.
+// NakAction tells the server what to do with events that a consumer rejects (nacks).
 type NakAction = pb.PersistentSubscriptionNakEvents_NakAction
 
-// The actions for events that a consumer does not acknowledge.
+// The actions for rejected events.
 const (
 	NakUnknown = pb.PersistentSubscriptionNakEvents_Unknown // servers handle it like NakRetry
 	NakPark    = pb.PersistentSubscriptionNakEvents_Park
@@ -24,7 +24,7 @@ const (
 // consumer.
 type PersistentEvent struct {
 	Event   ResolvedEvent // has no position
-	Retries int32         // how often it was delivered before; always 0 from servers before 4.1
+	Retries int32         // how many times it was delivered before; always 0 from servers before 4.1
 }
 
 // Decode decodes the body of PersistentSubscriptionStreamEventAppeared into m.
@@ -102,7 +102,7 @@ func (m *PersistentAck) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "PersistentSubscriptionAckEvents")
 }
 
-// PersistentNak says that events are not acknowledged. The server does not reply.
+// PersistentNak rejects (nacks) events. The server does not reply.
 type PersistentNak struct {
 	Subscription string      // "stream::group"
 	IDs          []uuid.UUID // as in PersistentAck

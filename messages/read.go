@@ -54,8 +54,8 @@ func (m *StreamRead) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "ReadStreamEvents")
 }
 
-// StreamPage is the reply to a StreamRead. Decode only counts the events. Each and Events decode them, and return the
-// errors of malformed events. A StreamPage is not safe for concurrent use.
+// StreamPage is the reply to a [StreamRead]. Decode only counts the events, so malformed ones are not reported until
+// Each or Events decodes them. A StreamPage is not safe for concurrent use.
 type StreamPage struct {
 	Result      ReadStreamResult
 	Next        int64 // the event number for From in the next request; -1 at the end of a backward read
@@ -149,8 +149,8 @@ func (p Events) each(record **ResolvedEvent, names *Names, yield func(*ResolvedE
 	}
 }
 
-// AppendTo appends the fields after the events. The caller has appended the events before, with AppendIndexed as field
-// 1. The error text is written even if it is empty, as real servers do.
+// AppendTo appends the fields that follow the events, which the caller must already have appended with [AppendIndexed]
+// as field 1. Like a real server, it writes the error text even if it is empty.
 func (m *StreamPage) AppendTo(b []byte) []byte {
 	b = wire.AppendInt(b, 2, int64(m.Result))
 	b = wire.AppendInt(b, 3, m.Next)
@@ -225,8 +225,8 @@ func (m *EventReadCompleted) Decode(b []byte, names *Names) error {
 	return malformed(f.Err, "ReadEventCompleted")
 }
 
-// AppendEventRead appends the reply to an EventRead. event and link are encoded records, or nil. An empty errText is
-// left out.
+// AppendEventRead appends the reply to an [EventRead]. The arguments event and link are encoded records, or nil. An
+// empty errText is omitted.
 func AppendEventRead(b []byte, result ReadEventResult, event, link []byte, errText string) []byte {
 	b = wire.AppendInt(b, 1, int64(result))
 	b = AppendIndexed(b, 2, event, link)

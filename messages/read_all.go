@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// AllRead requests a page of all streams, with ReadAllEventsForward or ReadAllEventsBackward.
+// AllRead requests a page of $all, with ReadAllEventsForward or ReadAllEventsBackward.
 type AllRead struct {
 	Commit, Prepare int64 // position; -1 in both is the end of the log
 	Count           int32 // at most 4096
@@ -53,8 +53,8 @@ func (m *AllRead) Decode(b []byte) error {
 	return malformed(f.Err, "ReadAllEvents")
 }
 
-// AllPage is the reply to an AllRead or a FilteredReadAllEvents. Like StreamPage, it decodes the events later. An empty
-// page without a filter is the end of the log.
+// AllPage is the reply to an [AllRead] or a FilteredReadAllEvents. Like [StreamPage], it decodes its events lazily.
+// Without a filter, an empty page marks the end of the log.
 type AllPage struct {
 	Commit, Prepare         int64 // position of the page
 	NextCommit, NextPrepare int64 // position of the next page
@@ -116,8 +116,8 @@ func (m *AllPage) AppendHead(b []byte) []byte {
 	return wire.AppendInt(b, 2, m.Prepare)
 }
 
-// AppendTo appends the fields after the events. It leaves out the result if it is a success, and the error text if it
-// is empty, as real servers do.
+// AppendTo appends the fields that follow the events. Like a real server, it omits a successful result and an empty
+// error text.
 func (m *AllPage) AppendTo(b []byte) []byte {
 	b = wire.AppendInt(b, 4, m.NextCommit)
 	b = wire.AppendInt(b, 5, m.NextPrepare)

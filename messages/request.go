@@ -10,10 +10,10 @@ import (
 
 // Request is a message to send. It includes the command, since several commands use the same message.
 type Request interface {
-	// Command returns the command of the frame that has this message.
+	// Command returns the command of the frame that carries this message.
 	Command() Command
-	// AppendTo appends the encoded body to b and returns the extended slice. It is called for each attempt, with a lock
-	// of the connection held, so it must not wait.
+	// AppendTo appends the encoded body to b and returns the extended slice. It is called for each attempt while a lock
+	// of the connection is held, so it must not block.
 	AppendTo(b []byte) ([]byte, error)
 }
 
@@ -23,10 +23,10 @@ type Reply struct {
 	Body    []byte
 }
 
-// Of returns a request with a generated message, of package pb or of the caller.
+// Of returns a request whose body is a generated protobuf message, such as one of package [pb].
 func Of(c Command, m proto.Message) Request { return protoRequest{c, m} }
 
-// Raw returns a request with an encoded body, or with one that is not a protobuf message, as that of Ping.
+// Raw returns a request whose body is already encoded or is not protobuf, like that of Ping.
 func Raw(c Command, body []byte) Request { return rawRequest{c, body} }
 
 // Unmarshal decodes the body into a generated message. Missing required fields are zero.
@@ -37,8 +37,7 @@ func (r Reply) Unmarshal(m proto.Message) error {
 	return nil
 }
 
-// StreamOf returns the stream that a request names: "$all" for a read of all streams, and "" when the request names
-// none.
+// StreamOf returns the stream that a request names, "$all" for a read of all streams, or "" if it names none.
 func StreamOf(r Request) string {
 	switch r := r.(type) {
 	case *Append:

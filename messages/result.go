@@ -50,8 +50,8 @@ const (
 const (
 	// DeletedNumber is the number of a tombstone, which is the last event of a hard-deleted stream.
 	DeletedNumber int64 = 1<<63 - 1
-	// DeletedNumber32 is the same on a connection with 32-bit event numbers. Servers before 3.9.4 have such
-	// connections, and so have clients that do not send IdentifyClient.
+	// DeletedNumber32 is the number of a tombstone on a connection with 32-bit event numbers, which is one to a server
+	// before 3.9.4 or from a client that does not send IdentifyClient.
 	DeletedNumber32 int64 = 1<<31 - 1
 	// FailedNumber is sent instead of an event number when a write has failed.
 	FailedNumber int64 = -1 << 31

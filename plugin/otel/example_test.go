@@ -80,15 +80,16 @@ func Example() {
 	// process order-placed
 }
 
-// The excerpts of docs/how-to/observability.md. They are compiled and not run: their server is a real one.
+// These are the excerpts of docs/how-to/observability.md. They are compiled but not run, because they need a real
+// server.
 
 func ExampleNew() {
 	ctx := context.Background()
-	const target = "kurrentdb://admin:changeit@db.example:2113"
+	const connString = "kurrentdb://admin:changeit@db.example:2113"
 
 	otel.SetTextMapPropagator(propagation.TraceContext{})
 	telemetry := eventstoreotel.New()
-	client, err := eventstore.Connect(ctx, target, eventstore.WithHooks(telemetry))
+	client, err := eventstore.Connect(ctx, connString, eventstore.WithHooks(telemetry))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// Handler returns a handler for listener.New that calls h in a span of its own. The span has a link to the span that
-// wrote the event; see WithRemoteParent. The baggage of the event is in the context of h. When h is nil, so is the
-// result.
+// Handler wraps a handler for [listener.New] so that each invocation runs in its own span. The span links to the span
+// that wrote the event (see [WithRemoteParent]), and the context passed to h carries the event's baggage. Handler
+// returns nil if h is nil.
 func (t *Telemetry) Handler(h listener.Handler) listener.Handler {
 	if h == nil {
 		return nil
@@ -26,7 +26,7 @@ func (t *Telemetry) Handler(h listener.Handler) listener.Handler {
 	}
 }
 
-// TxHandler is Telemetry.Handler for listener.NewTx.
+// TxHandler is like [Telemetry.Handler] but for [listener.NewTx].
 func TxHandler[T any](t *Telemetry, h listener.TxHandler[T]) listener.TxHandler[T] {
 	if h == nil {
 		return nil
@@ -36,7 +36,8 @@ func TxHandler[T any](t *Telemetry, h listener.TxHandler[T]) listener.TxHandler[
 	}
 }
 
-// MessageHandler is Handler for Run of package persistent. A persistent.NackError is recorded with its action.
+// MessageHandler is like [Telemetry.Handler] but for the Run method of a persistent subscription. It also records the
+// action of a [persistent.NackError].
 func (t *Telemetry) MessageHandler(h func(ctx context.Context, m *persistent.Message) error) func(ctx context.Context, m *persistent.Message) error {
 	if h == nil {
 		return nil
@@ -47,8 +48,8 @@ func (t *Telemetry) MessageHandler(h func(ctx context.Context, m *persistent.Mes
 	}
 }
 
-// BatchHandler returns a handler for listener.NewBatch that calls h in a span of its own. The span has a link to each
-// span that wrote events of the batch. When h is nil, so is the result.
+// BatchHandler wraps a handler for [listener.NewBatch] so that each invocation runs in its own span, which links to
+// every span that wrote events of the batch. BatchHandler returns nil if h is nil.
 func (t *Telemetry) BatchHandler(h listener.BatchHandler) listener.BatchHandler {
 	if h == nil {
 		return nil
@@ -105,7 +106,7 @@ func within(span trace.Span, h func() error) error {
 	defer func() {
 		if !returned {
 			span.SetAttributes(semconv.ErrorTypeKey.String("panic"))
-			span.SetStatus(codes.Error, "the handler panicked or ended its goroutine")
+			span.SetStatus(codes.Error, "the handler panicked or called runtime.Goexit")
 		}
 		span.End()
 	}()

@@ -18,12 +18,12 @@ const (
 	spanIDKey  = "$spanId"
 )
 
-// Inject returns a copy of events whose metadata has the trace context of ctx: the keys of the propagator, and $traceId
-// and $spanId, which the official clients of EventStore read. Metadata that is a JSON object keeps its other keys byte
-// for byte. Metadata that is neither empty nor a JSON object stays as it is, without the trace context. When ctx has
+// Inject returns a copy of events with the trace context of ctx added to their metadata. It writes the propagator's
+// keys, and also $traceId and $spanId, which the official clients read. Other keys of a JSON object are preserved byte
+// for byte. Metadata that is neither empty nor a JSON object is left unchanged and gets no trace context. If ctx has
 // neither a span nor baggage, Inject returns events itself.
 //
-// The server keeps the metadata for as long as the event, baggage included.
+// Note that the server stores the metadata, including any baggage, for as long as the event.
 func (t *Telemetry) Inject(ctx context.Context, events []eventstore.EventData) []eventstore.EventData {
 	keys := propagation.MapCarrier{}
 	t.settings().propagator.Inject(ctx, keys)
@@ -45,7 +45,7 @@ func (t *Telemetry) Inject(ctx context.Context, events []eventstore.EventData) [
 	return injected
 }
 
-// InjectOne is Inject for a single event.
+// InjectOne is like [Telemetry.Inject] but takes a single event.
 func (t *Telemetry) InjectOne(ctx context.Context, event eventstore.EventData) eventstore.EventData {
 	return t.Inject(ctx, []eventstore.EventData{event})[0]
 }
@@ -73,9 +73,10 @@ func merge(metadata, added []byte, keys propagation.MapCarrier) []byte {
 	return append(merged, o.tail...)
 }
 
-// Extract returns ctx with the trace context of the event's metadata: the span that was current in Inject, as a remote
-// span, and the baggage. It reads the keys of the propagator, and without them $traceId and $spanId. When the metadata
-// has no trace context, the span of ctx stays. For a link, it reads the metadata of the link's target.
+// Extract returns a copy of ctx with the trace context from the event's metadata: the baggage, and the span that was
+// current in [Telemetry.Inject] as a remote span. It reads the propagator's keys and falls back to $traceId and
+// $spanId. If the metadata has no trace context, the span in ctx is kept. For a link, it reads the metadata of the
+// link's target.
 func (t *Telemetry) Extract(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	ctx, writer := t.settings().extract(ctx, e)
 	if writer.IsValid() {

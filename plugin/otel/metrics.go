@@ -46,30 +46,30 @@ type callKind struct {
 func newInstruments(m metric.Meter) *instruments {
 	return &instruments{
 		meter:      m,
-		duration:   duration(m, "db.client.operation.duration", "Duration of calls, with their retries."),
-		dial:       duration(m, "eventstoredb.client.dial.duration", "Duration of attempts to connect, with TLS and the handshake."),
-		heartbeat:  duration(m, "eventstoredb.client.heartbeat.duration", "Time until the server answers a heartbeat."),
-		retries:    counter(m, "eventstoredb.client.retries", "{retry}", "Calls that the client sends again."),
-		opened:     counter(m, "eventstoredb.client.connection.opened", "{connection}", "Connections that the client began to use."),
+		duration:   duration(m, "db.client.operation.duration", "Duration of calls, including retries."),
+		dial:       duration(m, "eventstoredb.client.dial.duration", "Duration of connection attempts, including TLS and the handshake."),
+		heartbeat:  duration(m, "eventstoredb.client.heartbeat.duration", "Round-trip time of heartbeats."),
+		retries:    counter(m, "eventstoredb.client.retries", "{retry}", "Calls that the client resent."),
+		opened:     counter(m, "eventstoredb.client.connection.opened", "{connection}", "Connections that the client established."),
 		lost:       counter(m, "eventstoredb.client.connection.lost", "{connection}", "Connections that ended before the client was closed."),
-		lateFrames: counter(m, "eventstoredb.client.late_frames", "{frame}", "Answers that came after their call had ended."),
+		lateFrames: counter(m, "eventstoredb.client.late_frames", "{frame}", "Replies that arrived after their call had ended."),
 
-		connections:  level(m, "eventstoredb.client.connection.count", "{connection}", "1 while the client is connected, else 0."),
+		connections:  level(m, "eventstoredb.client.connection.count", "{connection}", "1 while the client is connected, otherwise 0."),
 		inFlight:     level(m, "eventstoredb.client.operation.in_flight", "{operation}", "Operations in flight."),
 		inFlightSize: level(m, "eventstoredb.client.append.in_flight_size", "By", "Size of the appends in flight."),
-		queued:       level(m, "eventstoredb.client.operation.queued", "{operation}", "Calls that wait for a place in flight or for a connection."),
+		queued:       level(m, "eventstoredb.client.operation.queued", "{operation}", "Calls waiting for a connection or because too many are in flight."),
 		reconnects:   total(m, "eventstoredb.client.connection.reconnects", "{connection}", "Connections after the first."),
 		traffic:      total(m, "eventstoredb.client.io", "By", "Bytes sent and received, before encryption."),
 
-		listenerState:    level(m, "eventstoredb.listener.state", "{listener}", "1 for the state of the listener, 0 for the others."),
-		listenerLag:      level(m, "eventstoredb.listener.lag", "{event}", "Events that are not handled yet."),
+		listenerState:    level(m, "eventstoredb.listener.state", "{listener}", "1 for the listener's current state, 0 for the others."),
+		listenerLag:      level(m, "eventstoredb.listener.lag", "{event}", "Events not yet handled."),
 		listenerHandled:  total(m, "eventstoredb.listener.handled", "{event}", "Handled events."),
-		listenerFailures: total(m, "eventstoredb.listener.failures", "{failure}", "Failed calls of the handler and of the store."),
+		listenerFailures: total(m, "eventstoredb.listener.failures", "{failure}", "Failed calls to the handler or the checkpoint store."),
 		listenerGivenUp:  total(m, "eventstoredb.listener.given_up", "{event}", "Events that were skipped or parked."),
 		listenerProblem: report(m.Float64ObservableGauge("eventstoredb.listener.problem.duration", metric.WithUnit("s"),
-			metric.WithDescription("Time since when the listener has its problem, 0 without one."))),
+			metric.WithDescription("How long the listener's current problem has lasted, or 0 if it has none."))),
 		listenerBehind: report(m.Float64ObservableGauge("eventstoredb.listener.behind", metric.WithUnit("s"),
-			metric.WithDescription("Age of the oldest event that is not handled yet, 0 when the listener has caught up."))),
+			metric.WithDescription("Age of the oldest unhandled event, or 0 when the listener has caught up."))),
 	}
 }
 
@@ -158,8 +158,8 @@ func (t *Telemetry) OnLateFrame(info eventstore.LateFrameInfo) {
 	t.settings().lateFrames.Add(context.Background(), 1, attributes(serverOf(info.Addr), nil))
 }
 
-// Observe reports the figures of Client.Stats each time that metrics are collected, until the registration's Unregister
-// is called. attrs are added to each figure. Clients with the same attributes are added up.
+// Observe exports the values of [eventstore.Client.Stats] on every collection until the registration's Unregister
+// method is called. Each value carries attrs, and the values of clients with the same attributes are summed.
 func (t *Telemetry) Observe(c *eventstore.Client, attrs ...attribute.KeyValue) (metric.Registration, error) {
 	if c == nil {
 		return nil, fmt.Errorf("observe a client: %w: the client is nil, pass the one that Connect returned", eventstore.ErrArgument)
@@ -188,9 +188,9 @@ func (t *Telemetry) Observe(c *eventstore.Client, attrs ...attribute.KeyValue) (
 	return r, nil
 }
 
-// ObserveListener reports the figures of Listener.Status each time that metrics are collected, until the registration's
-// Unregister is called. Each figure has the name of the listener as an attribute, and attrs. Listeners with the same
-// attributes are added up.
+// ObserveListener exports the values of [listener.Listener.Status] on every collection until the registration's
+// Unregister method is called. Each value carries the listener's name and attrs, and the values of listeners with the
+// same attributes are summed.
 func (t *Telemetry) ObserveListener(l *listener.Listener, attrs ...attribute.KeyValue) (metric.Registration, error) {
 	if l == nil {
 		return nil, fmt.Errorf("observe a listener: %w: the listener is nil, pass the one that listener.New returned", eventstore.ErrArgument)

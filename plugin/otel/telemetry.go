@@ -20,8 +20,8 @@ import (
 // scope is the name of the instrumentation scope of all spans and metrics.
 const scope = "github.com/goeventstore/eventstore/plugin/otel"
 
-// Telemetry records what clients and handlers do. It is a hook for eventstore.WithHooks. Several clients may share one,
-// and its methods may be called at the same time. The zero value is the same as New().
+// Telemetry records traces and metrics for clients and handlers. Install it with [eventstore.WithHooks]. It is safe for
+// concurrent use, so several clients can share one. The zero value is equivalent to New().
 type Telemetry struct{ made *settings }
 
 // settings are those of a Telemetry.
@@ -35,27 +35,27 @@ type settings struct {
 	*instruments
 }
 
-// Option changes a setting of New.
+// Option configures [New].
 type Option func(*settings)
 
-// WithTracerProvider sets where spans go. Default, also for nil: the global provider, otel.GetTracerProvider.
+// WithTracerProvider sets the provider for spans. By default, or if p is nil, it is [otel.GetTracerProvider].
 func WithTracerProvider(p trace.TracerProvider) Option { return func(s *settings) { s.tracers = p } }
 
-// WithMeterProvider sets where metrics go. Default, also for nil: the global provider, otel.GetMeterProvider.
+// WithMeterProvider sets the provider for metrics. By default, or if p is nil, it is [otel.GetMeterProvider].
 func WithMeterProvider(p metric.MeterProvider) Option { return func(s *settings) { s.meters = p } }
 
-// WithPropagator sets which keys Inject writes and Extract reads. Default, also for nil: the global propagator,
-// otel.GetTextMapPropagator, which has no keys until the program sets one.
+// WithPropagator sets the propagator for [Telemetry.Inject] and [Telemetry.Extract]. By default, or if p is nil, it is
+// [otel.GetTextMapPropagator], which does nothing until the program sets one.
 func WithPropagator(p propagation.TextMapPropagator) Option {
 	return func(s *settings) { s.propagator = p }
 }
 
-// WithRemoteParent makes the span of a handler a child of the span that wrote the event, in the same trace. Default:
-// the handler's span has a link to it.
+// WithRemoteParent makes a handler's span a child of the span that wrote the event, so that both are in the same trace.
+// By default, the handler's span only links to it.
 func WithRemoteParent() Option { return func(s *settings) { s.remoteParent = true } }
 
-// New makes a Telemetry. Global providers may be set after it. An instrument that the meter provider refuses is
-// reported to otel.Handle and records nothing.
+// New returns a Telemetry. The global providers may be set before or after it is called. If the meter provider rejects
+// an instrument, the error goes to [otel.Handle] and the instrument records nothing.
 func New(opts ...Option) *Telemetry { return &Telemetry{made: newSettings(opts)} }
 
 func newSettings(opts []Option) *settings {

@@ -283,7 +283,7 @@ func TestInvalidArgumentsAreNotSent(t *testing.T) {
 		{
 			"frame too large", appendOf(eventstore.EventData{Type: "t", Data: big[:15<<20]}, eventstore.EventData{Type: "t", Data: big[:15<<20]},
 				eventstore.EventData{Type: "t", Data: big[:15<<20]}, eventstore.EventData{Type: "t", Data: big[:15<<20]}, eventstore.EventData{Type: "t", Data: big[:15<<20]}),
-			eventstore.ErrTooLarge, "at most 67108864",
+			eventstore.ErrTooLarge, "but the limit is 67108864",
 		},
 		{"JSON that cannot be", appendOf(eventstore.JSONEvent("bad", make(chan int))), eventstore.ErrArgument, `encode event "bad" as JSON`},
 		{"delete with StreamExists", func() error { _, err := c.Delete(ctx, "s", eventstore.StreamExists); return err }, eventstore.ErrArgument, "21.10"},

@@ -152,7 +152,7 @@ func TestAClusterByGossip(t *testing.T) {
 	require.ErrorIs(t, err, cluster.ErrNoNode)
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorContains(t, err, `("Master") offers no TLS over TCP`)
-	require.ErrorContains(t, err, `127.0.0.1:1 ("Master") dead`)
+	require.ErrorContains(t, err, `127.0.0.1:1 ("Master") is dead`)
 }
 
 // Servers from 21.6 to 23.10 advertise their TCP port even when it is closed, which is the default. The error of

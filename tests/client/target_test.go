@@ -154,18 +154,18 @@ func TestTextAroundATargetIsIgnored(t *testing.T) {
 
 func TestInvalidOptions(t *testing.T) {
 	for says, o := range map[string]eventstore.Option{
-		"WithTimeout must be positive, got 0s":                eventstore.WithTimeout(0),
-		"positive interval and timeout, got 0s and 1s":        eventstore.WithHeartbeat(0, time.Second),
-		"WithMaxAttempts must not be negative, got -1":        eventstore.WithMaxAttempts(-1),
-		"WithMaxInFlight must be at least 1, got 0":           eventstore.WithMaxInFlight(0),
-		"WithBackoff: the function is nil":                    eventstore.WithBackoff(nil),
-		"WithLogger: the logger is nil":                       eventstore.WithLogger(nil),
-		"an option is nil":                                    nil,
-		"the password is empty":                               eventstore.WithCredentials("admin", ""),
-		"the login has 300 bytes":                             eventstore.WithCredentials(string(make([]byte, 300)), "x"),
-		"the login is empty":                                  eventstore.WithCredentials("", "x"),
-		"the password has 256 bytes, at most 255 are allowed": eventstore.WithCredentials("ä", string(make([]byte, 256))),
-		"the password has 256 byte":                           eventstore.WithCredentials("a", string(make([]byte, 256))),
+		"WithTimeout must be positive, got 0s":             eventstore.WithTimeout(0),
+		"positive interval and timeout, got 0s and 1s":     eventstore.WithHeartbeat(0, time.Second),
+		"WithMaxAttempts must not be negative, got -1":     eventstore.WithMaxAttempts(-1),
+		"WithMaxInFlight must be at least 1, got 0":        eventstore.WithMaxInFlight(0),
+		"WithBackoff: the function is nil":                 eventstore.WithBackoff(nil),
+		"WithLogger: the logger is nil":                    eventstore.WithLogger(nil),
+		"an option is nil":                                 nil,
+		"the password is empty":                            eventstore.WithCredentials("admin", ""),
+		"the login has 300 bytes":                          eventstore.WithCredentials(string(make([]byte, 300)), "x"),
+		"the login is empty":                               eventstore.WithCredentials("", "x"),
+		"the password has 256 bytes, but the limit is 255": eventstore.WithCredentials("ä", string(make([]byte, 256))),
+		"the password has 256 byte":                        eventstore.WithCredentials("a", string(make([]byte, 256))),
 	} {
 		_, err := eventstore.Connect(t.Context(), "tcp://127.0.0.1:1", o)
 		require.ErrorIs(t, err, eventstore.ErrArgument, says)
