@@ -95,7 +95,7 @@ func (s Stream) Check(ctx context.Context, m Mark) (Verdict, error) {
 	v := m.In(&page)
 	if v == Changed {
 		found := After(&page.Events[0]).Mark
-		err = fmt.Errorf("%w: the event %v of %q had the ID %v, but now has %v",
+		err = fmt.Errorf("%w: the event %v of %q had the id %v, but now has %v",
 			eventstore.ErrHistoryChanged, m.At, s.Name, cmp.Or(m.Target, m.ID), cmp.Or(found.Target, found.ID))
 	}
 	return v, err
