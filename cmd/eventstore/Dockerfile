@@ -1,4 +1,4 @@
-# An image of eventstore serve for tests, see docs/how-to/container.md. GoReleaser builds it from a folder that has the program
+# An image of eventstore serve for tests, see docs/how-to/container.md. GoReleaser builds it from a directory that has the program
 # for Linux. No instruction runs a program, so one machine builds both architectures without emulation.
 
 FROM scratch AS folders
@@ -7,7 +7,7 @@ WORKDIR /lib/eventstore
 
 # Alpine with curl, for the health checks of compose files. The program itself needs nothing from it.
 FROM curlimages/curl:8.17.0
-# Each user may write the data folders, because compose files often set the vendor's user.
+# The data directories are world-writable, because compose files often set the vendor's user.
 COPY --from=folders --chmod=777 /lib/ /var/lib/
 COPY eventstore LICENSE archive-files/eventstore/NOTICES /
 USER 65532:65532

@@ -14,14 +14,14 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// appendEvents is the command append.
+// appendEvents implements the append command.
 type appendEvents struct {
 	connection `embed:""`
 
-	Stream   string  `arg:"" help:"Stream to write to."`
-	Type     string  `default:"event" placeholder:"T" help:"Type of the events (default: ${default})."`
-	Expected *string `placeholder:"VERSION" help:"Write only if the stream is in this state: any, none (no events), exists, or the number of its last event (default: any, and none with --events)."`
-	Events   bool    `help:"Each line is a whole event as read prints it, with its id, type, data and metadata."`
+	Stream   string  `arg:"" help:"Stream to append to."`
+	Type     string  `default:"event" placeholder:"T" help:"Event type (default: ${default})."`
+	Expected *string `placeholder:"VERSION" help:"Expected version of the stream: any, none (no events), exists, or the number of its last event (default: any, or none with --events)."`
+	Events   bool    `help:"Treat each line as a complete event in the format that read prints, with its ID, type, data and metadata."`
 
 	expected eventstore.ExpectedVersion
 }
@@ -31,7 +31,7 @@ var errInterrupted = errors.New("interrupted")
 // Validate is called by kong.
 func (a *appendEvents) Validate() error {
 	if a.Events && a.Type != "event" {
-		return errors.New("--type and --events cannot be used together: each line has its type")
+		return errors.New("--type and --events cannot be used together: with --events, each line specifies its own type")
 	}
 	expected := "any"
 	if a.Events { // with any, servers recognize only recent ids, so a second run could store the events twice
@@ -75,32 +75,32 @@ func (a *appendEvents) Run(ctx context.Context, std streams) error {
 				std.done("Appended %s to %q", counted(events, "event"), a.Stream)
 				return nil
 			case errors.Is(in.err, errLongLine):
-				return fmt.Errorf("line %d is longer than %d MiB: write each event on one line; earlier lines are stored", n, maxLine>>20)
+				return fmt.Errorf("line %d is longer than %d MiB: write each event on one line; earlier lines were stored", n, maxLine>>20)
 			case in.err != nil:
-				return fmt.Errorf("standard input: line %d: %w; earlier lines are stored", n, in.err)
+				return fmt.Errorf("standard input: line %d: %w; earlier lines were stored", n, in.err)
 			}
 			if err := checkEncoding(line); err != nil {
-				return fmt.Errorf("line %d %w; earlier lines are stored", n, err)
+				return fmt.Errorf("line %d %w; earlier lines were stored", n, err)
 			}
 			if !json.Valid(line) {
 				if bytes.Contains(line, []byte("\r")) && !bytes.Contains(line, []byte("\n")) {
-					return fmt.Errorf("line %d has CR alone as a line break: save the file with LF or CRLF; earlier lines are stored", n)
+					return fmt.Errorf("line %d uses a bare CR as a line break: save the file with LF or CRLF; earlier lines were stored", n)
 				}
-				return fmt.Errorf("line %d is not valid JSON: write each event on one line; earlier lines are stored", n)
+				return fmt.Errorf("line %d is not valid JSON: write each event on one line; earlier lines were stored", n)
 			}
 			event, err := a.event(line)
 			if err != nil {
-				return fmt.Errorf("line %d: %w; earlier lines are stored", n, err)
+				return fmt.Errorf("line %d: %w; earlier lines were stored", n, err)
 			}
 			written, err := c.AppendOne(ctx, a.Stream, a.expected, event)
 			if a.Expected == nil && errors.Is(err, eventstore.ErrWrongExpectedVersion) {
-				return fmt.Errorf("line %d: the stream has other events: to append after them, give --expected with the number of the last one: %w", n, err)
+				return fmt.Errorf("line %d: the stream already has other events: to append after them, set --expected to the number of the last one: %w", n, err)
 			}
 			if err != nil {
 				return fmt.Errorf("line %d: %w", n, err)
 			}
 			if written.Last <= last && a.Events { // with Any, servers take a known id for a repeated append
-				return fmt.Errorf("line %d is not stored, because event %d has its id: to store it too, give another --expected; earlier lines are stored", n, written.Last)
+				return fmt.Errorf("line %d was not stored because event %d has the same ID: to store it anyway, pass a different --expected; earlier lines were stored", n, written.Last)
 			}
 			last, events = written.Last, events+1
 			if a.expected != eventstore.Any {
@@ -120,7 +120,7 @@ func (a *appendEvents) event(line []byte) (eventstore.EventData, error) {
 	}
 	var l exportLine
 	if err := decodeStrictly(line, &l); err != nil {
-		return eventstore.EventData{}, fmt.Errorf("not an event as read prints it: %w", err)
+		return eventstore.EventData{}, fmt.Errorf("not an event in the format that read prints: %w", err)
 	}
 	if l.Version != 0 || l.hasRecord() {
 		return eventstore.EventData{}, errors.New(`this line of an export is not an event: use eventstore import for the whole file, ` +

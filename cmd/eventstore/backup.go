@@ -16,18 +16,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/newfile"
 )
 
-// backup is the command backup.
+// backup implements the backup command.
 type backup struct {
 	httpConnection `embed:""`
 
-	File string `arg:"" help:"File to write the backup to. It must not exist. With - the backup goes to the standard output."`
+	File string `arg:"" help:"Destination file, which must not exist yet, or - for standard output."`
 }
 
 // Run writes a backup of a running server to a file. The file gets its name when it is complete and on disk.
 func (b *backup) Run(ctx context.Context, std streams) error {
 	if b.File == "-" {
 		if std.outTerminal {
-			return errors.New("a backup is binary: give a file, or redirect the standard output")
+			return errors.New("cannot write a binary backup to a terminal: pass a file name, or redirect standard output")
 		}
 		_, err := b.download(ctx, std, std.out)
 		return err
@@ -40,7 +40,7 @@ func (b *backup) Run(ctx context.Context, std streams) error {
 	if err != nil {
 		return err
 	}
-	std.done("Stored the backup in %q", b.File)
+	std.done("Saved the backup to %q", b.File)
 	return newEncoder(std.out).Encode(struct {
 		File  string `json:"file"`
 		Bytes int64  `json:"bytes"`
@@ -66,7 +66,7 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 	defer cancel(nil)
 	body := &stallGuard{limit: max(side.Timeout, b.wait)}
 	body.timer = time.AfterFunc(body.limit, func() {
-		cancel(fmt.Errorf("the server has sent nothing for %v: wait longer with --timeout", body.limit))
+		cancel(fmt.Errorf("no data received from the server for %v: use --timeout to wait longer", body.limit))
 	})
 	defer body.timer.Stop()
 	defer func() {
@@ -93,10 +93,10 @@ func (b *backup) download(ctx context.Context, std streams, to io.Writer) (size 
 	case http.StatusOK:
 		return copyDatabase(to, body)
 	case http.StatusUnauthorized:
-		return 0, fmt.Errorf("the server refused the user %q: set --connect with an administrator or operator", b.target.User)
+		return 0, fmt.Errorf("the server rejected the user %q: pass the credentials of an admin or operator in --connect", b.target.User)
 	}
 	reason, _ := io.ReadAll(io.LimitReader(body, 300))
-	return 0, fmt.Errorf("the server replied %s: %s", reply.Status, strings.TrimSpace(string(reason)))
+	return 0, fmt.Errorf("the server responded with %s: %s", reply.Status, strings.TrimSpace(string(reason)))
 }
 
 // stallGuard runs a timer during each read. So a slow writer of the backup does not count.
@@ -128,12 +128,12 @@ func copyDatabase(to io.Writer, from io.Reader) (int64, error) {
 		want := int64(order.Uint32(header[pageSizeAt:])) * int64(order.Uint64(header[pagesAt:]))
 		size, err := io.Copy(to, io.LimitReader(in, want+1))
 		if err == nil && size != want {
-			err = fmt.Errorf("got %d bytes of a database of %d", size, want)
+			err = fmt.Errorf("received %d bytes, expected %d", size, want)
 		}
 		if err != nil {
-			return 0, fmt.Errorf("the backup is not complete: %w", err)
+			return 0, fmt.Errorf("the backup is incomplete: %w", err)
 		}
 		return size, nil
 	}
-	return 0, fmt.Errorf("the reply is not a database, but begins with %q: check that this is the address of eventstore serve, and not of a proxy", header)
+	return 0, fmt.Errorf("the response is not a database (it starts with %q): check that the address is that of eventstore serve rather than a proxy", header)
 }

@@ -48,7 +48,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 	code, _, stderr = runProgram(t, "backup", file+"2", "--connect", strings.Replace(p.http, "://", "://admin:wrong@", 1))
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, `the server refused the user "admin"`)
+	require.Contains(t, stderr, `the server rejected the user "admin"`)
 	require.NotContains(t, stderr, "wrong")
 	code, _, stderr = runProgram(t, "backup", file+"2", "--connect", "http://127.0.0.1:1:1")
 	require.Equal(t, exitUsage, code)
@@ -141,14 +141,14 @@ func TestABackupIsADatabase(t *testing.T) {
 		reply, want string
 		stalls      bool
 	}{
-		{ok + "<html>Please sign in</html>", `not a database, but begins with "<html>Please`, false},
+		{ok + "<html>Please sign in</html>", `not a database (it starts with "<html>Please`, false},
 		{ok, "not a database", false},
-		{ok + whole.String()[:whole.Len()-1], "not complete", false},
-		{ok + whole.String() + "x", "not complete", false},
-		{"", "has sent nothing for 7s", true},
-		{ok + whole.String()[:100], "has sent nothing for 7s", true},
+		{ok + whole.String()[:whole.Len()-1], "the backup is incomplete", false},
+		{ok + whole.String() + "x", "the backup is incomplete", false},
+		{"", "no data received from the server for 7s", true},
+		{ok + whole.String()[:100], "no data received from the server for 7s", true},
 		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "502 Bad Gateway", false},
-		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "has sent nothing for 7s", true},
+		{"HTTP/1.1 502 Bad Gateway\r\n\r\nno", "no data received from the server for 7s", true},
 	} {
 		folder := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {

@@ -17,17 +17,17 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// benchCommands is the command bench.
+// benchCommands implements the bench command.
 type benchCommands struct {
-	Append benchAppend `cmd:"" help:"Measure how long an append takes."`
-	Read   benchRead   `cmd:"" help:"Append events, and then measure how long a read takes."`
-	Follow benchFollow `cmd:"" help:"Measure the time from the start of an append until a subscription has its events."`
+	Append benchAppend `cmd:"" help:"Measure append throughput and latency."`
+	Read   benchRead   `cmd:"" help:"Append events, then measure read throughput and latency."`
+	Follow benchFollow `cmd:"" help:"Measure the latency from the start of an append until a subscription receives its events."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*benchCommands) Help() string {
-	return "Each run appends to a new stream whose name begins with bench-, and deletes it at the end. " +
-		"The events stay in $all at least until a scavenge."
+	return "Each run appends to a new stream whose name starts with bench-, and deletes it afterwards. The events remain " +
+		"in $all at least until the next scavenge."
 }
 
 // bench has the flags of a measurement.
@@ -35,10 +35,10 @@ type bench struct {
 	connection `embed:""`
 	output     `embed:""`
 
-	Count   int `default:"10000" placeholder:"N" help:"Make N calls (default: ${default})."`
-	Batch   int `default:"1" placeholder:"N" help:"Events in each call (default: ${default})."`
-	Size    int `default:"100" placeholder:"BYTES" help:"Size of the data of an event (default: ${default})."`
-	Workers int `default:"16" placeholder:"N" help:"Calls at the same time, over one connection (default: ${default})."`
+	Count   int `default:"10000" placeholder:"N" help:"Number of calls (default: ${default})."`
+	Batch   int `default:"1" placeholder:"N" help:"Events per call (default: ${default})."`
+	Size    int `default:"100" placeholder:"BYTES" help:"Data size of each event (default: ${default})."`
+	Workers int `default:"16" placeholder:"N" help:"Number of concurrent calls, which share one connection (default: ${default})."`
 
 	client *eventstore.Client
 	stream string
@@ -57,7 +57,7 @@ func (b *bench) Validate() error {
 		{"workers", b.Workers, 1000},
 	} {
 		if f.n < 1 || f.n > f.most {
-			return fmt.Errorf("--%s must be 1 to %d, got %d", f.name, f.most, f.n)
+			return fmt.Errorf("--%s must be between 1 and %d, got %d", f.name, f.most, f.n)
 		}
 	}
 	return b.check()
@@ -166,7 +166,7 @@ func (b *benchRead) Run(ctx context.Context, std streams) error {
 		return b.each(ctx, func(ctx context.Context, i int) error {
 			page, err := b.client.ReadPage(ctx, b.stream, eventstore.At(int64(i)*int64(b.Batch)), b.Batch)
 			if err == nil && len(page.Events) != b.Batch {
-				err = fmt.Errorf("a read of %s has returned %d events instead of %d", b.stream, len(page.Events), b.Batch)
+				err = fmt.Errorf("a read of %s returned %d events instead of %d", b.stream, len(page.Events), b.Batch)
 			}
 			return err
 		})

@@ -48,7 +48,7 @@ func trustOnly(server *tls.Config) *tls.Config {
 		VerifyConnection: func(state tls.ConnectionState) error {
 			own, err := server.GetCertificate(nil)
 			if err == nil && !bytes.Equal(state.PeerCertificates[0].Raw, own.Certificate[0]) {
-				err = errors.New("the server has another certificate than --tls-cert")
+				err = errors.New("the server's certificate does not match --tls-cert")
 			}
 			return err
 		},

@@ -111,10 +111,10 @@ func TestAppendNamesTheEncodingOfAFile(t *testing.T) {
 	require.Zero(t, code, stderr)
 	require.Len(t, succeed(t, "", "read", "marked", to), 2)
 	for input, want := range map[string]string{
-		"{\"city\":\"Z\xfcrich\"}\n":        "line 1 is not UTF-8, but probably Latin-1 or Windows-1252: save the file as UTF-8",
-		"{\x00}\x00\n\x00":                  "line 1 is UTF-16 without a byte-order mark, or no text: save the file as UTF-8",
+		"{\"city\":\"Z\xfcrich\"}\n":        "line 1 is not UTF-8 (probably Latin-1 or Windows-1252): save the file as UTF-8",
+		"{\x00}\x00\n\x00":                  "line 1 is UTF-16 without a byte-order mark, or binary data: save the file as UTF-8",
 		"\xff\xfe{\x00}\x00\n\x00{":         "standard input: line 2: the input ends in the middle of a character",
-		"1\n" + strings.Repeat("x", 64<<20): "line 2 is longer than 64 MiB: write each event on one line; earlier lines are stored",
+		"1\n" + strings.Repeat("x", 64<<20): "line 2 is longer than 64 MiB: write each event on one line; earlier lines were stored",
 	} {
 		var stderr bytes.Buffer // in this process, because a long line takes seconds through a pipe
 		code := run(t.Context(), []string{"append", "wrong", to}, streams{in: strings.NewReader(input), out: io.Discard, err: &stderr})

@@ -15,7 +15,7 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// clusterNodes is the command cluster.
+// clusterNodes implements the cluster command.
 type clusterNodes struct {
 	httpConnection `embed:""`
 	output         `embed:""`
@@ -39,7 +39,7 @@ func (c *clusterNodes) Run(ctx context.Context, std streams) error {
 		}
 		gossip, err := a.Gossip(ctx)
 		if status := (*admin.StatusError)(nil); errors.Is(err, eventstore.ErrTimeout) || errors.As(err, &status) && status.Status == http.StatusRequestTimeout {
-			_, _ = fmt.Fprintln(std.err, "The server sends no gossip, like each single node before version 21.2.")
+			_, _ = fmt.Fprintln(std.err, "The server does not respond to gossip requests, which is normal for a standalone server before 21.2.")
 			_, addr, _ := strings.Cut(a.URL(), "://")
 			return printRows(c.output, std, nodeRow{HTTP: addr, State: info.State, Alive: true, Version: info.Version})
 		}

@@ -26,7 +26,7 @@ func completions(ctx context.Context, r program.Request) []string {
 	command, flag := r.Command.Path(), r.Value.Flag
 	group, _, _ := strings.Cut(command, " ")
 	switch name := r.Value.Name; {
-	case flag != nil && flag.PlaceHolder == "TARGET" && command != "gateway",
+	case program.IsConnectionFlag(flag) && command != "gateway",
 		flag == nil && (command == "context use" || command == "context delete"):
 		names, _ := contextNames()
 		return names

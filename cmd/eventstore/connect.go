@@ -28,7 +28,7 @@ const refusedLimit = 1500 * time.Millisecond
 type refusedError struct{ cause error }
 
 func (e refusedError) Error() string {
-	return e.cause.Error() + ": start the server, check the target, or wait with --timeout 30s"
+	return e.cause.Error() + ": start the server, check the connection string, or wait with --timeout 30s"
 }
 
 func (e refusedError) Unwrap() error { return e.cause }
@@ -38,8 +38,8 @@ const connectLimit = 10 * time.Second
 
 // connection has the flags that all client commands share.
 type connection struct {
-	Connect string        `placeholder:"TARGET" help:"Server to connect to: a target such as kurrentdb://admin@host:2113, or the name of a context (default: $$GOEVENTSTORE_URL, or else the default context, or else tcp://admin:changeit@127.0.0.1:1113)."`
-	Timeout time.Duration `placeholder:"DURATION" help:"Wait this long for the server, such as 30s (default: 10s, and less than 2s if it refuses connections)."`
+	Connect string        `placeholder:"CONNECTION" help:"Connection string, such as kurrentdb://admin@host:2113, or the name of a context (default: $$GOEVENTSTORE_URL, then the default context, then tcp://admin:changeit@127.0.0.1:1113)."`
+	Timeout time.Duration `placeholder:"DURATION" help:"How long to wait for the server, such as 30s (default: 10s, or less than 2s if it refuses connections)."`
 
 	remote `kong:"-"`
 }
@@ -64,7 +64,7 @@ func (c *connection) checkWith(httpURL string) error {
 	case err != nil:
 		return err
 	case name != "": // if it does not exist, the command must not go to another server
-		return c.resolve("the default of eventstore context use", name, httpURL)
+		return c.resolve("the default context (set by eventstore context use)", name, httpURL)
 	}
 	err = c.resolve("--connect", "tcp://admin@127.0.0.1:1113", httpURL)
 	c.target.Password = cmp.Or(c.target.Password, "changeit")
@@ -104,7 +104,7 @@ func (r *remote) resolve(flag, value, httpURL string) (err error) {
 // login asks for the password if the target has a user without one, and the standard input is a terminal.
 func (r *remote) login(ctx context.Context, std streams) (err error) {
 	if r.target.User != "" && r.target.Password == "" && std.inTerminal {
-		r.target.Password, err = askPassword(ctx, std, fmt.Sprintf("Password of %s at %s", r.target.User, r.target.Addr))
+		r.target.Password, err = askPassword(ctx, std, fmt.Sprintf("Password for %s at %s", r.target.User, r.target.Addr))
 	}
 	return err
 }
@@ -169,7 +169,7 @@ func (r *remote) manage(ctx context.Context, std streams, f func(*eventstore.Cli
 		err := f(c)
 		stop()
 		if <-lost && err != nil {
-			return fmt.Errorf("the connection to %s was lost for %v: %w", r.target.Addr, limit, err)
+			return fmt.Errorf("lost the connection to %s and could not reconnect within %v: %w", r.target.Addr, limit, err)
 		}
 		return err
 	}, opts...)

@@ -21,7 +21,7 @@ import (
 type httpConnection struct {
 	connection `embed:""`
 
-	HTTP string `name:"http" placeholder:"URL" help:"Address of the HTTP API, such as http://host:2123, for a TCP target whose port is not 1113."`
+	HTTP string `name:"http" placeholder:"URL" help:"URL of the HTTP API, such as http://host:2123. Needed for TCP connections to a port other than 1113."`
 }
 
 // Validate is called by kong.
@@ -46,7 +46,7 @@ func checkHTTPURL(text string) error {
 		return nil
 	}
 	if _, isHTTP := targets.FromHTTP(text); !isHTTP || strings.ContainsAny(text, "@?") {
-		return errors.New("--http must be an address without a login and settings, such as http://host:2113")
+		return errors.New("--http must be a URL without credentials or a query, such as http://host:2113")
 	}
 	if _, err := eventstore.ParseHTTPSide(text); err != nil {
 		return fmt.Errorf("--http: %w", err)
@@ -55,7 +55,7 @@ func checkHTTPURL(text string) error {
 }
 
 // errNoHTTP says that the address of the HTTP API is not known.
-var errNoHTTP = errors.New("the HTTP port is not known")
+var errNoHTTP = errors.New("the HTTP port is unknown")
 
 // httpTarget returns the target and the options for the HTTP API. It does not guess the HTTP port for a TCP port other
 // than the default, because the login would then go to another server.
@@ -65,7 +65,7 @@ func (r *remote) httpTarget(ctx context.Context, std streams) (string, []eventst
 		text = r.httpURL + r.httpSettings()
 	}
 	if host, port, _ := net.SplitHostPort(r.target.Addr); r.httpURL == "" && r.target.Scheme == "tcp" && port != "1113" {
-		return "", nil, fmt.Errorf("%w for the server at %s: give its address, as in --http http://%s",
+		return "", nil, fmt.Errorf("%w for the server at %s: pass its URL, as in --http http://%s",
 			errNoHTTP, host, net.JoinHostPort(host, "PORT"))
 	}
 	if err := r.login(ctx, std); err != nil {
@@ -118,7 +118,7 @@ func (r *remote) leader(ctx context.Context, std streams, more ...eventstore.Opt
 		info, err := a.Info(ctx)
 		if err == nil && info.State != "" && !gossipdoc.IsLeader(info.State) {
 			_, addr, _ := strings.Cut(a.URL(), "://")
-			err = fmt.Errorf("the node at %s has the state %s, and only the leader has groups and projections: "+
+			err = fmt.Errorf("the node at %s is in state %s, but only the leader has groups and projections: "+
 				"connect to the cluster without --http, with gossip://USER@%[1]s or kurrentdb+discover://USER@%[1]s", addr, info.State)
 		}
 		return a, err
@@ -131,7 +131,7 @@ func (r *remote) leader(ctx context.Context, std streams, more ...eventstore.Opt
 			return node.admin(ctx, std, more...)
 		}
 	}
-	return nil, cmp.Or(err, errors.New("the cluster has no leader: try again"))
+	return nil, cmp.Or(err, errors.New("the cluster has no leader: retry after the election"))
 }
 
 // await waits until one of the addresses accepts connections, at most as long as --timeout says. If none does, the

@@ -74,7 +74,7 @@ func (s *serve) prepareContainer(ctx context.Context, log *slog.Logger) error {
 		return nil
 	}
 	if log != nil {
-		log.LogAttrs(ctx, slog.LevelInfo, "settings of the container", slog.String("dialect", s.Dialect),
+		log.LogAttrs(ctx, slog.LevelInfo, "container settings", slog.String("dialect", s.Dialect),
 			slog.String("db", cmp.Or(s.DB, "in memory")), slog.String("ignored", strings.Join(s.ignored, ",")))
 	}
 	if s.DB == "" {
@@ -86,14 +86,14 @@ func (s *serve) prepareContainer(ctx context.Context, log *slog.Logger) error {
 // explainStart adds advice to an error that is common in a container.
 func (s *serve) explainStart(err error) error {
 	if s.Container != "" && s.DB != "" && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
-		return fmt.Errorf("%w: mount a volume on %s that the user %d may write, or set KURRENTDB_MEM_DB=true", err, s.DB, os.Getuid())
+		return fmt.Errorf("%w: mount a volume on %s that is writable by user %d, or set KURRENTDB_MEM_DB=true", err, s.DB, os.Getuid())
 	}
 	return err
 }
 
 // healthCheck is the command of the image's HEALTHCHECK.
 type healthCheck struct {
-	Root string `arg:"" help:"Root folder of the container."`
+	Root string `arg:"" help:"Root directory of the container."`
 }
 
 const healthTimeout = 4 * time.Second

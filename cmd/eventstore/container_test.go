@@ -226,7 +226,7 @@ func TestTheImageRefusesToStart(t *testing.T) {
 		"--insecure --cluster-size 3":   {exitUsage, "--cluster-size can only be 1"},
 		"--certificate-password s3cret": {exitUsage, "--certificate-password is not supported"},
 		"--insecure esdb://a:s3cret@db": {exitUsage, "--insecure must be true or false"},
-		"--insecure":                    {exitFailed, "has the database of a real server"},
+		"--insecure":                    {exitFailed, "contains the database of a real server"},
 	} {
 		code, stdout, stderr := runProgram(t, slices.Concat(i.entrypoint, strings.Fields(args))...)
 		require.Equal(t, want.code, code, stderr)

@@ -23,10 +23,10 @@ import (
 
 // contexts is the command context. Each context is a file, so two commands at the same time lose nothing.
 type contexts struct {
-	Add    addContext    `cmd:"" help:"Store a server under a name, for --connect NAME. Asks for the password, and checks it."`
-	Use    useContext    `cmd:"" help:"Set the context that commands use without --connect and GOEVENTSTORE_URL."`
-	List   listContexts  `cmd:"" help:"Print the contexts, without passwords."`
-	Delete deleteContext `cmd:"" help:"Remove a context."`
+	Add    addContext    `cmd:"" help:"Save a connection string under a name, for use with --connect NAME. Prompts for the password and checks it."`
+	Use    useContext    `cmd:"" help:"Set the default context, which applies when neither --connect nor GOEVENTSTORE_URL is set."`
+	List   listContexts  `cmd:"" help:"List the contexts, without their passwords."`
+	Delete deleteContext `cmd:"" help:"Delete a context."`
 }
 
 // contextName matches the names of contexts. No target matches it.
@@ -50,7 +50,7 @@ func contextFolder() (string, error) {
 
 func contextPath(name string) (string, error) {
 	if !contextName.MatchString(name) {
-		return "", errors.New("the name of a context has 1 to 64 letters, digits, - and _")
+		return "", errors.New("a context name must consist of 1 to 64 letters, digits, hyphens and underscores")
 	}
 	folder, err := contextFolder()
 	return filepath.Join(folder, name+".json"), err
@@ -74,7 +74,7 @@ func contextNames() (names []string, err error) {
 	return names, err
 }
 
-var errNoContext = errors.New("no context has this name: see eventstore context list")
+var errNoContext = errors.New("no such context: see eventstore context list")
 
 func findContext(name string) (saved savedContext, err error) {
 	path, err := contextPath(name)
@@ -84,9 +84,9 @@ func findContext(name string) (saved savedContext, err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !program.IsPlainWord(name):
-		return saved, errors.New("no context has this name: see eventstore context list, or give a target such as kurrentdb://host:2113 or tcp://host:1113")
+		return saved, errors.New("no such context: see eventstore context list, or pass a connection string such as kurrentdb://host:2113 or tcp://host:1113")
 	case errors.Is(err, fs.ErrNotExist):
-		return saved, fmt.Errorf("no context is called %q: see eventstore context list, or give a target such as kurrentdb://%[1]s:2113 or tcp://%[1]s:1113", name)
+		return saved, fmt.Errorf("no context named %q: see eventstore context list, or pass a connection string such as kurrentdb://%[1]s:2113 or tcp://%[1]s:1113", name)
 	case err != nil:
 		return saved, err
 	case info.Mode().Perm()&0o077 != 0 && runtime.GOOS != "windows":
@@ -94,17 +94,17 @@ func findContext(name string) (saved savedContext, err error) {
 	}
 	b, err := os.ReadFile(path) //nolint:gosec // the name is checked
 	if err == nil && json.Unmarshal(bytes.TrimPrefix(b, []byte("\uFEFF")), &saved) != nil {
-		err = fmt.Errorf("%s is not JSON in UTF-8: delete the context and add it again", path) // the cause may quote the password
+		err = fmt.Errorf("%s is not valid UTF-8 JSON: delete the context and add it again", path) // the cause may quote the password
 	}
 	return saved, err
 }
 
 type addContext struct {
 	Name   string `arg:"" help:"Name of the context."`
-	Target string `arg:"" help:"Server, such as kurrentdb://admin@host:2113 or tcp://admin@host:1113."`
-	HTTP   string `name:"http" placeholder:"URL" help:"Address of the HTTP API, for a TCP target whose port is not 1113."`
+	Target string `arg:"" name:"connection" help:"Connection string, such as kurrentdb://admin@host:2113 or tcp://admin@host:1113."`
+	HTTP   string `name:"http" placeholder:"URL" help:"URL of the HTTP API. Needed for TCP connections to a port other than 1113."`
 
-	NoCheck bool `help:"Do not connect to check the login, for example because the user does not exist yet."`
+	NoCheck bool `help:"Do not connect to check the credentials, for example because the user does not exist yet."`
 
 	target eventstore.Target
 }
@@ -127,7 +127,7 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	if _, err := os.Lstat(path); err == nil {
-		return fmt.Errorf("the context %s exists: remove it with eventstore context delete %[1]s", a.Name)
+		return fmt.Errorf("the context %s already exists: remove it with eventstore context delete %[1]s", a.Name)
 	}
 	for key, value := range a.target.Settings {
 		if key == "tlsCA" || strings.HasSuffix(key, "File") { // the context is used from other folders too
@@ -139,11 +139,11 @@ func (a *addContext) Run(ctx context.Context, std streams) error {
 	saved := savedContext{Target: withoutPassword(a.target), Password: a.target.Password, HTTP: a.HTTP}
 	if a.target.User != "" && saved.Password == "" {
 		// It asks although GOEVENTSTORE_PASSWORD is set, which is often the password of another server.
-		if saved.Password, err = askPassword(ctx, std, fmt.Sprintf("Password of %s at %s", a.target.User, a.target.Addr)); err != nil {
+		if saved.Password, err = askPassword(ctx, std, fmt.Sprintf("Password for %s at %s", a.target.User, a.target.Addr)); err != nil {
 			return err
 		}
 		if saved.Password == "" {
-			_, _ = fmt.Fprintf(std.err, "The context has no password. Commands will use %s, or ask.\n", passwordVariable)
+			_, _ = fmt.Fprintf(std.err, "The context has no password. Commands will use %s or prompt for one.\n", passwordVariable)
 		}
 	}
 	if saved.Password != "" && !a.NoCheck {
@@ -172,12 +172,12 @@ func checkLogin(ctx context.Context, std streams, r *remote) error {
 	case ctx.Err() != nil:
 		return errInterrupted
 	case errors.Is(err, eventstore.ErrNotAuthenticated):
-		return fmt.Errorf("%s rejects the login of %q: check the user and the password, or store them anyway with --no-check", r.target.Addr, r.target.User)
+		return fmt.Errorf("%s rejected the credentials of %q: check the user name and password, or save them anyway with --no-check", r.target.Addr, r.target.User)
 	case err != nil:
 		if refused := (refusedError{}); errors.As(err, &refused) { // its advice does not apply here
 			err = refused.cause
 		}
-		_, _ = fmt.Fprintf(std.err, "Warning: the login is not checked: %s\n", printable(err.Error()))
+		_, _ = fmt.Fprintf(std.err, "Warning: could not check the credentials: %s\n", printable(err.Error()))
 	}
 	return nil
 }

@@ -60,13 +60,13 @@ func setDefaultContext(name string) error {
 
 type useContext struct {
 	Name string `arg:"" optional:"" help:"Name of the context."`
-	None bool   `help:"Have no default context."`
+	None bool   `help:"Clear the default context."`
 }
 
 // Validate is called by kong.
 func (u *useContext) Validate() error {
 	if u.None == (u.Name != "") {
-		return errors.New("give either the name of a context or --none")
+		return errors.New("pass either a context name or --none")
 	}
 	return nil
 }

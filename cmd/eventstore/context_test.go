@@ -24,7 +24,7 @@ func TestAContextWithAWrongPasswordIsRefused(t *testing.T) {
 			to := strings.Replace(to, ":changeit", "", 1)
 			code, _, stderr := runWith(t, "wrong", "context", "add", name, to)
 			require.Equal(t, exitFailed, code)
-			require.Contains(t, stderr, `rejects the login of "admin"`)
+			require.Contains(t, stderr, `rejected the credentials of "admin"`)
 			require.NotContains(t, stderr, "wrong")
 
 			succeed(t, "wrong", "context", "add", name, to, "--no-check") // so the first has stored nothing
@@ -50,7 +50,7 @@ func TestAServerThatCannotBeReachedIsOnlyAWarning(t *testing.T) {
 			begun := time.Now()
 			require.NoError(t, checkLogin(t.Context(), streams{err: &stderr}, &c.remote))
 			require.LessOrEqual(t, time.Since(begun), loginLimit)
-			require.Regexp(t, `^Warning: the login is not checked: .*127\.0\.0\.1.*\n$`, stderr.String())
+			require.Regexp(t, `^Warning: could not check the credentials: .*127\.0\.0\.1.*\n$`, stderr.String())
 			require.NotRegexp(t, "--timeout|s3cret", stderr.String())
 
 			interrupted, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -79,7 +79,7 @@ func TestTheFileOfTheDefaultContext(t *testing.T) {
 
 	// An older release deletes the context, and leaves the default. No command may then go to another server.
 	require.NoError(t, os.Remove(filepath.Join(folder, "old.json")))
-	require.ErrorContains(t, new(connection).check(), `eventstore context use: no context is called "old"`)
+	require.ErrorContains(t, new(connection).check(), `eventstore context use): no context named "old"`)
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "default"), []byte("tcp://other"), 0o600))
 	require.ErrorContains(t, new(connection).check(), "does not name a context")
 

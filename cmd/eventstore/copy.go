@@ -17,14 +17,14 @@ import (
 type twoServers struct {
 	connection `embed:""`
 
-	To string `required:"" placeholder:"TARGET" help:"Server that gets or has the copy: a target, or the name of a context."`
+	To string `required:"" placeholder:"CONNECTION" help:"Target server, as a connection string or the name of a context."`
 
 	to remote
 }
 
 func (t *twoServers) check() error {
 	if t.To == "" {
-		return errors.New("--to must name the new server")
+		return errors.New("--to must name the target server")
 	}
 	if err := t.to.resolve("--to", t.To, ""); err != nil {
 		return err
@@ -38,39 +38,40 @@ func (t *twoServers) withServers(ctx context.Context, std streams, f func(to, fr
 		return t.to.withClient(ctx, std, func(to *eventstore.Client) error {
 			target, source := transfer.Server{Client: to}, transfer.Server{Client: from}
 			if t.target.Addr != "" && t.target.Addr == t.to.target.Addr || transfer.Same(ctx, target, source) {
-				return errors.New("--connect and --to are the same server, or have the same database: check both addresses")
+				return errors.New("--connect and --to refer to the same server or the same database: check both addresses")
 			}
 			return f(target, source)
 		})
 	})
 }
 
-// copyStreams is the command copy.
+// copyStreams implements the copy command.
 type copyStreams struct {
 	twoServers `embed:""`
 	moveFlags  `embed:""`
 	writeFlags `embed:""`
 
-	Category string `arg:"" optional:"" help:"Copy the streams whose names begin with CATEGORY and a hyphen."`
-	All      bool   `help:"Copy all streams, except those that the server writes by itself."`
-	Follow   bool   `short:"f" help:"Also copy new events. An interrupt copies the rest and the groups, and ends the command."`
+	Category string `arg:"" optional:"" help:"Copy the streams whose names start with CATEGORY and a hyphen."`
+	All      bool   `help:"Copy all streams except those that the server generates itself."`
+	Follow   bool   `short:"f" help:"Keep copying new events. On Ctrl-C, copy the remaining events and the groups, then exit."`
 }
 
 // Help is called by kong.
 func (*copyStreams) Help() string {
-	return "The copy has the same ids, event numbers, metadata, deletes and groups. After an interruption, repeat the " +
-		"command: it copies only what is missing. At its end, it compares both servers as eventstore verify does.\n\nWith a category and without --follow, programs may write to the new " +
-		"server already. The command then does not delete or change a stream that has moved, and compares only " +
-		"the events."
+	return "The copy preserves event IDs, event numbers, metadata, deletions and groups. If the command is interrupted, " +
+		"run it again, and it copies only what is missing. Finally, it compares both servers as eventstore verify " +
+		"does.\n\n" +
+		"If you copy a category without --follow, applications may already be writing to the target. In that case the " +
+		"command does not delete or change a stream that has been moved, and compares only the events."
 }
 
 // Validate is called by kong.
 func (c *copyStreams) Validate() error {
 	switch {
 	case c.Category == eventstore.AllStreams:
-		return errors.New("$all is no category: to copy everything, use --all")
+		return errors.New("$all is not a category: to copy everything, use --all")
 	case c.All == (c.Category != "" || len(c.Stream) > 0):
-		return errors.New("say what to copy: either --all, or a category or --stream NAME")
+		return errors.New("specify what to copy: either --all, or a category or --stream NAME")
 	case c.Follow && c.DryRun:
 		return errors.New("--follow and --dry-run cannot be used together")
 	}
@@ -117,7 +118,7 @@ func (m *mover) follow(interrupt context.Context, job *transfer.Job) (ctx contex
 	job.Stop = interrupt.Done()
 	job.OnRound = func(caughtUp bool) {
 		if following.Store(true); caughtUp {
-			m.say("The copy has caught up, and follows. Stop the writers and consumers of the source, then press Ctrl-C.")
+			m.say("The copy has caught up and is following new events. Stop the writers and consumers of the source, then press Ctrl-C.")
 		}
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(interrupt))

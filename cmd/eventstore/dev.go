@@ -18,35 +18,36 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// dev is the command dev.
+// dev implements the dev command.
 type dev struct {
-	Port          *int   `placeholder:"PORT" help:"Port for gRPC and HTTP, or 0 for a free one (default: 2113, or a free one if that is in use)."`
-	TLS           bool   `name:"tls" help:"Use TLS with a generated certificate, and require a login. The users are admin and ops, with the password changeit."`
-	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes. The port of each node is 10 higher than that of the node before."`
-	Dialect       string `placeholder:"VERSION" help:"Behave like this version of EventStoreDB or KurrentDB, such as 23.10 (default: the newest)."`
-	DB            string `name:"db" placeholder:"DIR" help:"Store the events in this folder (default: in memory)."`
-	Faults        bool   `help:"Serve HTTP routes that reset the data and cause failures. Their URL is the second line of the output."`
-	FaultsPort    int    `placeholder:"PORT" help:"Port for the routes of --faults (default: a free one)."`
-	ExitWithStdin bool   `help:"Exit when the standard input closes, so that the server cannot outlive the test that has started it."`
-	Log           string `enum:"text,json,off" default:"off" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	Port          *int   `placeholder:"PORT" help:"Port for gRPC and HTTP, or 0 for a free port (default: 2113, or a free port if that one is in use)."`
+	TLS           bool   `name:"tls" help:"Enable TLS with a generated certificate, and require credentials. The users are admin and ops, with the password changeit."`
+	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes, with ports 10 apart."`
+	Dialect       string `placeholder:"VERSION" help:"Emulate this version of EventStoreDB or KurrentDB, such as 23.10 (default: the latest)."`
+	DB            string `name:"db" placeholder:"DIR" help:"Store the events in this directory (default: in memory)."`
+	Faults        bool   `help:"Serve HTTP routes that reset the data and inject faults. Their URL is printed on the second line."`
+	FaultsPort    int    `placeholder:"PORT" help:"Port for the fault routes (default: a free port)."`
+	ExitWithStdin bool   `help:"Exit when standard input is closed, so that the server cannot outlive the test that started it."`
+	Log           string `enum:"text,json,off" default:"off" placeholder:"FORMAT" help:"Format of the log on standard error: text, json or off (default: ${default})."`
 
 	dialect server.Dialect
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*dev) Help() string {
-	return "The server behaves like the newest KurrentDB, with system projections and indexes, and without authorization. " +
-		"Only this machine can connect. When the server is ready, it prints a connection string for any official client:\n\n" +
+	return "The server emulates the latest KurrentDB, with system projections and indexes enabled and authorization " +
+		"disabled. It accepts only local connections. When it is ready, it prints a connection string for any " +
+		"official client:\n\n" +
 		"  kurrentdb://127.0.0.1:2113?tls=false\n\n" +
-		"With --faults, a test in any language can cause failures with a POST request:\n\n" +
-		"  /reset                               delete all data, and end all faults\n" +
-		"  /connections/{cut,pause,resume}      affect the connections of all clients\n" +
-		"  /nodes/N/{kill,start}                N is a number from 0, or leader\n" +
-		"  /nodes/N/{pause,resume,isolate}      in a cluster; /heal ends an isolation\n" +
+		"With --faults, a test in any language can inject faults with a POST request:\n\n" +
+		"  /reset                               delete all data and clear all faults\n" +
+		"  /connections/{cut,pause,resume}      affect all client connections\n" +
+		"  /nodes/N/{kill,start}                N is a node number from 0, or leader\n" +
+		"  /nodes/N/{pause,resume,isolate}      clusters only; /heal undoes isolate\n" +
 		"  /elect, /elect?node=N                change the leader\n" +
 		"  /wait                                wait until all nodes follow a leader\n" +
-		"  /{projections,indexes}/delay?by=1s   keep them behind the log\n\n" +
-		"For other addresses, or for your own certificate, use eventstore serve."
+		"  /{projections,indexes}/delay?by=1s   make them lag behind the log\n\n" +
+		"To use other addresses or your own certificate, run eventstore serve instead."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
@@ -56,22 +57,22 @@ func (d *dev) Validate() (err error) {
 			return fmt.Errorf("--dialect: %w", err)
 		}
 		if !d.dialect.LeaderNames {
-			return fmt.Errorf("--dialect %s: servers before 20.6 have no gRPC; use eventstore serve for them", d.Dialect)
+			return fmt.Errorf("--dialect %s: servers before 20.6 do not support gRPC; use eventstore serve to emulate them", d.Dialect)
 		}
 	}
 	switch maxPort := math.MaxUint16 - max(d.Cluster-1, 0)*devserver.PortStep; {
 	case d.Cluster < 0 || d.Cluster > maxNodes:
-		return fmt.Errorf("--cluster must be 1 to %d, got %d", maxNodes, d.Cluster)
+		return fmt.Errorf("--cluster must be between 1 and %d, got %d", maxNodes, d.Cluster)
 	case d.Port != nil && (*d.Port < 0 || *d.Port > maxPort):
-		return fmt.Errorf("--port must be 0 to %d, got %d", maxPort, *d.Port)
+		return fmt.Errorf("--port must be between 0 and %d, got %d", maxPort, *d.Port)
 	case d.FaultsPort < 0 || d.FaultsPort > math.MaxUint16:
-		return fmt.Errorf("--faults-port must be 0 to %d, got %d", math.MaxUint16, d.FaultsPort)
+		return fmt.Errorf("--faults-port must be between 0 and %d, got %d", math.MaxUint16, d.FaultsPort)
 	case d.FaultsPort != 0 && !d.Faults:
-		return errors.New("--faults-port needs --faults")
+		return errors.New("--faults-port requires --faults")
 	case d.DB != "" && d.Cluster > 0:
-		return errors.New("--cluster and --db cannot be used together: a cluster has its events in memory")
+		return errors.New("--cluster and --db cannot be used together: a cluster keeps its events in memory")
 	case d.DB != "" && d.Faults:
-		return errors.New("--faults and --db cannot be used together: the route /reset would delete the stored events")
+		return errors.New("--faults and --db cannot be used together: the /reset route would delete the stored events")
 	}
 	return nil
 }
@@ -107,7 +108,7 @@ func (d *dev) Run(ctx context.Context, std streams) (err error) {
 		return err
 	}
 	if _, port, _ := strings.Cut(srv.Address(), ":"); d.Port == nil && port != strconv.Itoa(devserver.StandardPort) {
-		_, _ = fmt.Fprintf(std.err, "The standard port %d is not available, so this server uses %s.\n", devserver.StandardPort, port)
+		_, _ = fmt.Fprintf(std.err, "The default port %d is not available, so this server uses port %s.\n", devserver.StandardPort, port)
 	}
 	if std.errTerminal {
 		stop, err := startDevPage(ctx, std, srv)
@@ -135,8 +136,8 @@ func startDevPage(ctx context.Context, std streams, srv *devserver.Server) (stop
 	}
 	url, stopPage, err := startPage(ctx, "127.0.0.1:0", nil, page.Config{Server: srv.Address(), Client: own.connect, Admin: own.admin})
 	if err != nil {
-		return nil, fmt.Errorf("start the web page: %w", err)
+		return nil, fmt.Errorf("start the web UI: %w", err)
 	}
-	_, _ = fmt.Fprintln(std.err, "See the events in a browser:", url)
+	_, _ = fmt.Fprintln(std.err, "Web UI:", url)
 	return func() error { return errors.Join(stopPage(), own.close()) }, nil
 }

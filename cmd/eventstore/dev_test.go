@@ -111,7 +111,7 @@ func TestDevShowsThePageOnATerminal(t *testing.T) {
 		}()
 		hint, err := bufio.NewReader(hints).ReadString('\n')
 		require.NoError(t, err)
-		url, found := strings.CutPrefix(strings.TrimSpace(hint), "See the events in a browser: ")
+		url, found := strings.CutPrefix(strings.TrimSpace(hint), "Web UI: ")
 		require.True(t, found, hint)
 		if len(args) > 0 {
 			requirePage(t, url, nil)
@@ -149,12 +149,12 @@ func TestDevRemovesItsCertificateAfterItsParentHasDied(t *testing.T) {
 
 func TestDevRefusesWrongFlags(t *testing.T) {
 	for args, want := range map[string]string{
-		"--port 65530 --cluster 3": "--port must be 0 to 65515, got 65530",
-		"--cluster 10":             "--cluster must be 1 to 9",
-		"--cluster 3 --db x":       "a cluster has its events in memory",
-		"--faults --db x":          "/reset would delete the stored events",
-		"--faults-port 2100":       "--faults-port needs --faults",
-		"--dialect 5.0":            "have no gRPC",
+		"--port 65530 --cluster 3": "--port must be between 0 and 65515, got 65530",
+		"--cluster 10":             "--cluster must be between 1 and 9",
+		"--cluster 3 --db x":       "a cluster keeps its events in memory",
+		"--faults --db x":          "/reset route would delete the stored events",
+		"--faults-port 2100":       "--faults-port requires --faults",
+		"--dialect 5.0":            "do not support gRPC",
 		"--dialect new":            "--dialect",
 	} {
 		var stderr strings.Builder

@@ -14,19 +14,19 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// exportFile is the command export.
+// exportFile implements the export command.
 type exportFile struct {
 	connection `embed:""`
 	moveFlags  `embed:""`
 
-	File     string `arg:"" help:"New file. It is compressed if its name ends with .gz."`
-	Category string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
+	File     string `arg:"" help:"File to create. It is compressed if the name ends in .gz."`
+	Category string `placeholder:"NAME" help:"Export the streams whose names start with NAME and a hyphen (default: all streams)."`
 }
 
 // Validate is called by kong.
 func (e *exportFile) Validate() error {
 	if e.File == "-" {
-		return errors.New("export needs the name of a file, because it reads the file again to verify it")
+		return errors.New("export cannot write to standard output, because it reads the file back to verify it: pass a file name")
 	}
 	return cmp.Or(e.checkNames(e.Category), e.check())
 }
@@ -34,7 +34,7 @@ func (e *exportFile) Validate() error {
 // Run writes the file. It gets its name when it is complete and verified.
 func (e *exportFile) Run(ctx context.Context, std streams) error {
 	if _, err := os.Lstat(e.File); err == nil {
-		return fmt.Errorf("%s exists: choose another name", e.File)
+		return fmt.Errorf("%s already exists: choose another name", e.File)
 	}
 	return e.withClient(ctx, std, func(from *eventstore.Client) error {
 		var report transfer.Report
@@ -56,20 +56,20 @@ func (e *exportFile) Run(ctx context.Context, std streams) error {
 	})
 }
 
-// importFile is the command import.
+// importFile implements the import command.
 type importFile struct {
 	connection `embed:""`
 	moveFlags  `embed:""`
 	writeFlags `embed:""`
 
-	File     string `arg:"" help:"File that export has written, or - for the standard input."`
-	Category string `placeholder:"NAME" help:"Take the streams whose names begin with NAME and a hyphen (default: all streams)."`
+	File     string `arg:"" help:"File written by eventstore export, or - for standard input."`
+	Category string `placeholder:"NAME" help:"Import the streams whose names start with NAME and a hyphen (default: all streams)."`
 }
 
 // Help is called by kong.
 func (*importFile) Help() string {
-	return "It checks the whole file and the server before it writes. After an interruption, repeat the command: it writes " +
-		"only what is missing."
+	return "The whole file and the server are checked before anything is written. If the command is interrupted, run it " +
+		"again, and it writes only what is missing."
 }
 
 // Validate is called by kong.
@@ -87,7 +87,7 @@ func (i *importFile) Run(ctx context.Context, std streams) error {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 			return i.from(ctx, std, f, i.File)
 		} else if err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a folder: name a file that export has written", i.File)
+			return fmt.Errorf("%s is a directory: pass a file written by eventstore export", i.File)
 		}
 		in, name = f, i.File
 	}

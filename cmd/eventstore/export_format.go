@@ -61,14 +61,14 @@ func (t *lenientTime) UnmarshalJSON(b []byte) error {
 			return nil
 		}
 	}
-	return fmt.Errorf(`"created" must be a time with a zone, such as 2026-01-31T12:00:00Z, got %.50q`, text)
+	return fmt.Errorf(`"created" must be a timestamp with a time zone, such as 2026-01-31T12:00:00Z, got %.50q`, text)
 }
 
 func (l *exportLine) hasRecord() bool { return l.Record != (transfer.Record{}) }
 
 const (
-	changedAfterExport = `was changed after the export: use the original file, or remove "crc" if you have changed it on purpose`
-	changedByTools     = "tools such as jq sort keys, round large numbers, and spell numbers and strings in another way"
+	changedAfterExport = `was changed after the export: use the original file, or remove "crc" if you changed it on purpose`
+	changedByTools     = "tools such as jq sort keys, round large numbers, and reformat numbers and strings"
 )
 
 // checksum finds events that an editor or a converter has changed.
@@ -169,9 +169,9 @@ func (x *exportReader) records(ctx context.Context, step *transfer.Step, yield f
 		x.ignored.Store(u.ignored)
 		return nil
 	case u.ignored > 0:
-		err = fmt.Errorf("the export is not complete, and %s after the end of the gzip or tar data cannot be read: the file is damaged", counted(u.ignored, "byte"))
+		err = fmt.Errorf("the export is incomplete, and %s after the end of the gzip or tar data cannot be read: the file is corrupt", counted(u.ignored, "byte"))
 	default:
-		err = errors.New("the file ends here, without the last line of an export: it was cut off, so copy or export it again")
+		err = errors.New("the file is truncated (the final line of the export is missing): copy or export it again")
 	}
 	return fmt.Errorf("%s: line %d: %w", name, lines.number, err)
 }
@@ -189,15 +189,15 @@ func parseRecord(text []byte, begun bool) (*transfer.Record, error) {
 	decoder.DisallowUnknownFields() // their values would be lost
 	switch err := decoder.Decode(&line); {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, errors.New("the JSON that begins here is not complete: the file was cut off, or a line was wrapped or edited")
+		return nil, errors.New("the JSON that starts here is incomplete: the file was truncated, or a line was wrapped or edited")
 	case err != nil && isRounded(err):
 		return nil, fmt.Errorf("a number was changed after the export: use the original file; %s: %w", changedByTools, err)
 	case err != nil:
-		return nil, fmt.Errorf("not a line of an export: %w", err)
+		return nil, fmt.Errorf("not a valid export line: %w", err)
 	case decoder.InputOffset() != int64(len(text)):
-		return nil, errors.New("the line goes on after its JSON: each record needs a line of its own")
+		return nil, errors.New("unexpected data after the JSON value: each record must be on its own line")
 	case line.Version != 0:
-		return nil, errors.New("another export begins here: import each file on its own")
+		return nil, errors.New("a second export starts here: import each file separately")
 	case line.hasRecord():
 		if line.CRC != nil && *line.CRC != recordChecksum(&line.Record) {
 			return nil, errors.New("the line " + changedAfterExport)
@@ -228,13 +228,13 @@ func checkHeader(text []byte) error {
 	case err == nil && first.Version == exportVersion:
 		return nil
 	case err == nil && first.Version > exportVersion:
-		return fmt.Errorf("the file has the format %d, and this program reads %d: use a newer one", first.Version, exportVersion)
+		return fmt.Errorf("the file has format version %d, but this program reads version %d: upgrade eventstore", first.Version, exportVersion)
 	case err == nil && first.ID != "":
-		return errors.New("the file has events, but is no export: use eventstore append STREAM --events")
+		return errors.New("the file contains events but is not an export: use eventstore append STREAM --events")
 	case bytes.Contains(text, []byte("}\r{")):
-		return errors.New("the lines end with CR alone: save the file with LF or CRLF")
+		return errors.New("the lines end with a bare CR: save the file with LF or CRLF")
 	}
-	return fmt.Errorf(`an export begins with the line {"eventstoreExport":%d}, got %.40q`, exportVersion, text)
+	return fmt.Errorf(`an export must start with the line {"eventstoreExport":%d}, got %.40q`, exportVersion, text)
 }
 
 // event returns the event of a line of an export.
@@ -242,7 +242,7 @@ func (l *exportedEvent) event() (*eventstore.Event, error) {
 	l.removeBlanks()
 	e, err := l.checkedEvent()
 	if err == nil && (l.ID == "" || e.ID == uuid.Nil || l.Created.IsZero()) {
-		return nil, errors.New(`the event needs an "id" and "created"`)
+		return nil, errors.New(`the event must have both "id" and "created"`)
 	}
 	return e, err
 }
@@ -277,7 +277,7 @@ func (l *exportedEvent) checkedEvent() (*eventstore.Event, error) {
 			}
 		}
 	}
-	return nil, fmt.Errorf("the event %d of %q %s; %s", l.Number, l.Stream, changedAfterExport, changedByTools)
+	return nil, fmt.Errorf("event %d of %q %s; %s", l.Number, l.Stream, changedAfterExport, changedByTools)
 }
 
 // spellings returns what the data or metadata may have been before the export: first the bytes that were read from the line,

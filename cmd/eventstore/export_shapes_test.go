@@ -179,7 +179,7 @@ func TestAlteredDataAreNeverStored(t *testing.T) {
 	for _, text := range []string{`9007199254740993`, `1.50`, `{"b":1,"a":2}`, `"\u00fc"`, `{"a":1,"a":2}`} {
 		file := sorted(t, exportOf(t, text))
 		_, err := readExport(t, indented(t, file))
-		require.ErrorContains(t, err, `line 12: the event 0 of "ü" was changed after the export`, text)
+		require.ErrorContains(t, err, `line 12: event 0 of "ü" was changed after the export`, text)
 		require.ErrorContains(t, err, "jq")
 		_, err = (&appendEvents{Events: true}).event([]byte(strings.Split(file, "\n")[2]))
 		require.ErrorContains(t, err, "jq", text)
@@ -202,22 +202,22 @@ func TestErrorsAboutAShapeNameTheCause(t *testing.T) {
 		nested = gzipped(t, nested)
 	}
 	for want, content := range map[string]string{
-		`line 12: the JSON that begins here is not complete`:          strings.Replace(pretty, `"type": "t",`, `"type": "t"`, 1),
-		`line 4: .*was cut off`:                                       pretty[:70],
-		`line 3: the JSON that begins here is not complete`:           strings.Replace(file, `,"type":"t"`, "\n{", 1),
-		`line 1: the array has no closing bracket`:                    strings.TrimSuffix(slurped(file), "]\n"),
-		`line 3: a number was changed .*jq`:                           strings.Replace(file, `"number":0`, `"number":9223372036854776000`, 1),
-		`has a second file, "other"`:                                  tarred(t, "all", file, "other", file),
-		`file "README" in the tar archive: line 1: an export begins`:  tarred(t, "README", "Hello\n", "all", file),
-		`the tar archive has no file`:                                 tarred(t, "backup/", ""),
-		`the tar archive was cut off`:                                 archive[:600],
-		`the compressed file was cut off`:                             gzipped(t, archive)[:200],
-		`line 6: another export begins`:                               gzipped(t, file) + gzipped(t, file),
-		`not complete, and 4 bytes after the end of the gzip`:         gzipped(t, strings.SplitAfter(file, "\n")[0]) + "junk",
-		`more than 4 layers`:                                          nested,
-		`the text is UTF-32`:                                          "\xff\xfe\x00\x00{\x00\x00\x00",
-		`line 2: the UTF-16 text has half of a surrogate pair`:        strings.Replace(inUTF16(t, binary.LittleEndian, file), "\xfc\x00", "\x00\xd8", 1),
-		`line 1: the text is UTF-16 without a byte-order mark, or no`: inUTF16(t, binary.LittleEndian, pretty)[2:],
+		`line 12: the JSON that starts here is incomplete`:               strings.Replace(pretty, `"type": "t",`, `"type": "t"`, 1),
+		`line 4: .*was truncated`:                                        pretty[:70],
+		`line 3: the JSON that starts here is incomplete`:                strings.Replace(file, `,"type":"t"`, "\n{", 1),
+		`line 1: the array has no closing bracket`:                       strings.TrimSuffix(slurped(file), "]\n"),
+		`line 3: a number was changed .*jq`:                              strings.Replace(file, `"number":0`, `"number":9223372036854776000`, 1),
+		`contains a second file, "other"`:                                tarred(t, "all", file, "other", file),
+		`file "README" in the tar archive: line 1: an export must start`: tarred(t, "README", "Hello\n", "all", file),
+		`the tar archive contains no file`:                               tarred(t, "backup/", ""),
+		`the tar archive is truncated`:                                   archive[:600],
+		`the compressed file is truncated`:                               gzipped(t, archive)[:200],
+		`line 6: a second export starts`:                                 gzipped(t, file) + gzipped(t, file),
+		`incomplete, and 4 bytes after the end of the gzip`:              gzipped(t, strings.SplitAfter(file, "\n")[0]) + "junk",
+		`more than 4 layers`:                                             nested,
+		`the text is UTF-32`:                                             "\xff\xfe\x00\x00{\x00\x00\x00",
+		`line 2: the UTF-16 text contains an unpaired surrogate`:         strings.Replace(inUTF16(t, binary.LittleEndian, file), "\xfc\x00", "\x00\xd8", 1),
+		`line 1: the text is UTF-16 without a byte-order mark, or bi`:    inUTF16(t, binary.LittleEndian, pretty)[2:],
 	} {
 		_, err := readExport(t, content)
 		require.Error(t, err, want)
@@ -240,7 +240,7 @@ func TestBytesAfterCompressedDataAreReported(t *testing.T) {
 func TestAppendNamesLineBreaksOfCRAlone(t *testing.T) {
 	code, _, stderr := runWith(t, "{}\r{}\r", "append", "s", "--connect="+target(t))
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, "line 1 has CR alone")
+	require.Contains(t, stderr, "line 1 uses a bare CR")
 }
 
 func TestSkippingEndsWithTheContext(t *testing.T) {

@@ -108,22 +108,22 @@ func TestImportOfADamagedFileWritesNothing(t *testing.T) {
 	without := func(n int) string { return strings.Replace(sample, lines[n-1], "", 1) }
 	packed := gzipped(t, sample)
 	for want, file := range map[string]string{
-		`is empty`:                              "",
-		`line 1: an export begins with`:         without(1),
-		`line 1: .*use a newer one`:             strings.Replace(sample, `"eventstoreExport":1`, `"eventstoreExport":2`, 1),
-		`line 1: .*append STREAM --events`:      lines[7],
-		`line 7: no state record for stream`: without(2),
-		`line 8: .*a line is missing`:           without(8),
-		`line 8: .*was changed after`:           strings.ReplaceAll(sample, "Zoë", "ZoÃ«"),
-		`line 8: .*Latin-1`:                     strings.ReplaceAll(sample, "ë", "\xeb"),
-		`line 8: .*unknown field "kind"`:        strings.Replace(sample, `"type"`, `"kind"`, 1),
-		`line 15: .*lines were removed`:          without(15),
-		`line 16: .*cut off`:                    sample[:len(sample)-5],
-		`line 17: another export begins`:        sample + sample,
-		`line 16: .*without the last line`:      without(16),
-		`compressed file was cut off`:           packed[:len(packed)/2],
-		`damaged: gzip: invalid checksum`:       packed[:len(packed)-8] + "12345678",
-		`compressed with zip`:                   "PK\x03\x04" + sample,
+		`is empty`:                                           "",
+		`line 1: an export must start with`:                  without(1),
+		`line 1: .*upgrade eventstore`:                       strings.Replace(sample, `"eventstoreExport":1`, `"eventstoreExport":2`, 1),
+		`line 1: .*append STREAM --events`:                   lines[7],
+		`line 7: no state record for stream`:                 without(2),
+		`line 8: .*a line is missing`:                        without(8),
+		`line 8: .*was changed after`:                        strings.ReplaceAll(sample, "Zoë", "ZoÃ«"),
+		`line 8: .*Latin-1`:                                  strings.ReplaceAll(sample, "ë", "\xeb"),
+		`line 8: .*unknown field "kind"`:                     strings.Replace(sample, `"type"`, `"kind"`, 1),
+		`line 15: .*lines were removed`:                      without(15),
+		`line 16: .*truncated`:                               sample[:len(sample)-5],
+		`line 17: a second export starts`:                    sample + sample,
+		`line 16: .*the final line of the export is missing`: without(16),
+		`compressed file is truncated`:                       packed[:len(packed)/2],
+		`corrupt: gzip: invalid checksum`:                    packed[:len(packed)-8] + "12345678",
+		`compressed with zip`:                                "PK\x03\x04" + sample,
 	} {
 		code, stdout, stderr := runWith(t, file, "import", "-", "--connect="+to)
 		require.Equal(t, exitFailed, code, want)
@@ -168,5 +168,5 @@ func TestProgressHasTheRateAndTheRemainingTime(t *testing.T) {
 	step.Events.Store(1000)
 	step.Done.Store(1)
 	step.Total.Store(4)
-	require.Equal(t, "copying: 1000 events, 100 a second, 25 %, 30s left", describeStep(step, step.Began.Add(10*time.Second)))
+	require.Equal(t, "copying: 1000 events, 100/s, 25%, 30s left", describeStep(step, step.Began.Add(10*time.Second)))
 }

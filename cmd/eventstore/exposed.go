@@ -46,7 +46,7 @@ func (s *serve) checkAddress(l listener) error {
 	}
 	var risks []string
 	if s.NoAuth {
-		risks = append(risks, "no rights (--no-auth)")
+		risks = append(risks, "no authorization (--no-auth)")
 	} else if s.DB == "" {
 		risks = append(risks, "the default passwords")
 	}
@@ -99,8 +99,8 @@ func (s *serve) checkPasswords(ctx context.Context, std streams) (err error) {
 		}
 		_ = reply.Body.Close()
 		if reply.StatusCode != http.StatusUnauthorized {
-			return fmt.Errorf("the user %s in %s has the default password, and other machines can connect to this server: "+
-				"change the password while the server runs on 127.0.0.1, or allow it with --insecure", login, s.DB)
+			return fmt.Errorf("the user %s in %s still has the default password, and other machines can connect to this server: change the "+
+				"password while the server listens on 127.0.0.1, or allow it with --insecure", login, s.DB)
 		}
 	}
 	return nil

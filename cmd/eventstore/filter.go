@@ -13,8 +13,8 @@ import (
 
 // filters has the flags that select events.
 type filters struct {
-	FilterType   []string `placeholder:"PREFIX" help:"Only events whose type begins with PREFIX. Can be used several times."`
-	FilterStream []string `placeholder:"PREFIX" help:"Only events whose stream begins with PREFIX. Needs '$$all'. Can be used several times."`
+	FilterType   []string `placeholder:"PREFIX" help:"Print only events whose type starts with PREFIX. Can be repeated."`
+	FilterStream []string `placeholder:"PREFIX" help:"Print only events whose stream starts with PREFIX. Requires '$$all'. Can be repeated."`
 }
 
 func (f *filters) checkFilters(stream string) error {
@@ -22,7 +22,7 @@ func (f *filters) checkFilters(stream string) error {
 	case len(f.FilterType) > 0 && len(f.FilterStream) > 0:
 		return errors.New("--filter-type and --filter-stream cannot be used together")
 	case len(f.FilterStream) > 0 && stream != eventstore.AllStreams:
-		return fmt.Errorf("--filter-stream needs the stream %s, got %s", eventstore.AllStreams, stream)
+		return fmt.Errorf("--filter-stream requires the stream %s, got %s", eventstore.AllStreams, stream)
 	}
 	return nil
 }
@@ -42,8 +42,8 @@ func (f *filters) filter() eventstore.Filter {
 type view struct {
 	filters `embed:""`
 
-	NoLinks  bool `help:"Leave out links, such as those that projections write."`
-	NoSystem bool `help:"Leave out events whose type or stream begins with $$: those of the server, metadata, and in $$all also links."`
+	NoLinks  bool `help:"Skip links, such as those that projections write."`
+	NoSystem bool `help:"Skip events whose type or stream starts with $$: system events, metadata and, in $$all, links."`
 
 	output `embed:""`
 }

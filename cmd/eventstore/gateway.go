@@ -12,25 +12,25 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/gateway"
 )
 
-// gatewayCommand is the command gateway.
+// gatewayCommand implements the gateway command.
 type gatewayCommand struct {
-	Listen           string `default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
-	Connect          string `required:"" placeholder:"TARGET" help:"Server or cluster with gRPC, without a login, such as kurrentdb://host:2113."`
-	TLSCert          string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the gateway, as a PEM file. Clients must then use TLS."`
-	TLSKey           string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
-	Gossip           string `placeholder:"ADDR" help:"Address for GET /gossip, for clients with discover:// or gossip seeds. The gateway names itself as the only node."`
-	Advertise        string `name:"advertise-host" placeholder:"HOST" help:"Host in gossip, if clients reach the gateway under another address. Old .NET clients need an IP address."`
-	AdvertiseTCP     uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"Port in gossip, if that of --listen is published under another number."`
-	MaxConnections   int    `default:"256" placeholder:"N" help:"Most clients at a time (default: ${default})."`
-	MaxSubscriptions int    `default:"1000" placeholder:"N" help:"Most subscriptions of one client (default: ${default})."`
-	Log              string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
+	Listen           string `default:"127.0.0.1:1113" placeholder:"ADDR" help:"Listen address for TCP clients (default: ${default}). Port 0 picks a free port."`
+	Connect          string `required:"" placeholder:"CONNECTION" help:"Connection string of a gRPC server or cluster, without credentials, such as kurrentdb://host:2113."`
+	TLSCert          string `name:"tls-cert" placeholder:"FILE" help:"PEM file with the gateway's certificate. Clients must then use TLS."`
+	TLSKey           string `name:"tls-key" placeholder:"FILE" help:"PEM file with the certificate's private key."`
+	Gossip           string `placeholder:"ADDR" help:"Listen address for GET /gossip, for clients that use discover:// or gossip seeds. The gateway advertises itself as the only node."`
+	Advertise        string `name:"advertise-host" placeholder:"HOST" help:"Host to advertise in gossip, if clients reach the gateway at a different address. Old .NET clients require an IP address."`
+	AdvertiseTCP     uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"Port to advertise in gossip, if the --listen port is mapped to a different one."`
+	MaxConnections   int    `default:"256" placeholder:"N" help:"Maximum number of concurrent clients (default: ${default})."`
+	MaxSubscriptions int    `default:"1000" placeholder:"N" help:"Maximum number of subscriptions per client (default: ${default})."`
+	Log              string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on standard error: text, json or off (default: ${default})."`
 	Insecure         bool   `help:"Allow connections from other machines without TLS."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*gatewayCommand) Help() string {
-	return "The gateway prints its address when it is ready. Clients connect to it as to a single node, or discover it with --gossip. Each client " +
-		"sends its own login. Transactions do not work."
+	return "The gateway prints its address when it is ready. Clients connect to it as they would to a standalone server, " +
+		"or discover it through --gossip. Each client sends its own credentials. Transactions are not supported."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
@@ -43,9 +43,9 @@ func (c *gatewayCommand) Validate() error {
 	case c.Gossip != "" && gossipErr != nil:
 		return fmt.Errorf("--gossip: %q is not HOST:PORT, such as 127.0.0.1:2113", c.Gossip)
 	case c.Gossip == "" && (c.Advertise != "" || c.AdvertiseTCP != 0):
-		return errors.New("--advertise-host and --advertise-tcp-port need --gossip")
+		return errors.New("--advertise-host and --advertise-tcp-port require --gossip")
 	case net.ParseIP(c.Advertise) == nil && strings.ContainsAny(c.Advertise, ":/@?#[] "):
-		return fmt.Errorf("--advertise-host: %q is not a host name or an IP address; a port belongs in --advertise-tcp-port", c.Advertise)
+		return fmt.Errorf("--advertise-host: %q is not a host name or an IP address; set the port with --advertise-tcp-port", c.Advertise)
 	case (c.TLSCert == "") != (c.TLSKey == ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case c.TLSCert == "" && !c.Insecure && !isLocal(host):

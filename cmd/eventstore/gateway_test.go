@@ -60,7 +60,7 @@ func TestFlagsOfTheGateway(t *testing.T) {
 		"allow it with --insecure":    func(c *gatewayCommand) { c.Listen = ":1113" },
 		"is not HOST:PORT":            func(c *gatewayCommand) { c.Listen = "1113" },
 		"--gossip: \"2113\" is not":   func(c *gatewayCommand) { c.Gossip = "2113" },
-		"need --gossip":               func(c *gatewayCommand) { c.AdvertiseTCP = 1 },
+		"require --gossip":            func(c *gatewayCommand) { c.AdvertiseTCP = 1 },
 		"is not a host name":          func(c *gatewayCommand) { c.Gossip, c.Advertise = "127.0.0.1:0", "host:1" },
 		"must be used together":       func(c *gatewayCommand) { c.TLSCert = "c" },
 		"must be at least 1":          func(c *gatewayCommand) { c.MaxConnections = 0 },

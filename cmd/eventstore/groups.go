@@ -14,23 +14,23 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// groupCommands is the command groups.
+// groupCommands implements the groups command.
 type groupCommands struct {
-	List    listGroups    `cmd:"" help:"Print the groups with their lag."`
-	Info    groupInfo     `cmd:"" help:"Print the settings, the progress and the consumers of a group."`
+	List    listGroups    `cmd:"" help:"List the groups and their lag."`
+	Info    groupInfo     `cmd:"" help:"Show the settings, progress and consumers of a group."`
 	Create  createGroup   `cmd:"" help:"Create a group."`
-	Update  updateGroup   `cmd:"" help:"Change settings of a group, and keep the others."`
-	Delete  deleteGroup   `cmd:"" help:"Delete a group with its checkpoint and its parked messages."`
-	Parked  listParked    `cmd:"" help:"Print the newest parked messages of a group, or count them by reason."`
-	Replay  replayParked  `cmd:"" help:"Deliver parked messages of a group again."`
-	Discard discardParked `cmd:"" help:"Remove parked messages of a group without delivering them."`
+	Update  updateGroup   `cmd:"" help:"Change the given settings of a group and keep the rest."`
+	Delete  deleteGroup   `cmd:"" help:"Delete a group, including its checkpoint and parked messages."`
+	Parked  listParked    `cmd:"" help:"List the newest parked (dead-lettered) messages of a group, or count them by reason."`
+	Replay  replayParked  `cmd:"" help:"Redeliver parked messages of a group."`
+	Discard discardParked `cmd:"" help:"Discard parked messages of a group without redelivering them."`
 }
 
 // oneGroup has the arguments of a command for one group.
 type oneGroup struct {
 	httpConnection `embed:""`
 
-	Stream string `arg:"" help:"Stream of the group, or '$$all'."`
+	Stream string `arg:"" help:"Stream that the group subscribes to, or '$$all'."`
 	Group  string `arg:"" help:"Name of the group."`
 }
 

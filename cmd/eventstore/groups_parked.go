@@ -14,14 +14,14 @@ type listParked struct {
 	oneGroup `embed:""`
 	output   `embed:""`
 
-	Count    int  `default:"1000" placeholder:"N" help:"Print at most N messages or reasons, 1 to 1000 (default: ${default})."`
-	ByReason bool `help:"Count the newest 10,000 messages by their reason, and print the most frequent reason first."`
+	Count    int  `default:"1000" placeholder:"N" help:"Print at most N messages or reasons, from 1 to 1000 (default: ${default})."`
+	ByReason bool `help:"Count the newest 10,000 messages by reason, and print the most frequent reason first."`
 }
 
 // Validate is called by kong.
 func (l *listParked) Validate() error {
 	if l.Count < 1 || l.Count > 1000 {
-		return fmt.Errorf("--count must be 1 to 1000, got %d", l.Count)
+		return fmt.Errorf("--count must be between 1 and 1000, got %d", l.Count)
 	}
 	return l.check()
 }
@@ -111,7 +111,7 @@ func (g *oneGroup) countUpTo(ctx context.Context, a *admin.Admin, last int64) (i
 	}
 	oldest := newest[0].Number - all + 1
 	if last < oldest || last > newest[0].Number {
-		return 0, fmt.Errorf("--up-to must be a parked number of eventstore groups parked, now %d to %d, got %d", oldest, newest[0].Number, last)
+		return 0, fmt.Errorf("--up-to must be a parked number shown by eventstore groups parked, currently %d to %d, got %d", oldest, newest[0].Number, last)
 	}
 	return last - oldest + 1, nil
 }
@@ -120,7 +120,7 @@ type replayParked struct {
 	oneGroup     `embed:""`
 	confirmation `embed:""`
 
-	UpTo *int64 `placeholder:"N" help:"Replay only the message with the parked number N and the older ones. Needs a server from 20.6 on."`
+	UpTo *int64 `placeholder:"N" help:"Replay only the message with parked number N and all older ones. Requires server version 20.6 or later."`
 }
 
 // Run replays the parked messages.
@@ -137,7 +137,7 @@ func (r *replayParked) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		amount := counted(n, "parked message")
-		if err := r.confirm(ctx, std, "deliver %s, up to the number %d, to %s again", amount, *r.UpTo, &r.oneGroup); err != nil {
+		if err := r.confirm(ctx, std, "replay %s, up to parked number %d, to %s", amount, *r.UpTo, &r.oneGroup); err != nil {
 			return err
 		}
 		return std.doneUnless(a.ReplayParkedUpTo(ctx, r.Stream, r.Group, *r.UpTo+1), "Replayed %s to %s", amount, &r.oneGroup)
@@ -149,7 +149,7 @@ func checkReplaysPart(ctx context.Context, a *admin.Admin) error {
 	info, err := a.Info(ctx)
 	var major int
 	if _, unknown := fmt.Sscanf(info.Version, "%d.", &major); unknown == nil && major < 20 {
-		return fmt.Errorf("version %s of the server can replay only all parked messages: leave out --up-to", info.Version)
+		return fmt.Errorf("server version %s can only replay all parked messages at once: omit --up-to", info.Version)
 	}
 	return err
 }
@@ -167,14 +167,14 @@ func (r *replayParked) replayAll(ctx context.Context, std streams, a *admin.Admi
 		_, _ = fmt.Fprintln(std.err, "The group has no parked messages.")
 		return nil
 	}
-	if err := r.confirm(ctx, std, "deliver %s to %s again", amount, &r.oneGroup); err != nil {
+	if err := r.confirm(ctx, std, "replay %s to %s", amount, &r.oneGroup); err != nil {
 		return err
 	}
 	if counts && !r.Yes {
 		if now, err := a.ParkedCount(ctx, r.Stream, r.Group); err != nil {
 			return err
 		} else if now > parked {
-			return fmt.Errorf("nothing was replayed, because the group now has %s: repeat the command", counted(now, "parked message"))
+			return fmt.Errorf("nothing was replayed because the group now has %s: run the command again", counted(now, "parked message"))
 		}
 	}
 	return std.doneUnless(a.ReplayParked(ctx, r.Stream, r.Group), "Replayed %s to %s", amount, &r.oneGroup)
@@ -184,7 +184,7 @@ type discardParked struct {
 	oneGroup     `embed:""`
 	confirmation `embed:""`
 
-	UpTo int64 `required:"" placeholder:"N" help:"Discard the message with the parked number N and the older ones."`
+	UpTo int64 `required:"" placeholder:"N" help:"Discard the message with parked number N and all older ones."`
 }
 
 // Run discards parked messages. Those that are parked while the user is asked have higher numbers, and stay.
@@ -195,7 +195,7 @@ func (d *discardParked) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		amount := counted(n, "parked message")
-		if err := d.confirm(ctx, std, "discard %s of %s, up to the number %d, without another delivery", amount, &d.oneGroup, d.UpTo); err != nil {
+		if err := d.confirm(ctx, std, "discard %s of %s, up to parked number %d, without redelivery", amount, &d.oneGroup, d.UpTo); err != nil {
 			return err
 		}
 		return std.doneUnless(a.DiscardParkedUpTo(ctx, d.Stream, d.Group, d.UpTo+1), "Discarded %s of %s", amount, &d.oneGroup)

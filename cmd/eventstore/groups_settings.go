@@ -16,17 +16,17 @@ import (
 
 // groupFlags has the settings of a group. A flag that is not given is nil.
 type groupFlags struct {
-	Strategy        *persistent.Strategy `placeholder:"NAME" enum:"RoundRobin,DispatchToSingle,Pinned,PinnedByCorrelation" help:"Which consumer gets a message: RoundRobin, DispatchToSingle, Pinned or PinnedByCorrelation (at first: RoundRobin)."`
-	MessageTimeout  *time.Duration       `placeholder:"DURATION" help:"Deliver a message again if it is not acknowledged in this time. 0 is never (at first: 30s)."`
-	MaxRetries      *int                 `placeholder:"N" help:"Park a message after N further deliveries (at first: 10)."`
-	MaxSubscribers  *int                 `placeholder:"N" help:"Let at most N consumers join. 0 is no limit (at first: 0)."`
-	RawLinks        *bool                `help:"Deliver links as they are, without their events. --raw-links=false undoes it."`
-	Buffer          *int                 `placeholder:"N" help:"Events that the server holds for the group (at first: 500)."`
-	LiveBuffer      *int                 `placeholder:"N" help:"New events that the server holds while it reads older ones (at first: 500)."`
-	ReadBatch       *int                 `placeholder:"N" help:"Events that the server reads at a time (at first: 20)."`
-	CheckpointAfter *time.Duration       `placeholder:"DURATION" help:"Store the checkpoint this often. 0 is never (at first: 2s)."`
-	CheckpointMin   *int                 `placeholder:"N" help:"--checkpoint-after stores a checkpoint only after at least N messages (at first: 10)."`
-	CheckpointMax   *int                 `placeholder:"N" help:"Store the checkpoint at once after N messages (at first: 1000)."`
+	Strategy        *persistent.Strategy `placeholder:"NAME" enum:"RoundRobin,DispatchToSingle,Pinned,PinnedByCorrelation" help:"How messages are distributed among consumers: RoundRobin, DispatchToSingle, Pinned or PinnedByCorrelation (default on create: RoundRobin)."`
+	MessageTimeout  *time.Duration       `placeholder:"DURATION" help:"Redeliver a message that is not acknowledged within this time, or 0 for no timeout (default on create: 30s)."`
+	MaxRetries      *int                 `placeholder:"N" help:"Park a message after N retries (default on create: 10)."`
+	MaxSubscribers  *int                 `placeholder:"N" help:"Maximum number of consumers, or 0 for no limit (default on create: 0)."`
+	RawLinks        *bool                `help:"Deliver links without resolving them. Use --raw-links=false to resolve them again."`
+	Buffer          *int                 `placeholder:"N" help:"Number of events that the server buffers for the group (default on create: 500)."`
+	LiveBuffer      *int                 `placeholder:"N" help:"Number of live events that the server buffers while it reads older ones (default on create: 500)."`
+	ReadBatch       *int                 `placeholder:"N" help:"Number of events that the server reads at a time (default on create: 20)."`
+	CheckpointAfter *time.Duration       `placeholder:"DURATION" help:"Interval at which the checkpoint is saved, or 0 for never (default on create: 2s)."`
+	CheckpointMin   *int                 `placeholder:"N" help:"Minimum number of messages before --checkpoint-after saves a checkpoint (default on create: 10)."`
+	CheckpointMax   *int                 `placeholder:"N" help:"Save the checkpoint immediately after N messages (default on create: 1000)."`
 }
 
 func (f *groupFlags) apply(s persistent.Settings) persistent.Settings {
@@ -71,10 +71,10 @@ func withFlagNames(err error) error {
 type createGroup struct {
 	oneGroup `embed:""`
 
-	From string `default:"start" placeholder:"EVENT" help:"First event to deliver: an event number, a position for $$all, a time, an age such as 15m, start or end (default: ${default})."`
+	From string `default:"start" placeholder:"EVENT" help:"First event to deliver: an event number, a position in $$all, a time, an age such as 15m, start or end (default: ${default})."`
 
-	FilterType   []string `placeholder:"PREFIX" help:"Not recommended, because servers can lose events of such a group: deliver only events of '$$all' whose type begins with PREFIX."`
-	FilterStream []string `placeholder:"PREFIX" help:"Not recommended, like --filter-type: deliver only events of '$$all' whose stream begins with PREFIX."`
+	FilterType   []string `placeholder:"PREFIX" help:"Deliver only events of '$$all' whose type starts with PREFIX. Not recommended, because servers can lose events of a filtered group."`
+	FilterStream []string `placeholder:"PREFIX" help:"Deliver only events of '$$all' whose stream starts with PREFIX. Not recommended, for the same reason as --filter-type."`
 
 	groupFlags `embed:""`
 
@@ -120,7 +120,7 @@ type updateGroup struct {
 // Validate is called by kong.
 func (u *updateGroup) Validate() error {
 	if u.groupFlags == (groupFlags{}) {
-		return errors.New("nothing to change: give a setting, such as --max-retries 5")
+		return errors.New("nothing to change: pass a setting, such as --max-retries 5")
 	}
 	return u.checkWith(u.HTTP)
 }
@@ -133,7 +133,7 @@ func (u *updateGroup) Run(ctx context.Context, std streams) error {
 			if u.Stream != eventstore.AllStreams {
 				most = min(most, max(g.LastKnown-g.LastProcessed, 0))
 			}
-			err := u.confirm(ctx, std, "disconnect %s of %s, and deliver up to %s after its checkpoint again",
+			err := u.confirm(ctx, std, "disconnect %s from %s and redeliver up to %s after its checkpoint",
 				counted(int64(g.Connections), "consumer"), &u.oneGroup, counted(most, "message"))
 			if err != nil {
 				return err

@@ -59,7 +59,7 @@ type listGroups struct {
 	httpConnection `embed:""`
 	output         `embed:""`
 
-	Stream string `arg:"" optional:"" help:"Print only the groups of this stream."`
+	Stream string `arg:"" optional:"" help:"List only the groups of this stream."`
 }
 
 // Run prints the groups.

@@ -8,7 +8,7 @@ import (
 
 // help is the command help. It never runs, because translateHelp replaces it with --help.
 type help struct {
-	Command []string `arg:"" optional:"" help:"Command to explain, such as read or streams delete."`
+	Command []string `arg:"" optional:"" help:"Command to show help for, such as read or streams delete."`
 }
 
 // translateHelp returns the arguments that kong gets for help, --version, no argument, and a group of commands without one

@@ -38,7 +38,7 @@ func (r *lineReader) next() ([]byte, error) {
 	r.number = r.breaks + 1
 	switch {
 	case errors.Is(err, io.EOF) && r.inArray:
-		return nil, errors.New("the array has no closing bracket: the file was cut off")
+		return nil, errors.New("the array has no closing bracket: the file was truncated")
 	case err != nil:
 		return nil, err
 	}
@@ -56,7 +56,7 @@ func (r *lineReader) next() ([]byte, error) {
 	case !bytes.Contains(value, []byte("\n")), json.Compact(&line, value) != nil:
 		return value, nil //nolint:nilerr // the caller reports what is wrong with the value
 	case value[0] == '[' && !r.arrays:
-		return nil, errors.New("an array on several lines may be one event or many: convert it with jq -c . for one, or jq -c '.[]' for many")
+		return nil, errors.New("a multi-line array could be one event or many: convert it with jq -c . for one event, or jq -c '.[]' for many")
 	}
 	return line.Bytes(), nil
 }
@@ -212,9 +212,9 @@ func checkEncoding(line []byte) error {
 	case bytes.HasPrefix(line, []byte("\xFF\xFE")), bytes.HasPrefix(line, []byte("\xFE\xFF")):
 		return errors.New("is UTF-16: save the file as UTF-8")
 	case bytes.IndexByte(line, 0) >= 0:
-		return errors.New("is UTF-16 without a byte-order mark, or no text: save the file as UTF-8")
+		return errors.New("is UTF-16 without a byte-order mark, or binary data: save the file as UTF-8")
 	case !utf8.Valid(line):
-		return errors.New("is not UTF-8, but probably Latin-1 or Windows-1252: save the file as UTF-8")
+		return errors.New("is not UTF-8 (probably Latin-1 or Windows-1252): save the file as UTF-8")
 	}
 	return nil
 }

@@ -26,34 +26,34 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Dev         dev                `cmd:"" help:"Run a server for tests and first steps, and print its connection string."`
-	Serve       serve              `cmd:"" help:"Run a server until an interrupt or SIGTERM, with your own addresses and certificate."`
-	Gateway     gatewayCommand     `cmd:"" help:"Let TCP clients use a server that has only gRPC, until an interrupt or SIGTERM."`
-	Append      appendEvents       `cmd:"" help:"Write events to a stream: one for each line of JSON on the standard input."`
+	Dev         dev                `cmd:"" help:"Run a local server for development and tests, and print its connection string."`
+	Serve       serve              `cmd:"" help:"Run a server with your own addresses and certificate, until interrupted."`
+	Gateway     gatewayCommand     `cmd:"" help:"Run a gateway that lets TCP clients use a gRPC-only server, until interrupted."`
+	Append      appendEvents       `cmd:"" help:"Append one event to a stream for each line of JSON on standard input."`
 	Read        read               `cmd:"" help:"Print the events of a stream."`
-	Tail        tail               `cmd:"" help:"Print the last events of a stream, and with -f also new ones."`
-	Status      showStatus         `cmd:"" help:"Show what is wrong: the nodes, and each group, projection and listener with its lag."`
-	Ping        ping               `cmd:"" help:"Check whether a server replies, and how fast."`
-	Page        showPage           `cmd:"" help:"Serve a web page that shows the streams, events and groups of a server."`
+	Tail        tail               `cmd:"" help:"Print the last events of a stream, and follow it with -f."`
+	Status      showStatus         `cmd:"" help:"Check the health of nodes, groups, projections and listeners, and show their lag."`
+	Ping        ping               `cmd:"" help:"Check that a server responds, and measure its latency."`
+	Page        showPage           `cmd:"" help:"Serve a web UI for browsing a server's streams, events and groups."`
 	Copy        copyStreams        `cmd:"" help:"Copy streams, a category or everything to another server."`
-	Verify      verifyCopy         `cmd:"" help:"Check that another server has a complete copy."`
-	Export      exportFile         `cmd:"" help:"Store streams, a category or everything in a file."`
-	Import      importFile         `cmd:"" help:"Write the streams of an export file to a server."`
-	Translate   translate          `cmd:"" help:"Convert a checkpoint of $$all or of a category for the server that has the copy."`
-	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and access lists."`
-	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and see their lag and parked messages."`
+	Verify      verifyCopy         `cmd:"" help:"Verify that another server has a complete copy."`
+	Export      exportFile         `cmd:"" help:"Export streams, a category or everything to a file."`
+	Import      importFile         `cmd:"" help:"Import the streams of an export file into a server."`
+	Translate   translate          `cmd:"" help:"Translate a checkpoint in $$all or a category to its equivalent on the target of a copy."`
+	Streams     streamCommands     `cmd:"" help:"List, inspect, delete and truncate streams, and change their metadata and ACLs."`
+	Groups      groupCommands      `cmd:"" help:"Manage groups (persistent subscriptions), and inspect their lag and parked messages."`
 	Users       userCommands       `cmd:"" help:"Manage users."`
-	Projections projectionCommands `cmd:"" help:"List, create, change, start, stop and delete projections."`
-	Scavenge    scavenge           `cmd:"" help:"Make a node free the disk space of deleted, truncated and expired events."`
-	Cluster     clusterNodes       `cmd:"" help:"Print the nodes of a cluster."`
-	Bench       benchCommands      `cmd:"" help:"Measure how fast a server appends, reads and delivers events."`
-	Context     contexts           `cmd:"" help:"Give servers names, and store their logins."`
-	Backup      backup             `cmd:"" help:"Store a copy of the log of eventstore serve in a file."`
-	Salvage     salvage            `cmd:"" help:"Save the events of a damaged log of eventstore serve."`
-	HealthCheck healthCheck        `cmd:"" hidden:"" help:"Check whether the server of this container is ready."`
-	Version     version            `cmd:"" help:"Print the version of this program. --version does the same."`
-	Completion  program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
-	Help        help               `cmd:"" help:"Explain a command."`
+	Projections projectionCommands `cmd:"" help:"List, create, update, enable, disable and delete projections."`
+	Scavenge    scavenge           `cmd:"" help:"Reclaim the disk space of deleted, truncated and expired events on a node."`
+	Cluster     clusterNodes       `cmd:"" help:"List the nodes of a cluster."`
+	Bench       benchCommands      `cmd:"" help:"Benchmark appends, reads and subscriptions."`
+	Context     contexts           `cmd:"" help:"Save connection strings and passwords under a name."`
+	Backup      backup             `cmd:"" help:"Back up the database of eventstore serve to a file."`
+	Salvage     salvage            `cmd:"" help:"Recover the events from a corrupt database of eventstore serve."`
+	HealthCheck healthCheck        `cmd:"" hidden:"" help:"Check whether the server in this container is ready."`
+	Version     version            `cmd:"" help:"Print the version. --version does the same."`
+	Completion  program.Completion `cmd:"" help:"Print a completion script for bash, zsh or fish."`
+	Help        help               `cmd:"" help:"Show help for a command."`
 }
 
 // streams has the standard input, output and error.
@@ -64,19 +64,19 @@ type streams struct {
 	inTerminal, outTerminal, errTerminal bool // which of them are terminals
 }
 
-const description = `A client for EventStoreDB and KurrentDB, and a server for tests and first steps.
+const description = `A client for EventStoreDB and KurrentDB, with a server for development and tests.
 
-Start a server, then write and read an event in another terminal:
+Start a server, then append and read an event in another terminal:
 
   eventstore dev
   echo '{"owner": "ada"}' | eventstore append account-1 --type opened
   eventstore read account-1
 
-For another server, put its target into --connect or GOEVENTSTORE_URL, and the password into GOEVENTSTORE_PASSWORD:
+To use another server, pass its connection string in --connect or GOEVENTSTORE_URL, and the password in GOEVENTSTORE_PASSWORD:
 
-  kurrentdb://admin@host:2113       gRPC, for servers from 22.10 on
+  kurrentdb://admin@host:2113       gRPC, for version 22.10 or later
   kurrentdb://host:2113?tls=false   the same, for a server without TLS
-  tcp://admin@host:1113             TCP, for servers up to 23.10`
+  tcp://admin@host:1113             TCP, for versions up to 23.10`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -96,15 +96,15 @@ func checkArguments(parsed *kong.Context, err error) error {
 		return err
 	}
 	for _, p := range parsed.Path {
-		misplaced = misplaced || (p.Positional != nil && p.Positional.Name != "target" && likeTarget.MatchString(parsed.Value(p).String()))
+		misplaced = misplaced || (p.Positional != nil && p.Positional.Name != program.ConnectionArgument && likeTarget.MatchString(parsed.Value(p).String()))
 	}
 	switch {
 	case !misplaced:
 		return program.CheckCommandLine(parsed, err)
 	case strings.HasPrefix(parsed.Command(), "backup"):
-		return errors.New("a target must follow --connect, as in --connect http://user:password@host:2113")
+		return errors.New("pass a connection string with --connect, as in --connect http://user:password@host:2113")
 	}
-	return errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113")
+	return errors.New("pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113")
 }
 
 // run runs a command line until it is done or ctx ends, and returns the exit code.

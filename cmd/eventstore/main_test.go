@@ -198,7 +198,7 @@ func TestAddressInUse(t *testing.T) {
 		require.Empty(t, stdout)
 		require.Contains(t, stderr, addr)
 		require.Contains(t, stderr, "address already in use")
-		require.Contains(t, stderr, "another server may be running there")
+		require.Contains(t, stderr, "another server may be using that address")
 	}
 }
 
@@ -207,14 +207,14 @@ func TestWrongCommandLines(t *testing.T) {
 		{"server", "unexpected argument server"},
 		{"serve --tls", "unknown flag --tls"},
 		{"serve more", "unexpected argument more"},
-		{"ping tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"append tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"append TLS://admin:s3cret@node account-1", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"read ConnectTo=tcp://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"tail kdb+discover://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"tail esdb://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
-		{"backup http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
-		{"backup file http://admin:s3cret@node", "eventstore: a target must follow --connect, as in --connect http://user:password@host:2113\n"},
+		{"ping tcp://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"append tcp://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"append TLS://admin:s3cret@node account-1", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"read ConnectTo=tcp://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"tail kdb+discover://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"tail esdb://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113 or --connect tcp://user:password@host:1113\n"},
+		{"backup http://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect http://user:password@host:2113\n"},
+		{"backup file http://admin:s3cret@node", "eventstore: pass a connection string with --connect, as in --connect http://user:password@host:2113\n"},
 		{"serve --tcp", "--tcp"},
 		{"serve --tcp 1113", `--tcp: "1113" is not HOST:PORT`},
 		{"serve --tcp 127.0.0.1:port", `got "port"`},
@@ -227,15 +227,15 @@ func TestWrongCommandLines(t *testing.T) {
 		{"serve --tls-cert c --tls-key k --tcp 0.0.0.0:1113 --db x", `--tcp: other machines can connect to "0.0.0.0:1113"`},
 		{"serve --tls-cert c", "--tls-cert and --tls-key must be used together"},
 		{"serve --tls-key k", "--tls-cert and --tls-key must be used together"},
-		{"serve --secure 127.0.0.1:0", "--secure needs --tls-cert"},
+		{"serve --secure 127.0.0.1:0", "--secure requires --tls-cert"},
 		{"serve --dialect 20.10", "--dialect 20.10 uses TLS on every port"},
-		{"serve --dialect 20.10 --tls-cert c --tls-key k --secure 127.0.0.1:0", "--tcp uses TLS already"},
+		{"serve --dialect 20.10 --tls-cert c --tls-key k --secure 127.0.0.1:0", "--tcp already uses TLS"},
 		{"serve --dialect 6", `--dialect: no dialect is called "6": there are 3.9.3, `},
 		{"read", "expected \"<stream>\""},
 		{"read s --from here", `an age such as 15m, start or end, got "here"`},
 		{"read s --from tcp://admin:s3c/r@t@node", `got "tcp://admin:..."`},
 		{"serve --tcp tls://admin:s3cret@node:1113", "tls://admin:...@node"},
-		{"serve --db d tcp://admin:s3cret@node", "eventstore: a target must follow --connect"},
+		{"serve --db d tcp://admin:s3cret@node", "eventstore: pass a connection string with --connect"},
 		{"read s --count=-1", "--count must not be negative, got -1"},
 		{"tail s -n 0", "--count must be at least 1, got 0"},
 		{"append s --expected=-1", "--expected must be any, none, exists or an event number"},
@@ -256,7 +256,7 @@ func TestWrongCommandLines(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
-	for args, want := range map[string]string{"--help": "Run a server until", "serve --help": "127.0.0.1:1113", "streams acl --help": "--read"} {
+	for args, want := range map[string]string{"--help": "Run a server with", "serve --help": "127.0.0.1:1113", "streams acl --help": "--read"} {
 		code, stdout, stderr := runProgram(t, strings.Fields(args)...)
 		require.Zero(t, code)
 		require.Empty(t, stderr)

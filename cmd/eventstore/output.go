@@ -16,7 +16,7 @@ import (
 
 // output has the flag of the commands that print tables.
 type output struct {
-	Output string `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"table, or json for one line of JSON for each row (default: table on a terminal, otherwise json)."`
+	Output string `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"Output format: table, or json for one JSON object per line (default: table on a terminal, otherwise json)."`
 }
 
 func (o output) isTable(std streams) bool {

@@ -56,7 +56,7 @@ func TestListingStreamsHasALimit(t *testing.T) {
 			require.NoError(t, err)
 		}
 		_, err := scanStreams(t.Context(), c, "", 250, 0)
-		require.ErrorContains(t, err, "there are more than 2; give a longer prefix")
+		require.ErrorContains(t, err, "found more than 2; pass a longer name prefix")
 		_, err = scanStreams(t.Context(), c, "a", 250, 0)
 		return err
 	}))

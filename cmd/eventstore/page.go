@@ -16,22 +16,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/page"
 )
 
-// showPage is the command page.
+// showPage implements the page command.
 type showPage struct {
 	connection `embed:""`
 
-	HTTP     string   `name:"http" placeholder:"URL" help:"Address of the HTTP API, such as http://host:2123, for a TCP target whose port is not 1113."`
-	Listen   string   `default:"127.0.0.1:2180" placeholder:"ADDR" help:"Address of the page (default: ${default}). Port 0 is any free port."`
-	Host     []string `placeholder:"NAME" help:"Host name, without a port, that browsers use without TLS or through a proxy. Without a proxy, localhost, IP addresses and the host of --listen always work."`
-	TLSCert  string   `name:"tls-cert" placeholder:"FILE" help:"Certificate of the page, as a PEM file."`
-	TLSKey   string   `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
+	HTTP     string   `name:"http" placeholder:"URL" help:"URL of the HTTP API, such as http://host:2123. Needed for TCP connections to a port other than 1113."`
+	Listen   string   `default:"127.0.0.1:2180" placeholder:"ADDR" help:"Listen address of the web UI (default: ${default}). Port 0 picks a free port."`
+	Host     []string `placeholder:"NAME" help:"Allow browsers to use this host name (without a port) over plain HTTP or through a proxy. Without a proxy, localhost, IP addresses and the --listen host are always allowed."`
+	TLSCert  string   `name:"tls-cert" placeholder:"FILE" help:"PEM file with the web UI's certificate."`
+	TLSKey   string   `name:"tls-key" placeholder:"FILE" help:"PEM file with the certificate's private key."`
 	Insecure bool     `help:"Allow connections from other machines without TLS."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*showPage) Help() string {
-	return "The command prints the address of the page, and runs until an interrupt or SIGTERM. People sign in on the " +
-		"page as users of the server. The page never uses the login of the target or the context."
+	return "The command prints the URL of the web UI and runs until it receives an interrupt or SIGTERM. You sign in " +
+		"with a user of the server. The web UI never uses the credentials from the connection string or context."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
@@ -46,7 +46,7 @@ func (p *showPage) Validate() error {
 	case (p.TLSCert == "") != (p.TLSKey == ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case !isLocal(host) && p.TLSCert == "" && !p.Insecure:
-		return fmt.Errorf("--listen: other machines can connect to %q, and the network could read passwords and events: "+
+		return fmt.Errorf("--listen: other machines can connect to %q, and passwords and events would be sent unencrypted: "+
 			"set --tls-cert and --tls-key, or allow it with --insecure", p.Listen)
 	}
 	if net.ParseIP(host) == nil && !isLocal(host) { // the others always work, and need not count as a proxy

@@ -66,17 +66,17 @@ func TestNoErrorHasAMisplacedPassword(t *testing.T) {
 	isolate(t)
 	for _, c := range [][3]string{
 		{"VALUE", "zqxwvk", "unknown command, which is not shown because it may be a password: see eventstore --help"},
-		{"users create ada VALUE", "zqxwvk", "want users create <login> [flags]"},
-		{"users create VALUE", "ada:zqxwvk", "a login without a colon"},
+		{"users create ada VALUE", "zqxwvk", "the usage is users create <login> [flags]"},
+		{"users create VALUE", "ada:zqxwvk", "a login with a colon cannot be used"},
 		{"ping --connect tcp://admin@node VALUE", "zqxwvk", "unexpected argument, which"},
-		{"ping --connect tcp://admin:open VALUE", "zqxwvk@node", "Put quotes around a value with blanks"},
+		{"ping --connect tcp://admin:open VALUE", "zqxwvk@node", "Quote any value that contains spaces"},
 		{"ping --password=VALUE", "zqxwvk", "unknown flag --password"},
 		{"ping VALUE", "--connect tcp://admin:zqxwvk@node", "write --flag VALUE as two arguments"},
-		{"ping --connect VALUE", "zqx-wvk7", "no context has this name"},
+		{"ping --connect VALUE", "zqx-wvk7", "no such context"},
 		{"ping --connect VALUE", "kurrentdb://admin:zqxwvk?tls=false", "a password must be followed by @ and the host"},
 		{"users list --connect VALUE", "kurrentdb://admin:p@zqxwvk", "%40 for an @ in the password"},
-		{"users list --connect VALUE", "tcp://admin:7319", "the HTTP port is not known"},
-		{"serve --tcp 127.0.0.1:0 --http 127.0.0.1:0 --db VALUE", "postgres://ada:zqxwvk@node", "--db must be a folder"},
+		{"users list --connect VALUE", "tcp://admin:7319", "the HTTP port is unknown"},
+		{"serve --tcp 127.0.0.1:0 --http 127.0.0.1:0 --db VALUE", "postgres://ada:zqxwvk@node", "--db must be a directory"},
 	} {
 		require.Contains(t, failWith(t, c[0], c[1]), c[2])
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ping is the command ping.
+// ping implements the ping command.
 type ping struct {
 	connection `embed:""`
 }

@@ -10,18 +10,18 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// projectionCommands is the command projections.
+// projectionCommands implements the projections command.
 type projectionCommands struct {
-	List    listProjections    `cmd:"" help:"Print the projections with their progress."`
-	State   projectionState    `cmd:"" help:"Print the state and the result of a projection."`
-	Create  createProjection   `cmd:"" help:"Create a projection from a query in JavaScript, and start it."`
-	Update  updateProjection   `cmd:"" help:"Replace the query of a projection. It keeps its state and its checkpoint."`
+	List    listProjections    `cmd:"" help:"List the projections and their progress."`
+	State   projectionState    `cmd:"" help:"Print the state and result of a projection."`
+	Create  createProjection   `cmd:"" help:"Create a projection from a JavaScript query and start it."`
+	Update  updateProjection   `cmd:"" help:"Replace the query of a projection, keeping its state and checkpoint."`
 	Enable  enableProjection   `cmd:"" help:"Start a projection."`
-	Disable disableProjection  `cmd:"" help:"Stop a projection. It keeps its checkpoint."`
+	Disable disableProjection  `cmd:"" help:"Stop a projection, keeping its checkpoint."`
 	Abort   abortProjection    `cmd:"" help:"Stop a projection without writing a checkpoint."`
-	Reset   resetProjection    `cmd:"" help:"Make a projection begin again with the first event."`
-	Delete  deleteProjection   `cmd:"" help:"Delete a projection that is disabled."`
-	Restart restartProjections `cmd:"" help:"Restart the part of the server that runs projections."`
+	Reset   resetProjection    `cmd:"" help:"Reset a projection, so that it starts again from the first event."`
+	Delete  deleteProjection   `cmd:"" help:"Delete a disabled projection."`
+	Restart restartProjections `cmd:"" help:"Restart the server's projection subsystem."`
 }
 
 type listProjections struct {
@@ -42,7 +42,7 @@ func (l *listProjections) Run(ctx context.Context, std streams) error {
 	return l.withLeader(ctx, std, func(a *admin.Admin) error {
 		projections, err := a.Projections(ctx)
 		if errors.Is(err, admin.ErrNotFound) {
-			return fmt.Errorf("the server runs without projections: %w", err)
+			return fmt.Errorf("projections are not enabled on the server: %w", err)
 		}
 		var rows []row
 		for _, p := range projections {
@@ -63,7 +63,7 @@ type projectionState struct {
 	oneProjection `embed:""`
 	output        `embed:""`
 
-	Partition string `placeholder:"NAME" help:"Print this partition."`
+	Partition string `placeholder:"NAME" help:"Print the state and result of this partition."`
 }
 
 // Run prints the state and the result. System projections have neither.
@@ -128,7 +128,7 @@ func (r *resetProjection) Run(ctx context.Context, std streams) error {
 	return r.withLeader(ctx, std, func(a *admin.Admin) error {
 		p, err := a.Projection(ctx, r.Name)
 		if err == nil {
-			err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and write the streams that it emits again", r.Name, p.Status)
+			err = r.confirm(ctx, std, "discard the state of the projection %q (%s), and rewrite the streams that it emits", r.Name, p.Status)
 		}
 		if err != nil {
 			return err
@@ -142,8 +142,8 @@ type deleteProjection struct {
 	confirmation  `embed:""`
 
 	EmittedStreams   bool `help:"Also delete the streams that it has emitted, if it tracks them."`
-	StateStream      bool `help:"Also delete the stream of its state. Servers up to 26.1 ignore this."`
-	CheckpointStream bool `help:"Also delete the stream of its checkpoints."`
+	StateStream      bool `help:"Also delete its state stream. Servers up to 26.1 ignore this flag."`
+	CheckpointStream bool `help:"Also delete its checkpoint stream."`
 }
 
 // Run deletes the projection.
@@ -179,6 +179,6 @@ type restartProjections struct {
 // Run restarts the projections.
 func (r *restartProjections) Run(ctx context.Context, std streams) error {
 	return r.withLeader(ctx, std, func(a *admin.Admin) error {
-		return std.doneUnless(a.RestartProjections(ctx), "The server restarts its projections")
+		return std.doneUnless(a.RestartProjections(ctx), "The server is restarting its projections")
 	})
 }

@@ -15,13 +15,13 @@ import (
 type projectionQuery struct {
 	oneProjection `embed:""`
 
-	File     string            `arg:"" optional:"" default:"-" type:"path" help:"File with the query. Default: the standard input."`
-	Metadata map[string]string `mapsep:"none" placeholder:"KEY=VALUE" help:"Store this with the definition. Can be repeated. Needs KurrentDB 26.2."`
+	File     string            `arg:"" optional:"" default:"-" type:"path" help:"File that contains the query (default: standard input)."`
+	Metadata map[string]string `mapsep:"none" placeholder:"KEY=VALUE" help:"Metadata to store with the definition. Can be repeated. Requires KurrentDB 26.2."`
 }
 
 // read returns the query in UTF-8, without a byte-order mark and with \n at the end of its lines.
 func (q *projectionQuery) read(ctx context.Context, std streams) (string, error) {
-	in, name := std.in, "the standard input"
+	in, name := std.in, "standard input"
 	if q.File != "-" {
 		f, err := os.Open(q.File)
 		if err != nil {
@@ -30,7 +30,7 @@ func (q *projectionQuery) read(ctx context.Context, std streams) (string, error)
 		defer f.Close() //nolint:errcheck // it is only read
 		in, name = f, q.File
 	} else if std.inTerminal {
-		return "", errors.New("name a file with the query, or pipe the query into the command")
+		return "", errors.New("pass a file that contains the query, or pipe the query to standard input")
 	}
 	return interruptible(ctx, func() (string, error) {
 		const mark = "\uFEFF"
@@ -45,11 +45,11 @@ func (q *projectionQuery) read(ctx context.Context, std streams) (string, error)
 		query := strings.TrimPrefix(string(b), mark)
 		switch err := checkEncoding(b); {
 		case len(query) > admin.MaxQuerySize:
-			return "", fmt.Errorf("%s has more than the %d bytes that a query may have", name, admin.MaxQuerySize)
+			return "", fmt.Errorf("%s exceeds the maximum query size of %d bytes", name, admin.MaxQuerySize)
 		case err != nil:
 			return "", fmt.Errorf("%s %w", name, err)
 		case strings.TrimSpace(query) == "":
-			return "", fmt.Errorf("%s has no query", name)
+			return "", fmt.Errorf("%s contains no query", name)
 		}
 		return strings.ReplaceAll(query, "\r\n", "\n"), nil
 	})
@@ -64,14 +64,14 @@ func (q *projectionQuery) metadata() map[string]any {
 }
 
 // checkLater reminds a person that servers accept a query with errors.
-const checkLater = "If the query has an error, eventstore projections list shows it"
+const checkLater = "Run eventstore projections list to check the query for errors"
 
 type createProjection struct {
 	projectionQuery `embed:""`
 
-	Emit                bool `help:"Allow the query to write events, with emit and linkTo."`
-	TrackEmittedStreams bool `help:"Record the streams that it writes, so that delete can remove them. Needs --emit."`
-	Engine              int  `enum:"1,2" default:"1" help:"Version of the engine, 1 or 2. 2 needs KurrentDB 26.1."`
+	Emit                bool `help:"Allow the query to write events with emit and linkTo."`
+	TrackEmittedStreams bool `help:"Track the streams that it writes, so that delete can remove them. Requires --emit."`
+	Engine              int  `enum:"1,2" default:"1" help:"Projection engine version, 1 or 2. Version 2 requires KurrentDB 26.1."`
 }
 
 // Run creates the projection.
@@ -85,7 +85,7 @@ func (c *createProjection) Run(ctx context.Context, std streams) error {
 			Emit: c.Emit, TrackEmittedStreams: c.TrackEmittedStreams, Engine: c.Engine, Metadata: c.metadata(),
 		})
 		if errors.Is(err, admin.ErrConflict) {
-			err = fmt.Errorf("the projection %q exists: change it with eventstore projections update: %w", c.Name, err)
+			err = fmt.Errorf("the projection %q already exists: change it with eventstore projections update: %w", c.Name, err)
 		}
 		return std.doneUnless(err, "Created the projection %q. %s", c.Name, checkLater)
 	})
@@ -94,7 +94,7 @@ func (c *createProjection) Run(ctx context.Context, std streams) error {
 type updateProjection struct {
 	projectionQuery `embed:""`
 
-	Emit *bool `negatable:"" help:"Allow or forbid the query to write events. Default: as before."`
+	Emit *bool `negatable:"" help:"Whether the query may write events (default: unchanged)."`
 }
 
 // Run replaces the query.

@@ -115,11 +115,11 @@ func TestAQueryIsReadAsPeopleSaveIt(t *testing.T) {
 	largest := strings.Repeat("x", admin.MaxQuerySize)
 	require.Len(t, run("\uFEFF"+largest, "update p"), len("PUT /projection/p/query ")+admin.MaxQuerySize)
 	for says, content := range map[string]string{
-		"more than the 1048576 bytes":      largest + "ä",
-		"has no query":                     "\uFEFF\r\n",
-		"Latin-1":                          "gr\xf6\xdfe",
-		"UTF-16 without a byte-order mark": in16("fromAll()", binary.LittleEndian),
-		"middle of a character":            in16(saved, binary.LittleEndian) + "x",
+		"maximum query size of 1048576 bytes": largest + "ä",
+		"contains no query":                   "\uFEFF\r\n",
+		"Latin-1":                             "gr\xf6\xdfe",
+		"UTF-16 without a byte-order mark":    in16("fromAll()", binary.LittleEndian),
+		"middle of a character":               in16(saved, binary.LittleEndian) + "x",
 	} {
 		require.Empty(t, run(content, "update p"), says)
 		require.Contains(t, s.stderr, says)

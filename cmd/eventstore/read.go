@@ -9,13 +9,13 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// read is the command read.
+// read implements the read command.
 type read struct {
 	connection `embed:""`
 
 	Stream   string `arg:"" help:"Stream to read, '$$all' for all streams, or an index such as '$$idx-ce-account'."`
-	From     string `placeholder:"EVENT" help:"First event to print: an event number, a position such as C:1/P:1 for $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end. The default is start, and end with --backward."`
-	Backward bool   `help:"Read from newer to older events."`
+	From     string `placeholder:"EVENT" help:"First event to print: an event number, a position such as C:1/P:1 in $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end (default: start, or end with --backward)."`
+	Backward bool   `help:"Read from newest to oldest."`
 	Count    int64  `placeholder:"N" help:"Print at most N events."`
 
 	view `embed:""`

@@ -9,10 +9,10 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// salvage is the command salvage.
+// salvage implements the salvage command.
 type salvage struct {
-	DB string `name:"db" required:"" placeholder:"DIR" help:"Folder with the damaged log. It is not changed."`
-	To string `required:"" placeholder:"DIR" help:"New folder for the events that can be read."`
+	DB string `name:"db" required:"" placeholder:"DIR" help:"Directory of the corrupt database. It is not modified."`
+	To string `required:"" placeholder:"DIR" help:"New directory for the recovered events."`
 }
 
 // Run saves the events, and prints what is lost.
@@ -24,7 +24,7 @@ func (s *salvage) Run(ctx context.Context, std streams) error {
 	for _, damage := range result.Damage {
 		_, _ = fmt.Fprintln(std.err, "damaged:", printable(fmt.Sprint(damage)))
 	}
-	std.done("Saved %s in %q", counted(result.Events, "event"), s.To)
+	std.done("Recovered %s into %q", counted(result.Events, "event"), s.To)
 	out := json.NewEncoder(escapingWriter{std.out})
 	for _, lost := range result.Lost {
 		err = errors.Join(err, out.Encode(struct {

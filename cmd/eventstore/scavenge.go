@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// scavenge is the command scavenge.
+// scavenge implements the scavenge command.
 type scavenge struct {
 	connection   `embed:""`
 	output       `embed:""`
@@ -20,8 +20,8 @@ func (s *scavenge) Validate() error { return s.check() }
 
 // Help is called by kong. It is the text below the summary.
 func (*scavenge) Help() string {
-	return "What a scavenge removes cannot be restored. But it does not remove everything that is hidden. " + scavengeLimits +
-		"\n\nEach node of a cluster needs its own scavenge: connect to one after the other."
+	return "Scavenged events cannot be restored, but a scavenge does not remove every hidden event. " + scavengeLimits +
+		"\n\nIn a cluster, each node must be scavenged separately: connect to each one in turn."
 }
 
 const scavengeLimits = "A scavenge keeps the last event of each stream that is not hard-deleted. " +
@@ -44,7 +44,7 @@ func (s *scavenge) Run(ctx context.Context, std streams) error {
 			return err
 		}
 		if result.ID != "" {
-			std.done("Started a scavenge of %s. Its result will be in the stream $scavenges", c.State().Addr)
+			std.done("Started a scavenge of %s. Its result will be written to the $scavenges stream", c.State().Addr)
 			return printRecord(s.output, std, struct {
 				State string `json:"state"`
 				ID    string `json:"id"`
@@ -65,7 +65,7 @@ func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client
 		return "", nil
 	}
 	if std.errTerminal {
-		_, _ = fmt.Fprintln(std.err, "Reading $all to count the events. --yes skips this.")
+		_, _ = fmt.Fprintln(std.err, "Reading $all to count the events. Pass --yes to skip this step.")
 	}
 	switch n, active, err := countRemovable(ctx, c, chunkSize); {
 	case errors.Is(err, eventstore.ErrAccessDenied):
@@ -75,9 +75,9 @@ func (s *scavenge) amount(ctx context.Context, std streams, c *eventstore.Client
 	case err != nil:
 		return "", err
 	case n == 0:
-		return " (none in the streams of applications)", nil
+		return " (none in application streams)", nil
 	default:
-		return fmt.Sprintf(" (up to %d in the streams of applications, of which the active chunk has %d)", n, active), nil
+		return fmt.Sprintf(" (up to %d in application streams, %d of them in the active chunk)", n, active), nil
 	}
 }
 

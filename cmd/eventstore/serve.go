@@ -11,29 +11,29 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// serve is the command serve.
+// serve implements the serve command.
 type serve struct {
-	TCP           string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Address for TCP clients (default: ${default}). Port 0 is any free port."`
-	HTTP          string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Address for HTTP and gRPC (default: ${default})."`
-	Secure        string `placeholder:"ADDR" help:"Address for TCP clients with TLS. Needs a certificate (default: 127.0.0.1:1115)."`
-	Page          string `placeholder:"ADDR" help:"Address of the web page that shows the events, or off (default: a free port of 127.0.0.1). The log and a terminal show it. With this flag, scripts get it as the last line."`
-	Advertise     string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address that clients on other machines connect to, for a server in a container. The server names it in gossip, and accepts it in HTTP requests."`
-	AdvertiseHTTP uint16 `name:"advertise-http-port" placeholder:"PORT" help:"Port in gossip for HTTP and gRPC, if that of --http is published under another number."`
-	AdvertiseTCP  uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"Port in gossip for TCP, if that of --tcp is published under another number."`
-	AnyHost       bool   `name:"any-host" help:"Accept HTTP requests for any host name, as a real server does. A web page can then reach the server by DNS rebinding."`
-	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"Certificate of the server, as a PEM file."`
-	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"Private key of the certificate, as a PEM file."`
-	DB            string `name:"db" placeholder:"DIR" help:"Folder to store the events in. Without it they are in memory only, and are lost at the end."`
-	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes in this process, for tests and demos. The events are in memory only. The ports of each node are 10 higher than those of the node before."`
-	Dialect       string `default:"4.1" placeholder:"NAME" help:"Behave like this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the one that is most like it (default: ${default})."`
-	Projections   string `enum:"none,system,stopped" default:"none" placeholder:"KIND" help:"Projections to run: none, or system for the streams $$ce-, $$et-, $$streams and $$category-, and in dialects from 5.0 on also $$bc-. With stopped they wait until a client enables them (default: ${default})."`
-	MaxAppend     int    `name:"max-append-size" placeholder:"BYTES" help:"Largest append over gRPC (default: that of the dialect)."`
-	MaxEvent      int    `name:"max-append-event-size" placeholder:"BYTES" help:"Largest event over gRPC and HTTP, in the dialect 26.1 (default: 16 MiB, or --max-append-size if that is less)."`
-	AtomPub       bool   `name:"enable-atom-pub-over-http" help:"Offer the streams over HTTP also with a dialect from 20.10 on. Older dialects always offer them."`
-	Log           string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on the standard error: text, json or off (default: ${default})."`
-	NoAuth        bool   `name:"no-auth" help:"Switch rights off: each request may do everything, without a login. Official clients need it without TLS."`
-	Insecure      bool   `help:"Allow connections from other machines without TLS, with the default passwords or with --no-auth, and dialects with TLS without a certificate."`
-	Container     string `hidden:"" placeholder:"ROOT" help:"Read the settings of the vendor's image, in a container with this root folder. The Dockerfile sets it."`
+	TCP           string `name:"tcp" default:"127.0.0.1:1113" placeholder:"ADDR" help:"Listen address for TCP clients (default: ${default}). Port 0 picks a free port."`
+	HTTP          string `name:"http" default:"127.0.0.1:2113" placeholder:"ADDR" help:"Listen address for HTTP and gRPC (default: ${default})."`
+	Secure        string `placeholder:"ADDR" help:"Listen address for TCP clients that use TLS. Requires a certificate (default: 127.0.0.1:1115)."`
+	Page          string `placeholder:"ADDR" help:"Listen address of the web UI, or off (default: a free port on 127.0.0.1). Its URL is logged, and printed on a terminal. With this flag, it is also printed for scripts, as the last line."`
+	Advertise     string `name:"advertise-host" placeholder:"HOST" help:"Host name or IP address at which other machines reach the server, for example in a container. It is advertised in gossip and accepted in the Host header."`
+	AdvertiseHTTP uint16 `name:"advertise-http-port" placeholder:"PORT" help:"HTTP and gRPC port to advertise in gossip, if the --http port is mapped to a different one."`
+	AdvertiseTCP  uint16 `name:"advertise-tcp-port" placeholder:"PORT" help:"TCP port to advertise in gossip, if the --tcp port is mapped to a different one."`
+	AnyHost       bool   `name:"any-host" help:"Accept HTTP requests for any host name, as a real server does. This lets web pages reach the server through DNS rebinding."`
+	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"PEM file with the server's certificate."`
+	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"PEM file with the certificate's private key."`
+	DB            string `name:"db" placeholder:"DIR" help:"Store the events in this directory. Without it, they are kept in memory and lost on exit."`
+	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes in this process, with ports 10 apart, for tests and demos. The events are kept in memory only."`
+	Dialect       string `default:"4.1" placeholder:"NAME" help:"Emulate this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the closest match (default: ${default})."`
+	Projections   string `enum:"none,system,stopped" default:"none" placeholder:"KIND" help:"Projections to run: none; system, which writes $$ce-, $$et-, $$streams, $$category- and, from dialect 5.0 on, $$bc-; or stopped, which creates them but waits for a client to enable them (default: ${default})."`
+	MaxAppend     int    `name:"max-append-size" placeholder:"BYTES" help:"Maximum size of an append over gRPC (default: the dialect's limit)."`
+	MaxEvent      int    `name:"max-append-event-size" placeholder:"BYTES" help:"Maximum size of an event over gRPC and HTTP in dialect 26.1 (default: 16 MiB, or --max-append-size if that is smaller)."`
+	AtomPub       bool   `name:"enable-atom-pub-over-http" help:"Serve streams over HTTP (AtomPub) in dialects 20.10 and later. Older dialects always serve them."`
+	Log           string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on standard error: text, json or off (default: ${default})."`
+	NoAuth        bool   `name:"no-auth" help:"Disable authorization, so that every request is allowed without credentials. Official clients need this when TLS is off."`
+	Insecure      bool   `help:"Allow connections from other machines even without TLS, with the default passwords or with --no-auth. Also lets a dialect that requires TLS run without a certificate."`
+	Container     string `hidden:"" placeholder:"ROOT" help:"Read the settings of the vendor's image, in a container with this root directory. Set by the Dockerfile."`
 
 	dialect server.Dialect
 	ignored []string // settings of the container
@@ -42,10 +42,10 @@ type serve struct {
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
 	return "The server prints its addresses when it is ready. Its users are admin and ops, both with the password " +
-		"changeit. With the default flags, this program and the Go library connect over gRPC or TCP:\n\n" +
+		"changeit. With the default flags, the CLI and the Go library can connect over gRPC or TCP:\n\n" +
 		"  kurrentdb://admin:changeit@127.0.0.1:2113?tls=false\n" +
 		"  tcp://admin:changeit@127.0.0.1:1113\n\n" +
-		"Official clients send no login without TLS. For them, use eventstore dev, or add --no-auth and connect to:\n\n" +
+		"Official clients do not send credentials without TLS, so use eventstore dev for them, or add --no-auth and connect to:\n\n" +
 		"  kurrentdb://127.0.0.1:2113?tls=false"
 }
 
@@ -63,21 +63,21 @@ func (s *serve) Validate() (err error) {
 	certified := s.TLSCert != ""
 	switch {
 	case s.Cluster < 0 || s.Cluster > maxNodes:
-		return fmt.Errorf("--cluster must be 1 to %d, got %d", maxNodes, s.Cluster)
+		return fmt.Errorf("--cluster must be between 1 and %d, got %d", maxNodes, s.Cluster)
 	case s.Cluster > 0 && s.DB != "":
-		return errors.New("--cluster and --db cannot be used together: a cluster has its events in memory")
+		return errors.New("--cluster and --db cannot be used together: a cluster keeps its events in memory")
 	case s.Cluster > 0 && (s.AdvertiseHTTP != 0 || s.AdvertiseTCP != 0):
-		return errors.New("--cluster cannot be used with --advertise-http-port or --advertise-tcp-port: publish its ports under their own numbers")
+		return errors.New("--cluster cannot be used with --advertise-http-port or --advertise-tcp-port: map each of its ports to the same port number")
 	case certified != (s.TLSKey != ""):
 		return errors.New("--tls-cert and --tls-key must be used together")
 	case s.Secure != "" && !certified:
-		return errors.New("--secure needs --tls-cert and --tls-key")
+		return errors.New("--secure requires --tls-cert and --tls-key")
 	case s.dialect.TLS && !certified && s.Insecure:
 		s.dialect.TLS = false
 	case s.dialect.TLS && !certified:
 		return fmt.Errorf("--dialect %s uses TLS on every port: set --tls-cert and --tls-key, or --insecure to run without TLS", s.Dialect)
 	case s.dialect.TLS && s.Secure != "":
-		return fmt.Errorf("--secure cannot be used with --dialect %s, because --tcp uses TLS already", s.Dialect)
+		return fmt.Errorf("--secure cannot be used with --dialect %s, because --tcp already uses TLS", s.Dialect)
 	case certified && !s.dialect.TLS && s.Secure == "":
 		s.Secure = defaultSecure
 	}
@@ -110,7 +110,7 @@ func (s *serve) Run(ctx context.Context, std streams) error {
 	}
 	srv, urls, err := s.start(ctx, cfg)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("%w: another server may be running there; choose another address with --tcp, --http or --secure, or port 0 for any free port", err)
+		return fmt.Errorf("%w: another server may be using that address; choose another address with --tcp, --http or --secure, or port 0 for a free port", err)
 	}
 	if err != nil {
 		return s.explainStart(err)

@@ -26,11 +26,11 @@ func (s *serve) logAccess(ctx context.Context, log *slog.Logger, secure *tls.Con
 	if target, advice := s.officialTarget(nodes, secure); target != "" {
 		log.LogAttrs(ctx, slog.LevelInfo, "official clients can connect", slog.String("target", target))
 	} else {
-		log.LogAttrs(ctx, slog.LevelInfo, "no complete connection string for official clients",
+		log.LogAttrs(ctx, slog.LevelInfo, "cannot suggest a connection string for official clients",
 			slog.String("address", strings.Join(nodes, ",")), slog.String("reason", advice))
 	}
 	if s.NoAuth {
-		log.LogAttrs(ctx, slog.LevelWarn, "rights are switched off by --no-auth: each client can read, change and delete everything")
+		log.LogAttrs(ctx, slog.LevelWarn, "authorization is disabled by --no-auth: any client can read, change and delete everything")
 	}
 }
 
@@ -43,9 +43,9 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 	}
 	switch {
 	case !s.NoAuth && secure == nil:
-		return "", "they send no login without TLS, and have only anonymous access: use eventstore dev, or add --no-auth"
+		return "", "they do not send credentials without TLS, so they have only anonymous access: use eventstore dev, or add --no-auth"
 	case !s.NoAuth:
-		return "", "they need a login in their connection string, and a tlsCAFile unless they trust the issuer of --tls-cert"
+		return "", "they need credentials in their connection string, and a tlsCAFile unless they trust the issuer of --tls-cert"
 	case gossiped != host && (gossiped != "localhost" || host != "127.0.0.1"):
 		return "", "they follow gossip to --advertise-host, so they must reach these ports at " + gossiped
 	}
@@ -56,7 +56,7 @@ func (s *serve) officialTarget(nodes []string, secure *tls.Config) (target, advi
 		return "kurrentdb://localhost:" + port + "?tlsCAFile=" + file, ""
 	}
 	if s.dialect.TLS {
-		return "", "they need a host name of --tls-cert in their connection string, and a tlsCAFile unless they trust its issuer"
+		return "", "they need a host name from --tls-cert in their connection string, and a tlsCAFile unless they trust its issuer"
 	}
 	return "kurrentdb://" + strings.Join(nodes, ",") + "?tls=false", ""
 }

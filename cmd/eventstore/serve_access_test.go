@@ -118,7 +118,7 @@ func TestTheConnectionStringInTheLogWorks(t *testing.T) {
 						s.DB = t.TempDir()
 					}
 					message, target := loggedAccess(t, &s)
-					require.Contains(t, message, []string{"eventstore dev, or add --no-auth", "can connect", "need a login", "can connect"}[mode])
+					require.Contains(t, message, []string{"eventstore dev, or add --no-auth", "can connect", "need credentials", "can connect"}[mode])
 					require.Equal(t, s.NoAuth, target != "")
 				})
 			}

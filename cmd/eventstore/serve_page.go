@@ -63,10 +63,10 @@ func (s *serve) startPage(ctx context.Context, std streams, cfg *server.Config, 
 		return "", nil, fmt.Errorf("--page: %w", err)
 	}
 	if cfg.Logger != nil {
-		cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "a page shows the events", slog.String("url", address))
+		cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "serving the web UI", slog.String("url", address))
 	}
 	if std.outTerminal {
-		line = "See the events in a browser: " + address
+		line = "Web UI: " + address
 	} else if s.Page != "" {
 		line = address
 	}

@@ -136,7 +136,7 @@ func TestServeOtherMachines(t *testing.T) {
 		code, stdout, stderr := runProgram(t, append([]string{"serve"}, args...)...)
 		require.Equal(t, exitFailed, code)
 		require.Empty(t, stdout)
-		require.Contains(t, stderr, "the user "+user+" in "+folder+" has the default password")
+		require.Contains(t, stderr, "the user "+user+" in "+folder+" still has the default password")
 
 		srv, err := server.Start(server.Config{DB: folder})
 		require.NoError(t, err)
@@ -196,7 +196,7 @@ func TestServeWithoutRights(t *testing.T) {
 	require.Contains(t, get(t, p.http+"/users/"), `"ops"`)
 	if runtime.GOOS != "windows" {
 		require.Zero(t, p.end(t, syscall.SIGTERM))
-		require.Contains(t, p.stderr.String(), `level=WARN msg="rights are switched off`)
+		require.Contains(t, p.stderr.String(), `level=WARN msg="authorization is disabled`)
 		require.Contains(t, p.stderr.String(), strings.Replace(p.http, "http", "kurrentdb", 1)+"?tls=false")
 	}
 

@@ -19,12 +19,12 @@ import (
 // errProblems says that status has printed problems. The program then ends without a further message.
 var errProblems = errors.New("there are problems")
 
-// showStatus is the command status.
+// showStatus implements the status command.
 type showStatus struct {
 	httpConnection `embed:""`
 
-	Output       string        `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"table, or json for the report as one line of JSON (default: table on a terminal, otherwise json)."`
-	StalledAfter time.Duration `default:"1m" placeholder:"DURATION" help:"A consumer is stalled if an event has waited this long, and it has made no progress in that time (default: 1m)."`
+	Output       string        `short:"o" enum:"auto,table,json" default:"auto" placeholder:"FORMAT" help:"Output format: table, or json for the whole report on one line (default: table on a terminal, otherwise json)."`
+	StalledAfter time.Duration `default:"1m" placeholder:"DURATION" help:"Report a consumer as stalled if an event has been waiting this long and it has made no progress in that time (default: 1m)."`
 	Listener     []string      `sep:"none" placeholder:"STREAM" help:"Check the listener whose checkpoint is in this stream, instead of searching the log for listeners. Can be repeated."`
 
 	isHTTPOnly bool // --connect is the URL of the HTTP API
@@ -32,7 +32,7 @@ type showStatus struct {
 
 // Help is called by kong.
 func (*showStatus) Help() string {
-	return "The exit code is 3 if there are problems, 1 if the check has failed or is incomplete, and otherwise 0."
+	return "The exit code is 3 if there are problems, 1 if the check failed or is incomplete, and 0 otherwise."
 }
 
 // Validate is called by kong.
@@ -41,7 +41,7 @@ func (s *showStatus) Validate() error {
 	case s.StalledAfter <= 0:
 		return fmt.Errorf("--stalled-after must be positive, such as 5m, got %v", s.StalledAfter)
 	case slices.Contains(s.Listener, ""), slices.Contains(s.Listener, eventstore.AllStreams):
-		return errors.New("--listener must be the stream with the checkpoint: the prefix of the store and the name, such as checkpoint-balances")
+		return errors.New("--listener must name a checkpoint stream: the store's prefix followed by the listener's name, such as checkpoint-balances")
 	}
 	_, s.isHTTPOnly = targets.FromHTTP(s.Connect)
 	return s.check()
@@ -57,7 +57,7 @@ func (s *showStatus) Run(ctx context.Context, std streams) error {
 	var finding sync.WaitGroup
 	finding.Go(func() { node, nodeErr = s.answeringNode(ctx) })
 	var client *eventstore.Client
-	connectErr := errors.New("--connect is the URL of the HTTP API; give that as --http, and a target for TCP or gRPC as --connect")
+	connectErr := errors.New("--connect is the URL of the HTTP API; pass it as --http instead, and pass a TCP or gRPC connection string as --connect")
 	if !s.isHTTPOnly {
 		client, connectErr = s.connect(ctx, streams{})
 	}
@@ -80,7 +80,7 @@ func (s *showStatus) Run(ctx context.Context, std streams) error {
 		return err
 	}
 	if connectErr != nil {
-		report.Notes = append(report.Notes, fmt.Sprintf("There is no connection: %v.", connectErr))
+		report.Notes = append(report.Notes, fmt.Sprintf("Could not connect: %v.", connectErr))
 	}
 	switch err := printReport(output{s.Output}, std, &report); {
 	case err != nil:
@@ -88,7 +88,7 @@ func (s *showStatus) Run(ctx context.Context, std streams) error {
 	case report.Problems() > 0:
 		return errProblems
 	case report.Incomplete:
-		return errors.New("the check is incomplete: the notes of the report say why")
+		return errors.New("the check is incomplete: see the notes in the report")
 	}
 	return nil
 }

@@ -11,20 +11,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/seek"
 )
 
-// streamCommands is the command streams.
+// streamCommands implements the streams command.
 type streamCommands struct {
-	List     listStreams    `cmd:"" help:"Print the streams, sorted by name. It reads $$all, and needs no projections."`
-	Info     streamInfo     `cmd:"" help:"Print how many events a stream has, their times, and its metadata."`
-	Delete   deleteStream   `cmd:"" help:"Delete a stream. Its events stay in $$all at least until a scavenge."`
-	Truncate truncateStream `cmd:"" help:"Hide the events of a stream before an event number."`
-	Metadata streamMetadata `cmd:"" help:"Print or change the metadata of a stream."`
-	ACL      streamACL      `cmd:"" name:"acl" help:"Print or change the access list of a stream."`
+	List     listStreams    `cmd:"" help:"List the streams by name. This scans $$all, so it does not require projections."`
+	Info     streamInfo     `cmd:"" help:"Show a stream's event count, timestamps and metadata."`
+	Delete   deleteStream   `cmd:"" help:"Delete a stream. Its events remain in $$all at least until the next scavenge."`
+	Truncate truncateStream `cmd:"" help:"Hide a stream's events before a given event number."`
+	Metadata streamMetadata `cmd:"" help:"Show or change the metadata of a stream."`
+	ACL      streamACL      `cmd:"" name:"acl" help:"Show or change the access control list (ACL) of a stream."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*streamCommands) Help() string {
-	return "Deleted, truncated and expired events are hidden from reads of their stream. They stay in $all and on the disk " +
-		"at least until a scavenge: see eventstore help scavenge."
+	return "Deleted, truncated and expired events are hidden from reads of their stream, but remain in $all and on disk " +
+		"at least until the next scavenge. See eventstore help scavenge."
 }
 
 // oneStream has the arguments of a command for one stream.
@@ -42,7 +42,7 @@ type singleStream struct {
 // Validate is called by kong.
 func (s *singleStream) Validate() error {
 	if s.Stream == eventstore.AllStreams {
-		return fmt.Errorf("this command needs a single stream, got %s", s.Stream)
+		return fmt.Errorf("this command requires a single stream, got %s", s.Stream)
 	}
 	return s.check()
 }
@@ -83,7 +83,7 @@ type deleteStream struct {
 	singleStream `embed:""`
 	confirmation `embed:""`
 
-	Hard bool `help:"Also block its name, so that it can never be used again."`
+	Hard bool `help:"Delete the stream permanently, so that its name can never be used again."`
 }
 
 // Run deletes the stream. It fails if the stream gets more events while the user is asked.
@@ -104,13 +104,13 @@ func (d *deleteStream) Run(ctx context.Context, std streams) error {
 		}
 		remove, how := c.Delete, "and its metadata"
 		if d.Hard {
-			remove, how = c.HardDelete, "and block its name, so that it can never be used again"
+			remove, how = c.HardDelete, "permanently, so that its name can never be used again"
 		}
 		if err := d.confirm(ctx, std, "delete the stream %q with %s %s", d.Stream, counted(x.Events(), "event"), how); err != nil {
 			return err
 		}
 		_, err = remove(ctx, d.Stream, expected)
-		return std.doneUnless(err, "Deleted the stream %q. Its events stay in $all and on the disk at least until a scavenge", d.Stream)
+		return std.doneUnless(err, "Deleted the stream %q. Its events remain in $all and on disk at least until the next scavenge", d.Stream)
 	})
 }
 
@@ -129,13 +129,13 @@ func (t *truncateStream) Run(ctx context.Context, std streams) error {
 		case err != nil:
 			return err
 		case t.Before < 0 || t.Before > x.Last+1: // a higher number would also hide events that are written later
-			return fmt.Errorf("--before must be 0 to %d, because the last event of %q is %d, got %d", x.Last+1, t.Stream, x.Last, t.Before)
+			return fmt.Errorf("--before must be between 0 and %d, because the last event of %q is %d, got %d", x.Last+1, t.Stream, x.Last, t.Before)
 		}
 		if err := t.confirmHiding(ctx, std, t.Stream, x, t.Before); err != nil {
 			return err
 		}
 		hidden := counted(max(t.Before-x.First, 0), "event")
-		return std.doneUnless(c.TruncateBefore(ctx, t.Stream, t.Before), "Truncated the stream %q, which hid %s", t.Stream, hidden)
+		return std.doneUnless(c.TruncateBefore(ctx, t.Stream, t.Before), "Truncated the stream %q, hiding %s", t.Stream, hidden)
 	})
 }
 
@@ -144,5 +144,5 @@ func (c confirmation) confirmHiding(ctx context.Context, std streams, stream str
 	if first <= x.First {
 		return nil
 	}
-	return c.confirm(ctx, std, "hide %d of the %s of the stream %q, and a scavenge can then remove them permanently", first-x.First, counted(x.Events(), "event"), stream)
+	return c.confirm(ctx, std, "hide %d of the %s in the stream %q, after which a scavenge can remove them permanently", first-x.First, counted(x.Events(), "event"), stream)
 }

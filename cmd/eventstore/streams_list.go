@@ -18,7 +18,7 @@ type listStreams struct {
 	connection `embed:""`
 	output     `embed:""`
 
-	Prefix string `arg:"" optional:"" help:"Print only streams whose names begin with this, such as account-. The streams of the server begin with '$$', and are printed only with such a prefix."`
+	Prefix string `arg:"" optional:"" help:"List only streams whose names start with this prefix, such as account-. System streams are listed only if the prefix starts with '$$'."`
 }
 
 // Validate is called by kong.
@@ -74,7 +74,7 @@ func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memor
 	found := map[string]*scannedStream{}
 	for resolved, err := range c.ReadAll(ctx, eventstore.Start, opts...) {
 		if errors.Is(err, eventstore.ErrAccessDenied) {
-			return nil, fmt.Errorf("only users who may read $all can list streams: %w", err)
+			return nil, fmt.Errorf("listing streams requires permission to read $all: %w", err)
 		} else if err != nil {
 			return nil, err
 		}
@@ -86,7 +86,7 @@ func scanStreams(ctx context.Context, c *eventstore.Client, prefix string, memor
 		s := found[name]
 		if s == nil {
 			if memory -= bytesPerStream + len(name); memory < 0 {
-				return nil, fmt.Errorf("%w: there are more than %d; give a longer prefix of their names", errTooManyStreams, len(found))
+				return nil, fmt.Errorf("%w: found more than %d; pass a longer name prefix", errTooManyStreams, len(found))
 			}
 			s = new(scannedStream)
 			found[strings.Clone(name)] = s

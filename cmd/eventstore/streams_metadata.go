@@ -21,10 +21,10 @@ type streamMetadata struct {
 	confirmation `embed:""`
 
 	MaxCount     *int64            `placeholder:"N" help:"Hide all but the last N events. 0 removes the limit."`
-	MaxAge       *time.Duration    `placeholder:"DURATION" help:"Hide events that are older than this, such as 720h. 0 removes the limit."`
-	CacheControl *time.Duration    `placeholder:"DURATION" help:"Let HTTP clients cache the stream this long. 0 removes it."`
-	Set          map[string]string `mapsep:"none" placeholder:"KEY=JSON" help:"Set a key of the application. Can be used several times."`
-	Unset        []string          `sep:"none" placeholder:"KEY" help:"Remove a key of the application. Can be used several times."`
+	MaxAge       *time.Duration    `placeholder:"DURATION" help:"Hide events older than this, such as 720h. 0 removes the limit."`
+	CacheControl *time.Duration    `placeholder:"DURATION" help:"Let HTTP clients cache the stream for this long. 0 removes the setting."`
+	Set          map[string]string `mapsep:"none" placeholder:"KEY=JSON" help:"Set a custom metadata key. Can be repeated."`
+	Unset        []string          `sep:"none" placeholder:"KEY" help:"Remove a custom metadata key. Can be repeated."`
 }
 
 // Validate is called by kong.
@@ -94,7 +94,7 @@ func (s *streamMetadata) Run(ctx context.Context, std streams) error {
 func (s *streamMetadata) change(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
 	for _, key := range s.Unset {
 		if m.Custom[key] == nil {
-			return fmt.Errorf("--unset: the metadata of %q has no key %q of the application", s.Stream, key)
+			return fmt.Errorf("--unset: the metadata of %q has no custom key %q", s.Stream, key)
 		}
 	}
 	if s.apply(m); s.MaxCount == nil && s.MaxAge == nil {
@@ -154,7 +154,7 @@ func withRepairHint(err error) error {
 // confirmLimits asks if the new limits hide events.
 func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *eventstore.Client, m *eventstore.StreamMetadata) error {
 	if s.Stream == eventstore.AllStreams {
-		return fmt.Errorf("--max-count and --max-age need a single stream, got %s", s.Stream)
+		return fmt.Errorf("--max-count and --max-age require a single stream, got %s", s.Stream)
 	}
 	x, err := extentOf(ctx, c, s.Stream)
 	if errors.Is(err, eventstore.ErrStreamNotFound) {
@@ -179,7 +179,7 @@ func (s *streamMetadata) confirmLimits(ctx context.Context, std streams, c *even
 // writeMetadata writes metadata that was read and changed. It fails if another client has changed it since.
 func writeMetadata(ctx context.Context, c *eventstore.Client, stream string, m *eventstore.StreamMetadata) error {
 	if m.SoftDeleted() {
-		return fmt.Errorf("the stream %q is deleted: append an event to create it again", stream)
+		return fmt.Errorf("the stream %q is deleted: append an event to recreate it", stream)
 	}
 	_, err := c.SetMetadata(ctx, stream, m.Version, *m)
 	return err
@@ -196,12 +196,12 @@ type streamACL struct {
 	oneStream `embed:""`
 	output    `embed:""`
 
-	Read      *string `placeholder:"ROLES" help:"Users and groups that may read, with commas between them. '$$all' is everybody. An empty value leaves only administrators. Whoever may read $$all still sees the events there."`
-	Write     *string `placeholder:"ROLES" help:"Who may append."`
-	Delete    *string `placeholder:"ROLES" help:"Who may delete the stream."`
-	MetaRead  *string `placeholder:"ROLES" help:"Who may read the metadata."`
-	MetaWrite *string `placeholder:"ROLES" help:"Who may change the metadata."`
-	Reset     bool    `help:"Use the defaults of the server for the permissions that no flag names."`
+	Read      *string `placeholder:"ROLES" help:"Comma-separated users and groups that may read the stream. '$$all' means everyone, and an empty value means administrators only. Users who may read $$all can still see the events there."`
+	Write     *string `placeholder:"ROLES" help:"Users and groups that may append."`
+	Delete    *string `placeholder:"ROLES" help:"Users and groups that may delete the stream."`
+	MetaRead  *string `placeholder:"ROLES" help:"Users and groups that may read the metadata."`
+	MetaWrite *string `placeholder:"ROLES" help:"Users and groups that may change the metadata."`
+	Reset     bool    `help:"Reset all permissions that no other flag sets to the server's defaults."`
 }
 
 // Validate is called by kong.
@@ -246,7 +246,7 @@ func (s *streamACL) Run(ctx context.Context, std streams) error {
 			if err := writeMetadata(ctx, c, s.Stream, &m); err != nil {
 				return err
 			}
-			std.done("Changed the access list of %q", s.Stream)
+			std.done("Changed the ACL of %q", s.Stream)
 		}
 		return printRows(s.output, std, rows...)
 	})

@@ -11,15 +11,15 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// tail is the command tail.
+// tail implements the tail command.
 type tail struct {
 	connection `embed:""`
 
 	Stream string `arg:"" help:"Stream to read, '$$all' for all streams, or an index such as '$$idx-ce-account'."`
 	Count  int64  `short:"n" default:"10" placeholder:"N" help:"Print the last N events (default: ${default})."`
-	Follow bool   `short:"f" help:"Then print new events until an interrupt or SIGTERM."`
+	Follow bool   `short:"f" help:"Keep printing new events until interrupted."`
 
-	From string `placeholder:"EVENT" help:"Print all events from here on, instead of the last ones: an event number, a position such as C:1/P:1 for $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
+	From string `placeholder:"EVENT" help:"Print all events from this point instead of the last N: an event number, a position such as C:1/P:1 in $$all or an index, a time such as 2026-01-31T12:00:00Z, an age such as 15m, start or end."`
 
 	view `embed:""`
 

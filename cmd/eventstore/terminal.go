@@ -29,7 +29,7 @@ func (std streams) width() (columns int) {
 }
 
 // errClosedPipe says that the reader of the standard output has ended. The program then ends without a message.
-var errClosedPipe = errors.New("the standard output is closed")
+var errClosedPipe = errors.New("standard output is closed")
 
 // pipeWriter returns errClosedPipe for a closed pipe. A closed network connection has the same system error, and must
 // be reported.
@@ -47,7 +47,7 @@ func (w pipeWriter) Write(b []byte) (int, error) {
 
 // confirmation has the flag of the commands that destroy or replay data.
 type confirmation struct {
-	Yes bool `short:"y" help:"Do not ask."`
+	Yes bool `short:"y" help:"Do not ask for confirmation."`
 }
 
 // confirm says what the command will do, such as "delete 3 events". It returns nil if the user agrees.
@@ -58,7 +58,7 @@ func (c confirmation) confirm(ctx context.Context, std streams, format string, a
 		_, _ = fmt.Fprintf(std.err, "This will %s.\n", what)
 		return nil
 	case !std.inTerminal:
-		return fmt.Errorf("this would %s: add --yes to agree", what)
+		return fmt.Errorf("this would %s: add --yes to confirm", what)
 	}
 	_, _ = fmt.Fprintf(std.err, "This will %s. Continue? [y/N] ", what)
 	answer, err := interruptible(ctx, func() (string, error) { return readAnswer(std.in) })
@@ -131,12 +131,12 @@ func readAnswer(in io.Reader) (string, error) {
 		switch {
 		case errors.Is(err, io.EOF), err == nil && b[0] == '\n':
 			if err := checkEncoding(line); err != nil {
-				return "", fmt.Errorf("the standard input %w", err)
+				return "", fmt.Errorf("standard input %w", err)
 			}
 			return strings.TrimSuffix(strings.TrimPrefix(string(line), "\uFEFF"), "\r"), nil
 		case err != nil:
 			return "", err
 		}
 	}
-	return "", fmt.Errorf("the line on the standard input is longer than %d bytes", limit)
+	return "", fmt.Errorf("the line on standard input is longer than %d bytes", limit)
 }

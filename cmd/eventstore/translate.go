@@ -8,23 +8,24 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// translate is the command translate.
+// translate implements the translate command.
 type translate struct {
 	twoServers `embed:""`
 	selection  `embed:""`
 	output     `embed:""`
 
-	Of         string `arg:"" name:"name" help:"What the reader reads: '$$all', '$$ce-CATEGORY' or '$$et-TYPE'."`
-	Checkpoint string `arg:"" help:"Last handled event on the old server, such as C:100/P:100 or 41, or a checkpoint such as 'after 41'."`
-	Category   string `placeholder:"NAME" help:"Only this category was copied."`
+	Of         string `arg:"" name:"name" help:"Stream that the checkpoint belongs to: '$$all', '$$ce-CATEGORY' or '$$et-TYPE'."`
+	Checkpoint string `arg:"" help:"Last processed event on the source, such as C:100/P:100 or 41, or a checkpoint such as 'after 41'."`
+	Category   string `placeholder:"NAME" help:"Category that was copied, if the copy was limited to one."`
 
 	at eventstore.Checkpoint
 }
 
 // Help is called by kong.
 func (*translate) Help() string {
-	return "It prints the checkpoint for the new server, and how many handled events the reader will get again. That is 0, " +
-		"unless the copy was made with --unordered. If only some streams were copied, select the same ones here."
+	return "Prints the checkpoint for the target, and the number of already processed events that the reader will " +
+		"receive again. That number is 0 unless the copy used --unordered. If you copied only some streams, select " +
+		"the same ones here."
 }
 
 // Validate is called by kong.

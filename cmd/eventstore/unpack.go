@@ -98,7 +98,7 @@ func checkPacking(begin string) error {
 		"PK\x03\x04": "zip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zX": "xz", "BZh": "bzip2", "7z\xbc\xaf": "7z", "\x04\x22\x4d\x18": "lz4",
 	} {
 		if strings.HasPrefix(begin, magic) {
-			return fmt.Errorf("the file is compressed with %s, and this command reads only gzip and tar: unpack it first", kind)
+			return fmt.Errorf("the file is compressed with %s, but only gzip and tar are supported: unpack it first", kind)
 		}
 	}
 	return nil
@@ -133,7 +133,7 @@ func (u *unpacker) untar(in *bufio.Reader) (io.Reader, error) {
 	archive := tar.NewReader(in)
 	name, err := nextFile(archive)
 	if errors.Is(err, io.EOF) {
-		return nil, errors.New("the tar archive has no file")
+		return nil, errors.New("the tar archive contains no file")
 	}
 	u.member = name
 	return readerFunc(func(b []byte) (int, error) {
@@ -144,7 +144,7 @@ func (u *unpacker) untar(in *bufio.Reader) (io.Reader, error) {
 		if errors.Is(err, io.EOF) {
 			var second string
 			if second, err = nextFile(archive); err == nil {
-				return 0, fmt.Errorf("the tar archive has a second file, %q: unpack it, and use one file at a time", second)
+				return 0, fmt.Errorf("the tar archive contains a second file, %q: unpack it, and use one file at a time", second)
 			}
 		}
 		if errors.Is(err, io.EOF) {
@@ -172,9 +172,9 @@ func nextFile(archive *tar.Reader) (string, error) {
 func packingError(layer string, err error) error {
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("the %s was cut off: copy or create it again", layer)
+		return fmt.Errorf("the %s is truncated: copy or create it again", layer)
 	case errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.Is(err, tar.ErrHeader), errors.As(err, new(flate.CorruptInputError)):
-		return fmt.Errorf("the %s is damaged: %s", layer, err.Error()) // without %w, so that an inner layer leaves it alone
+		return fmt.Errorf("the %s is corrupt: %s", layer, err.Error()) // without %w, so that an inner layer leaves it alone
 	}
 	return err
 }
@@ -211,7 +211,7 @@ func fromUTF16(in *bufio.Reader, order binary.ByteOrder) io.Reader {
 			}
 			text, n := appendUTF16(converted.AvailableBuffer(), units, order)
 			if n == 0 && len(units) >= 4 {
-				return 0, errors.New("the UTF-16 text has half of a surrogate pair, which is not a character")
+				return 0, errors.New("the UTF-16 text contains an unpaired surrogate")
 			}
 			converted.Write(text)
 			_, _ = in.Discard(n)

@@ -10,22 +10,22 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// userCommands is the command users.
+// userCommands implements the users command.
 type userCommands struct {
-	List     listUsers   `cmd:"" help:"Print the users."`
-	Create   createUser  `cmd:"" help:"Create a user. Asks for the password, or reads it from the standard input."`
-	Update   updateUser  `cmd:"" help:"Change the full name or the groups of a user."`
-	Password setPassword `cmd:"" help:"Change the password of a user. Asks for it, or reads it from the standard input."`
-	Enable   enableUser  `cmd:"" help:"Let a disabled user log in again."`
-	Disable  disableUser `cmd:"" help:"Keep a user from logging in."`
+	List     listUsers   `cmd:"" help:"List the users."`
+	Create   createUser  `cmd:"" help:"Create a user. Prompts for the password, or reads it from standard input."`
+	Update   updateUser  `cmd:"" help:"Change a user's full name or groups."`
+	Password setPassword `cmd:"" help:"Change a user's password. Prompts for it, or reads it from standard input."`
+	Enable   enableUser  `cmd:"" help:"Allow a disabled user to log in again."`
+	Disable  disableUser `cmd:"" help:"Prevent a user from logging in."`
 	Delete   deleteUser  `cmd:"" help:"Delete a user."`
 }
 
 // stillConnected is a limit of real servers: they check the login of a subscription or of a TCP connection only once.
-const stillConnected = "Subscriptions and TCP connections that are open may keep their access until they end"
+const stillConnected = "Open subscriptions and TCP connections may keep their access until they end"
 
 // Help is called by kong. It is the text below the summary.
-func (*userCommands) Help() string { return "A change applies to new logins. " + stillConnected + "." }
+func (*userCommands) Help() string { return "Changes apply to new logins. " + stillConnected + "." }
 
 type listUsers struct {
 	httpConnection `embed:""`
@@ -54,13 +54,13 @@ func (l *listUsers) Run(ctx context.Context, std streams) error {
 type oneUser struct {
 	httpConnection `embed:""`
 
-	Login string `arg:"" help:"Name that the user logs in with."`
+	Login string `arg:"" help:"Login name of the user."`
 }
 
 // Validate is called by kong.
 func (u *oneUser) Validate() error {
 	if u.Login == "" {
-		return errors.New("the login is missing: give the name that the user logs in with")
+		return errors.New("missing login: pass the user's login name")
 	}
 	return u.check()
 }
@@ -68,7 +68,7 @@ func (u *oneUser) Validate() error {
 // userFlags has the flags that describe a user.
 type userFlags struct {
 	FullName *string `placeholder:"NAME" help:"Full name of the user."`
-	Groups   *string `placeholder:"GROUPS" help:"Groups of the user, with commas between them, such as '$$admins' or '$$ops'."`
+	Groups   *string `placeholder:"GROUPS" help:"Comma-separated groups of the user, such as '$$admins' or '$$ops'."`
 }
 
 func (f userFlags) apply(fullName *string, groups *[]string) {
@@ -80,18 +80,18 @@ func (f userFlags) apply(fullName *string, groups *[]string) {
 
 // newPassword reads a new password. On a terminal it asks twice.
 func (u *oneUser) newPassword(ctx context.Context, std streams) (string, error) {
-	password, err := askPassword(ctx, std, "New password of "+u.Login)
+	password, err := askPassword(ctx, std, "New password for "+u.Login)
 	switch {
 	case err != nil:
 		return "", err
 	case password == "":
-		return "", errors.New("the new password is empty: type it, or write it to the standard input")
+		return "", errors.New("the new password is empty: type it, or write it to standard input")
 	case !std.inTerminal:
 		return password, nil
 	}
-	again, err := askPassword(ctx, std, "The same again")
+	again, err := askPassword(ctx, std, "Confirm the password")
 	if err == nil && again != password {
-		err = errors.New("the two passwords differ")
+		err = errors.New("the passwords do not match")
 	}
 	return password, err
 }
@@ -104,7 +104,7 @@ type createUser struct {
 // Validate is called by kong.
 func (c *createUser) Validate() error {
 	if strings.Contains(c.Login, ":") { // servers create such a user, but the header Authorization ends a login at its first colon
-		return errors.New("nobody can use this login over gRPC or HTTP: choose a login without a colon. The command asks for the password")
+		return errors.New("a login with a colon cannot be used over gRPC or HTTP: pass only the login name, and the command prompts for the password")
 	}
 	return c.oneUser.Validate()
 }
@@ -113,7 +113,7 @@ func (c *createUser) Validate() error {
 func (c *createUser) Run(ctx context.Context, std streams) error {
 	return c.withAdmin(ctx, std, func(a *admin.Admin) (err error) {
 		if _, err := a.User(ctx, c.Login); err == nil { // with the same password, the server would succeed and keep the old groups
-			return fmt.Errorf("the user %q exists: change it with eventstore users update", c.Login)
+			return fmt.Errorf("the user %q already exists: change it with eventstore users update", c.Login)
 		} else if !errors.Is(err, admin.ErrNotFound) {
 			return err
 		}
@@ -134,7 +134,7 @@ type updateUser struct {
 // Validate is called by kong.
 func (c *updateUser) Validate() error {
 	if c.userFlags == (userFlags{}) {
-		return errors.New("nothing to change: give --full-name or --groups")
+		return errors.New("nothing to change: pass --full-name or --groups")
 	}
 	return c.oneUser.Validate()
 }

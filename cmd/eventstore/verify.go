@@ -12,34 +12,35 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/verify"
 )
 
-// verifyCopy is the command verify.
+// verifyCopy implements the verify command.
 type verifyCopy struct {
 	twoServers `embed:""`
 	selection  `embed:""`
 	output     `embed:""`
 
-	Category  string   `arg:"" optional:"" help:"Verify the streams whose names begin with CATEGORY and a hyphen."`
-	All       bool     `help:"Verify all streams, except those that the server writes by itself. This is the default."`
-	NoGroups  bool     `help:"Leave out groups and their parked messages."`
-	Unordered bool     `help:"The copy was made with --unordered: $$all may have another order."`
-	Accept    []string `enum:"access,order" placeholder:"WHAT" help:"Succeed although users can read more on the target (access), or although it has some events in another order (order)."`
+	Category  string   `arg:"" optional:"" help:"Verify the streams whose names start with CATEGORY and a hyphen."`
+	All       bool     `help:"Verify all streams except those that the server generates itself. This is the default."`
+	NoGroups  bool     `help:"Skip groups and their parked messages."`
+	Unordered bool     `help:"Allow a different order in $$all, because the copy used --unordered."`
+	Accept    []string `enum:"access,order" placeholder:"WHAT" help:"Succeed even if users can read more on the target (access), or if some of its events are in a different order (order)."`
 }
 
 // Help is called by kong.
 func (*verifyCopy) Help() string {
-	return "It compares what both servers show: events, metadata, deletes, the order of $all, default access lists, and groups " +
-		"with their positions and parked messages. It writes nothing. The exit code is 0 only if the target has everything." +
-		"\n\nGive it the selection and the flags of the copy. While writers and a copy run, it tells a target that is only " +
-		"behind from one that differs."
+	return "Compares the events, metadata, deletions, order of $all, default ACLs, and groups with their positions and " +
+		"parked messages on both servers. It writes nothing. The exit code is 0 only if the target has " +
+		"everything.\n\n" +
+		"Pass the same selection and flags as for the copy. While writers and a copy are running, it distinguishes a " +
+		"target that is merely behind from one that differs."
 }
 
 // Validate is called by kong.
 func (c *verifyCopy) Validate() error {
 	switch {
 	case c.Category == eventstore.AllStreams:
-		return errors.New("$all is no category: to verify everything, use --all")
+		return errors.New("$all is not a category: to verify everything, use --all")
 	case c.All && (c.Category != "" || len(c.Stream) > 0):
-		return errors.New("say what to verify: either --all, or a category or --stream NAME")
+		return errors.New("specify what to verify: either --all, or a category or --stream NAME")
 	}
 	return cmp.Or(c.checkNames(c.Category), c.check())
 }
@@ -143,13 +144,13 @@ func (m *mover) sayProblems(r *verify.Report, err error) error {
 	}
 	switch {
 	case errors.Is(err, verify.ErrDiffers):
-		return fmt.Errorf("%w in %s, so do not use it yet: repeat the copy; if that does not help, correct the target, or copy to an empty server",
+		return fmt.Errorf("%w in %s, so do not use it yet: run the copy again; if that does not help, fix the target or copy to an empty server",
 			err, counted(int64(r.Different), "place"))
 	case errors.Is(err, verify.ErrBehind):
 		return fmt.Errorf("%w in %s, but does not differ: finish or repeat the copy while the writers and consumers of the source are stopped",
 			err, counted(int64(r.Behind), "place"))
 	case errors.Is(err, verify.ErrUnreadable):
-		return fmt.Errorf("%w: use administrators of both servers, or leave these out with --exclude NAME or --no-groups", err)
+		return fmt.Errorf("%w: connect to both servers as an administrator, or skip what cannot be read with --exclude NAME or --no-groups", err)
 	}
 	return err
 }

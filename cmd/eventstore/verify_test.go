@@ -65,7 +65,7 @@ func TestFollowFailsIfOthersChangeTheTarget(t *testing.T) {
 	})
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, `stream "account-1": the target has additional events`)
-	require.Contains(t, stderr, "repeat the copy")
+	require.Contains(t, stderr, "run the copy again")
 }
 
 func TestACopyTellsAboutWritersThatAreRunning(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/cli/program"
 )
 
-// version is the command version.
+// version implements the version command.
 type version struct {
 	output `embed:""`
 }

@@ -111,7 +111,7 @@ for (const [name, then, signal] of [
 test("a refused fault has the server's message", async (t) => {
   const server = await start({ faults: true, timeout: Infinity });
   t.after(() => server.stop());
-  await assert.rejects(server.fault("reset"), /begins with \//);
+  await assert.rejects(server.fault("reset"), /must start with \//);
   const route = "/projections/delay?by=nonsense";
   const { error } = /** @type {any} */ (await (await fetch(server.faultsUrl + route, { method: "POST" })).json());
   assert.match(error, /nonsense/);

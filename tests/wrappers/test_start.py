@@ -107,7 +107,7 @@ def test_a_refused_fault_has_the_message_of_the_server(eventstore: Server) -> No
 
 @pytest.mark.eventstore(faults=True)
 def test_a_route_needs_its_slash(eventstore: Server) -> None:
-    with pytest.raises(Error, match="begins with /"):
+    with pytest.raises(Error, match="must start with /"):
         eventstore.fault("reset")
 
 

@@ -5,7 +5,7 @@ declare global {
   }
 }
 
-/** All options but `timeout` are flags of `eventstore dev`. */
+/** All options except `timeout` correspond to flags of `eventstore dev`. */
 export interface Options {
   /** The number of nodes. The default is a single server. */
   cluster?: number;
@@ -13,7 +13,7 @@ export interface Options {
   faults?: boolean;
   /** Enables TLS and users, with a generated certificate. */
   tls?: boolean;
-  /** The server version to behave like, such as "23.10". The default is the newest. */
+  /** The server version to emulate, such as "23.10". The default is the latest. */
   dialect?: string;
   /** A directory for the data. By default it is in memory. */
   db?: string;
@@ -23,14 +23,14 @@ export interface Options {
   faultsPort?: number;
   /** Writes the server's log to standard error. The default is "off". */
   log?: "text" | "json" | "off";
-  /** The time limit of the start in milliseconds. The default is 60,000. */
+  /** The startup timeout in milliseconds. The default is 60,000. */
   timeout?: number;
 }
 
 /** The state of the server after a fault. */
 export interface State {
   connectionString: string;
-  /** The id of the leader, or null if there is none. */
+  /** The ID of the leader, or null if there is none. */
   leader: number | null;
   nodes: { id: number; address: string; running: boolean; paused: boolean; isolated: boolean }[];
 }
@@ -38,7 +38,7 @@ export interface State {
 export interface Server {
   /** The connection string for a client, such as `kurrentdb://127.0.0.1:40123?tls=false`. */
   readonly connectionString: string;
-  /** The base URL of the fault routes, if the option `faults` is set. */
+  /** The base URL of the fault routes, if the `faults` option is set. */
   readonly faultsUrl: string | undefined;
   /**
    * Calls a fault route, such as "/nodes/leader/kill", and resolves when the fault is in effect. The route "/" only

@@ -46,7 +46,7 @@ exports.start = async ({ timeout = 60_000, port = 0, ...options } = {}) => {
   };
   const fault = async (/** @type {string} */ path) => {
     if (!faultsUrl) throw new Error(`fault ${path}: start the server with { faults: true }`);
-    if (!path.startsWith("/")) throw new Error(`fault ${path}: a route begins with /`);
+    if (!path.startsWith("/")) throw new Error(`fault ${path}: a route must start with /`);
     if (child.stdin.destroyed) throw new Error(`fault ${path}: the server has stopped`); // its port may have a new owner
     // Unlike fetch and the global agent, a new agent never uses a proxy.
     const [method, agent, signal] = [path === "/" ? "GET" : "POST", new http.Agent(), AbortSignal.timeout(120_000)];

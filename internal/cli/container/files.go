@@ -70,10 +70,11 @@ func exists(files fs.FS, name string) bool {
 	return err == nil
 }
 
-// CheckData returns an error if a folder has only the database of a real server. This server would start empty there.
+// CheckData returns an error if a directory contains only the database of a real server, because the embedded server
+// cannot read it and would start empty.
 func CheckData(folder fs.FS, path string) error {
 	if exists(folder, realLog) && !exists(folder, ownLog) {
-		return fmt.Errorf("%s has the database of a real server, which this server cannot read: mount an empty volume, "+
+		return fmt.Errorf("%s contains the database of a real server, which this server cannot read: mount an empty volume, "+
 			"and move the events with eventstore copy if you need them", path)
 	}
 	return nil

@@ -57,9 +57,9 @@ var table = []row{
 	{effect: ignored, names: `PROJECTION_THREADS PROJECTIONS_QUERY_EXPIRY FAULT_OUT_OF_ORDER_PROJECTIONS PROJECTION_COMPILATION_TIMEOUT
 		PROJECTION_EXECUTION_TIMEOUT MAX_PROJECTION_STATE_SIZE MAX_PARTITION_STATE_CACHE_SIZE CONNECTORS__* AUTO_SCAVENGE__* LICENSING__*`},
 
-	{effect: refused, names: `CLUSTER_SIZE`, accepted: "1", advice: "containers cannot form a cluster. Run one container with the flag --cluster 3 instead"},
+	{effect: refused, names: `CLUSTER_SIZE`, accepted: "1", advice: "containers cannot form a cluster; run one container with --cluster 3 instead"},
 	{effect: refused, names: `CONFIG`, advice: noFiles},
-	{effect: refused, names: `HELP VERSION WHAT_IF REMOVE_DEV_CERTS`, accepted: "false", advice: "remove it. The flag --help lists the flags of this server"},
+	{effect: refused, names: `HELP VERSION WHAT_IF REMOVE_DEV_CERTS`, accepted: "false", advice: "remove it, and use --help to list the flags of this server"},
 	{effect: refused, names: `READ_ONLY_REPLICA ARCHIVER ARCHIVE__ENABLED ENCRYPTION_AT_REST__ENABLED UNSAFE_IGNORE_HARD_DELETE ENABLE_UNIX_SOCKET
 		DISABLE_GOSSIP_ON_HTTP DISABLE_STATS_ON_HTTP DISABLE_INSECURE_TCP`, accepted: "false", advice: noFeature},
 	{effect: refused, names: `GOSSIP_ON_EXT STATS_ON_EXT SECONDARY_INDEXING__ENABLED`, accepted: "true", advice: noFeature},
@@ -91,7 +91,7 @@ const (
 
 const (
 	noFeature = "remove it, or use a real server for this test"
-	noFiles   = "this image reads no configuration files. Use variables instead, such as KURRENTDB_INSECURE=true"
+	noFiles   = "this image does not read configuration files; use environment variables instead, such as KURRENTDB_INSECURE=true"
 	usePEM    = "set KURRENTDB_CERTIFICATE_FILE and KURRENTDB_CERTIFICATE_PRIVATE_KEY_FILE to PEM files without a password"
 )
 

@@ -27,7 +27,7 @@ type Input struct {
 	IP       string // the address of the container in its network, or ""
 }
 
-// Result says how to start the server.
+// Result describes how to start the server.
 type Result struct {
 	Flags   []string // all flags of serve. A later one overrides an earlier one
 	Ignored []string // the names of the settings that have no effect
@@ -43,8 +43,8 @@ type translation struct {
 	problems []error
 }
 
-// Translate returns the flags of serve for a container, or an error that names each setting that prevents the start.
-// The error has no value that could be a secret.
+// Translate returns the flags of serve for a container, or an error that names every setting that prevents the server
+// from starting. The error never includes a value that could be a secret.
 func Translate(in *Input) (Result, error) {
 	t := &translation{Input: in, settings: readVariables(in.Environ), serve: make(map[string]string)}
 	t.Flags = slices.Clone(in.Defaults)
@@ -92,7 +92,7 @@ func (t *translation) splitArgs() (own []string, vendor bool) {
 		return t.Args, false
 	}
 	if stray {
-		t.fail("an argument belongs to no flag: write each setting as --name=value")
+		t.fail("found an argument without a flag: write each setting as --name=value")
 	}
 	return own, true
 }
@@ -158,7 +158,7 @@ func (t *translation) security() {
 	for _, name := range []string{"ALLOW_ANONYMOUS_STREAM_ACCESS", "ALLOW_ANONYMOUS_ENDPOINT_ACCESS"} {
 		if allowed := !t.dialect.NoAnonymous; t.boolean(name, allowed) != allowed {
 			s, _ := t.get(name)
-			t.fail("%s can only be %t in this dialect: anonymous clients have access with --dialect 22.6 and older, and none in newer ones", s.name, allowed)
+			t.fail("%s can only be %t in this dialect: anonymous clients have access with --dialect 22.6 and older, but not in newer dialects", s.name, allowed)
 		}
 	}
 	cert, hasCert := t.get("CERTIFICATE_FILE")
@@ -166,13 +166,13 @@ func (t *translation) security() {
 	insecure, explicit := t.get("INSECURE")
 	switch {
 	case t.before20() && (hasCert || explicit):
-		t.fail("%s asks for TLS on every port, which this dialect does not have: use --dialect 20.10 or newer", cmp.Or(cert.name, insecure.name))
+		t.fail("%s requires TLS on every port, which this dialect does not support: use --dialect 20.10 or newer", cmp.Or(cert.name, insecure.name))
 	case t.before20():
 	case hasCert && hasKey:
 		t.add("--tls-cert", cert.value)
 		t.add("--tls-key", key.value)
 	case t.serve["--tls-cert"] == "":
-		t.fail("the settings ask for TLS, because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s", usePEM)
+		t.fail("TLS is required because KURRENTDB_INSECURE is not true: set KURRENTDB_INSECURE=true, or %s", usePEM)
 	}
 }
 

@@ -146,19 +146,19 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 		want string
 	}{
 		{start{env: "KURRENTDB_MEM_DB=true"}, "set KURRENTDB_INSECURE=true, or set KURRENTDB_CERTIFICATE_FILE"},
-		{start{env: "EVENTSTORE_INSECURE=true KURRENTDB_INSECURE=false"}, "ask for TLS"},
-		{start{env: "KURRENTDB_INSECURE=true", args: "--insecure=false"}, "ask for TLS"},
-		{start{args: "--dev"}, "ask for TLS"},
+		{start{env: "EVENTSTORE_INSECURE=true KURRENTDB_INSECURE=false"}, "TLS is required"},
+		{start{env: "KURRENTDB_INSECURE=true", args: "--insecure=false"}, "TLS is required"},
+		{start{args: "--dev"}, "TLS is required"},
 		{start{env: "KURRENTDB_CERTIFICATE_FILE=/c.p12"}, "PEM files"},
-		{start{env: certs, args: "--dialect 5.0"}, "KURRENTDB_CERTIFICATE_FILE asks for TLS on every port"},
-		{start{env: "KURRENTDB_INSECURE=false", args: "--dialect 5.0"}, "KURRENTDB_INSECURE asks for TLS on every port"},
+		{start{env: certs, args: "--dialect 5.0"}, "KURRENTDB_CERTIFICATE_FILE requires TLS on every port"},
+		{start{env: "KURRENTDB_INSECURE=false", args: "--dialect 5.0"}, "KURRENTDB_INSECURE requires TLS on every port"},
 		{start{env: certs + "KURRENTDB_ALLOW_ANONYMOUS_STREAM_ACCESS=true"}, "KURRENTDB_ALLOW_ANONYMOUS_STREAM_ACCESS can only be false"},
 		{start{env: certs + "KURRENTDB_ALLOW_ANONYMOUS_STREAM_ACCESS=false", args: "--dialect 22.10"}, "can only be true"},
 		{start{env: certs + "KURRENTDB_DEFAULT_ADMIN_PASSWORD=s3cret"}, "KURRENTDB_DEFAULT_ADMIN_PASSWORD is not supported"},
 		{start{env: certs + "KURRENTDB_DEFAULT_OPS_PASSWORD=ChangeIt"}, "KURRENTDB_DEFAULT_OPS_PASSWORD is not supported"},
 		{start{env: certs, args: "--certificate-password s3cret"}, "--certificate-password is not supported"},
 		{start{args: "--insecure --certificate-password:s3cret"}, "--certificate-password... is not a known setting"},
-		{start{args: "--insecure --certificate-password=a s3cret"}, "an argument belongs to no flag"},
+		{start{args: "--insecure --certificate-password=a s3cret"}, "an argument without a flag"},
 		{start{env: "EVENTSTORE_URL=esdb://admin:s3cret@db", args: "--insecure"}, "EVENTSTORE_URL is not a known setting"},
 		{start{env: "KURRENTDB_NEW__THING=s3cret", args: "--insecure"}, "KURRENTDB_NEW__THING is not a known setting"},
 		{start{args: "--dialekt 26.1"}, "--dialekt is not a known setting"},
@@ -184,7 +184,7 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 }
 
 func TestTheDataOfARealServerAreNotMistakenForAnEmptyFolder(t *testing.T) {
-	require.ErrorContains(t, CheckData(fstest.MapFS{realLog: {}}, "/data"), "/data has the database of a real server")
+	require.ErrorContains(t, CheckData(fstest.MapFS{realLog: {}}, "/data"), "/data contains the database of a real server")
 	require.NoError(t, CheckData(fstest.MapFS{realLog: {}, ownLog: {}}, "/data"))
 	require.NoError(t, CheckData(fstest.MapFS{}, "/data"))
 }

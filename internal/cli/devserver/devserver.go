@@ -1,5 +1,5 @@
-// Package devserver is the server of the command eventstore dev: an embedded server or cluster with the settings that
-// most tests want, and HTTP routes that cause faults.
+// Package devserver implements the server behind eventstore dev: an embedded server or cluster with the settings that
+// most tests want, plus HTTP routes that inject faults.
 package devserver
 
 import (
@@ -18,8 +18,9 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Configure gives a server the newest dialect, unless it has one, system projections, and streams over HTTP. With useTLS
-// the server has TLS on every port and checks permissions, and the caller adds a certificate. Otherwise it does neither.
+// Configure enables system projections and streams over HTTP, and selects the latest dialect unless cfg already has
+// one. With useTLS, the server uses TLS on every port and checks permissions, and the caller must add a certificate.
+// Otherwise it does neither.
 func Configure(cfg *server.Config, useTLS bool) {
 	if cfg.Dialect == (server.Dialect{}) {
 		names := server.DialectNames()
@@ -36,9 +37,9 @@ func Configure(cfg *server.Config, useTLS bool) {
 // for Node cannot connect to an IP address with TLS.
 const hostWithTLS = "localhost"
 
-// Config has the flags of the command.
+// Config holds the flags of eventstore dev.
 type Config struct {
-	Port    *int           // for gRPC and HTTP; 0 is a free one, and nil the standard one unless it is in use
+	Port    *int           // for gRPC and HTTP; 0 picks a free port, and nil uses the default port if it is free
 	Cluster int            // the number of nodes; 0 is a single server
 	Dialect server.Dialect // the zero value is the newest
 	TLS     bool
@@ -72,7 +73,7 @@ type lock chan struct{}
 func (l lock) Lock()   { l <- struct{}{} }
 func (l lock) Unlock() { <-l }
 
-// Start starts a server, and returns when it accepts appends. Close ends it.
+// Start starts a server and returns once it accepts appends. Call Close to stop it.
 func Start(ctx context.Context, cfg Config) (_ *Server, err error) {
 	if cfg.Listen == nil {
 		cfg.Listen = net.Listen
@@ -143,10 +144,10 @@ func (s *Server) current() nodes {
 	return s.nodes
 }
 
-// Done returns a channel that is closed when a single server without Config.Faults was shut down by a client.
+// Done returns a channel that is closed when a client shuts down a standalone server, unless Config.Faults is set.
 func (s *Server) Done() <-chan struct{} { return s.done }
 
-// Close ends the nodes and removes the certificate.
+// Close stops the nodes and removes the certificate.
 func (s *Server) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -23,7 +23,7 @@ func (s *Server) change(n nodes, f func() error) error {
 	return f()
 }
 
-var errOvertaken = errors.New("the server was reset or stopped while this request waited")
+var errOvertaken = errors.New("the server was reset or stopped while this request was waiting")
 
 // reset replaces the nodes by new ones with the same addresses. Other requests wait until those are ready.
 func (s *Server) reset(r *http.Request, _ nodes) error {
@@ -130,7 +130,7 @@ func asCluster(n nodes) (*server.Cluster, error) {
 	if c, ok := n.(*server.Cluster); ok {
 		return c, nil
 	}
-	return nil, errors.New("this fault needs a cluster: start the server with --cluster 3")
+	return nil, errors.New("this fault requires a cluster: start the server with --cluster 3")
 }
 
 // inCluster returns a change for onNode that only a cluster supports. If it succeeds, flags[id] gets the value.
@@ -194,7 +194,7 @@ func (s *Server) setDelay(d *delay, hold func(n nodes, id int) (release func(), 
 		text := r.URL.Query().Get("by")
 		by, err := time.ParseDuration(text)
 		if err != nil || by < 0 || by > maxDelay {
-			return refuse(http.StatusBadRequest, "the parameter by must be a duration from 0 to 10m, such as by=500ms, got %q", text)
+			return refuse(http.StatusBadRequest, "the by parameter must be a duration from 0 to 10m, such as by=500ms, got %q", text)
 		}
 		return s.change(n, func() error {
 			d.set(by, func() (releases []func()) {

@@ -142,7 +142,7 @@ func TestElectSkipsANodeThatIsDown(t *testing.T) {
 		f.refuses(f.post(fmt.Sprintf("/nodes/%d/pause", down)), http.StatusConflict, "is down: start it first")
 
 		f.fault("/nodes/leader/kill")
-		f.refuses(f.post("/nodes/leader/kill"), http.StatusConflict, "there is no leader: waited for 30s")
+		f.refuses(f.post("/nodes/leader/kill"), http.StatusConflict, "there is no leader: timed out after 30s")
 	})
 }
 
@@ -212,7 +212,7 @@ func TestWrongRequestsChangeNothing(t *testing.T) {
 		r.Header.Set("Origin", "http://localhost:3000")
 		f.refuses(r, http.StatusForbidden, "web pages")
 		r = httptest.NewRequestWithContext(t.Context(), http.MethodPost, "http://localhost/elect", strings.NewReader(`{"node":1}`))
-		f.refuses(r, http.StatusBadRequest, "has a body")
+		f.refuses(r, http.StatusBadRequest, "must not have a body")
 		require.Equal(t, []string{"placed"}, f.types(c, "order-1"))
 	})
 }

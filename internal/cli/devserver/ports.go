@@ -44,13 +44,13 @@ func (s *Server) startOnFreePorts() (err error) {
 		}
 		if slices.Contains(s.addresses, failed.addr) {
 			if fixed {
-				return fmt.Errorf("%w: choose another port with --port, or 0 for a free one", failed)
+				return fmt.Errorf("%w: choose another port with --port, or 0 for a free port", failed)
 			}
 			port = randomPort()
 		}
 		tcp = randomTCPPort(port)
 	}
-	return fmt.Errorf("no free port in %d attempts: %w", maxAttempts, err)
+	return fmt.Errorf("no free port found after %d attempts: %w", maxAttempts, err)
 }
 
 // randomPort returns a port below those that operating systems assign. The port of a node that is down is then not

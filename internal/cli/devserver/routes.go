@@ -47,14 +47,14 @@ func (s *Server) routes() []route {
 	}
 }
 
-// Routes returns the handler of the fault routes, which docs/how-to/test-server.md describes. It needs a listener of its own,
-// which the faults do not affect.
+// Routes returns the handler for the fault routes, which are described in docs/how-to/test-server.md. Serve it on a
+// separate listener, so that the faults do not affect it.
 func (s *Server) Routes() http.Handler {
 	mux := http.NewServeMux()
 	var patterns []string
 	for _, route := range s.routes() {
 		mux.HandleFunc(route.pattern, func(w http.ResponseWriter, r *http.Request) {
-			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("waited for %v", maxWait))
+			ctx, cancel := context.WithTimeoutCause(r.Context(), maxWait, fmt.Errorf("timed out after %v", maxWait))
 			defer cancel()
 			n, err := s.current(), route.check(r)
 			if err == nil {
@@ -79,7 +79,7 @@ func (route route) check(r *http.Request) error {
 		return refuse(http.StatusForbidden, "the Host header must be an IP address or localhost, got %q", r.Host)
 	}
 	if origin := r.Header.Get("Origin"); origin != "" {
-		return refuse(http.StatusForbidden, "web pages may not cause faults, and this request has the Origin %q", origin)
+		return refuse(http.StatusForbidden, "web pages are not allowed to inject faults, and this request has the Origin header %q", origin)
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -91,7 +91,7 @@ func (route route) check(r *http.Request) error {
 		}
 	}
 	if n, _ := r.Body.Read(make([]byte, 1)); n > 0 {
-		return refuse(http.StatusBadRequest, "the request has a body: send none, and put parameters into the query")
+		return refuse(http.StatusBadRequest, "the request must not have a body: pass parameters in the query string")
 	}
 	return nil
 }

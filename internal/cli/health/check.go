@@ -26,25 +26,28 @@ const (
 	maxRequests = 32               // at the same time
 )
 
-// Server says how to reach the server that is checked.
+// Server describes how to reach the server to check.
 type Server struct {
 	// Client is nil if there is no connection, as with a cluster that has no leader.
 	Client *eventstore.Client
-	// CallOptions are used for each request of Client, such as the login of a user of the web UI.
+	// CallOptions apply to every request of Client, for example to send the credentials of a web UI user.
 	CallOptions []eventstore.CallOption
 	// Admin returns a client for the HTTP API of the leader.
 	Admin func(ctx context.Context) (*admin.Admin, error)
-	// AnyNode returns a client for the HTTP API of any node. It is asked for the nodes if Admin fails, and may be nil.
+	// AnyNode returns a client for the HTTP API of any node. It is used to list the nodes if Admin fails, and may be
+	// nil.
 	AnyNode func(ctx context.Context) (*admin.Admin, error)
 }
 
-// Checker checks one server for one user. Its zero value has the defaults. It is safe for concurrent use.
+// Checker checks one server on behalf of one user. The zero value is ready to use, and it is safe for concurrent use.
 //
-// It remembers the progress of consumers, and how far it has searched for listeners. So later checks are faster than the first.
+// A Checker remembers the progress of consumers and how far it has searched for listeners, so later checks are faster
+// than the first.
 type Checker struct {
 	// StalledAfter is how long an event may wait without any progress before that is a problem.
 	StalledAfter time.Duration
-	// Listeners has the checkpoint streams of the listeners to check. If it is empty, they are searched for.
+	// Listeners names the checkpoint streams of the listeners to check. If it is empty, Check searches the log for
+	// them.
 	Listeners []string
 
 	once sync.Once
@@ -69,8 +72,9 @@ type check struct {
 	rejected error               // the server does not accept the login
 }
 
-// Check returns the present state of a server. It takes about 3 s if it has to watch a consumer for progress, and at most 15 s.
-// It returns an error only if ctx ends or the login is rejected. Other failures are in the report.
+// Check returns the current state of a server. It takes about 3 s if it has to watch a consumer for progress, and at
+// most 15 s. It returns an error only if ctx is done or the credentials are rejected; other failures are part of the
+// report.
 func (c *Checker) Check(ctx context.Context, s Server) (Report, error) {
 	c.once.Do(func() { c.turn = make(chan struct{}, 1) })
 	select {
@@ -107,7 +111,7 @@ func (k *check) run(ctx context.Context) {
 			k.checkSources()
 		}
 		if ctx.Err() != nil {
-			k.note("The check has reached its limit of %v.", checkLimit)
+			k.note("The check reached its time limit of %v.", checkLimit)
 			k.report.Incomplete = true
 		}
 	}()
@@ -170,7 +174,7 @@ func (k *check) noteUnknown(what string, item *Item, err error) {
 	for op := (*eventstore.OpError)(nil); errors.As(err, &op); { // it has the stream, which differs between the items
 		err = op.Err
 	}
-	text := fmt.Sprintf("%s of %%s is not known: %s.", what, strings.ReplaceAll(err.Error(), "%", "%%"))
+	text := fmt.Sprintf("%s of %%s is unknown: %s.", what, strings.ReplaceAll(err.Error(), "%", "%%"))
 	name := string(item.Kind) + " " + strconv.Quote(item.Name)
 	k.mu.Lock()
 	defer k.mu.Unlock()

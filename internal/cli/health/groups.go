@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-var errUnreadable = errors.New("this user may not read the streams, or the reads have failed or reached their limit")
+var errUnreadable = errors.New("this user is not allowed to read the streams, or the reads failed or reached their limit")
 
 func (k *check) checkGroups(ctx context.Context, a *admin.Admin) {
 	if k.Client != nil {
@@ -60,17 +60,17 @@ func (k *check) checkGroup(ctx context.Context, a *admin.Admin, g *admin.Group) 
 func hasConsumers(g *admin.Group) bool { return g.Connections > 0 || g.InFlight > 0 }
 
 func judgeGroup(item *Item, g *admin.Group, p pace) {
-	item.setPace(p, "Its consumers are connected but finish no message; look for a handler that hangs or keeps failing.")
+	item.setPace(p, "Consumers are connected but are not completing any messages; look for a handler that hangs or keeps failing.")
 	switch parked := item.Parked != nil && *item.Parked > 0; {
 	case !hasConsumers(g) && item.mayWait():
-		item.set(NoConsumers, true, "No worker takes its events; start one, restart one whose handler hangs, or delete the group.")
+		item.set(NoConsumers, true, "No worker is connected; start one, restart any whose handler hangs, or delete the group.")
 	case item.Problem:
 	case parked:
-		item.set(Parked, true, "Messages were given up on; see why with \"eventstore groups parked\", then replay or discard them.")
+		item.set(Parked, true, "Messages are parked; find out why with \"eventstore groups parked\", then replay or discard them.")
 	case !hasConsumers(g):
-		item.set(NoConsumers, false, "No worker is connected, but no event waits yet.")
+		item.set(NoConsumers, false, "No worker is connected, but no events are waiting yet.")
 	case item.Parked == nil && item.Verdict == OK:
-		item.set(Unknown, false, "It keeps up, but its parked messages could not be counted; check as an administrator.")
+		item.set(Unknown, false, "It is keeping up, but its parked messages could not be counted; run the check as an administrator.")
 	}
 	if item.Filter != "" {
 		if item.Verdict == OK {

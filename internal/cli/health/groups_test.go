@@ -134,8 +134,8 @@ func TestAUserWithoutPermissionsGetsNotes(t *testing.T) {
 		require.Equal(t, "ok", verdicts(r, health.Projection)["$streams"])
 		require.False(t, r.Incomplete)
 		notes := strings.Join(r.Notes, "\n")
-		require.Contains(t, notes, "Listeners were not searched for, because this user may not read $all")
-		require.Regexp(t, `The lag of projection "\$by_category", .* and \d more is not known: access denied`, notes)
+		require.Contains(t, notes, "Could not search for listeners because this user is not allowed to read $all")
+		require.Regexp(t, `The lag of projection "\$by_category", .* and \d more is unknown: access denied`, notes)
 
 		_, err = as("wrong")
 		require.ErrorIs(t, err, eventstore.ErrNotAuthenticated)

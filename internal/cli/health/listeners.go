@@ -77,7 +77,7 @@ func (k *check) load(ctx context.Context, l *stored) {
 		defer k.mu.Unlock()
 		k.report.Incomplete = true
 	case l.written.IsZero() && len(k.Listeners) > 0:
-		item.set(Missing, true, "This stream has no checkpoint; start the listener, or give the prefix of its store and its name.")
+		item.set(Missing, true, "This stream contains no checkpoint; start the listener, or check the store's prefix and the listener's name.")
 		k.add(item)
 	}
 }
@@ -144,7 +144,7 @@ func (k *check) checkListener(ctx context.Context, l *stored) Item {
 	judgeListener(&s.Item, l, p)
 	if d := l.Listener; d != nil && d.Picks && s.mayWait() { // the count includes events that the listener leaves out
 		s.Lag, s.LagIsLowerBound, s.OldestWaiting = nil, false, time.Time{}
-		k.noteUnknown("The lag", &s.Item, errors.New("only the listener knows which events it picks"))
+		k.noteUnknown("The lag", &s.Item, errors.New("only the listener knows which events its Pick function selects"))
 	}
 	return s.Item
 }
@@ -153,7 +153,7 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	s := sample{Item: Item{Kind: Listener, Name: l.stream, CheckpointStream: l.stream}}
 	d := l.Listener
 	if d == nil {
-		k.noteUnknown("The lag", &s.Item, errors.New("the checkpoint does not say which stream is followed, as with older releases and chief"))
+		k.noteUnknown("The lag", &s.Item, errors.New("the checkpoint does not record which stream it belongs to, as with older releases and chief"))
 		return s
 	}
 	s.Name, s.Stream, s.progressed = d.Name, d.Stream, d.Advanced
@@ -186,38 +186,38 @@ func judgeListener(item *Item, l *stored, p pace) {
 	case d.State == checkpoints.Paused:
 		trouble, advice = "it is paused", "resume it"
 	case d.Problem != "":
-		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "read its log"
+		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "check its log"
 	}
 	switch {
 	case l.isLeased && !l.isHeld():
 		judgeStopped(item, l)
 	case item.Lag == nil && l.isHeld():
-		item.set(Unknown, false, "It runs as %.100q, but its progress is not known.", l.Owner)
+		item.set(Unknown, false, "It is running as %.100q, but its progress is unknown.", l.Owner)
 	case item.Lag == nil:
-		item.set(Unknown, false, "Its checkpoint was saved %s ago, and it is not known whether it runs.", Age(time.Since(l.written)))
+		item.set(Unknown, false, "Its checkpoint was saved %s ago, but whether it is still running is unknown.", Age(time.Since(l.written)))
 	case !l.isLeased:
-		item.setPace(p, "Its checkpoint does not move; check that it runs, and read its log.")
+		item.setPace(p, "Its checkpoint is not advancing; make sure that it is running, and check its log.")
 	case trouble == "":
-		item.setPace(p, fmt.Sprintf("It runs as %.100q, but makes no progress; %s.", l.Owner, advice))
+		item.setPace(p, fmt.Sprintf("It is running as %.100q, but is making no progress; %s.", l.Owner, advice))
 	default:
-		item.setPace(p, fmt.Sprintf("It runs as %.100q, but %s; %s.", l.Owner, trouble, advice))
+		item.setPace(p, fmt.Sprintf("It is running as %.100q, but %s; %s.", l.Owner, trouble, advice))
 		if item.Verdict == OK && item.mayWait() {
-			item.Detail = fmt.Sprintf("No event has waited for long, but %s.", trouble)
+			item.Detail = fmt.Sprintf("No event has been waiting long, but %s.", trouble)
 		}
 	}
 }
 
 func judgeStopped(item *Item, l *stored) {
-	what := fmt.Sprintf("It ended %s ago", Age(time.Since(l.written)))
+	what := fmt.Sprintf("It exited %s ago", Age(time.Since(l.written)))
 	if l.Lease != uuid.Nil {
-		what = fmt.Sprintf("Its instance %.100q was last heard of %s ago", l.Owner, Age(time.Since(l.written)))
+		what = fmt.Sprintf("Its instance %.100q was last seen %s ago", l.Owner, Age(time.Since(l.written)))
 	}
 	switch {
 	case l.Listener != nil && l.Listener.State == checkpoints.Failed: // also with a checkpoint beyond the end, where nothing waits
-		item.set(Stopped, true, "%s with an error; read its log, fix the cause, and start it.", what)
+		item.set(Stopped, true, "%s with an error; check its log, fix the cause, and restart it.", what)
 	case item.mayWait():
-		item.set(Stopped, true, "%s; start it, or delete the stream %q if it is not needed.", what, l.stream)
+		item.set(Stopped, true, "%s; start it, or delete the stream %q if it is no longer needed.", what, l.stream)
 	default:
-		item.set(Stopped, false, "%s, but no event waits yet.", what)
+		item.set(Stopped, false, "%s, but no events are waiting yet.", what)
 	}
 }

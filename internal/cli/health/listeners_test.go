@@ -104,7 +104,7 @@ func TestListenersInTrouble(t *testing.T) {
 		}
 		require.Nil(t, itemOf(t, r, "picks").Lag)
 		for name, text := range map[string]string{
-			"ended": `delete the stream "checkpoint-ended"`, "crashed": "was last heard of 7", "hangs": `"host-1"`,
+			"ended": `delete the stream "checkpoint-ended"`, "crashed": "was last seen 7", "hangs": `"host-1"`,
 			"fails": "the handler fails", "paused": "it is paused", "beyond": "with an error",
 		} {
 			require.Contains(t, itemOf(t, r, name).Detail, text)
@@ -183,7 +183,7 @@ func TestOlderRecordsAndOtherEvents(t *testing.T) {
 		}, verdicts(r, health.Listener))
 		require.Nil(t, itemOf(t, r, "held").Lag)
 		require.Len(t, r.Notes, 2)
-		require.Contains(t, r.Notes[0], "and 2 more is not known: the checkpoint does not say which stream")
+		require.Contains(t, r.Notes[0], "and 2 more is unknown: the checkpoint does not record which stream")
 	})
 }
 

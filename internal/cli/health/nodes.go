@@ -32,7 +32,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	}
 	if len(members) == 0 {
 		_, addr, _ := strings.Cut(a.URL(), "://")
-		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It sends no gossip, like each single node before version 21.2."})
+		k.add(Item{Kind: Node, Name: addr, Verdict: OK, Detail: "It does not respond to gossip requests, which is normal for a standalone server before 21.2."})
 		return true
 	}
 	hasLeader := false
@@ -43,7 +43,7 @@ func (k *check) checkNodes(ctx context.Context, a *admin.Admin) bool {
 	if !hasLeader {
 		k.add(Item{
 			Kind: Node, Name: "cluster", Verdict: NoLeader, Problem: true,
-			Detail: "Nothing can be written until a majority of the nodes run and reach each other; check them and their network.",
+			Detail: "The cluster cannot accept writes until a majority of its nodes are up and can reach each other; check the nodes and the network.",
 		})
 	}
 	return hasLeader
@@ -82,9 +82,9 @@ func nodeItem(m *admin.Member) Item {
 	case "Leader", "Master", "Follower", "Slave", "ReadOnlyReplica", "Clone", "Manager":
 		item.set(OK, false, "Its state is %s.", m.State)
 	case "CatchingUp":
-		item.set(Behind, false, "It is copying the log from the leader.")
+		item.set(Behind, false, "It is still replicating the log from the leader.")
 	default:
-		item.set(NotReady, true, "Its state is %s; if that lasts, read its log.", m.State)
+		item.set(NotReady, true, "Its state is %s; if this persists, check its log.", m.State)
 	}
 	return item
 }

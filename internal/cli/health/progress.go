@@ -131,14 +131,14 @@ func (i *Item) setPace(p pace, advice string) {
 	case keepsUp:
 		i.Verdict = OK
 	case catchesUp:
-		i.set(Behind, false, "It is working through older events; check that the oldest waiting event gets younger.")
+		i.set(Behind, false, "It is catching up on older events; check that the age of the oldest waiting event is decreasing.")
 		if i.LagIsLowerBound && i.LagAtMost == nil {
-			i.Detail += " Many more events can wait than the lag says."
+			i.Detail += " The actual lag can be much higher than shown."
 		}
 	case stalls:
 		i.set(Stalled, true, "%s", advice)
 	case isUnclear:
-		i.set(Unknown, false, "No progress was seen, and it is not known whether events have waited for long; check again.")
+		i.set(Unknown, false, "No progress was observed, but how long events have been waiting is unknown; run the check again.")
 	}
 }
 

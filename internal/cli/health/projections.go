@@ -41,7 +41,7 @@ func (k *check) checkSources() {
 	for i := range k.report.Items {
 		item := &k.report.Items[i]
 		if p := index.ProjectionOf(item.Stream); p != "" && !inUse[p] && !item.Problem {
-			item.set(NoProjection, true, "Its stream gets no events, because the projection %s does not run; start the server with its system projections, and enable it.", p)
+			item.set(NoProjection, true, "Its stream receives no events because the %s projection is not running; start the server with system projections and enable it.", p)
 		}
 	}
 }
@@ -65,11 +65,11 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 	case isFaulted:
 		const most = 300
 		reason, _, _ := strings.Cut(strings.TrimSpace(p.StateReason), "\n")
-		s.set(Faulted, true, "It has failed with %.*q; fix the cause, and run \"eventstore projections enable\".", most, strings.TrimSpace(reason))
+		s.set(Faulted, true, "It failed with %.*q; fix the cause, then run \"eventstore projections enable\".", most, strings.TrimSpace(reason))
 	case isStopped && s.mayWait():
-		s.set(Stopped, true, "Its results are getting out of date; start it with \"eventstore projections enable\".")
+		s.set(Stopped, true, "Its results are becoming stale; start it with \"eventstore projections enable\".")
 	case isStopped:
-		s.set(Stopped, false, "It does not run, but no event waits yet.")
+		s.set(Stopped, false, "It is not running, but no events are waiting yet.")
 	default:
 		pace := k.watch(ctx, &s, func() bool {
 			now, err := a.Projection(ctx, p.Name)
@@ -80,7 +80,7 @@ func (k *check) checkProjection(ctx context.Context, a *admin.Admin, p *admin.Pr
 			s = k.projectionSample(ctx, &now)
 			return true
 		})
-		s.setPace(pace, fmt.Sprintf("Its status is %s, but it handles no events; read the server's log, then disable and enable it.", p.Status))
+		s.setPace(pace, fmt.Sprintf("Its status is %s, but it is not processing events; check the server's log, then disable and re-enable it.", p.Status))
 	}
 	return s.Item
 }
@@ -125,7 +125,7 @@ func (k *check) projectionSample(ctx context.Context, p *admin.Projection) sampl
 //	$ce-account: 3                 one stream or category
 //	a: 3; b: -1;                   several streams
 func sourcesOf(position string) ([]backlog.Query, error) {
-	unknown := fmt.Errorf("the position %.100q is not understood", position)
+	unknown := fmt.Errorf("cannot parse the position %.100q", position)
 	parts := strings.Split(strings.TrimSuffix(position, "; "), "; ")
 	from, isAll := positionOf(parts[0])
 	if isAll {

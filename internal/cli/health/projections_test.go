@@ -118,7 +118,7 @@ func TestProjectionsOfRealServers(t *testing.T) {
 			require.Equal(t, c.want, got, c.name)
 		}
 		require.Contains(t, itemOf(t, r, "faulted").Detail, `"x is not defined";`)
-		require.Equal(t, []string{`The lag of projection "other form" is not known: the position "1234" is not understood.`}, r.Notes)
+		require.Equal(t, []string{`The lag of projection "other form" is unknown: cannot parse the position "1234".`}, r.Notes)
 	})
 }
 

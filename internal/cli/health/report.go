@@ -1,5 +1,5 @@
-// Package health finds out what is wrong on a server right now. It is the one source of the command status and of the
-// first screen of the web UI.
+// Package health checks the nodes, groups, projections and listeners of a server for problems. It produces the report
+// behind both eventstore status and the status view of the web UI.
 package health
 
 import (
@@ -14,8 +14,8 @@ type Report struct {
 	Time  time.Time
 	Items []Item   // problems first
 	Notes []string // what could not be checked, and why
-	// Incomplete says that a part of the check has failed, so that a report without problems proves little. Notes has the
-	// reason. A limit, or a missing permission for details, is only a note.
+	// Incomplete reports that part of the check failed, so the absence of problems proves little. Notes explains why.
+	// Reaching a limit, or lacking the permission for a detail, only adds a note.
 	Incomplete bool
 }
 
@@ -49,7 +49,7 @@ func (r *Report) sort() {
 	slices.Sort(r.Notes)
 }
 
-// Kind says what an Item describes.
+// Kind identifies what an Item describes.
 type Kind string
 
 // The kinds of items.

@@ -51,13 +51,13 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	const advice = "name their checkpoint streams with \"eventstore status --listener\""
 	switch {
 	case errors.Is(err, eventstore.ErrAccessDenied):
-		k.note("Listeners were not searched for, because this user may not read $all: %s.", advice)
+		k.note("Could not search for listeners because this user is not allowed to read $all: %s.", advice)
 	case err != nil:
 		k.fail("Some listeners", err)
 	case s.isFull:
-		k.note("Only the first %d listeners that were found are checked: %s.", maxListeners, advice)
+		k.note("Only the first %d listeners found were checked: %s.", maxListeners, advice)
 	case len(s.spans) > 0:
-		k.note("The search for listeners has not reached the start of the log in %v, so those that stopped long ago can be missing: %s.",
+		k.note("The search for listeners did not reach the start of the log within %v, so listeners that stopped long ago may be missing: %s.",
 			searchLimit, advice)
 		return slices.Concat(slices.Collect(maps.Keys(s.streams)), k.siblings(ctx))
 	}

@@ -34,7 +34,7 @@ func slowDownPages(s *incidents.Scene) {
 }
 
 func isCutShort(r health.Report) bool {
-	return strings.Contains(strings.Join(r.Notes, ""), "has not reached the start of the log")
+	return strings.Contains(strings.Join(r.Notes, ""), "did not reach the start of the log")
 }
 
 func TestTheSearchContinuesInLaterChecks(t *testing.T) {

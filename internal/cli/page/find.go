@@ -27,7 +27,7 @@ type timeSearch struct {
 func findTime(ctx context.Context, q *request) (any, error) {
 	t, err := time.Parse(time.RFC3339, q.form.Get("time"))
 	if err != nil {
-		return nil, fmt.Errorf("the time must have the form 2026-01-31T12:00:00Z, got %q", q.form.Get("time"))
+		return nil, fmt.Errorf("the time must have the format 2026-01-31T12:00:00Z, got %q", q.form.Get("time"))
 	}
 	stream, f := q.form.Get("stream"), q.finder()
 	if index.IsName(stream) {

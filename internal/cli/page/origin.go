@@ -26,7 +26,7 @@ func (h *handler) checkHost(r *http.Request) error {
 	if r.TLS != nil || strings.EqualFold(name, "localhost") || net.ParseIP(name) != nil || h.isListed(name) {
 		return nil
 	}
-	return fmt.Errorf("the Host header has the unknown name %[1]q: if it is yours, start eventstore page with --host %[1]q, "+
+	return fmt.Errorf("the Host header has the unknown name %[1]q: if you trust it, start eventstore page with --host %[1]q, "+
 		"or use an IP address", cut(name, maxHost))
 }
 
@@ -40,14 +40,14 @@ func (h *handler) checkOrigin(r *http.Request) error {
 	_, originHost, _ := strings.Cut(origin, "://")
 	switch name := hostName(originHost); {
 	case r.Header.Get(keyHeader) == "":
-		return fmt.Errorf("only the page itself may send this request: a proxy must pass on the header %s", keyHeader)
+		return fmt.Errorf("only the web UI itself may send this request: a proxy must forward the %s header", keyHeader)
 	case site == "same-origin", site == "" && (origin == "" || originHost == r.Host || h.isListed(name)):
 		return nil
 	case site != "" || name == "":
-		return fmt.Errorf("only the page itself may send this request, and it comes from %q", cut(origin, maxHost))
+		return fmt.Errorf("only the web UI itself may send this request, but it came from %q", cut(origin, maxHost))
 	default:
 		return fmt.Errorf("the browser uses the address %q, but the Host header is %q: behind a proxy, start eventstore page "+
-			"with --host %q, or let the proxy pass on the Host header with its port",
+			"with --host %q, or make the proxy forward the Host header with its port",
 			cut(origin, maxHost), cut(r.Host, maxHost), cut(name, maxHost))
 	}
 }

@@ -29,7 +29,7 @@ func TestSignInBehindAProxy(t *testing.T) {
 		"unknown origin":       {"http://127.0.0.1:2180", "http://other.example:8080", "", `--host "other.example"`},
 		"address without port": {"http://192.0.2.1", "http://192.0.2.1:8080", "", `--host "192.0.2.1"`},
 		"longer name":          {"http://events.example", "http://events.example.org", "", `--host "events.example.org"`},
-		"other port":           {"http://events.example", "https://events.example:1", "same-site", "only the page itself"},
+		"other port":           {"http://events.example", "https://events.example:1", "same-site", "only the web UI itself"},
 	} {
 		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{Port: 2180})
 		r := httptest.NewRequestWithContext(ctx, http.MethodPost, c.url+"/api/sign-in", strings.NewReader("user=admin&password=changeit"))

@@ -1,8 +1,9 @@
-// Package page serves a web page that shows the status, streams, events and groups of a server. docs/reference/web-ui.md describes it.
+// Package page serves the web UI, which shows the status, streams, events and groups of a server. See
+// docs/reference/web-ui.md.
 //
-// The folder files has the HTML, CSS and JavaScript. The JavaScript calls the routes below /api/. Each of them makes a
-// bounded number of requests to the server, with the login of its session. Live views ask again each second, so that the
-// handler keeps nothing between requests but the sessions.
+// The files directory contains the HTML, CSS and JavaScript. The JavaScript calls the routes under /api/, each of which
+// makes a bounded number of requests to the server with the credentials of its session. Live views poll once a second,
+// so sessions are the only state that the handler keeps between requests.
 package page
 
 import (
@@ -20,17 +21,21 @@ import (
 	"github.com/goeventstore/eventstore/admin"
 )
 
-// Config says which server the page shows.
+// Config describes the server that the web UI shows.
 type Config struct {
-	// Server is the name of the server that the page shows in its head. It must have no password.
+	// Server is the server name shown in the header. It must not contain a password.
 	Server string
-	// Client returns a client that has no login of its own. It is called for each request. The handler does not close it.
+	// Client returns a client without credentials of its own. It is called for every request, and the handler does not
+	// close the client.
 	Client func(ctx context.Context) (*eventstore.Client, error)
-	// Admin returns a client for the HTTP API with this login, and with no other. user is empty without a login.
+	// Admin returns a client for the HTTP API that uses only the given credentials. user is empty for anonymous
+	// requests.
 	Admin func(ctx context.Context, user, password string) (*admin.Admin, error)
-	// AnyNode is Admin for a node that need not be the leader, so that the status can name the nodes without one. It may be nil.
+	// AnyNode is like Admin but may connect to any node, so that the status view can list the nodes of a cluster that
+	// has no leader. It may be nil.
 	AnyNode func(ctx context.Context, user, password string) (*admin.Admin, error)
-	// Hosts has the names that browsers may use without TLS, besides localhost and IP addresses, and those of proxies.
+	// Hosts lists the host names that browsers may use through a proxy or without TLS, in addition to localhost and IP
+	// addresses.
 	Hosts []string
 }
 
@@ -56,7 +61,7 @@ type handler struct {
 	anonymous chan struct{} // the same for those without a login
 }
 
-// New returns the handler of the page. It starts no goroutine.
+// New returns the handler of the web UI. It does not start any goroutines.
 func New(cfg Config) http.Handler {
 	h := &handler{cfg: cfg, mux: http.NewServeMux(), running: make(chan struct{}, maxRequests), anonymous: make(chan struct{}, maxAnonymous)}
 	static, _ := fs.Sub(files, "files") // the name is valid
@@ -135,7 +140,7 @@ func (h *handler) call(w http.ResponseWriter, r *http.Request, serve func(contex
 			case slots <- struct{}{}:
 				defer func() { <-slots }() //nolint:gocritic // the reply is in memory until it is written
 			case <-ctx.Done():
-				http.Error(w, "the page is busy: try again", http.StatusServiceUnavailable)
+				http.Error(w, "the web UI is busy: retry in a moment", http.StatusServiceUnavailable)
 				return
 			}
 		}

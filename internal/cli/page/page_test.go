@@ -284,7 +284,7 @@ func TestVisitorsWithoutALoginLeaveRoomForOthers(t *testing.T) {
 
 		v := &visitor{t: t, handler: h, key: noKey}
 		require.Empty(t, v.call("GET session").Problem)
-		require.Contains(t, v.signIn("", "").Message, "the user must have")
+		require.Contains(t, v.signIn("", "").Message, "the user name must be")
 		cookie, key := h.sessions.begin(login{user: "ada"})
 		v.cookie, v.key = &http.Cookie{Name: "eventstore-page-2180", Value: cookie}, key
 		require.Equal(t, "missing", v.call("GET groups").Problem)

@@ -66,7 +66,7 @@ func parked(ctx context.Context, q *request) (any, error) { return q.selectParke
 // checkAgreed returns an error unless n is the number of messages that the user has agreed to.
 func (q *request) checkAgreed(n int64, done string) error {
 	if agreed := q.form.Get("count"); strconv.FormatInt(n, 10) != agreed {
-		return fmt.Errorf("nothing was %s, because the number of parked messages is now %d and not %s: try again", done, n, agreed)
+		return fmt.Errorf("nothing was %s because the number of parked messages is now %d instead of %s: review them and retry", done, n, agreed)
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (h *handler) replay(ctx context.Context, q *request) (any, error) {
 		}
 	}
 	if !s.All {
-		return nil, fmt.Errorf("nothing was replayed, because servers before 20.6 can only replay all parked messages, "+
+		return nil, fmt.Errorf("nothing was replayed because servers before 20.6 can only replay all parked messages, "+
 			"and more than %d are parked", s.Count)
 	}
 	return struct{}{}, a.ReplayParked(ctx, stream, name)

@@ -72,12 +72,12 @@ func TestParkedMessagesUpToAChosenOne(t *testing.T) {
 
 			nobody := &visitor{t: t, handler: v.handler, key: noKey}
 			for _, route := range []string{"POST discard", "POST replay"} {
-				require.Contains(t, v.call(route, ofWorkers("last", "1", "count", "1")...).Message, "is now 2 and not 1")
+				require.Contains(t, v.call(route, ofWorkers("last", "1", "count", "1")...).Message, "is now 2 instead of 1")
 				require.Contains(t, v.call(route, ofWorkers("last", "-1", "count", "0")...).Message, `got "-1"`)
 				require.NotEmpty(t, nobody.call(route, ofWorkers("last", "1", "count", "2")...).Problem)
 			}
 			require.Empty(t, v.call("POST discard", ofWorkers("last", "0", "count", "1")...).Message)
-			require.Contains(t, v.call("POST discard", ofWorkers("last", "0", "count", "1")...).Message, "is now 0 and not 1")
+			require.Contains(t, v.call("POST discard", ofWorkers("last", "0", "count", "1")...).Message, "is now 0 instead of 1")
 			require.Equal(t, selection{Count: 2, Last: 2}, get[selection](v, "parked", ofWorkers("last", "2")...))
 			require.Empty(t, v.call("POST replay", ofWorkers("last", "2", "count", "2")...).Message)
 			v.requireDelivered(sub, 1, 2)

@@ -211,7 +211,7 @@ func position(ctx context.Context, q *request) (any, error) {
 func correlation(ctx context.Context, q *request) (any, error) {
 	id := q.form.Get("id")
 	if id == "" {
-		return nil, errors.New("the correlation id is empty")
+		return nil, errors.New("the correlation ID is empty")
 	}
 	found, searched, complete := []shownEvent{}, 0, true
 	for _, side := range []string{"after ", "at "} {

@@ -199,7 +199,7 @@ func TestReplayNeedsTheNumberThatTheUserSaw(t *testing.T) {
 	require.Equal(t, "no paper", v.call("GET events", "stream", g.ParkedStream).Events[0].Reason)
 
 	require.Equal(t, "denied", nobody.call("POST replay", "stream", stream, "name", name, "count", "1").Problem)
-	require.Contains(t, v.call("POST replay", "stream", stream, "name", name, "count", "2").Message, "is now 1 and not 2")
+	require.Contains(t, v.call("POST replay", "stream", stream, "name", name, "count", "2").Message, "is now 1 instead of 2")
 	require.Equal(t, "1", v.call("GET group", "stream", stream, "name", name).Parked)
 	require.Empty(t, v.call("POST replay", "stream", stream, "name", name, "count", "1").Message)
 	m, err := sub.Recv(t.Context())

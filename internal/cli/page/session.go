@@ -33,7 +33,7 @@ const (
 	maxLoginBytes = 255 // of a user's name and of a password, as in the TCP protocol
 )
 
-var errGuesses = errors.New("too many wrong passwords: wait a minute")
+var errGuesses = errors.New("too many failed sign-in attempts: wait a minute")
 
 // login is that of a user of the server. The zero value is anonymous.
 type login struct{ user, password string }
@@ -164,7 +164,7 @@ func (h *handler) session(_ context.Context, q *request) (any, error) {
 func (h *handler) signIn(ctx context.Context, q *request) (any, error) {
 	l := login{q.PostForm.Get("user"), q.PostForm.Get("password")}
 	if l.user == "" || len(l.user) > maxLoginBytes || len(l.password) > maxLoginBytes {
-		return nil, fmt.Errorf("the user must have 1 to %[1]d bytes, and the password at most %[1]d", maxLoginBytes)
+		return nil, fmt.Errorf("the user name must be 1 to %[1]d bytes long, and the password at most %[1]d", maxLoginBytes)
 	}
 	addr, _, _ := net.SplitHostPort(q.RemoteAddr)
 	if !h.sessions.guess(addr) {

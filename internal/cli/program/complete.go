@@ -17,11 +17,11 @@ const filesAnswer = "<files>"
 type Request struct {
 	Command *kong.Node
 	Value   *kong.Value       // of a flag or an argument
-	Prefix  string            // what is typed of it
+	Prefix  string            // the part that has been typed so far
 	Given   map[string]string // the flags and arguments before it, by their names
 }
 
-// Complete is CompleteNames for a program that completes only the values of flags.
+// Complete is like CompleteNames, for a program that completes only flag values.
 func Complete(parser *kong.Kong, args []string, values func(*kong.Flag) []string) bool {
 	return CompleteNames(parser, args, func(r Request) []string {
 		if r.Value.Flag == nil {
@@ -31,8 +31,8 @@ func Complete(parser *kong.Kong, args []string, values func(*kong.Flag) []string
 	})
 }
 
-// CompleteNames prints completions, one on each line, if args come from one of the scripts. It reports whether they do.
-// It knows commands, flags, enums and files, and calls names for all other values.
+// CompleteNames reports whether args come from one of the completion scripts, and if so prints the completions, one per
+// line. It completes commands, flags, enums and files itself, and calls names for all other values.
 //
 //	__complete-words WORD...     the words up to the cursor, without quotes
 //	__complete-bash LINE WORD    the line up to the cursor, and the end of it that bash replaces

@@ -7,24 +7,24 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// Completion is the command completion.
+// Completion implements the completion command.
 type Completion struct {
 	Program string `kong:"-"` // its name, which must be set before kong.New
-	Shell   string `arg:"" enum:"bash,zsh,fish" help:"bash, zsh or fish."`
+	Shell   string `arg:"" enum:"bash,zsh,fish" help:"Shell to print the script for: bash, zsh or fish."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (c *Completion) Help() string {
-	return c.named(`Add one of these lines to the file that your shell reads at its start:
+	return c.named(`Add one of these lines to your shell's startup file:
 
   eval "$(PROGRAM completion bash)"
   eval "$(PROGRAM completion zsh)"    # after compinit
   PROGRAM completion fish | source
 
-Or store the script where the shell looks for it:
+Or save the script where the shell looks for it:
 
   bash   ~/.local/share/bash-completion/completions/PROGRAM
-  zsh    _PROGRAM, in a folder of $fpath
+  zsh    _PROGRAM, in a directory on $fpath
   fish   ~/.config/fish/completions/PROGRAM.fish`)
 }
 

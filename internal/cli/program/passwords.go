@@ -17,9 +17,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
-// Passwords keeps the passwords of a command line and of variables out of messages. The client never quotes the password
-// of a target. But any code can quote a target that was given as something else, such as a file or a stream, and also a
-// part of it. The zero value knows no passwords.
+// Passwords keeps passwords from the command line and the environment out of messages. The client never quotes the
+// password of a connection string, but any code might quote all or part of a connection string that was passed as
+// something else, such as a file or stream name. The zero value knows no passwords.
 type Passwords struct {
 	misplaced []string // in lower case, and also as messages escape them
 	targets   []string // those that were given as targets
@@ -28,7 +28,7 @@ type Passwords struct {
 // ownVariable matches the names of the variables that the programs read.
 var ownVariable = regexp.MustCompile(`^(GOEVENTSTORE_(URL|PASSWORD)$|CHIEF_|COS_|LOG_|OTEL_EXPORTER_)`)
 
-// FindPasswords looks for passwords in the arguments and the variables of a program. parsed may be nil.
+// FindPasswords looks for passwords in the arguments and environment variables of a program. parsed may be nil.
 func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	values := slices.Clone(args)
 	inPlace := func(value string) { // its password is often a word such as admin, which messages must keep
@@ -53,7 +53,7 @@ func FindPasswords(parsed *kong.Context, args, environ []string) (p Passwords) {
 	if parsed != nil {
 		for _, step := range parsed.Path {
 			switch {
-			case step.Flag != nil && step.Flag.PlaceHolder == "TARGET", step.Positional != nil && step.Positional.Name == "target":
+			case IsConnectionFlag(step.Flag), step.Positional != nil && step.Positional.Name == ConnectionArgument:
 				p.targets = append(p.targets, parsed.Value(step).String())
 			case step.Flag != nil && step.Flag.PlaceHolder == "URL" && hasClearLogin(parsed.Value(step).String()):
 				inPlace(parsed.Value(step).String())
@@ -168,7 +168,7 @@ func (p Passwords) hide(message string) string {
 
 func isWordByte(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c >= 0x80 }
 
-// Writer returns a writer for logs. Each write must have whole messages.
+// Writer wraps w so that it hides passwords, for use in logs. Each write must consist of complete messages.
 func (p Passwords) Writer(w io.Writer) io.Writer {
 	if len(p.misplaced) == 0 {
 		return w
@@ -195,12 +195,13 @@ var (
 	plainWord  = regexp.MustCompile(`^[a-z]+$`)
 )
 
-// IsPlainWord reports whether a name that was not found is one word in lower case. Messages quote no other such name,
-// because it is more likely a password in the wrong place.
+// IsPlainWord reports whether name is a single lowercase word. Messages quote an unknown name only if it is, because
+// anything else is more likely to be a misplaced password.
 func IsPlainWord(name string) bool { return plainWord.MatchString(name) }
 
-// CheckCommandLine returns the error of the parser in a form that does not quote a stray argument, which may be a
-// password. It also refuses a target as a folder, which would get the password into its name. parsed may be nil.
+// CheckCommandLine rewrites the parser's error so that it does not quote a stray argument, which may be a password. It
+// also rejects a connection string that was passed as a directory, because the password would end up in the directory's
+// name. parsed may be nil.
 func CheckCommandLine(parsed *kong.Context, err error) error {
 	if parsed == nil {
 		return err
@@ -208,7 +209,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	if err == nil {
 		for _, flag := range parsed.Flags() {
 			if value := flag.Target.String(); flag.PlaceHolder == "DIR" && strings.Contains(value, "://") && secure.FindPassword(value) != "" {
-				return fmt.Errorf("--%s must be a folder, and not a URL: a target must follow --connect", flag.Name)
+				return fmt.Errorf("--%s must be a directory, not a URL: pass a connection string with --connect", flag.Name)
 			}
 		}
 		return nil
@@ -220,7 +221,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	}
 	text := err.Error()
 	stray, unexpected := strings.CutPrefix(text, "unexpected argument ")
-	hasLogin := slices.ContainsFunc(parsed.Flags(), func(f *kong.Flag) bool { return f.PlaceHolder == "TARGET" })
+	hasLogin := slices.ContainsFunc(parsed.Flags(), IsConnectionFlag)
 	switch {
 	case suggestion.MatchString(text): // it is almost the name of a command or a flag
 		return err
@@ -229,7 +230,7 @@ func CheckCommandLine(parsed *kong.Context, err error) error {
 	case unexpected && len(command.Children) > 0:
 		return fmt.Errorf("unknown command, %s: see %s --help", hidden, command.FullPath())
 	case unexpected && (hasLogin || len(command.Positional) > 0 || !IsPlainWord(stray)):
-		return errors.New("unexpected argument, " + hidden + ": want " + command.Summary() + ". Put quotes around a value with blanks")
+		return errors.New("unexpected argument, " + hidden + ": the usage is " + command.Summary() + ". Quote any value that contains spaces")
 	}
 	return err
 }

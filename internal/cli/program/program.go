@@ -1,10 +1,13 @@
-// Package program has what the programs eventstore and chief share.
+// Package program contains what the eventstore and chief commands share: version information, shell completion, and the
+// redaction of passwords in messages.
 package program
 
 import (
 	"cmp"
 	"runtime/debug"
 	"strings"
+
+	"github.com/alecthomas/kong"
 )
 
 // release is the version of a program that GoReleaser has built. The linker sets it.
@@ -23,8 +26,17 @@ func Version() (version, commit string) {
 	return cmp.Or(release, version, "(devel)"), commit
 }
 
-// IsMisplacedTarget reports whether the parser of the command line has refused an argument that looks like a target.
-// Such an error quotes the target, so the program replaces it with its own advice.
+// IsMisplacedTarget reports whether the command-line parser rejected an argument that looks like a connection string.
+// Such an error quotes the string, including any password, so the caller replaces it with its own advice.
 func IsMisplacedTarget(err error) bool {
 	return err != nil && strings.HasPrefix(err.Error(), "unexpected argument") && strings.Contains(err.Error(), "://")
+}
+
+// ConnectionArgument is the name of a positional argument that takes a connection string.
+const ConnectionArgument = "connection"
+
+// IsConnectionFlag reports whether a flag takes a connection string, which its placeholder indicates. Password redaction
+// and shell completion depend on this. flag may be nil.
+func IsConnectionFlag(flag *kong.Flag) bool {
+	return flag != nil && (flag.PlaceHolder == "CONNECTION" || flag.PlaceHolder == "TARGET")
 }

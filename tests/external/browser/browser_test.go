@@ -26,7 +26,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-var shots = flag.String("shots", "", "folder for a picture of each step")
+var shots = flag.String("shots", "", "directory for a screenshot of each step")
 
 // site is a server with its page. page.js gets the exported fields.
 type site struct {

@@ -1,9 +1,9 @@
-// Package browser tests the web page of internal/cli/page in a browser. It has only tests.
+// Package browser tests the web UI of internal/cli/page in a browser. It contains only tests.
 //
-// They need the programs chromium, node and npm. Without them they are skipped, or fail in CI. page.js has the steps. It
-// controls Chromium with the npm package playwright-core, which downloads no browser.
+// They require chromium, node and npm, and without them are skipped locally and fail in CI. The steps are in page.js, which
+// drives Chromium with the playwright-core npm package, so that no browser is downloaded.
 //
-// To save a picture of each step, such as docs/reference/web-ui.png:
+// To save a screenshot of each step, such as docs/reference/web-ui.png:
 //
-//	go test ./tests/external/browser -shots FOLDER
+//	go test ./tests/external/browser -shots DIR
 package browser

@@ -80,15 +80,15 @@ async function events({device, site, page, text, see, go, open, press, click, lo
   await page.goto(`${site.Page}/#stream?name=salary-1`);
   await see('Sign in');
   await look('sign-in');
-  await signIn('guest', 'welcome', 'The user guest may not see this.');
+  await signIn('guest', 'welcome', 'The user guest is not allowed to see this.');
   assert.doesNotMatch(await text(), /Raised|secret/);
-  await open('all', 'The user guest may not see this.');
+  await open('all', 'The user guest is not allowed to see this.');
   await open('correlation?id=checkout-7f3a&stream=order-1042&at=0', 'only the events of order-1042');
-  await open('streams', 'You may not read $all');
+  await open('streams', 'You are not allowed to read $all');
   await page.fill('input', 'meter-1');
   await see('The first stream has exactly this name.');
   await page.fill('input', '');
-  await go(() => click('Sign out'), 'Use your login');
+  await go(() => click('Sign out'), 'Use your credentials');
   await signIn('admin', 'changeit', 'salary-1');
   await look('streams');
 
@@ -202,19 +202,19 @@ async function jumps({device, page, texts, see, open, enter, look}) {
 
 async function lookups({device, text, texts, see, go, open, press, click, enter, look}) {
   await go(() => click('Correlation'), '$correlationId');
-  await enter('input', 'checkout-7f3a', '3 events, the oldest first. Searched all');
+  await enter('input', 'checkout-7f3a', '3 events, oldest first. Searched all');
   assert.deepEqual(await texts('.type'), ['OrderPlaced', 'PaymentReceived', 'InvoiceRequested']);
   assert.equal((await text()).includes('Read all of $bc-checkout-7f3a'), device === 'phone', 'only the newer server has the projection');
   await look('lookup');
-  await enter('input', 'no such id', 'No event with this id was found.');
-  await enter('input', 'reading', '50 events, the oldest first. Searched the last');
+  await enter('input', 'no such id', 'No event with this ID was found.');
+  await enter('input', 'reading', '50 events, oldest first. Searched the last');
   assert.match(await text(), /back to .*UTC/);
   await press('Search further back');
-  await see('60 events, the oldest first.');
+  await see('60 events, oldest first.');
   assert.match((await texts('.place'))[0], /#0$/);
 
   await open('stream?name=meter-1', 'This stream has no metadata.');
-  await open('stream?name=salary-1', 'keeps the last 100 events · keeps events for 30 d · has an access list');
+  await open('stream?name=salary-1', 'keeps the last 100 events · keeps events for 30 d · has an ACL');
   await press('Metadata');
   await see('"$r": "$admins"');
   await look('metadata');
@@ -276,7 +276,7 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   await press('Discard this message…');
   await see('The others stay parked.');
   await press('Discard 1 message');
-  await see('4 messages, the oldest first.');
+  await see('4 messages, oldest first.');
   await click('#2');
   await see('Replay up to here…');
   assert.doesNotMatch(await text(), /this message…/);
@@ -284,11 +284,11 @@ async function groups({device, page, text, texts, until, see, go, open, press, c
   await see('Replay 2 messages?');
   await look('question');
   await press('Replay 2 messages');
-  await see(device === 'phone' ? '2 messages, the oldest first.' : 'servers before 20.6 can only replay all');
+  await see(device === 'phone' ? '2 messages, oldest first.' : 'servers before 20.6 can only replay all');
   await click('Replay all…');
-  await see('These are all parked messages.');
+  await see('This includes every parked message.');
   await press(`Replay ${device === 'phone' ? 2 : 4} messages`);
-  await see('No message is parked.');
+  await see('There are no parked messages.');
   await look('replayed');
 
   if (device === 'phone') {
@@ -304,7 +304,7 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   await see('Sign in to check more.');
   assert.match(await text(), /Not checked/);
   await look('status-anonymous');
-  await go(() => press('Sign in'), 'Use your login');
+  await go(() => press('Sign in'), 'Use your credentials');
   await signIn('admin', 'changeit', '5 problems');
   const [names, verdicts] = [await texts('.problems h3'), await texts('.verdict.bad')];
   assert.deepEqual(names.map((name, i) => `${name.split(' on ')[0]}: ${verdicts[i]}`), site.Problems.map(p => `${p.Kind} ${p.Name}: ${p.Verdict}`));
@@ -330,7 +330,7 @@ async function proxies({site, page, see, go, click, signIn, look}) {
   await page.goto(`${site.Proxy}#streams`);
   await see('Sign in');
   await signIn('admin', 'changeit', 'salary-1');
-  await go(() => click('Sign out'), 'Use your login');
+  await go(() => click('Sign out'), 'Use your credentials');
   await page.goto(`${site.UnknownProxy}#streams`);
   await see('Sign in');
   await page.fill('[name=user]', 'admin');

@@ -67,7 +67,7 @@ class Server:
         if not self.faults_url:
             raise Error(f"fault {route}: start the server with faults=True")
         if not route.startswith("/"):
-            raise Error(f"fault {route}: a route begins with /")
+            raise Error(f"fault {route}: a route must start with /")
         if self._process.poll() is not None:  # its port may have a new owner
             raise Error(f"fault {route}: the server has stopped")
         # Unlike urllib, http.client never uses a proxy.
@@ -114,7 +114,7 @@ def start(
 ) -> Server:
     """Start a server and return when it is ready. It exits with this process at the latest.
 
-    All arguments but timeout, the time limit of the start in seconds, are flags of "eventstore dev".
+    timeout limits the startup time, in seconds. The other arguments correspond to flags of "eventstore dev".
     Raises Error with the program's message if the start fails.
     """
     values = dict(cluster=cluster, dialect=dialect, db=db and os.fspath(db), port=port, faults_port=faults_port)

@@ -1,4 +1,4 @@
-"""The command eventstore."""
+"""The eventstore command."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""The fixture eventstore. pytest loads this module through an entry point."""
+"""The eventstore fixture. pytest loads this module through an entry point."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from . import Server, start
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "eventstore(**options): arguments of goeventstore.start for the fixture eventstore"
+        "markers", "eventstore(**options): arguments of goeventstore.start for the eventstore fixture"
     )
 
 

@@ -17,11 +17,11 @@ export const setSessionKey = key => key ? localStorage.setItem(keyName, key) : l
 async function call(route, options) {
   const key = sessionKey();
   const reply = await fetch('api/' + route, {...options, headers: {'Eventstore-Page-Key': key ?? 'none'}}).catch(error => {
-    throw options.signal?.aborted ? error : new Problem('failed', 'The program that serves this page does not reply.');
+    throw options.signal?.aborted ? error : new Problem('failed', 'The web UI server is not responding.');
   });
   if (!reply.ok) {
     const isText = reply.headers.get('Content-Type')?.startsWith('text/plain'); // a proxy sends a page of HTML
-    throw new Problem('failed', isText ? await reply.text() : `A proxy has replied with the status ${reply.status}.`);
+    throw new Problem('failed', isText ? await reply.text() : `A proxy responded with status ${reply.status}.`);
   }
   if (reply.headers.get('Content-Type') !== 'application/json') return reply.blob();
   const result = await reply.json();
@@ -54,7 +54,7 @@ export async function repeat(pause, signal, status, step) {
     } catch (error) {
       if (signal.aborted) return;
       if (['login', 'denied', 'deleted'].includes(error.kind)) return reload();
-      fill(status, `Not up to date: ${error.message}`);
+      fill(status, `Could not refresh: ${error.message}`);
     }
   }
 }

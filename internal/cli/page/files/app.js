@@ -17,11 +17,11 @@ function signInForm(reason) {
     try {
       setSessionKey((await post('sign-in', Object.fromEntries(new FormData(event.target)))).key);
       await get('session', {}).catch(error => {
-        throw error.kind !== 'login' ? error : new Problem('failed', 'The cookie of the session has not arrived. Allow cookies for this page, also in a proxy.');
+        throw error.kind !== 'login' ? error : new Problem('failed', 'The session cookie did not reach the server. Allow cookies for this site, and make sure that any proxy forwards them.');
       });
       reload();
     } catch (error) {
-      fill(status, error.kind === 'login' ? 'The user or the password is wrong.' : error.message);
+      fill(status, error.kind === 'login' ? 'Incorrect user name or password.' : error.message);
     }
   };
   return h('form.card.sign-in', {submit}, h('h1', null, 'Sign in'), h('p.muted', null, reason),
@@ -32,7 +32,7 @@ function signInForm(reason) {
 
 function signIn() {
   leaving.abort();
-  show(signInForm('Use your login of the server.'));
+  show(signInForm('Use your credentials for the server.'));
 }
 
 function showAccount(user) {
@@ -49,13 +49,13 @@ function failure(error, user) {
   switch (error.kind) {
     case 'login':
       showAccount('');
-      return signInForm(user === '' ? 'Use your login of the server.' : 'Your session has ended.');
+      return signInForm(user === '' ? 'Use your credentials for the server.' : 'Your session has ended.');
     case 'denied':
-      return user ? [heading('', 'No access'), note(`The user ${user} may not see this.`)] : signInForm('Use your login of the server.');
+      return user ? [heading('', 'Access denied'), note(`The user ${user} is not allowed to see this.`)] : signInForm('Use your credentials for the server.');
     case 'deleted':
-      return [heading('', 'Deleted'), note('This stream is deleted for ever.')];
+      return [heading('', 'Deleted'), note('This stream has been permanently deleted.')];
   }
-  return [heading('', error.kind === 'missing' ? 'Not found' : 'That did not work'), note(error.message), h('button', {click: reload}, 'Try again')];
+  return [heading('', error.kind === 'missing' ? 'Not found' : 'Request failed'), note(error.message), h('button', {click: reload}, 'Retry')];
 }
 
 function show(content) {
@@ -79,7 +79,7 @@ async function route() {
     const session = await get('session', {}, signal);
     fill(document.getElementById('server'), session.server);
     showAccount(user = session.user);
-    if (!views.has(name)) throw new Problem('missing', `The page has no view ${name}.`);
+    if (!views.has(name)) throw new Problem('missing', `There is no view named ${name}.`);
     content = await views.get(name)(Object.fromEntries(new URLSearchParams(search)), signal, text => fill(main, note(text)));
   } catch (error) {
     if (!signal.aborted) content = failure(error, user);

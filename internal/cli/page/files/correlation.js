@@ -9,15 +9,15 @@ const maxFound = 1000; // after so many events, a lookup offers no further searc
 
 export async function correlation(params, signal, progress) {
   const {id, at} = params;
-  const input = textbox({value: id, required: true, 'aria-label': 'Correlation id', placeholder: 'Correlation id'});
+  const input = textbox({value: id, required: true, 'aria-label': 'Correlation ID', placeholder: 'Correlation ID'});
   const submit = event => {
     event.preventDefault();
     location.hash = url('correlation', {id: input.value.trim()});
   };
   return [
-    id ? heading('Correlation id', id) : heading('', 'Correlation'),
+    id ? heading('Correlation ID', id) : heading('', 'Correlation'),
     h('form.filters.single', {submit}, input, h('button', null, 'Look up')),
-    !id ? note('Finds the events whose metadata has this value as $correlationId.') : await (at ? around : lookUp)(params, signal, progress),
+    !id ? note('Find the events whose metadata has this value as $correlationId.') : await (at ? around : lookUp)(params, signal, progress),
   ];
 }
 
@@ -26,14 +26,14 @@ async function around({id, stream, at}, signal, progress) {
   let limited;
   if (stream !== '$all') {
     const found = await findPosition(stream, at, signal, progress).catch(unless('denied'));
-    if (found.denied) limited = note('You may not read $all, so these are only the events of ', streamLink(stream), '.');
+    if (found.denied) limited = note('You are not allowed to read $all, so this list has only the events of ', streamLink(stream), '.');
     else history.replaceState(null, '', url('correlation', {id, stream: stream = '$all', at: at = found}));
   }
   const {events, searched, complete} = await get('correlation', {id, stream, at}, signal);
   return [
     limited, rows(stream, events),
-    h('p.foot', null, `${count(events.length, 'event')} among ${complete ? 'all' : 'the nearest'} ${number(searched)}, the oldest first. `,
-      (limited || !complete) && link('Look up the id on the whole server.', 'correlation', {id})),
+    h('p.foot', null, `${count(events.length, 'event')} among ${complete ? 'all' : 'the nearest'} ${number(searched)}, oldest first. `,
+      (limited || !complete) && link('Search the whole server for this ID.', 'correlation', {id})),
   ];
 }
 
@@ -58,8 +58,8 @@ async function lookUp({id}, signal) {
     const found = [...log.events.map(e => row('$all', e)), ...links.events.filter(e => !inLog.has(name(e))).map(e => row(links.stream, e))];
     const further = () => search().then(() => fill(status), error => signal.aborted || fill(status, error.message));
     refill(result,
-      found.length > 0 ? h('div.card.events', null, found.reverse()) : note(log.denied && links.denied ? 'Nothing could be searched.' : 'No event with this id was found.'),
-      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, the oldest first. `, extent(log, links)),
+      found.length > 0 ? h('div.card.events', null, found.reverse()) : note(log.denied && links.denied ? 'Nothing could be searched.' : 'No event with this ID was found.'),
+      h('p.foot', {role: 'status'}, found.length > 0 && `${count(found.length, 'event')}, oldest first. `, extent(log, links)),
       !(log.end && links.end) && found.length < maxFound && h('nav.pages', null, h('button', {click: further}, 'Search further back')));
   };
   await search();
@@ -68,10 +68,10 @@ async function lookUp({id}, signal) {
 
 // extent says how far a lookup has looked.
 function extent(log, links) {
-  const searched = log.denied ? 'You may not search $all.'
+  const searched = log.denied ? 'You are not allowed to search $all.'
     : log.end ? `Searched all ${count(log.searched, 'event')}.`
       : [`Searched the last ${count(log.searched, 'event')}, back to `, time(log.reached), '.'];
-  if (links.denied) return [searched, ` You may not read ${links.stream}.`];
+  if (links.denied) return [searched, ` You are not allowed to read ${links.stream}.`];
   if (links.events.length > 0) return [searched, links.end ? ' Read all of ' : ' Read the newest events of ', streamLink(links.stream), '.'];
-  return [searched, (log.denied || !log.end) && ` There is no stream ${links.stream}, which the projection $by_correlation_id would write.`];
+  return [searched, (log.denied || !log.end) && ` There is no stream ${links.stream}, which the $by_correlation_id projection would write.`];
 }

@@ -68,7 +68,7 @@ export function size(bytes) {
 // lag shows the lag of a group, a projection or a listener: 510, or 510+ or 510 to 900 if it is a lower bound.
 export function lag({lag, lagIsLowerBound, lagAtMost}) {
   if (!lagIsLowerBound) return lag && number(lag);
-  return h('span.bound', {title: `At least ${count(lag, 'event')}. The exact number is not known.`}, number(lag), lagAtMost ? ` to ${number(lagAtMost)}` : '+');
+  return h('span.bound', {title: `At least ${count(lag, 'event')}. The exact number is unknown.`}, number(lag), lagAtMost ? ` to ${number(lagAtMost)}` : '+');
 }
 
 export const parkedCount = n => n ? h(n === '0' ? 'span' : 'span.warn', null, number(n)) : '?';

@@ -49,7 +49,7 @@ export function fields(stream, e) {
   const inAll = stream === '$all';
   return h('div.fields', null,
     h('div', null,
-      e.target && !inAll && note('The target of this link is deleted, or you may not read it.'),
+      e.target && !inAll && note('The target of this link has been deleted, or you are not allowed to read it.'),
       part(stream, e, 'data', 'Data'), e.metadata.size > 0 && part(stream, e, 'metadata', 'Metadata')),
     h('dl', null,
       field('Stream', streamLink(e.stream)),
@@ -57,9 +57,9 @@ export function fields(stream, e) {
       inAll && field('Position', e.at),
       e.link && field('Link', eventLink(e.link)),
       e.target && field('Target', eventLink(e.target)),
-      e.correlation && field('Correlation id',
+      e.correlation && field('Correlation ID',
         link(e.correlation, 'correlation', {id: e.correlation, ...inAll ? {stream, at: e.at} : {stream: e.stream, at: e.number}})),
-      field('Event id', e.id),
+      field('Event ID', e.id),
       field('Created', time(e.created), h('br'), e.created)));
 }
 

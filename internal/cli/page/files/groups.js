@@ -54,7 +54,7 @@ export async function groups(_, signal) {
           link(g.name, 'group', {stream: g.stream, name: g.name}), g.stream,
           lag(g), age(g.oldestWaiting, Date.now()), rateText(record(g).at(-1).rate), g.consumers, parkedCount(g.parked),
         ])),
-      groups.length > maxGroups && h('p.foot', null, `The first ${maxGroups} of ${count(groups.length, 'group')} are shown.`));
+      groups.length > maxGroups && h('p.foot', null, `Showing the first ${maxGroups} of ${count(groups.length, 'group')}.`));
   };
   await update();
   repeat(5000, signal, status, update);
@@ -78,7 +78,7 @@ function consumers({consumers, connections = []}) {
     h('h2.part', null, 'Consumers'),
     consumers === 0 ? note('No consumer is connected.') : table(['Address', 'User', ' In flight', ' Free slots', ' Deliveries'],
       connections.map(c => [c.from, c.user, number(c.inFlight), number(c.slots), number(c.processed)])),
-    connections.length < consumers && h('p.foot', null, `${number(connections.length)} of ${count(consumers, 'consumer')} are shown.`),
+    connections.length < consumers && h('p.foot', null, `Showing ${number(connections.length)} of ${count(consumers, 'consumer')}.`),
   ];
 }
 

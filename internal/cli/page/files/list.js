@@ -28,7 +28,7 @@ export async function eventPage({stream, view, own, filter}, params, signal, pro
   const foot = h('div');
   const showFoot = () => {
     const step = (text, enabled, to) => h('a.button', {href: enabled ? url(view, {...own, ...to}) : undefined}, text);
-    const empty = page.end ? 'No events.' : `No match among ${count(page.searched, 'event')}. Go on to search further.`;
+    const empty = page.end ? 'No events.' : `No match among ${count(page.searched, 'event')}. Continue to the next page to search further.`;
     fill(foot,
       !page.list.querySelector('details') && (page.missing ? missing(filter.prefix || stream) : note(empty)),
       !page.missing && h('nav.pages', {'aria-label': 'Pages'},
@@ -116,8 +116,8 @@ function follow(page, read, home, signal, changed) {
 
 function missing(stream) {
   if (isIndex(stream)) return note('The server has no index with this name, or the index is stopped.');
-  if (!stream.startsWith('$ce-')) return note('This stream does not exist, or is deleted. New events appear here.');
-  return note('This category has no events, or the server does not run the projection $by_category. ',
+  if (!stream.startsWith('$ce-')) return note('This stream does not exist, or has been deleted. New events will appear here.');
+  return note('This category has no events, or the server is not running the $by_category projection. ',
     link('Search all events for it.', 'all', {prefix: stream.slice(4) + '-'}), ' ',
-    link('From 25.1 on, open its index.', 'stream', {name: '$idx-ce-' + stream.slice(4)}));
+    link('On 25.1 or later, open its index.', 'stream', {name: '$idx-ce-' + stream.slice(4)}));
 }

@@ -5,14 +5,14 @@ import {row} from './event.js';
 import {time} from './time.js';
 
 const actions = {
-  replay: {verb: 'Replay', style: 'primary', done: 'The server replays', effect: (name, them) => `The consumers of ${name} get ${them} again.`},
-  discard: {verb: 'Discard', style: 'danger', done: 'Discarded', effect: (name, them) => `The consumers of ${name} will not get ${them} again. No event is deleted.`},
+  replay: {verb: 'Replay', style: 'primary', done: 'Replaying', effect: (name, them) => `The consumers of ${name} will receive ${them} again.`},
+  discard: {verb: 'Discard', style: 'danger', done: 'Discarded', effect: (name, them) => `The consumers of ${name} will not receive ${them} again. No events are deleted.`},
 };
 
 // scope says which messages a selection has.
 function scope({count, all}) {
   if (count === '1') return all ? 'This is the only parked message.' : 'This is the oldest parked message. The others stay parked.';
-  return all ? 'These are all parked messages.' : 'These are the chosen message and all that were parked before it, for any reason.';
+  return all ? 'This includes every parked message.' : 'This includes the selected message and all that were parked before it, whatever the reason.';
 }
 
 // ask shows a question, and resolves to whether the user agrees.
@@ -55,7 +55,7 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
       shown = undefined;
       await changed();
     } catch (error) {
-      fill(outcome, error.kind === 'denied' ? `You may not ${route} the messages of this group.` : error.message);
+      fill(outcome, error.kind === 'denied' ? `You are not allowed to ${route} the messages of this group.` : error.message);
     }
     outcome.focus();
   }
@@ -75,13 +75,13 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
     ]);
     if (shown && content.querySelector('[open]')) return;
     [shown, replayAll.hidden, discardAll.hidden] = [present, !Number(g.parked), !page.events];
-    if (g.parked === '0') return fill(content, note('No message is parked.'));
+    if (g.parked === '0') return fill(content, note('There are no parked messages.'));
     const to = (text, from) => link(text, 'group', {stream, name, from});
     refill(content,
       reasons?.length > 0 && reasonTable(reasons, g.parked, page.events && to),
-      !page.events ? note(g.parked && `${count(g.parked, 'message')}. `, 'You may not read the parked messages.') : [
+      !page.events ? note(g.parked && `${count(g.parked, 'message')}. `, 'You are not allowed to read the parked messages.') : [
         h('div.card.events', null, page.events.map((e, i) => row(g.parkedStream, e, tools(e, from === 'start' && i === 0)))),
-        h('p.foot', null, page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, the oldest first. `,
+        h('p.foot', null, page.events.length < g.parked && `${number(page.events.length)} of `, `${count(g.parked, 'message')}, oldest first. `,
           'Open one to replay or discard the messages up to it. ', from !== 'start' && [to('Show the oldest.'), ' '], !page.end && to('Show later ones.', page.next)),
       ]);
     if (from !== 'start') content.querySelector('details')?.classList.add('target');
@@ -93,9 +93,9 @@ export function parkedPart({stream, name, from = 'start'}, signal, changed) {
 // reasonTable links each reason to its oldest message, if to is given.
 function reasonTable(reasons, total, to) {
   const counted = reasons.reduce((sum, r) => sum + Number(r.count), 0);
-  const text = r => r.reason || 'No reason was given';
+  const text = r => r.reason || 'No reason given';
   return h('div.reasons', null,
     table(['Reason', ' Messages', ' First parked', ' Last parked'],
       reasons.map(r => [to && r.first >= 0 ? to(text(r), `at ${r.first}`) : text(r), number(r.count), time(r.firstParked), time(r.lastParked)])),
-    counted < total && h('p.foot', null, `These are the reasons of ${number(counted)} of the ${count(total, 'message')}.`));
+    counted < total && h('p.foot', null, `These reasons cover ${number(counted)} of the ${count(total, 'message')}.`));
 }

@@ -42,7 +42,7 @@ function summary({problems, notes, incomplete, total, time: now}) {
   const title = problems > 0 ? count(problems, 'problem') : !incomplete ? 'No problems found' : total > 0 ? 'The check is incomplete' : 'Nothing could be checked';
   return h(`div.summary.${style}`, null,
     h('div', null, h('h2', null, title), h('p', null, 'Checked at ', time(now), '.',
-      isAnonymous ? ' Sign in to check more.' : notes.length > 0 && ' See below what was not checked.')),
+      isAnonymous ? ' Sign in to check more.' : notes.length > 0 && ' See below for what was not checked.')),
     isAnonymous && h('button.primary', {click: () => dispatchEvent(new Event('sign-in'))}, 'Sign in'));
 }
 
@@ -55,7 +55,7 @@ function content(report) {
     notes.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))],
     others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
     others.map(([kind, some]) => section(kind, some, now)),
-    items.length < total && h('p.foot', null, `The first ${number(items.length)} of ${number(total)} are shown. The command eventstore status lists all.`),
+    items.length < total && h('p.foot', null, `Showing the first ${number(items.length)} of ${number(total)}. Run eventstore status to list them all.`),
   ];
 }
 

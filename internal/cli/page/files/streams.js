@@ -24,15 +24,15 @@ export async function streams(params, signal) {
     const matches = recent?.streams.filter(s => (withSystem || !s.stream.startsWith('$')) && s.stream.toLowerCase().includes(text)) ?? [];
     const found = exact.stream ? [exact, ...matches.filter(s => s.stream !== exact.stream)] : matches;
     refill(result,
-      exact.deleted && note('The stream with this name is permanently deleted.'),
-      exact.denied && note('You may not read a stream with this name.'),
+      exact.deleted && note('The stream with this name has been permanently deleted.'),
+      exact.denied && note('You are not allowed to read a stream with this name.'),
       exact.error && h('p.error', null, exact.error),
       found.length > 0 && table(['Stream', 'Last event', ' Last number', ' Written'],
         found.slice(0, maxStreams).map(s => [streamLink(s.stream), s.type, s.number >= 0 && s.number, time(s.created)])),
       h('p.foot', {role: 'status'},
         exact.stream && 'The first stream has exactly this name. ', exact.missing && 'No stream has exactly this name. ',
-        recent ? `${count(matches.length, 'stream')} in the last ${count(recent.searched, 'event')}. ` : 'You may not read $all, so there is no list. ',
-        found.length > maxStreams && `The first ${maxStreams} are shown. `, !search.value && 'The search finds any stream by its exact name.'));
+        recent ? `${count(matches.length, 'stream')} in the last ${count(recent.searched, 'event')}. ` : 'You are not allowed to read $all, so streams cannot be listed. ',
+        found.length > maxStreams && `Showing the first ${maxStreams}. `, !search.value && 'Enter an exact name to find any stream.'));
   };
   const lookUp = async () => {
     const name = search.value;
@@ -66,13 +66,13 @@ export async function streams(params, signal) {
 async function metadataOf(name, signal) {
   if (isIndex(name) || name.startsWith('$$')) return '';
   const m = await get('metadata', {stream: name}, signal).catch(unless('denied', 'deleted'));
-  if (!m.data || m.version === '-1') return h('p.foot.metadata', null, m.denied ? 'You may not read the metadata.' : 'This stream has no metadata.');
+  if (!m.data || m.version === '-1') return h('p.foot.metadata', null, m.denied ? 'You are not allowed to read the metadata.' : 'This stream has no metadata.');
   const effects = [
     m.invalid && 'invalid, so the server ignores it',
     m.deleted ? 'soft-deleted' : m.truncateBefore && `truncated before #${m.truncateBefore}`,
     m.maxCount && `keeps the last ${count(m.maxCount, 'event')}`,
     m.maxAge && `keeps events for ${duration(m.maxAge)}`,
-    m.hasACL && 'has an access list',
+    m.hasACL && 'has an ACL',
   ];
   return h('details.card.metadata', null,
     h('summary', null, h('strong', null, 'Metadata'), h(m.invalid ? 'span.warn' : 'span.muted', null, effects.filter(Boolean).join(' · '))),
