@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// ClusterServer is an embedded cluster. Its methods are safe for concurrent use. If a method cannot do what it
-// should, the test fails.
+// ClusterServer is an embedded cluster for a test. Its methods are safe for concurrent use, and fail the test instead
+// of returning errors.
 type ClusterServer struct {
 	*server.Cluster
 	tb        testing.TB
@@ -27,11 +27,12 @@ type ClusterServer struct {
 // readyTime is how long Ready, Leader and Elect wait.
 const readyTime = time.Minute
 
-// Cluster starts an embedded cluster, and returns when one node is the leader and the others follow it. This takes a
-// second or two, but no time in a bubble with InMemory. It never uses a real server. The cluster ends with
-// the test, after the clients that ClusterServer.Client has made. Clients connect to the nodes without a proxy.
+// Cluster starts an embedded cluster and returns once a leader is elected and the other nodes follow it. This takes a
+// second or two, or no real time in a synctest bubble with [InMemory]. Cluster never uses a real server, and clients
+// connect to the nodes without a proxy. The cluster is closed when the test ends, after the clients from
+// [ClusterServer.Client].
 //
-// The nodes have the numbers 0 to nodes-1. See server.Cluster.
+// The nodes are numbered from 0 to nodes-1. See [server.Cluster] for details.
 func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	tb.Helper()
 	cfg := config{network: loopback{}}
@@ -62,7 +63,7 @@ func Cluster(tb testing.TB, nodes int, opts ...Option) *ClusterServer {
 	return s
 }
 
-// Ready waits until one node is the leader, and all running nodes follow it and know each other.
+// Ready waits until there is a leader, and all running nodes follow it and know about each other.
 func (s *ClusterServer) Ready() {
 	s.tb.Helper()
 	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTime)
@@ -72,7 +73,7 @@ func (s *ClusterServer) Ready() {
 	}
 }
 
-// Leader returns the number of the leader. It waits until there is one.
+// Leader returns the number of the leader, waiting for an election if necessary.
 func (s *ClusterServer) Leader() int {
 	s.tb.Helper()
 	ticker := time.NewTicker(10 * time.Millisecond)
@@ -87,7 +88,7 @@ func (s *ClusterServer) Leader() int {
 	}
 }
 
-// Followers returns the numbers of the other running nodes.
+// Followers returns the numbers of all running nodes except the leader.
 func (s *ClusterServer) Followers() (followers []int) {
 	s.tb.Helper()
 	leader := s.Leader()
@@ -99,24 +100,23 @@ func (s *ClusterServer) Followers() (followers []int) {
 	return followers
 }
 
-// Kill ends a node as if its process was killed.
+// Kill stops a node as if its process had been killed.
 func (s *ClusterServer) Kill(id int) { s.reportError(s.Cluster.Kill(id)) }
 
-// Start starts a node that does not run.
+// Start restarts a node that is down.
 func (s *ClusterServer) Start(id int) { s.reportError(s.Cluster.Start(id)) }
 
-// Pause suspends a node until Resume is called, as SIGSTOP does with a process.
+// Pause suspends a node until [ClusterServer.Resume], as SIGSTOP suspends a process.
 func (s *ClusterServer) Pause(id int) { s.reportError(s.Cluster.Pause(id)) }
 
-// Resume ends a Pause.
+// Resume resumes a paused node.
 func (s *ClusterServer) Resume(id int) { s.reportError(s.Cluster.Resume(id)) }
 
-// Partition disconnects these nodes from the other nodes until Heal is called. Clients can still connect to all of
-// them.
+// Partition isolates the given nodes from the others until Heal is called. Clients can still reach every node.
 func (s *ClusterServer) Partition(ids ...int) { s.reportError(s.Cluster.Partition(ids...)) }
 
-// Elect makes a node the leader, and waits until the nodes that can reach it know that. The old leader becomes a
-// follower, and no confirmed write is lost. See server.Cluster.Elect.
+// Elect makes a node the leader and waits until the nodes that can reach it know so. The old leader becomes a follower,
+// and no acknowledged write is lost. See [server.Cluster.Elect].
 func (s *ClusterServer) Elect(id int) {
 	s.tb.Helper()
 	ctx, cancel := context.WithTimeout(s.tb.Context(), readyTime)
@@ -131,8 +131,7 @@ func (s *ClusterServer) reportError(err error) {
 	}
 }
 
-// URL returns the target of the cluster, which is found through the gossip of its nodes. It has the credentials of
-// the administrator.
+// URL returns a connection string that discovers the cluster through gossip. It includes the admin credentials.
 func (s *ClusterServer) URL() string {
 	_, seeds, _ := strings.Cut(s.Cluster.URL(), "://")
 	if s.overGRPC {
@@ -141,11 +140,13 @@ func (s *ClusterServer) URL() string {
 	return s.target("gossip", seeds)
 }
 
-// AdminURL is URL. It replaces the method of server.Cluster, whose target lacks the certificate of a cluster with TLS.
+// AdminURL returns the same as [ClusterServer.URL]. It overrides [server.Cluster.AdminURL], whose connection string
+// does not name the certificate of a cluster with TLS.
 func (s *ClusterServer) AdminURL() string { return s.URL() }
 
-// NodeURL returns the target of one node, with the same credentials. By default, a client of a follower moves to the
-// leader with its first read or write. To stay at the follower, use eventstore.WithRequireLeader(false).
+// NodeURL returns the connection string of one node, with the admin credentials. By default, a client that connects to
+// a follower is redirected to the leader on its first read or write. To stay on the follower, use
+// eventstore.WithRequireLeader(false).
 func (s *ClusterServer) NodeURL(id int) string {
 	s.tb.Helper()
 	if n := s.Nodes(); id < 0 || id >= n {
@@ -178,19 +179,19 @@ func (s *ClusterServer) target(scheme, host string) string {
 	return u.String()
 }
 
-// Dial connects to an address over the network of the cluster.
+// Dial connects to an address over the cluster's network.
 func (s *ClusterServer) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	return s.network.Dial(ctx, network, addr)
 }
 
-// Client returns a client that is connected to URL. It is closed when the test ends, before the cluster. The options
-// are applied after those that Client sets itself. If the client cannot connect, the test fails and ends.
+// Client returns a client that is connected to [ClusterServer.URL] and is closed when the test ends, before the
+// cluster. opts override the options that Client sets itself. If the client cannot connect, Client calls tb.Fatal.
 func (s *ClusterServer) Client(tb testing.TB, opts ...eventstore.Option) *eventstore.Client {
 	tb.Helper()
 	return connect(tb, s.Dial, s.URL(), opts)
 }
 
-// ClientOf returns a client that is connected to NodeURL(id). Otherwise it is like Client.
+// ClientOf is like [ClusterServer.Client], but connects to NodeURL(id).
 func (s *ClusterServer) ClientOf(tb testing.TB, id int, opts ...eventstore.Option) *eventstore.Client {
 	tb.Helper()
 	return connect(tb, s.Dial, s.NodeURL(id), opts)

@@ -1,28 +1,28 @@
-// Package eventstoretest starts a server for a test, and causes failures between the server and its clients.
+// Package eventstoretest starts a server for a test and injects faults between the server and its clients.
 //
 //	func TestOpening(t *testing.T) {
 //		srv := eventstoretest.Run(t)
 //		client := srv.Client(t)
 //		...
-//		srv.Cut() // the client connects again
+//		srv.Cut() // the client reconnects
 //	}
 //
-// By default this is the embedded server of package server. It runs in the process of the test, and ends with the
-// test. If the environment variable GOEVENTSTORE_TEST_TCP has the target of a real server, the test uses that one
-// instead. With a kurrentdb:// target the clients use gRPC.
+// By default, [Run] starts the embedded server of package [server] in the test's process and stops it when the test
+// ends. To run the same test against a real server, set the environment variable GOEVENTSTORE_TEST_TCP to its
+// connection string. With a kurrentdb:// connection string, the clients use gRPC.
 //
-// Two variables change every embedded server, whatever its options are. With GOEVENTSTORE_TEST_DISK=1 it stores its
-// events in a temporary folder instead of in memory. With GOEVENTSTORE_TEST_GRPC=26.1 or 23.10 the methods URL and Client
-// use gRPC, and a server without a dialect gets that one.
+// Two more variables apply to every embedded server, regardless of its options. GOEVENTSTORE_TEST_DISK=1 stores events
+// in a temporary directory instead of in memory. GOEVENTSTORE_TEST_GRPC=26.1 or 23.10 makes [Server.URL] and
+// [Server.Client] use gRPC, and sets the dialect of servers that do not choose one.
 //
 // # Faults
 //
-// The clients connect to the server through a proxy that knows the frames of the protocol. Server.Cut breaks all
-// connections. Server.Pause stops the traffic without closing connections. Server.Refuse refuses new connections
-// until Server.Accept. Server.SlowReads limits the bytes per second.
+// Clients connect through a proxy that understands the protocol's frames. [Server.Cut] resets all connections,
+// [Server.Pause] stalls traffic without closing them, [Server.Refuse] refuses new connections until [Server.Accept],
+// and [Server.SlowReads] limits the bandwidth.
 //
-// Server.Intercept calls a function for each frame. The function can lose, delay, repeat or replace the frame, reply to
-// it, or cut the connection before or after it:
+// [Server.Intercept] calls your function for each frame. The [Fault] that it returns can drop, delay, duplicate,
+// replace or answer the frame, or cut the connection before or after it:
 //
 //	// The server stores the events, but the client gets no reply.
 //	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
@@ -32,57 +32,58 @@
 //		return eventstoretest.Pass
 //	})
 //
-// The faults NotReady, TooBusy and NotAuthenticated are replies of a server that is starting, is overloaded, or
-// refuses the credentials.
+// [NotReady], [TooBusy] and [NotAuthenticated] answer like a server that is starting, is overloaded or rejects the
+// credentials.
 //
-// The proxy does not change the bytes of frames. It passes a frame to the functions only when it has received the
-// whole frame. The functions do not see a frame that the proxy has begun to forward before Intercept was called. They
-// also do not see bytes that are not a valid frame, or anything after such bytes on the same connection. When one
-// side closes its connection or resets it, the proxy does the same on the other side, after it has forwarded
-// everything that was sent before. Server.DirectURL connects without the proxy.
+// The proxy forwards frames byte for byte, and calls your function only once it has received a complete frame. The
+// function therefore does not see a frame that was partly forwarded before Intercept was called. Nor does it see bytes
+// that are not a valid frame, or anything that follows them on the same connection. When one side closes or resets its
+// connection, the proxy forwards what was already sent and then does the same to the other side. To bypass the proxy,
+// use [Server.DirectURL].
 //
-// When a test fails, its log contains the last 16 frames and events of the proxy. Heartbeats are left out, unless a
-// fault has hit them.
+// When a test fails, the proxy's last 16 frames and connection events are written to the test log. Heartbeats are
+// omitted unless a fault affected them.
 //
 // # Reproducible events
 //
-// Clock and IDs set the times and the ids that the embedded server writes, so that a test can compare whole events.
+// [Clock] and [IDs] fix the timestamps and IDs that the embedded server generates, so that a test can compare whole
+// events.
 //
 // # TLS
 //
-// With the option TLS, the clients connect with TLS. Server.URL and Server.Client trust the certificate of the test.
-// All faults work as without TLS.
+// With the [TLS] option, clients connect over TLS. [Server.URL] and [Server.Client] trust the test's certificate, and
+// all faults still work.
 //
 //	srv := eventstoretest.Run(t, eventstoretest.TLS())
 //	client := srv.Client(t)
 //
 // # Clusters
 //
-// Cluster starts an embedded cluster in the process of the test. Its nodes elect a leader, exchange gossip and
-// forward writes. A test can kill, pause and disconnect them:
+// [Cluster] starts an embedded cluster in the test's process. Its nodes elect a leader, gossip and forward writes, and
+// a test can kill, pause and partition them:
 //
 //	s := eventstoretest.Cluster(t, 3, eventstoretest.InMemory())
 //	client := s.Client(t)
-//	s.Kill(s.Leader()) // the client connects to the next leader
+//	s.Kill(s.Leader()) // the client fails over to the next leader
 //
 // # gRPC and official clients
 //
-// With the option Dev, the server behaves like the newest KurrentDB, and its clients use gRPC:
+// With the [Dev] option, the server behaves like the newest KurrentDB and its clients use gRPC:
 //
 //	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
 //
-// Server.GRPCURL and ClusterServer.GRPCURL return a target for gRPC, which is also a connection string for the official
-// clients. These send no login without TLS, so use the option TLS or NoAuth:
+// [Server.GRPCURL] and [ClusterServer.GRPCURL] return a gRPC connection string that the official clients also accept.
+// Because those clients send no credentials without TLS, use the [TLS] or [NoAuth] option:
 //
 //	srv := eventstoretest.Run(t, eventstoretest.NoAuth())
 //	config, err := kurrentdb.ParseConnectionString(srv.GRPCURL())
 //
-// All faults work but those of Server.Intercept. See docs/how-to/official-clients.md.
+// All faults except those of [Server.Intercept] work on these connections. See docs/how-to/official-clients.md.
 //
 // # Virtual time
 //
-// With the option InMemory, everything also works in a bubble of testing/synctest. Hours of heartbeats and timeouts
-// then take milliseconds:
+// With the [InMemory] option, everything also works inside a [testing/synctest] bubble, where hours of heartbeats and
+// timeouts pass in milliseconds:
 //
 //	synctest.Test(t, func(t *testing.T) {
 //		srv := eventstoretest.Run(t, eventstoretest.InMemory())

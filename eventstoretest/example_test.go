@@ -9,8 +9,31 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// t is the test in which the code of an example runs.
+// t stands for the test that contains an example's code. Because the examples need a test, they are only compiled.
 var t *testing.T
+
+func ExampleRun() {
+	srv := eventstoretest.Run(t)
+	client := srv.Client(t)
+
+	if _, err := client.Append(t.Context(), "account-7", eventstore.NoStream, []eventstore.EventData{{Type: "Opened"}}); err != nil {
+		t.Fatal(err)
+	}
+	srv.Cut() // the client reconnects
+	if _, err := client.ReadEvent(t.Context(), "account-7", eventstore.Start); err != nil {
+		t.Error(err)
+	}
+}
+
+func ExampleCluster() {
+	cluster := eventstoretest.Cluster(t, 3)
+	client := cluster.Client(t)
+
+	cluster.Kill(cluster.Leader()) // the client fails over to the next leader
+	if _, err := client.Append(t.Context(), "account-7", eventstore.NoStream, []eventstore.EventData{{Type: "Opened"}}); err != nil {
+		t.Error(err)
+	}
+}
 
 func ExampleServer_Intercept() {
 	srv := eventstoretest.Run(t)

@@ -8,18 +8,18 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Frame is a copy of a frame that the proxy has received. A function may keep it. Changes have no effect.
+// Frame is a copy of a frame that the proxy has received. An interceptor may retain it, and modifying it has no effect.
 type Frame struct {
 	Command         messages.Command
 	ID              messages.ID
-	FromServer      bool   // false: the client has sent it
-	Conn            int    // the number of the connection; the first one since Run is 1
-	Number          int    // the number of the frame in its connection and direction; the first one is 1
+	FromServer      bool   // false if the client sent it
+	Conn            int    // the connection, counted from 1 since Run
+	Number          int    // the frame, counted from 1 for each connection and direction
 	Login, Password string // empty if the frame has no credentials
 	Body            []byte
 }
 
-// String describes the frame in a few words, without its body and password.
+// String summarizes the frame, without its body and password.
 func (f *Frame) String() string {
 	from := "client"
 	if f.FromServer {
@@ -28,7 +28,7 @@ func (f *Frame) String() string {
 	return fmt.Sprintf("frame %d from the %s of connection %d: %s, %d bytes", f.Number, from, f.Conn, f.Command, len(f.Body))
 }
 
-// Fault is what happens to a frame. The zero value is Pass.
+// Fault tells the proxy what to do with a frame. The zero value is [Pass].
 type Fault struct {
 	kind    kind
 	delay   time.Duration
@@ -54,26 +54,27 @@ var kindNames = [...]string{"pass", "drop", "delay", "duplicate", "replace", "an
 var (
 	// Pass forwards the frame.
 	Pass = Fault{}
-	// Drop loses the frame. The connection stays open.
+	// Drop discards the frame and keeps the connection open.
 	Drop = Fault{kind: drop}
 	// Duplicate forwards the frame twice.
 	Duplicate = Fault{kind: duplicate}
-	// Cut ends the connection before the frame. The receiver gets the frames before it, and then the end of the
-	// connection. The sender gets a reset, and loses the data that it has not received yet.
+	// Cut closes the connection before the frame. The receiver gets all earlier frames followed by EOF. The sender's
+	// connection is reset, so it loses any data that it has not received yet.
 	Cut = Fault{kind: cut}
-	// CutAfter ends the connection after the frame. Otherwise it is like Cut.
+	// CutAfter is like Cut, but forwards the frame first.
 	CutAfter = Fault{kind: cutAfter}
 )
 
-// Delay forwards the frame after d. The next frames of the connection and direction wait too, as in a slow network.
+// Delay forwards the frame after d. Later frames in the same direction of the connection wait behind it, as on a slow
+// network.
 func Delay(d time.Duration) Fault { return Fault{kind: delay, delay: d} }
 
-// Replace forwards another frame instead, with the same correlation id and credentials. The body is not copied.
+// Replace forwards a different frame with the same correlation ID and credentials. The body is not copied.
 func Replace(command messages.Command, body []byte) Fault {
 	return Fault{kind: replace, command: command, body: body}
 }
 
-// Answer does not forward the frame, and sends a reply to its sender, with the same correlation id. The body is not
+// Answer replies to the frame's sender with the same correlation ID, instead of forwarding the frame. The body is not
 // copied.
 func Answer(command messages.Command, body []byte) Fault {
 	return Fault{kind: answer, command: command, body: body}
@@ -85,7 +86,7 @@ func NotReady() Fault { return notHandled(pb.NotHandled_NotReady) }
 // TooBusy replies to the frame like an overloaded server. The client retries the request.
 func TooBusy() Fault { return notHandled(pb.NotHandled_TooBusy) }
 
-// NotAuthenticated replies to the frame like a server that refuses the credentials.
+// NotAuthenticated replies to the frame like a server that rejects the credentials.
 func NotAuthenticated() Fault { return Answer(messages.NotAuthenticated, []byte("Not Authenticated")) }
 
 func notHandled(reason pb.NotHandled_NotHandledReason) Fault {

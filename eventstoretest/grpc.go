@@ -11,17 +11,18 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
-// NoAuth switches the rights of the embedded server off; see server.Config.NoAuth. Official clients need it without the
-// option TLS, because they send no login then. It does not change a real server.
+// NoAuth disables authentication and authorization in the embedded server; see NoAuth in [server.Config]. Official
+// clients need it unless you use [TLS], because they send no credentials without TLS. It has no effect on a real
+// server.
 func NoAuth() Option { return option(func(c *config) { c.noAuth = true }) }
 
-// GRPCURL returns the target for gRPC, for eventstore.Connect and for official clients, such as
-// kurrentdb://admin:changeit@127.0.0.1:49152?tls=false. With the option TLS, it names the certificate to trust. Without
-// TLS, official clients send no login, so use the option NoAuth.
+// GRPCURL returns a gRPC connection string for [eventstore.Connect] and for official clients, such as
+// kurrentdb://admin:changeit@127.0.0.1:49152?tls=false. With the [TLS] option, it names the certificate to trust.
+// Without TLS, official clients send no credentials, so use [NoAuth].
 //
-// It leads through the proxy, which forwards the bytes unchanged. Cut, Pause, Refuse and SlowReads work, and Intercept
-// does not. For a real server it leads to GOEVENTSTORE_TEST_HTTP, and has TLS if that begins with https://. If HTTPURL
-// is empty, the test fails and ends.
+// Connections go through the proxy, which forwards their bytes unchanged, so Cut, Pause, Refuse and SlowReads work but
+// Intercept does not. With a real server, the proxy forwards to GOEVENTSTORE_TEST_HTTP, and the connection string
+// enables TLS if that is an https:// URL. GRPCURL fails the test immediately if [Server.HTTPURL] is empty.
 func (s *Server) GRPCURL() string {
 	s.tb.Helper()
 	text, err := s.grpc()
@@ -45,9 +46,9 @@ func (s *Server) openGRPC() (string, error) {
 	return target.ForOfficialClients(s.direct.User, at.addr, useTLS, cmp.Or(web.Query().Get("tlsCA"), s.direct.Query().Get("tlsCA"))), nil
 }
 
-// GRPCURL returns the connection string of the cluster for official clients, which find the leader through the gossip
-// of its nodes. With the option TLS, it names the certificate to trust. Without TLS, official clients send no login, so
-// use the option NoAuth.
+// GRPCURL returns the cluster's connection string for official clients, which discover the leader through gossip. With
+// the [TLS] option, it names the certificate to trust. Without TLS, official clients send no credentials, so use
+// [NoAuth].
 func (s *ClusterServer) GRPCURL() string {
 	_, seeds, _ := strings.Cut(s.Cluster.URL(), "://")
 	ca := ""

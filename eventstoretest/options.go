@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Option is an option of Run and Cluster.
+// Option configures [Run] and [Cluster].
 type Option interface{ apply(*config) }
 
 type config struct {
@@ -33,9 +33,8 @@ type option func(*config)
 
 func (o option) apply(c *config) { o(c) }
 
-// Network is the network on which the proxy listens and dials; see OnNetwork. Its methods are those of package net.
-// To end connections like TCP, the proxy needs connections with a method CloseWrite, and a method Reset() or
-// SetLinger(int) error.
+// Network is the network on which the proxy listens and dials; see [OnNetwork]. For the proxy to close and reset
+// connections as TCP does, they need a CloseWrite method, and either Reset() or SetLinger(int) error.
 type Network interface {
 	// Listen returns a listener for an address, like net.Listen.
 	Listen(network, addr string) (net.Listener, error)
@@ -43,9 +42,9 @@ type Network interface {
 	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// InMemory uses a network in memory for the clients, the proxy and the embedded server. A bubble of testing/synctest
-// needs this, and Run must then be called in the bubble. It implies ForceEmbedded. Server.Client uses
-// this network. For another client, use eventstore.WithDialer(srv.Dial).
+// InMemory connects the clients, the proxy and the embedded server over an in-memory network. Use it in a
+// [testing/synctest] bubble, and call [Run] inside the bubble. It implies [ForceEmbedded]. [Server.Client] uses this
+// network automatically. For other clients, pass eventstore.WithDialer(srv.Dial).
 func InMemory() Option {
 	return option(func(c *config) {
 		c.network = memnet.New()
@@ -53,15 +52,15 @@ func InMemory() Option {
 	})
 }
 
-// OnNetwork makes the proxy and the embedded server use the network n, and also Server.Dial. The proxy connects to a
-// real server through it too. The default is TCP on the loopback interface.
+// OnNetwork makes the proxy, the embedded server and [Server.Dial] use the network n. The proxy also uses it to connect
+// to a real server. The default is TCP on the loopback interface.
 func OnNetwork(n Network) Option { return option(func(c *config) { c.network = n }) }
 
-// ForceEmbedded uses the embedded server, also if GOEVENTSTORE_TEST_TCP names a real server.
+// ForceEmbedded uses the embedded server even if GOEVENTSTORE_TEST_TCP names a real one.
 func ForceEmbedded() Option { return option(func(c *config) { c.embedded = true }) }
 
-// WithServer sets the configuration of the embedded server, and implies ForceEmbedded. Its field Listen
-// is not used; see OnNetwork. The options Clock and IDs override its fields Now and NewID.
+// WithServer configures the embedded server and implies [ForceEmbedded]. cfg.Listen is ignored; use [OnNetwork]
+// instead. The [Clock] and [IDs] options override cfg.Now and cfg.NewID.
 func WithServer(cfg server.Config) Option {
 	return option(func(c *config) {
 		c.server = cfg
@@ -69,8 +68,8 @@ func WithServer(cfg server.Config) Option {
 	})
 }
 
-// Clock sets the function that returns the time of the events that the embedded server writes. It implies
-// ForceEmbedded. now is called concurrently and must not block.
+// Clock sets the function from which the embedded server takes the timestamps of events. It implies [ForceEmbedded].
+// now may be called concurrently and must not block.
 func Clock(now func() time.Time) Option {
 	return option(func(c *config) {
 		c.now = now
@@ -78,8 +77,8 @@ func Clock(now func() time.Time) Option {
 	})
 }
 
-// IDs makes the embedded server use the same ids in each run with the same seed, for events that it writes by itself,
-// such as those of soft deletes. It implies ForceEmbedded. By default these ids are random.
+// IDs derives the IDs of events that the embedded server writes itself, such as those of soft deletes, from seed, so
+// that they are the same in every run. By default they are random. It implies [ForceEmbedded].
 func IDs(seed uint64) Option {
 	return option(func(c *config) {
 		source := rand.NewPCG(seed, seed)
@@ -94,20 +93,20 @@ func IDs(seed uint64) Option {
 	})
 }
 
-// Dev makes the embedded server like the one of the command eventstore dev: it has the newest dialect, system
-// projections and indexes, and no authorization. URL and Client use gRPC.
+// Dev configures the embedded server like "eventstore dev": it has the newest dialect, system projections and indexes,
+// and authorization is disabled. [Server.URL] and [Server.Client] use gRPC.
 //
 //	client := eventstoretest.Run(t, eventstoretest.Dev()).Client(t)
 //
-// With the option TLS, the server has users and checks their permissions. A dialect in WithServer replaces the newest
-// one. Dev implies ForceEmbedded.
+// Combined with [TLS], the server authenticates users and checks their permissions. A dialect set through [WithServer]
+// overrides the newest one. Dev implies [ForceEmbedded].
 func Dev() Option { return option(func(c *config) { c.dev, c.embedded = true, true }) }
 
 // overGRPC reports whether the clients of an embedded server use gRPC.
 func (cfg *config) overGRPC() bool { return cfg.dev || overgrpc.Embedded() }
 
-// Projections makes the embedded server write the streams $ce-, $et-, $category- and $streams, and in dialects from 5.0
-// on also $bc-. It does not change a real server.
+// Projections enables the embedded server's system projections, which write $ce-, $et-, $category- and $streams, and
+// also $bc- in dialects 5.0 and later. It has no effect on a real server.
 func Projections() Option { return option(func(c *config) { c.projections = true }) }
 
 // loopback is the network of the operating system.

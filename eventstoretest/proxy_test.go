@@ -313,7 +313,7 @@ func TestTraceOfAFailedTest(t *testing.T) {
 		_, err := io.ReadAll(c)
 		require.Error(t, err)
 	})
-	require.Regexp(t, `the last 16 of 2\d\d entries of the proxy, without heartbeats:`, fake.log())
+	require.Regexp(t, `proxy trace, last 16 of 2\d\d entries \(heartbeats omitted\):`, fake.log())
 	require.Regexp(t, `(?m)^ .*s connection 1 server 99: Pong ee0+64, 3 bytes$`, fake.log())
 	require.Regexp(t, `(?m)connection 2 accepted$`, fake.log())
 	require.Regexp(t, `(?m)connection 1 cut$`, fake.log())

@@ -163,7 +163,7 @@ func TestBadEnvironment(t *testing.T) {
 	for _, c := range []struct{ name, target, want string }{
 		{"scheme", "http://admin:secret@127.0.0.1:2113", "for the TCP protocol"},
 		{"no URL", "tcp://admin:secret@127.0.0.1:port", "not a valid URL"},
-		{"cluster", "gossip://admin:secret@127.0.0.1:2113", "want the target of one node"},
+		{"cluster", "gossip://admin:secret@127.0.0.1:2113", "want the connection string of a single node"},
 		{"certificate", "tls://admin:secret@" + nobody + "?tlsCA=missing.pem", "missing.pem"},
 		{"nobody", "tcp://admin:secret@" + nobody, "cannot connect"},
 	} {

@@ -30,7 +30,7 @@ import (
 // probeTime is the timeout of the first connection to a real server.
 const probeTime = 10 * time.Second
 
-// Server is a server and the proxy in front of it. Its methods are safe for concurrent use.
+// Server is a test's server together with the proxy in front of it. Its methods are safe for concurrent use.
 type Server struct {
 	tb       testing.TB
 	network  Network
@@ -44,11 +44,12 @@ type Server struct {
 	grpc     func() (string, error) // opens the port for gRPC at its first call, and returns the target
 }
 
-// Run starts the embedded server and a proxy in front of it. If the environment variable GOEVENTSTORE_TEST_TCP has
-// the target of a real server, the proxy leads to that server. Both are ready when Run returns. They end with the test,
-// after the clients that Server.Client has made. If the server does not start, the test fails and ends.
+// Run starts an embedded server with a proxy in front of it. If the environment variable GOEVENTSTORE_TEST_TCP holds
+// the connection string of a real server, the proxy forwards to that server instead. Both are ready when Run returns,
+// and are closed when the test ends, after the clients from [Server.Client]. If the server cannot be started, Run calls
+// tb.Fatal.
 //
-// A real server keeps the events of all tests. So a test that can run on one needs unique stream names.
+// A real server keeps the events of all tests, so use unique stream names in tests that may run against one.
 func Run(tb testing.TB, opts ...Option) *Server {
 	tb.Helper()
 	cfg := config{network: loopback{}}
@@ -170,7 +171,7 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 		return nil, to, fmt.Errorf("%s: %w", testenv.TCP, err)
 	}
 	if parsed.Scheme != "tcp" && parsed.Scheme != grpcScheme {
-		return nil, to, fmt.Errorf("%s=%s: want the target of one node, which begins with tcp://, tls:// or kurrentdb://", testenv.TCP, parsed)
+		return nil, to, fmt.Errorf("%s=%s: want the connection string of a single node, starting with tcp://, tls:// or kurrentdb://", testenv.TCP, parsed)
 	}
 	if parsed.Scheme == grpcScheme {
 		direct = realOverGRPC(&parsed)
@@ -196,8 +197,8 @@ func findReal(ctx context.Context, n Network, text string) (direct *url.URL, to 
 	return direct, to, nil
 }
 
-// URL returns the target for clients. It leads through the proxy, and has the credentials of the administrator, or
-// those in GOEVENTSTORE_TEST_TCP.
+// URL returns the connection string for clients. It points to the proxy and includes the admin credentials, or those
+// from GOEVENTSTORE_TEST_TCP.
 func (s *Server) URL() string {
 	if s.front.raw {
 		u := *s.direct
@@ -207,15 +208,16 @@ func (s *Server) URL() string {
 	return s.target(s.direct.User, s.front.addr).String()
 }
 
-// DirectURL returns the target of the server without the proxy, with the same credentials as URL. Use it for a client
-// that must not be affected by faults, and to send bytes that are not valid frames.
+// DirectURL returns a connection string that bypasses the proxy, with the same credentials as [Server.URL]. Use it for
+// a client that faults must not affect, or to send bytes that are not valid frames.
 func (s *Server) DirectURL() string { return s.direct.String() }
 
-// HTTPURL returns the HTTP address of the server, such as http://127.0.0.1:49152. It is empty if the server has none,
-// and for a real server if GOEVENTSTORE_TEST_HTTP is not set. HTTP does not go through the proxy.
+// HTTPURL returns the server's HTTP address, such as http://127.0.0.1:49152. It is empty if HTTP is disabled, or if the
+// server is real and GOEVENTSTORE_TEST_HTTP is not set. HTTP requests bypass the proxy.
 func (s *Server) HTTPURL() string { return s.http }
 
-// Admin returns a client for HTTPURL, with the same credentials as URL. If HTTPURL is empty, the test fails and ends.
+// Admin returns an admin client for [Server.HTTPURL], with the same credentials as [Server.URL]. It calls tb.Fatal if
+// HTTPURL is empty.
 func (s *Server) Admin(tb testing.TB, opts ...eventstore.Option) *admin.Admin {
 	tb.Helper()
 	if s.http == "" {
@@ -236,7 +238,7 @@ func (s *Server) Admin(tb testing.TB, opts ...eventstore.Option) *admin.Admin {
 	return a
 }
 
-// Dial connects to an address over the network of the server. Pass it to eventstore.WithDialer, or use it for raw
+// Dial connects to an address over the server's network. Pass it to [eventstore.WithDialer], or use it for raw
 // connections.
 func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if s.front.raw && addr == s.front.addr {
@@ -245,9 +247,9 @@ func (s *Server) Dial(ctx context.Context, network, addr string) (net.Conn, erro
 	return s.network.Dial(ctx, network, addr)
 }
 
-// Client returns a client that is connected to URL. It is closed when the test ends, before the server. Its pauses
-// between attempts are at most 100 ms, so that tests with faults are fast. The options are applied after those that
-// Client sets itself. If the client cannot connect, the test fails and ends.
+// Client returns a client that is connected to [Server.URL] and is closed when the test ends, before the server. Its
+// backoff is capped at 100 ms, so that tests with faults run quickly. opts override the options that Client sets
+// itself. If the client cannot connect, Client calls tb.Fatal.
 func (s *Server) Client(tb testing.TB, opts ...eventstore.Option) *eventstore.Client {
 	tb.Helper()
 	return connect(tb, s.Dial, s.URL(), opts)
@@ -272,40 +274,39 @@ func connect(
 	return c
 }
 
-// Embedded reports whether this is the embedded server. It is false for a real server.
+// Embedded reports whether this is the embedded server rather than a real one.
 func (s *Server) Embedded() bool { return s.embedded != nil }
 
-// Intercept calls f for each frame that the proxy receives from now on, until remove is called. f returns what
-// happens to the frame. With several functions, the one that was added first is called first. The first one that does
-// not return Pass decides, and the later ones do not see the frame.
+// Intercept calls f for each frame that the proxy receives until remove is called, and applies the [Fault] that f
+// returns. Interceptors are called in the order in which they were added. The first one that returns something other
+// than [Pass] decides, and later ones do not see the frame.
 //
-// f is called concurrently for different connections and directions. The next frames of the same connection and
-// direction wait until f returns. f may block, but not longer than the test lasts. It may call the methods of the
-// server, and remove functions, also itself. After remove has returned, f is not called again, but a call that has
-// begun can still be running.
+// f is called concurrently for different connections and directions, while later frames in the same direction of a
+// connection wait for it to return. f may block, but not beyond the end of the test. It may call the server's methods
+// and remove interceptors, including itself. After remove returns, f is not called again, although a call may still be
+// in progress.
 //
-// f does not see the connections to GRPCURL. If URL is a target for gRPC, f sees the frames that a client translates to
-// gRPC calls and back, if that client connects with Dial.
+// f does not see connections to [Server.GRPCURL]. If [Server.URL] is a gRPC connection string and a client connects
+// with [Server.Dial], f sees the frames that the client translates to and from gRPC calls.
 func (s *Server) Intercept(f func(*Frame) Fault) (remove func()) { return s.frames.intercept(f) }
 
-// Cut resets every connection at once. Data that was not received yet is lost. New connections are accepted as
-// before.
+// Cut resets every open connection, discarding data that has not been received yet. New connections are still accepted.
 func (s *Server) Cut() { s.proxy.cut() }
 
-// Pause stops the traffic in both directions until Resume is called. A frame that is being forwarded when Pause is
-// called still arrives. Connections stay open, and new ones are accepted. What the client and the server send waits
-// in buffers.
+// Pause stalls traffic in both directions until [Server.Resume]. A frame that is already being forwarded still arrives.
+// Connections stay open, new ones are accepted, and whatever the client and the server send is buffered.
 func (s *Server) Pause() { s.proxy.pause() }
 
-// Resume ends a Pause. The proxy then forwards everything that has waited, in order.
+// Resume undoes [Server.Pause]. The proxy then forwards the buffered data in order.
 func (s *Server) Resume() { s.proxy.resume() }
 
-// SlowReads limits how many bytes per second the proxy reads from each side of each connection, like a slow network.
-// 0 removes the limit. A large frame can delay the heartbeats after it so long that the connection is closed.
+// SlowReads simulates a slow network by limiting how many bytes per second the proxy reads from each side of each
+// connection. Zero removes the limit. A large frame can delay the heartbeats behind it for so long that the connection
+// is closed.
 func (s *Server) SlowReads(bytesPerSecond int) { s.proxy.rate.Store(int64(bytesPerSecond)) }
 
-// Refuse refuses new connections until Accept is called, as if the server did not run. It does not close existing
-// connections; Cut does.
+// Refuse refuses new connections until [Server.Accept], as if the server were down. Existing connections stay open; use
+// [Server.Cut] to close them.
 func (s *Server) Refuse() {
 	s.proxy.trace.note(0, "refusing")
 	s.proxy.refuse()
@@ -314,8 +315,8 @@ func (s *Server) Refuse() {
 // acceptTime is how long Accept waits for its port. The system may have lent it to a connection of another program.
 const acceptTime = 10 * time.Second
 
-// Accept ends a Refuse. The proxy listens at the same address again. If another program uses that address now, Accept
-// waits for it, and the test fails after 10 seconds.
+// Accept undoes [Server.Refuse], so that the proxy listens on the same address again. If another program has taken the
+// address in the meantime, Accept waits up to 10 seconds for it and then fails the test.
 func (s *Server) Accept() {
 	s.tb.Helper()
 	began := time.Now()
@@ -325,6 +326,6 @@ func (s *Server) Accept() {
 		err = s.proxy.listen()
 	}
 	if err != nil {
-		s.tb.Errorf("eventstoretest: accept again: %v", err)
+		s.tb.Errorf("eventstoretest: resume accepting connections: %v", err)
 	}
 }

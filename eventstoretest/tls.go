@@ -11,14 +11,13 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// TLS makes the clients connect to the proxy with TLS. All faults still work. The certificate is made for this test,
-// for 127.0.0.1, ::1 and localhost. Server.URL contains the name of a file with the certificate, so that clients with
-// this target trust it. The file is removed when the test ends.
+// TLS makes clients connect to the proxy over TLS. All faults still work. A certificate for 127.0.0.1, ::1 and
+// localhost is generated for the test and saved in a temporary file, which [Server.URL] names so that clients trust it.
 //
-// The embedded server has a port with TLS and the same certificate, which Server.DirectURL returns. The option does not
-// change how the proxy connects to a real server. That depends on the target in GOEVENTSTORE_TEST_TCP.
+// The embedded server also gets a TLS port with the same certificate, which [Server.DirectURL] returns. The option does
+// not affect how the proxy connects to a real server, which depends on the connection string in GOEVENTSTORE_TEST_TCP.
 //
-// With a dialect from 20.10 on the embedded server uses TLS on every port, and this option is not needed.
+// Dialects 20.10 and later use TLS on every port, so they do not need this option.
 func TLS() Option { return option(func(c *config) { c.useTLS = true }) }
 
 // upstream says how the proxy connects to the server.

@@ -52,7 +52,7 @@ func (t *trace) String() string {
 	defer t.mu.Unlock()
 	first := max(t.count-traceLength, 0)
 	var b strings.Builder
-	fmt.Fprintf(&b, "the last %d of %d entries of the proxy, without heartbeats:", t.count-first, t.count)
+	fmt.Fprintf(&b, "proxy trace, last %d of %d entries (heartbeats omitted):", t.count-first, t.count)
 	for i := first; i < t.count; i++ {
 		b.WriteString("\n")
 		t.entries[i%traceLength].write(&b)

@@ -22,11 +22,11 @@ func (cfg *Config) appendLimits(rules *core.Rules) error {
 	largestOfEvent := min(cmp.Or(size, largestEvent), largestEvent)
 	switch {
 	case size < 0 || size > largest:
-		return fmt.Errorf("Config.MaxAppendSize must be 1 to %d bytes in this dialect, or 0 for the default, got %d", largest, size)
+		return fmt.Errorf("Config.MaxAppendSize must be between 1 and %d bytes in this dialect, or 0 for the default, got %d", largest, size)
 	case event != 0 && !rules.Kurrent:
-		return fmt.Errorf("Config.MaxAppendEventSize is %d, but only the dialect 26.1 has this limit: use that dialect, or only MaxAppendSize", event)
+		return fmt.Errorf("Config.MaxAppendEventSize is %d, but only dialect 26.1 supports it: use that dialect, or set MaxAppendSize instead", event)
 	case event < 0 || event > largestOfEvent:
-		return fmt.Errorf("Config.MaxAppendEventSize must be 1 to %d bytes and at most MaxAppendSize, or 0 for the default, got %d", largestOfEvent, event)
+		return fmt.Errorf("Config.MaxAppendEventSize must be between 1 and %d bytes and at most MaxAppendSize, or 0 for the default, got %d", largestOfEvent, event)
 	case event == 0 && rules.Kurrent && size < largestEvent:
 		event = size
 	}

@@ -9,13 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// ErrInMemory says that a server has no file to back up, because its log is in memory.
-var ErrInMemory = errors.New("the log is in memory: only a server with Config.DB has a backup")
+// ErrInMemory is returned by [Server.Backup] if the server keeps its events in memory and so has no file to back up.
+var ErrInMemory = errors.New("the database is in memory: backups require Config.DB")
 
-// Backup writes a copy of the log to w. The copy has all events that were committed when Backup began. The server works
-// on meanwhile. If Backup returns an error, the copy is not complete.
+// Backup writes a copy of the database to w while the server keeps running. The copy contains every event that was
+// committed when Backup was called. If Backup returns an error, the copy is incomplete.
 //
-// To restore a backup, store it as eventstore.db in an empty folder, and start a server with this folder.
+// To restore a backup, save it as eventstore.db in an empty directory and start a server with that directory as
+// Config.DB.
 func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 	return s.backup(ctx, func(int64) io.Writer { return w })
 }

@@ -19,13 +19,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Cluster is a cluster of servers in one process, for tests and demos. All data are lost when the process ends. Each
-// node has its own ports and its own log, and serves reads from what it has received from the leader. Elections,
-// replication and gossip are simulated with the times of a real cluster. So a leader can be lost together with events
-// that it had accepted and not replicated yet. In dialects from 20.10 on, no client has seen these events or a
-// confirmation of them. For older dialects, see RolledBack.
+// Cluster is a cluster of servers in one process, for tests and demos. It keeps its data in memory. Each node has its
+// own ports and its own log, and serves reads from what it has replicated from the leader. Elections, replication and
+// gossip are simulated with the timing of a real cluster, so a leader can fail with events that it has accepted but not
+// yet replicated. In dialects 20.10 and later, such events were never acknowledged or delivered to a client. For older
+// dialects, see [Cluster.RolledBack].
 //
-// Nodes are numbered from 0, in the order in which they were added. The methods may be called from any goroutine.
+// Nodes are numbered from 0 in the order in which they were added. The methods are safe for concurrent use.
 type Cluster struct {
 	cfg Config
 	log *slog.Logger
@@ -61,21 +61,21 @@ const portStep = 10
 // respawn is the time after which a node that has ended by itself starts again.
 const respawn = time.Second
 
-// ErrNoNode is returned if the cluster has no node with this number, or if the node does not run.
+// ErrNoNode is returned if the cluster has no node with the given number, or if that node is not running.
 var ErrNoNode = errors.New("no such node")
 
-// StartCluster starts a cluster of nodes with the same Config. If an address has a port number, the first node gets
-// this port, and each further node a port that is 10 higher. Config.DB must be empty, because the logs are in memory.
+// StartCluster starts a cluster whose nodes all use cfg. If an address has a fixed port, the first node gets that port
+// and each following node adds 10. Config.DB must be empty, because the nodes keep their logs in memory.
 //
-// When StartCluster returns, the nodes accept connections, but the first election takes a second or two. Until then
-// they refuse writes and all passwords, like a new real cluster. Clients that connect by gossip wait for the leader;
-// for others, call WaitReady first.
+// The nodes accept connections as soon as StartCluster returns, but the first election takes a second or two. Until
+// then they reject writes and all credentials, as a new real cluster does. Clients that use gossip discovery wait for
+// the leader. For other clients, call [Cluster.WaitReady] first.
 func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 	switch {
 	case nodes < 1:
 		return nil, fmt.Errorf("a cluster needs at least one node, not %d", nodes)
 	case cfg.DB != "":
-		return nil, errors.New("Config.DB must be empty: the nodes of a cluster have their logs in memory")
+		return nil, errors.New("Config.DB must be empty: the nodes of a cluster keep their data in memory")
 	case cfg.HTTP == Off:
 		return nil, errors.New("Config.HTTP must not be Off: the nodes of a cluster gossip over HTTP")
 	}
@@ -111,7 +111,7 @@ func StartCluster(nodes int, cfg Config) (*Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	c.running.Go(c.run)
-	c.log.LogAttrs(context.Background(), slog.LevelWarn, "the nodes of this cluster are all in one process: use it only for tests and demos",
+	c.log.LogAttrs(context.Background(), slog.LevelWarn, "all cluster nodes run in one process: use this cluster only for tests and demos",
 		slog.Int("nodes", nodes))
 	return c, nil
 }
@@ -172,7 +172,7 @@ func (h *clusterHost) Restart(node int) {
 	}
 	c.slots[node].restarting = true
 	c.running.Go(func() {
-		c.log.LogAttrs(context.Background(), slog.LevelWarn, "a node has events that the cluster has lost: it starts again", slog.Int("node", node))
+		c.log.LogAttrs(context.Background(), slog.LevelWarn, "restarting a node that has events the cluster rolled back", slog.Int("node", node))
 		c.stopNodeAndLog(node, n)
 		timer := time.NewTimer(respawn)
 		defer timer.Stop()
@@ -182,7 +182,7 @@ func (h *clusterHost) Restart(node int) {
 			return
 		}
 		if err := c.startAgain(node); err != nil {
-			c.log.LogAttrs(context.Background(), slog.LevelError, "a node did not start again", slog.Int("node", node), slog.Any("err", err))
+			c.log.LogAttrs(context.Background(), slog.LevelError, "node restart failed", slog.Int("node", node), slog.Any("err", err))
 		}
 	})
 }
@@ -247,7 +247,7 @@ func (c *Cluster) notifyNodes() {
 	}
 }
 
-// Start starts a node that is down. It has its old log and addresses, and joins the cluster again.
+// Start restarts a node that is down. The node keeps its log and addresses, and rejoins the cluster.
 func (c *Cluster) Start(id int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -325,7 +325,7 @@ func (c *Cluster) stopNode(id int, n *clusterNode) error {
 // stopNodeAndLog is stopNode for callers that cannot return an error.
 func (c *Cluster) stopNodeAndLog(id int, n *clusterNode) {
 	if err := c.stopNode(id, n); err != nil {
-		c.log.LogAttrs(context.Background(), slog.LevelError, "a node could not be closed cleanly", slog.Int("node", id), slog.Any("err", err))
+		c.log.LogAttrs(context.Background(), slog.LevelError, "node did not shut down cleanly", slog.Int("node", id), slog.Any("err", err))
 	}
 }
 
@@ -345,11 +345,11 @@ func (c *Cluster) node(id int) (*clusterNode, error) {
 	return c.slots[id].node, nil
 }
 
-// AddClone starts another node, which does not count for majorities, and returns its number.
+// AddClone starts an additional node that does not count toward the quorum, and returns its number.
 func (c *Cluster) AddClone() (int, error) { return c.add(false) }
 
-// AddReadOnlyReplica starts another node, which does not take writes, and returns its number. Real servers have them
-// from version 20 on.
+// AddReadOnlyReplica starts an additional node that rejects writes, and returns its number. Real servers support
+// read-only replicas since version 20.
 func (c *Cluster) AddReadOnlyReplica() (int, error) { return c.add(true) }
 
 func (c *Cluster) add(readOnly bool) (int, error) {
@@ -386,14 +386,14 @@ func (c *Cluster) Nodes() int {
 	return len(c.slots)
 }
 
-// Runs reports whether a node runs. A paused node counts as running.
+// Runs reports whether a node is running. A paused node counts as running.
 func (c *Cluster) Runs(id int) bool {
 	_, err := c.node(id)
 	return err == nil
 }
 
-// Leader returns the number of the leader, and false if there is none. If two nodes believe that they lead, it is the
-// one that was elected last.
+// Leader returns the number of the leader, or false if there is none. If two nodes both consider themselves the leader,
+// it returns the one that was elected last.
 func (c *Cluster) Leader() (int, bool) {
 	w := c.lock()
 	defer c.unlock()
@@ -410,8 +410,8 @@ func leaderOf(w *quorum.World) (leader int, ok bool) {
 	return leader, ok
 }
 
-// WaitReady waits until one node leads, and all running nodes know it and have its log. A node that is restarting by
-// itself counts as running. From then on the users exist.
+// WaitReady waits until there is a leader, and every running node knows it and has replicated its log. The default
+// users exist from then on. A node that is restarting on its own counts as running.
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	for {
 		w := c.lock()
@@ -467,7 +467,7 @@ func (c *Cluster) ready(w *quorum.World) bool {
 // Done returns a channel that is closed when Close begins.
 func (c *Cluster) Done() <-chan struct{} { return c.stop }
 
-// Close ends all nodes and waits for their goroutines. The logs are lost.
+// Close stops all nodes and waits for their goroutines to exit. The cluster's data is lost.
 func (c *Cluster) Close() error {
 	c.closing.Do(func() {
 		c.mu.Lock()

@@ -13,14 +13,14 @@ import (
 // electStep is the interval in which Elect checks its progress.
 const electStep = 10 * time.Millisecond
 
-// Elect makes a node the leader, as a priority and a resignation do on a real cluster. The old leader refuses new
-// writes, completes those that it has, and becomes a follower. No confirmed write is lost in any dialect, and the
-// priorities stay as they are.
+// Elect makes a node the leader, like raising its priority and asking the leader to resign on a real cluster. The old
+// leader rejects new writes, completes those in progress and becomes a follower. No acknowledged write is lost in any
+// dialect, and the priorities do not change.
 //
-// Elect returns when the node leads and the running nodes that can reach it know that, usually within half a second. If
-// the node leads already, it returns at once. It fails if the node is down (ErrNoNode), is paused, is a clone or a
-// read-only replica, or cannot reach a majority. If ctx ends first, any node may become the leader. Concurrent calls
-// take turns.
+// Elect returns once the node is the leader and all running nodes that can reach it know so, which usually takes less
+// than half a second. If the node is already the leader, it returns immediately. It fails if the node is down
+// ([ErrNoNode]), is paused, is a clone or a read-only replica, or cannot reach a majority. If ctx is done first, any
+// node may become the leader. Concurrent calls run one at a time.
 func (c *Cluster) Elect(ctx context.Context, id int) error {
 	if err := c.elect(ctx, id); err != nil {
 		return fmt.Errorf("elect node %d: %w", id, err)
@@ -77,7 +77,7 @@ func (c *Cluster) electable(w *quorum.World, id int) error {
 	case !w.Up(id) && !c.slots[id].restarting:
 		return fmt.Errorf("%w: it is down; start it first", ErrNoNode)
 	case !w.Votes(id):
-		return errors.New("it is a clone or a read-only replica, which cannot lead; choose another node")
+		return errors.New("it is a clone or a read-only replica, which cannot be the leader; choose another node")
 	case w.Paused(id):
 		return errors.New("it is paused; resume it first")
 	}
@@ -91,7 +91,7 @@ func (c *Cluster) electable(w *quorum.World, id int) error {
 		}
 	}
 	if 2*reached <= voters {
-		return fmt.Errorf("it reaches %d of %d voting nodes, which is no majority; start or resume nodes, or heal the partition", reached, voters)
+		return fmt.Errorf("it reaches %d of %d voting nodes, which is not a majority; start or resume nodes, or heal the partition", reached, voters)
 	}
 	return nil
 }

@@ -128,7 +128,7 @@ func TestElectRefuses(t *testing.T) {
 		require.ErrorContains(t, c.Elect(t.Context(), others[0]), "it reaches 1 of 3 voting nodes")
 		require.NoError(t, c.Pause(others[1]))
 		require.ErrorContains(t, c.Elect(t.Context(), others[1]), "paused")
-		require.ErrorContains(t, c.Elect(t.Context(), leader), "no majority")
+		require.ErrorContains(t, c.Elect(t.Context(), leader), "not a majority")
 		require.NoError(t, c.Kill(others[1]))
 		require.ErrorIs(t, c.Elect(t.Context(), others[1]), ErrNoNode)
 		require.NoError(t, c.Close())

@@ -4,19 +4,19 @@ import (
 	"github.com/google/uuid"
 )
 
-// GossipRewriter changes the reply of a node to GET /gossip. It gets the JSON document and returns the one to send. It
-// may return false information, and it may block. Goroutines of the nodes call it. It must not call the cluster.
+// GossipRewriter changes a node's response to GET /gossip. It receives the JSON document and returns the one to send,
+// and it may lie or block. It runs on the nodes' goroutines and must not call methods of the cluster.
 type GossipRewriter func(node int, document []byte) []byte
 
-// HintRewriter changes which node is named as the leader when a node refuses a request (NotHandled with NotLeader or
-// IsReadOnly). It gets the node that refuses and the leader that this node knows, and returns the node to name. That
-// may be any node, even one that is down or the node itself. For a negative number, the reply has no TCP address, like
-// that of versions from 20.6 on whose leader has TCP switched off. Goroutines of the nodes call it. It must not call
-// the cluster.
+// HintRewriter changes the leader that a node redirects to when it rejects a request (NotHandled with NotLeader or
+// IsReadOnly). It receives the rejecting node and the leader known to that node, and returns the node to redirect to,
+// which may be one that is down or the rejecting node itself. If it returns a negative number, the reply has no TCP
+// address, as in 20.6 and later when the leader has TCP disabled. It runs on the nodes' goroutines and must not call
+// methods of the cluster.
 type HintRewriter func(node, leader int) (named int)
 
-// Kill ends a node like the end of its process: its connections are closed, and data that it has not sent are lost. Its
-// log stays for the next Start. A node that has ended by itself, and would start again, stays down too.
+// Kill stops a node as if its process had been killed: its connections are closed and unsent data is lost. Its log is
+// kept for [Cluster.Start]. A node that was about to restart on its own also stays down.
 func (c *Cluster) Kill(id int) error {
 	c.mu.Lock()
 	if !c.exists(id) {
@@ -36,8 +36,8 @@ func (c *Cluster) Kill(id int) error {
 	return ErrNoNode
 }
 
-// Pause stops a node like SIGSTOP stops a process, until Resume. Its connections stay open, but it neither reads nor
-// writes.
+// Pause suspends a node until [Cluster.Resume], as SIGSTOP suspends a process. Its connections stay open, but it
+// neither reads nor writes.
 func (c *Cluster) Pause(id int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -49,7 +49,7 @@ func (c *Cluster) Pause(id int) error {
 	return nil
 }
 
-// Resume continues a paused node.
+// Resume resumes a paused node.
 func (c *Cluster) Resume(id int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -61,8 +61,8 @@ func (c *Cluster) Resume(id int) error {
 	return nil
 }
 
-// Partition separates these nodes from all others until Heal. Clients still reach all nodes. A leader that has lost its
-// majority goes on for some seconds.
+// Partition isolates the given nodes from all others until [Cluster.Heal]. Clients can still reach every node. A leader
+// that loses its majority remains the leader for a few seconds.
 func (c *Cluster) Partition(ids ...int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -75,14 +75,14 @@ func (c *Cluster) Partition(ids ...int) error {
 	return nil
 }
 
-// Heal ends all partitions.
+// Heal removes all partitions.
 func (c *Cluster) Heal() {
 	c.lock().Heal()
 	c.unlock()
 }
 
-// Prefer sets the priority of a node, which is 0 at first. If several nodes could become the leader, the one with the
-// highest priority does.
+// Prefer sets a node's priority, which is initially 0. Among the nodes that are eligible to become the leader, the one
+// with the highest priority wins.
 func (c *Cluster) Prefer(id, priority int) error {
 	w := c.lock()
 	defer c.unlock()
@@ -93,32 +93,33 @@ func (c *Cluster) Prefer(id, priority int) error {
 	return nil
 }
 
-// RewriteGossip sets the function that changes the gossip of the nodes. With nil, gossip is sent as it is.
+// RewriteGossip installs a function that changes the nodes' gossip. Pass nil to remove it.
 func (c *Cluster) RewriteGossip(f GossipRewriter) {
 	c.mu.Lock()
 	c.rewrite = f
 	c.mu.Unlock()
 }
 
-// RewriteHints sets the function that changes which node is named as the leader. With nil, hints are sent as they are.
+// RewriteHints installs a function that changes the nodes' redirects to the leader. Pass nil to remove it.
 func (c *Cluster) RewriteHints(f HintRewriter) {
 	c.mu.Lock()
 	c.rewriteHint = f
 	c.mu.Unlock()
 }
 
-// RolledBack is an event that a leader without a majority had reported as written or delivered, and that was lost when
-// the cluster elected another leader.
+// RolledBack identifies an event that a leader without a majority acknowledged or delivered, and that was lost when the
+// cluster elected a new leader.
 type RolledBack struct {
 	Stream string
 	Number int64
 	ID     uuid.UUID
 }
 
-// RolledBack returns all lost events. A test needs them to compare what clients were told with what is stored.
+// RolledBack returns all events that were lost in failovers, so that a test can reconcile what clients were told with
+// what is stored.
 //
-// In dialects from 20.10 on there are none. In older ones, a leader that steps down without a majority delivers its
-// uncommitted events, and in 4.1 and 5.0 it also confirms them over TCP.
+// There are none in dialects 20.10 and later. In older dialects, a leader that steps down without a majority delivers
+// its uncommitted events, and in 4.1 and 5.0 it also acknowledges them over TCP.
 func (c *Cluster) RolledBack() []RolledBack {
 	w := c.lock()
 	defer c.unlock()

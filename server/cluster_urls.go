@@ -7,7 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/httpapi"
 )
 
-// URL returns a target for TCP clients that find the nodes by gossip, such as gossip://127.0.0.1:2113,127.0.0.1:2123.
+// URL returns a connection string for TCP clients that discover the nodes through gossip, such as
+// gossip://127.0.0.1:2113,127.0.0.1:2123.
 func (c *Cluster) URL() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -20,9 +21,9 @@ func (c *Cluster) URL() string {
 	return "gossip://" + strings.Join(seeds, ",")
 }
 
-// AdminURL is URL with the login and the first password of the administrator, such as
-// gossip://admin:changeit@127.0.0.1:2113,127.0.0.1:2123. Pass it to eventstore.Connect when WaitReady has returned.
-// With Dialect.TLS, the client also has to trust the certificate in Config.TLS.
+// AdminURL returns [Cluster.URL] with the default admin credentials, such as
+// gossip://admin:changeit@127.0.0.1:2113,127.0.0.1:2123. Pass it to eventstore.Connect after [Cluster.WaitReady] has
+// returned. If Dialect.TLS is set, the client must also trust the certificate in Config.TLS.
 func (c *Cluster) AdminURL() string {
 	url := withAdmin(c.URL())
 	if c.cfg.Dialect.TLS {
@@ -31,8 +32,8 @@ func (c *Cluster) AdminURL() string {
 	return url
 }
 
-// NodeURL returns the target of a node for TCP clients, such as tcp://127.0.0.1:1113. It does not change when the node is
-// down. NodeURL, SecureURL and HTTPURL panic if there is no node with this number.
+// NodeURL returns a node's connection string for TCP clients, such as tcp://127.0.0.1:1113. It stays the same while the
+// node is down. NodeURL, SecureURL and HTTPURL panic if the node does not exist.
 func (c *Cluster) NodeURL(id int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,8 +51,8 @@ func (c *Cluster) identity(id int) *httpapi.Identity {
 	return &c.slots[id].identity
 }
 
-// SecureURL returns the target of a node for TCP clients with TLS, such as tls://127.0.0.1:1115, or "" without
-// Config.Secure.
+// SecureURL returns a node's connection string for TCP clients with TLS, such as tls://127.0.0.1:1115, or "" if
+// Config.Secure is not set.
 func (c *Cluster) SecureURL(id int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,7 +63,7 @@ func (c *Cluster) SecureURL(id int) string {
 	return "tls://" + secure.String()
 }
 
-// HTTPURL returns the address of a node for HTTP and gRPC, such as http://127.0.0.1:2113.
+// HTTPURL returns a node's base URL for HTTP and gRPC, such as http://127.0.0.1:2113.
 func (c *Cluster) HTTPURL(id int) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

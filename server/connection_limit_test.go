@@ -46,7 +46,7 @@ func TestAnUnusedConnectionMakesRoom(t *testing.T) {
 		check.pings()
 		refused := check.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: events("b")})
 		require.Equal(t, messages.BadRequest, refused.command)
-		require.Contains(t, string(refused.body), "as many connections as it allows")
+		require.Contains(t, string(refused.body), "limit of 1,000 connections")
 		require.Empty(t, check.closed())
 
 		later := n.peer(t)
@@ -150,7 +150,7 @@ func TestTooManyConnectionsAreLogged(t *testing.T) {
 		}
 		synctest.Wait()
 		require.NoError(t, s.Close())
-		for _, message := range []string{"there are too many connections", "there are too many HTTP connections"} {
+		for _, message := range []string{"too many connections", "too many HTTP connections"} {
 			require.Equal(t, 1, strings.Count(log.String(), message), log.String())
 			require.Regexp(t, `level=WARN msg="`+message+`" addr=\S+ limit=1000 times=1\n`, log.String())
 		}
@@ -167,6 +167,6 @@ func TestSubscriptionLimit(t *testing.T) {
 	stream := "s"
 	refused := p.call(messages.Of(messages.SubscribeToStream, &pb.SubscribeToStream{EventStreamId: &stream, ResolveLinkTos: new(bool)}))
 	require.Equal(t, messages.BadRequest, refused.command)
-	require.Contains(t, string(refused.body), "as many subscriptions as it may have")
+	require.Contains(t, string(refused.body), "limit of 100,000 subscriptions")
 	p.pings()
 }

@@ -10,88 +10,89 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Dialect says how a server behaves where real servers of different versions differ. The zero value is Dialect41. Each
-// switch works alone. The presets, such as Dialect20, also know smaller differences of their versions. The projections
-// are those of 4.1 in all dialects.
+// Dialect selects how the server behaves where versions of the real server differ. The zero value is [Dialect41]. You
+// can set each field independently, but presets such as [Dialect20] also reproduce smaller differences that have no
+// field. The system projections behave like those of 4.1 in every dialect.
 //
-// The presets from Dialect20 on need a certificate in Config.TLS. To run without one, set their field TLS to false.
+// Dialect20 and later presets require a certificate in Config.TLS. To run without one, set their TLS field to false.
 type Dialect struct {
-	// Numbers32: event numbers in requests have 32 bits, larger ones are bad requests, and the number of a deleted
-	// stream is 2147483647 for all clients.
+	// Numbers32 limits event numbers in requests to 32 bits and rejects larger ones as bad requests. Every client sees
+	// 2147483647 as the version of a deleted stream.
 	Numbers32 bool
-	// NoIdentify: the command IdentifyClient is unknown.
+	// NoIdentify rejects the IdentifyClient command as unknown.
 	NoIdentify bool
-	// OmitZeros: replies do not contain fields with the value 0, false or "", even if the protocol requires them.
+	// OmitZeros omits fields whose value is 0, false or "" from replies, even if the protocol requires them.
 	OmitZeros bool
-	// LeaderNames: the roles of nodes are Leader and Follower, not Master and Slave, and the gossip document has the
-	// newer keys.
+	// LeaderNames calls the roles of nodes Leader and Follower instead of Master and Slave, and uses the newer keys in
+	// gossip.
 	LeaderNames bool
-	// Filtered: the server can filter reads of all streams and subscriptions.
+	// Filtered enables server-side filters for reads of $all and for subscriptions.
 	Filtered bool
-	// TLS: Config.TCP and Config.HTTP use TLS. Config.TLS is required, and Config.Secure must be empty.
+	// TLS requires TLS on Config.TCP and Config.HTTP. Config.TLS must be set, and Config.Secure must be empty.
 	TLS bool
-	// NoAnonymous: clients without credentials may not read or write any stream, whatever its access list says.
+	// NoAnonymous denies clients without credentials access to every stream, regardless of its ACL.
 	NoAnonymous bool
-	// NoIndexes: the secondary indexes are switched off, so a read of one or a subscription to one fails with
-	// index-not-found. It changes only Dialect261. In other dialects the name of an index is an ordinary stream prefix.
+	// NoIndexes disables the secondary indexes, so that reading or subscribing to one fails with index-not-found. It
+	// affects only Dialect261, because other dialects treat an index name as an ordinary stream prefix.
 	NoIndexes bool
-	// NoAppendRecords: the only gRPC method for appends to several streams is AppendSession, as in 25.1 to 26.0.2. It
-	// cannot check a stream without writing to it, or store events in the order A, B, A. It changes only Dialect261.
+	// NoAppendRecords leaves AppendSession as the only gRPC method for multi-stream appends, as in 25.1 to 26.0.2. That
+	// method cannot check a stream without writing to it, or interleave streams in the order A, B, A. It affects only
+	// Dialect261.
 	NoAppendRecords bool
 
 	generation core.Generation
 }
 
-// Dialect393 is the behaviour of 3.9.3 and older versions.
+// Dialect393 emulates 3.9.3 and earlier.
 func Dialect393() Dialect {
 	return Dialect{Numbers32: true, NoIdentify: true, generation: core.Generation393}
 }
 
-// Dialect394 is the behaviour of 3.9.4. It differs from 4.1 in three points: replies to writes do not have the current
-// version, messages of persistent subscriptions do not have the number of retries, and a soft delete stores 2147483647.
+// Dialect394 emulates 3.9.4. It differs from 4.1 in three ways: replies to writes lack the current version, messages of
+// persistent subscriptions lack the retry count, and a soft delete stores 2147483647.
 func Dialect394() Dialect { return Dialect{generation: core.Generation394} }
 
-// Dialect41 is the behaviour of 4.1, the default.
+// Dialect41 emulates 4.1. It is the default.
 func Dialect41() Dialect { return Dialect{} }
 
-// Dialect50 is the behaviour of 5.0: a scavenge gets its reply when it begins, administrators and operators manage
-// persistent subscriptions, most HTTP requests need a user, and an event whose data do not begin with a number is not a
-// link.
+// Dialect50 emulates 5.0. A scavenge is acknowledged when it starts, administrators and operators manage persistent
+// subscriptions, most HTTP requests require authentication, and an event is not a link unless its data begins with a
+// number.
 func Dialect50() Dialect { return Dialect{generation: core.Generation50} }
 
-// Dialect20 is the behaviour of 20.6 to 20.10: leaders and followers, filters, TLS on every port, positions in the
-// reply to a repeated write, and no anonymous consumers. Two writes of a user who is not an administrator change places
-// if they are in flight together on one connection.
+// Dialect20 emulates 20.6 to 20.10, which have leaders and followers, filters and TLS on every port, return positions
+// for an idempotent retry of a write, and reject anonymous consumers. Two writes by a user other than an administrator
+// are reordered if they are in flight together on one connection.
 func Dialect20() Dialect {
 	return Dialect{LeaderNames: true, Filtered: true, TLS: true, generation: core.Generation20}
 }
 
-// Dialect2110 is the behaviour of 21.10. It differs from Dialect20: a soft delete of a stream that was never
-// written is refused, and deletes accept an expected version of -4 and return the current version.
+// Dialect2110 emulates 21.10. Unlike [Dialect20], it rejects a soft delete of a stream that was never written, and
+// deletes accept an expected version of -4 and return the current version.
 func Dialect2110() Dialect {
 	d := Dialect20()
 	d.generation = core.Generation2110
 	return d
 }
 
-// Dialect226 is the behaviour of 22.6 to 22.10. It differs from Dialect2110: replies omit zeros, all clients have
-// 64-bit event numbers, and a scavenge without the right gets no reply.
+// Dialect226 emulates 22.6 to 22.10. Unlike [Dialect2110], it omits zero values from replies, gives every client 64-bit
+// event numbers, and does not reply to an unauthorized scavenge request.
 func Dialect226() Dialect {
 	d := Dialect2110()
 	d.OmitZeros, d.generation = true, core.Generation226
 	return d
 }
 
-// Dialect2310 is the behaviour of 23.10. It is Dialect226 without anonymous access.
+// Dialect2310 emulates 23.10. It is [Dialect226] without anonymous access.
 func Dialect2310() Dialect {
 	d := Dialect226()
 	d.NoAnonymous, d.generation = true, core.Generation2310
 	return d
 }
 
-// Dialect261 is the behaviour of KurrentDB 26.1. Only this dialect has appends to several streams and secondary
-// indexes, both over gRPC. Over TCP it follows Dialect2310, because a real server has TCP only with a licensed plugin,
-// of which there are no recordings.
+// Dialect261 emulates KurrentDB 26.1. It is the only dialect with multi-stream appends and secondary indexes, both of
+// which require gRPC. Over TCP it behaves like [Dialect2310], because the real server supports TCP only with a licensed
+// plugin, of which there are no recordings.
 func Dialect261() Dialect {
 	d := Dialect2310()
 	d.generation = core.Generation261
@@ -116,7 +117,7 @@ var presets = []struct {
 	{"26.1", []int{25, 0, 0}, Dialect261},   // 25.0 is the first KurrentDB
 }
 
-// DialectNames returns the names of the presets, the oldest version first.
+// DialectNames returns the names of the presets, oldest first.
 func DialectNames() []string {
 	names := make([]string, len(presets))
 	for i := range presets {
@@ -125,8 +126,8 @@ func DialectNames() []string {
 	return names
 }
 
-// ParseDialect returns the preset that behaves most like a version of a real server. The version is a name of
-// DialectNames, or any other, such as "22.10", "v24.10.4", "5.0.11.0" or "23.10.1-bookworm-slim".
+// ParseDialect returns the preset that is closest to a version of the real server. It accepts the names from
+// [DialectNames] and any other version, such as "22.10", "v24.10.4", "5.0.11.0" or "23.10.1-bookworm-slim".
 func ParseDialect(name string) (Dialect, error) {
 	if version, ok := parseVersion(name); ok {
 		for _, preset := range slices.Backward(presets) {
@@ -135,7 +136,7 @@ func ParseDialect(name string) (Dialect, error) {
 			}
 		}
 	}
-	return Dialect{}, fmt.Errorf("no dialect is called %q: there are %s; or name the version of a real server, such as 22.10.5",
+	return Dialect{}, fmt.Errorf("unknown dialect %q: use one of %s, or a server version such as 22.10.5",
 		name, strings.Join(DialectNames(), ", "))
 }
 

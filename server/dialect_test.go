@@ -76,7 +76,7 @@ func TestAVersionSelectsTheNearestDialect(t *testing.T) {
 	}
 	for _, text := range []string{"", "6", "22", "latest", "0.0", "6.0", "19.10", "2310.0", "22.100", "22.", "22.x", "-4.1", "4,1", "4.1.4.0.0", "4.1\n"} {
 		_, err := ParseDialect(text)
-		require.ErrorContains(t, err, fmt.Sprintf("no dialect is called %q: there are 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.1; or", text))
+		require.ErrorContains(t, err, fmt.Sprintf("unknown dialect %q: use one of 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.1, or", text))
 	}
 }
 
@@ -543,9 +543,9 @@ func TestTLSOnEveryPort(t *testing.T) {
 		return Start(cfg)
 	}
 	_, err := start(func(cfg *Config) { cfg.TLS = nil })
-	require.EqualError(t, err, "Config.TLS is required, because Config.Dialect has TLS")
+	require.EqualError(t, err, "Config.TLS is required because Config.Dialect uses TLS")
 	_, err = start(func(cfg *Config) { cfg.Secure = "127.0.0.1:0" })
-	require.EqualError(t, err, "Config.Secure must be empty: Config.Dialect has TLS on Config.TCP already")
+	require.EqualError(t, err, "Config.Secure must be empty: Config.Dialect already uses TLS on Config.TCP")
 	s, err := start(nil)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()

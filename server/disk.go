@@ -13,13 +13,13 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// ErrLogRemoved says that the file of the log was removed, replaced or shortened while the server had it open.
+// ErrLogRemoved reports that the database file was removed, replaced or truncated while the server had it open.
 var ErrLogRemoved = store.ErrRemoved
 
 // reportNew says that a new log was made. A wrong folder or a disk that is not mounted looks like an empty server.
 func reportNew(to *slog.Logger, log store.Store) {
 	if d, ok := log.(*store.Disk); ok && d.IsNew() {
-		to.LogAttrs(context.Background(), slog.LevelWarn, "there was no database, so a new one was made", slog.String("path", d.Path()))
+		to.LogAttrs(context.Background(), slog.LevelWarn, "no database found, created a new one", slog.String("path", d.Path()))
 	}
 }
 
@@ -55,15 +55,15 @@ func (s *Server) saveRemoved() error {
 		return nil
 	}
 	if errors.Is(err, store.ErrDamaged) { // it was shortened, and the error says what to do
-		s.log.LogAttrs(context.Background(), slog.LevelError, "the server ends, because its log was shortened", slog.Any("err", err))
+		s.log.LogAttrs(context.Background(), slog.LevelError, "shutting down because the database file was truncated", slog.Any("err", err))
 		return err
 	}
 	if path, failed := s.saveCopy(); failed != nil {
-		err = fmt.Errorf("%w; its events are lost, unless you have a backup: %w", err, failed)
+		err = fmt.Errorf("%w; its events are lost unless you have a backup: %w", err, failed)
 	} else {
-		err = fmt.Errorf("%w; its events are saved in %s: to go on with them, rename this file to %s", err, path, store.DiskFile)
+		err = fmt.Errorf("%w; its events were saved to %s: to keep using them, rename that file to %s", err, path, store.DiskFile)
 	}
-	s.log.LogAttrs(context.Background(), slog.LevelError, "the server ends, because its log was removed", slog.Any("err", err))
+	s.log.LogAttrs(context.Background(), slog.LevelError, "shutting down because the database file was removed", slog.Any("err", err))
 	return err
 }
 

@@ -28,7 +28,7 @@ func TestANewLogIsReported(t *testing.T) {
 		s, err := Start(Config{Listen: memnet.New().Listen, DB: folder, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		require.NoError(t, err)
 		require.NoError(t, s.Close())
-		require.Equal(t, says, strings.Contains(log.String(), "a new one was made"), log.String())
+		require.Equal(t, says, strings.Contains(log.String(), "created a new one"), log.String())
 		require.Equal(t, says, strings.Contains(log.String(), filepath.Join(folder, store.DiskFile)), log.String())
 	}
 }
@@ -80,7 +80,7 @@ func TestAServerEndsWhenItsLogIsRemoved(t *testing.T) {
 	require.NoError(t, os.RemoveAll(folder))
 	err = s.Close()
 	require.ErrorIs(t, err, ErrLogRemoved, "it was removed just before the end")
-	require.ErrorContains(t, err, "its events are lost, unless you have a backup")
+	require.ErrorContains(t, err, "its events are lost unless you have a backup")
 }
 
 // TestAServerEndsWhenItsLogIsEmptied empties the file of a running server, as a shell does with ": >". Requests that

@@ -183,7 +183,7 @@ func TestOneServerHasAFolder(t *testing.T) {
 		folder := t.TempDir()
 		runOn(t, folder)
 		_, err := Start(Config{Listen: memnet.New().Listen, DB: folder})
-		require.EqualError(t, err, "open the log: the folder "+folder+" is open in another process, or twice in this one")
+		require.EqualError(t, err, "open database: the directory "+folder+" is already in use by this or another process")
 
 		file := filepath.Join(folder, "no folder")
 		require.NoError(t, os.WriteFile(file, nil, 0o600))

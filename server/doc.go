@@ -1,21 +1,33 @@
-// Package server is a server like EventStoreDB or KurrentDB that runs inside your process. With it, tests and first
-// steps need no container. In a test, start it with package eventstoretest.
+// Package server runs an embedded server that is compatible with EventStoreDB and KurrentDB, so that you can develop
+// and test without a container. In tests, start it through [github.com/goeventstore/eventstore/eventstoretest], which
+// adds cleanup and fault injection.
 //
 //	s, err := server.Start(server.Config{})
-//	...
+//	if err != nil {
+//		return err
+//	}
+//	defer s.Close()
+//
 //	client, err := eventstore.Connect(ctx, s.AdminURL())
 //
-// The server has a TCP port and an HTTP port. The HTTP port serves gRPC, and an API for users, projections, groups and
-// streams. All clients see the same streams, groups and positions. The official clients of all languages can connect
-// too: see docs/how-to/official-clients.md.
+// A [Server] listens on a TCP port and an HTTP port. The HTTP port serves gRPC as well as the HTTP API for users,
+// projections, persistent subscriptions and streams. Clients see the same data and positions whichever protocol they
+// use. The official clients of other languages can connect too, as described in docs/how-to/official-clients.md.
 //
-// Config.Dialect chooses the version of a real server that it behaves like, from 3.9.3 to 26.1. The default is 4.1. Over
-// gRPC the dialect 26.1 behaves like KurrentDB 26.1, and all others like EventStoreDB 23.10. docs/reference/embedded-server.md says
-// which dialects were compared with recordings of real servers, and docs/reference/server-differences.md lists what differs on
-// purpose.
+// # Storage
 //
-// By default all events are in memory, and lost after Close. Config.DB keeps them on disk.
+// By default, events are kept in memory and lost when the server is closed. Set Config.DB to store them on disk.
+// [Server.Backup] copies the database of a running server, and [Salvage] recovers events from a damaged one.
 //
-// StartCluster starts a cluster of servers in one process, with elections, gossip and forwarded writes. Its nodes can
-// be killed, paused and separated from each other.
+// # Dialects
+//
+// A [Dialect] selects the version of a real server to emulate, from 3.9.3 to 26.1. The default is 4.1. Over gRPC,
+// [Dialect261] behaves like KurrentDB 26.1, and all other dialects behave like EventStoreDB 23.10.
+// docs/reference/embedded-server.md says which dialects were compared with recordings of real servers, and
+// docs/reference/server-differences.md lists the deliberate differences.
+//
+// # Clusters
+//
+// [StartCluster] runs a [Cluster] in one process, with elections, gossip and write forwarding. You can kill, pause and
+// partition its nodes to test failover.
 package server

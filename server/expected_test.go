@@ -31,7 +31,7 @@ const (
 	textNegativeFrom       = "fromEventNumber should be non negative.\nParameter name: fromEventNumber"
 	textNoRecordBegins     = "Log record at actual pos %d has non-positive length: 0.  in chunk #0-0 (chunk-000000.000000)."
 	textNoRecordEnds       = "Log record that ends at actual pos %d has non-positive length: 0. In chunk #0-0 (chunk-000000.000000)."
-	textNotStored          = "It could not be stored, and nothing was changed. The log of the server says why."
+	textNotStored          = "The write failed and nothing was changed. See the server's log messages for the cause."
 	textReadTooBig         = "Read size too big, should be less than 4096 items"
 	textScavengeInProgress = "Scavenge already in progress."
 	textTooMany            = "There are too many groups."

@@ -1,11 +1,11 @@
 package server
 
-// HoldIndexes keeps the secondary indexes behind the log, as on a busy real server. Events that are written from now on
-// are in $all, but not in a read of an index or a subscription to one, until release is called. With several holds the
-// oldest one counts that is not released. Further calls of release do nothing. Only Dialect261 has indexes.
+// HoldIndexes makes the secondary indexes lag behind the log, as on a busy real server. Until you call release, new
+// events appear in $all but not in reads of an index or subscriptions to one. If there are several holds, the oldest
+// unreleased one applies. Calling release again has no effect. Only [Dialect261] has indexes.
 func (s *Server) HoldIndexes() (release func()) { return s.grpc.HoldIndexes() }
 
-// HoldIndexes is Server.HoldIndexes for a node that runs. The hold ends with the node.
+// HoldIndexes calls [Server.HoldIndexes] on a running node. The hold is released when the node stops.
 func (c *Cluster) HoldIndexes(id int) (release func(), err error) {
 	n, err := c.node(id)
 	if err != nil {
@@ -14,12 +14,12 @@ func (c *Cluster) HoldIndexes(id int) (release func(), err error) {
 	return n.server.HoldIndexes(), nil
 }
 
-// HoldProjections keeps the system projections behind the log, as on a busy real server. Events that are written from
-// now on get no links until release is called. With several holds the oldest one counts that is not released. Further
-// calls of release do nothing. Without Config.Projections the hold has no effect.
+// HoldProjections makes the system projections lag behind the log, as on a busy real server. Until you call release, no
+// links are written for new events. If there are several holds, the oldest unreleased one applies. Calling release
+// again has no effect, and neither does a hold on a server without Config.Projections.
 //
-// WaitForProjections and scavenges wait for the held events. Close does not: the next server with the same Config.DB
-// writes their links.
+// [Server.WaitForProjections] and scavenges wait for the held events, but [Server.Close] does not. The next server that
+// uses the same Config.DB writes their links.
 func (s *Server) HoldProjections() (release func()) {
 	if s.projections == nil {
 		return func() {}
@@ -27,8 +27,8 @@ func (s *Server) HoldProjections() (release func()) {
 	return s.projections.Hold()
 }
 
-// HoldProjections is Server.HoldProjections for a node that runs. The hold ends with the node. Only the leader writes
-// links, so hold all nodes if the links have to stay behind after an election.
+// HoldProjections calls [Server.HoldProjections] on a running node. The hold is released when the node stops. Because
+// only the leader writes links, hold every node if the links must keep lagging after a failover.
 func (c *Cluster) HoldProjections(id int) (release func(), err error) {
 	n, err := c.node(id)
 	if err != nil {

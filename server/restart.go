@@ -7,9 +7,9 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// Restart closes the server, if it still runs, and returns a new one with the same configuration, addresses and events.
-// This also works without Config.DB. As after the restart of a real server, clients have to reconnect, and groups
-// continue from their stored checkpoints. To test downtime, call Close first, and Restart later.
+// Restart closes the server if it is still running, and returns a new one with the same configuration, addresses and
+// events, even without Config.DB. As with a real server, clients must reconnect, and persistent subscriptions resume
+// from their stored checkpoints. To test downtime, call [Server.Close] first and Restart later.
 func (s *Server) Restart() (*Server, error) {
 	if err := s.Close(); err != nil {
 		return nil, err
@@ -20,7 +20,7 @@ func (s *Server) Restart() (*Server, error) {
 	if cfg.DB != "" {
 		var err error
 		if log, err = core.OpenStore(cfg.DB); err != nil {
-			return nil, fmt.Errorf("open the log: %w", err)
+			return nil, fmt.Errorf("open database: %w", err)
 		}
 		reportNew(cfg.Logger, log)
 	}

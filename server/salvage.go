@@ -6,25 +6,25 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Salvaged says what Salvage has saved and lost.
+// Salvaged reports what [Salvage] recovered and what was lost.
 type Salvaged struct {
-	Events int64          // the number of saved events, with those of the server itself
-	Damage []string       // what is damaged, for people; empty if all events were saved
-	Lost   []MissingRange // the lost events, as far as the damaged log has their names
+	Events int64          // number of recovered events, including system events
+	Damage []string       // human-readable descriptions of the damage; empty if nothing was lost
+	Lost   []MissingRange // the lost events, to the extent that they can be identified
 }
 
-// MissingRange has the numbers of consecutive events of a stream.
+// MissingRange is a range of consecutive events of a stream that could not be recovered.
 type MissingRange struct {
 	Stream      string
 	First, Last int64
 }
 
-// Salvage saves the events of a damaged log. It copies all events that can be read from the folder from to a new log in
-// the folder to. No server may use these folders meanwhile. Salvage does not change the damaged log.
+// Salvage recovers events from a damaged database. It copies every readable event from the database in the directory
+// from to a new database in the directory to, and leaves the original unchanged. No server may use either directory in
+// the meantime.
 //
-// Saved events keep their numbers and positions, and the lost ones are missing between them, as after a scavenge. No
-// event is saved with another content. If the index of the log is damaged, events that a scavenge had removed may come
-// back.
+// Recovered events keep their content, numbers and positions. Lost events leave gaps, as after a scavenge. If the
+// database's index is damaged, events that a scavenge had removed may reappear.
 func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	done, err := store.Salvage(ctx, from, to)
 	if err != nil {

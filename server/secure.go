@@ -16,9 +16,9 @@ func listenTCP(cfg *Config) (l net.Listener, scheme string, err error) {
 		scheme = "tls://"
 		switch {
 		case cfg.TLS == nil:
-			return nil, "", errors.New("Config.TLS is required, because Config.Dialect has TLS")
+			return nil, "", errors.New("Config.TLS is required because Config.Dialect uses TLS")
 		case cfg.Secure != "":
-			return nil, "", errors.New("Config.Secure must be empty: Config.Dialect has TLS on Config.TCP already")
+			return nil, "", errors.New("Config.Secure must be empty: Config.Dialect already uses TLS on Config.TCP")
 		}
 	}
 	l, err = cfg.Listen("tcp", cfg.TCP)
@@ -37,7 +37,7 @@ func listenSecure(cfg *Config) (net.Listener, error) {
 		return nil, nil
 	}
 	if cfg.TLS == nil {
-		return nil, errors.New("Config.Secure needs Config.TLS")
+		return nil, errors.New("Config.Secure requires Config.TLS")
 	}
 	l, err := cfg.Listen("tcp", cfg.Secure)
 	if err != nil {

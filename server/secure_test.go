@@ -119,6 +119,6 @@ func TestAPeerThatDoesNotReadDoesNotDelayClose(t *testing.T) {
 
 func TestSecureNeedsACertificate(t *testing.T) {
 	_, err := Start(Config{Listen: memnet.New().Listen, Secure: "127.0.0.1:0"})
-	require.ErrorContains(t, err, "Config.Secure needs Config.TLS")
+	require.ErrorContains(t, err, "Config.Secure requires Config.TLS")
 	require.Empty(t, run(t).SecureURL())
 }

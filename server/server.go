@@ -25,79 +25,81 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// Config says how a server runs. The zero value is a server on a free port of the loopback interface.
+// Config configures a server. The zero value is an in-memory server that listens on free loopback ports.
 type Config struct {
-	// TCP is the address for TCP clients. The default is "127.0.0.1:0", a free port of the loopback interface.
+	// TCP is the listen address for TCP clients. The default is "127.0.0.1:0", a free loopback port.
 	TCP string
-	// HTTP is the address for HTTP and gRPC, such as "127.0.0.1:2113". The default is "127.0.0.1:0". With Off there is
-	// neither. With Config.TLS the address also accepts TLS. With Dialect.TLS it accepts only TLS.
+	// HTTP is the listen address for HTTP and gRPC, such as "127.0.0.1:2113". The default is "127.0.0.1:0", and [Off]
+	// disables both. If Config.TLS is set, the address also accepts TLS. If Dialect.TLS is set, it accepts only TLS.
 	HTTP string
-	// EnableAtomPubOverHTTP makes the server offer its streams over HTTP, below /streams/. In dialects from 20.10 on
-	// they are off without it, as on a real server. Older dialects always offer them.
+	// EnableAtomPubOverHTTP serves streams over HTTP, under /streams/. Dialects 20.10 and later need it, as real
+	// servers do. Older dialects always serve streams.
 	EnableAtomPubOverHTTP bool
-	// NoAuth switches rights off, as on an insecure real server: each request has the rights of an administrator, with
-	// any credentials and without. Official clients need it without TLS, because they send no login then. Use it only if
-	// nobody else can reach the addresses of the server.
+	// NoAuth disables authentication and authorization, as on an insecure real server: every request runs as admin,
+	// with or without credentials. Official clients need it on connections without TLS, because they send no
+	// credentials there. Use it only if nobody else can reach the server.
 	NoAuth bool
-	// Projections makes the server index all events of user streams, like a real server with its system projections: by
-	// category in $ce-CATEGORY, by type in $et-TYPE, the streams in $streams, and the streams of a category in
-	// $category-CATEGORY. In dialects from 5.0 on, $bc-ID also has the events with each correlation id. The links follow
-	// shortly after their events, see Server.WaitForProjections.
+	// Projections enables the system projections, which index the events of user streams by category in $ce-CATEGORY
+	// and by type in $et-TYPE, and list streams in $streams and $category-CATEGORY. Dialects 5.0 and later also index
+	// events by correlation ID in $bc-ID. Links are written shortly after their events; see
+	// [Server.WaitForProjections].
 	Projections bool
-	// ProjectionsStopped makes the system projections begin stopped, as on a real server without
-	// StartStandardProjections. A client can enable them. It has no effect without Projections.
+	// ProjectionsStopped leaves the system projections stopped until a client enables them, as on a real server without
+	// StartStandardProjections. It has no effect unless Projections is set.
 	ProjectionsStopped bool
-	// MaxAppendSize is the largest append over gRPC, in bytes, like the option of a real server. It does not apply to
-	// TCP. Dialect261 counts the data, the metadata and the types of the events, and accepts up to 256 MiB. The other
-	// dialects count only the data, and accept up to 16 MiB less 10,000 bytes. With 0 the limit is 1 MiB, and Dialect261
-	// has only the limits of the embedded server, which always apply: 64 MiB, and 32 MiB for several streams.
+	// MaxAppendSize limits the size of an append over gRPC, in bytes, like the real server's option. It does not apply
+	// to TCP. [Dialect261] counts the data, metadata and types of the events, and allows a limit of up to 256 MiB.
+	// Other dialects count only the data, and allow up to 16 MiB minus 10,000 bytes. Zero means 1 MiB, except in
+	// Dialect261, where it leaves only the embedded server's own limits, which always apply: 64 MiB, or 32 MiB for a
+	// multi-stream append.
 	MaxAppendSize int
-	// MaxAppendEventSize is the largest event over gRPC and HTTP, in bytes. Only Dialect261 has this limit. It must not
-	// exceed 16 MiB or MaxAppendSize, and the default is the smaller of these.
+	// MaxAppendEventSize limits the size of an event over gRPC and HTTP, in bytes. Only [Dialect261] supports it. It
+	// must not exceed 16 MiB or MaxAppendSize, and defaults to the smaller of the two.
 	MaxAppendEventSize int
-	// DB is the folder of the log. It is created if it does not exist. An event is on disk before its write gets a
-	// reply, and the next server with this folder has it. Only one server can use a folder at a time. Without DB the
-	// log is in memory, and lost when the server ends.
+	// DB is the database directory, which is created if necessary. A write is acknowledged only after it is on disk, so
+	// it survives a restart. Only one server can use a directory at a time. If DB is empty, events are kept in memory
+	// and lost when the server stops.
 	//
-	// If the file of the log is removed, replaced or shortened while the server runs, the server ends, and Close returns
-	// an error that wraps ErrLogRemoved. docs/how-to/restore.md says how to go on.
+	// If the database file is removed, replaced or truncated while the server is running, the server shuts down and
+	// [Server.Close] returns an error that wraps [ErrLogRemoved]. See docs/how-to/restore.md for how to recover.
 	DB string
-	// Secure is a second address, for TCP clients with TLS. It needs Config.TLS. By default there is no such address.
+	// Secure is an optional second listen address for TCP clients, with TLS. It requires Config.TLS.
 	Secure string
-	// AdvertiseHost is the host name or IP address that clients on other machines connect to. Set it for a server in a
-	// container or behind NAT. Gossip and the replies that name the leader have it, with the ports that the server
-	// listens on. HTTP requests may use it. The default is the host of the address that the server listens on, or
-	// 127.0.0.1 if that is all interfaces. The URLs of a Server or Cluster are for this machine and do not have it.
+	// AdvertiseHost is the host name or IP address that remote clients should connect to. Set it if the server runs in
+	// a container or behind NAT. It appears in gossip and in redirects to the leader, with the ports that the server
+	// listens on, and HTTP requests may use it as their host. The default is the host of the listen address, or
+	// 127.0.0.1 if the server listens on all interfaces. The URL methods of [Server] and [Cluster] are meant for local
+	// clients and ignore it.
 	AdvertiseHost string
-	// AdvertiseHTTPPort and AdvertiseTCPPort replace the ports of Config.HTTP and Config.TCP in gossip, unless they are 0.
-	// Set them if the ports are published under other numbers. A cluster cannot have them.
+	// AdvertiseHTTPPort and AdvertiseTCPPort, if not zero, replace the ports of Config.HTTP and Config.TCP in gossip.
+	// Set them if the ports are published under different numbers. They are not allowed in a cluster.
 	AdvertiseHTTPPort, AdvertiseTCPPort int
 	// AnyHost makes the HTTP API accept requests for any host name, as a real server does. By default it accepts only IP
 	// addresses, localhost and AdvertiseHost, so that a web page cannot reach it by DNS rebinding.
 	AnyHost bool
-	// Dialect chooses the version of a real server that this one behaves like. The default is 4.1.
+	// Dialect selects the version of a real server to emulate. The default is 4.1.
 	Dialect Dialect
-	// TLS has the certificate of the server. The lowest version is TLS 1.2, unless TLS.MinVersion is set.
+	// TLS holds the server's certificate. The minimum version is TLS 1.2 unless TLS.MinVersion is set.
 	TLS *tls.Config
-	// Logger gets messages about the server and its connections. They never contain event data or passwords. Without a
-	// Logger the server logs nothing.
+	// Logger receives messages about the server and its connections, which never contain event data or passwords. If it
+	// is nil, nothing is logged.
 	Logger *slog.Logger
-	// Listen opens the listeners. The default is net.Listen.
+	// Listen opens the server's listeners. The default is [net.Listen].
 	Listen func(network, addr string) (net.Listener, error)
-	// Now returns the time for new events and for $maxAge. The default is time.Now. It is called by one goroutine at a
-	// time and must not block. Heartbeats and timeouts do not use it.
+	// Now returns the time for new events and for $maxAge. The default is [time.Now]. It is never called concurrently
+	// and must not block. Heartbeats and timeouts do not use it.
 	Now func() time.Time
-	// NewID returns ids for events that the server itself writes, for example for soft deletes. The default is
-	// uuid.New. It is called by one goroutine at a time and must not block.
+	// NewID generates IDs for events that the server writes itself, such as those of soft deletes. The default is
+	// [uuid.New]. It is never called concurrently and must not block.
 	NewID func() uuid.UUID
 
 	node *clusterNode // nil without a cluster
 }
 
-// Off is the value of Config.HTTP for a server without HTTP and gRPC.
+// Off is the value of Config.HTTP that disables HTTP and gRPC.
 const Off = "off"
 
-// Server is a running server. Its methods may be called from any goroutine.
+// Server is a running server. Its methods are safe for concurrent use.
 type Server struct {
 	cfg      *Config
 	log      *slog.Logger
@@ -124,12 +126,12 @@ type Server struct {
 	running   sync.WaitGroup // the goroutines of the groups, the projections and watchDisk
 }
 
-// Start starts a server. It accepts connections when Start returns. Close ends it.
+// Start starts a server, which accepts connections as soon as Start returns. Call [Server.Close] to stop it.
 func Start(cfg Config) (*Server, error) {
 	cfg, now := cfg.withDefaults()
 	log, err := core.OpenStore(cfg.DB)
 	if err != nil {
-		return nil, fmt.Errorf("open the log: %w", err)
+		return nil, fmt.Errorf("open database: %w", err)
 	}
 	reportNew(cfg.Logger, log)
 	s, err := start(&cfg, log, now)
@@ -185,7 +187,7 @@ func start(cfg *Config, log store.Store, now func() time.Time) (_ *Server, err e
 	}
 	s.url = scheme + dialable(s.listener.Addr().String())
 	if err = s.open(cfg, rules, log, now); err != nil {
-		return nil, fmt.Errorf("read the log: %w", err)
+		return nil, fmt.Errorf("read database: %w", err)
 	}
 	if s.secure, err = listenSecure(cfg); err != nil {
 		return nil, err
@@ -282,8 +284,9 @@ func closeListeners(all ...net.Listener) {
 	}
 }
 
-// WaitForProjections waits until the index streams have links to all events that are committed now. Without
-// Config.Projections it returns at once. If HoldProjections holds one of these events back, it waits for the release.
+// WaitForProjections waits until the system projections have linked every event that was committed before the call. It
+// returns immediately unless Config.Projections is set. If [Server.HoldProjections] is holding back one of these
+// events, it waits until the hold is released.
 func (s *Server) WaitForProjections(ctx context.Context) error {
 	if s.projections == nil {
 		return nil
@@ -301,12 +304,12 @@ func serialized(clock func() time.Time) func() time.Time {
 	}
 }
 
-// URL returns the target for TCP clients, such as tcp://127.0.0.1:49152. With Dialect.TLS it begins with tls://.
+// URL returns the connection string for TCP clients, such as tcp://127.0.0.1:49152. If Dialect.TLS is set, the scheme
+// is tls.
 func (s *Server) URL() string { return s.url }
 
-// AdminURL is URL with the login and the first password of the administrator, such as
-// tcp://admin:changeit@127.0.0.1:49152. Pass it to eventstore.Connect. With Dialect.TLS, the client also has to trust
-// the certificate in Config.TLS.
+// AdminURL returns [Server.URL] with the default admin credentials, such as tcp://admin:changeit@127.0.0.1:49152, ready
+// to pass to eventstore.Connect. If Dialect.TLS is set, the client must also trust the certificate in Config.TLS.
 func (s *Server) AdminURL() string { return withAdmin(s.url) }
 
 // withAdmin adds the credentials of the administrator to a URL.
@@ -314,12 +317,13 @@ func withAdmin(url string) string {
 	return strings.Replace(url, "://", "://"+users.AdminLogin+":"+users.FirstPassword+"@", 1)
 }
 
-// HTTPURL returns the address of the HTTP API, such as http://127.0.0.1:2113, or "" if Config.HTTP is Off. With
-// Dialect.TLS it begins with https://. A target for gRPC has the same host and port, such as
+// HTTPURL returns the base URL of the HTTP API, such as http://127.0.0.1:2113, or "" if Config.HTTP is [Off]. If
+// Dialect.TLS is set, the scheme is https. A gRPC connection string uses the same host and port, as in
 // kurrentdb://admin:changeit@127.0.0.1:2113?tls=false.
 func (s *Server) HTTPURL() string { return s.httpURL }
 
-// SecureURL returns the target for TCP clients with TLS, such as tls://127.0.0.1:49153, or "" without Config.Secure.
+// SecureURL returns the connection string for TCP clients with TLS, such as tls://127.0.0.1:49153, or "" if
+// Config.Secure is not set.
 func (s *Server) SecureURL() string {
 	if s.secure == nil {
 		return ""
@@ -327,12 +331,12 @@ func (s *Server) SecureURL() string {
 	return "tls://" + dialable(s.secure.Addr().String())
 }
 
-// Done returns a channel that is closed when the server begins to end: by Close, or shortly after a request to shut
-// down over HTTP. Close waits for the end.
+// Done returns a channel that is closed when the server begins to shut down, either because [Server.Close] was called
+// or shortly after a client requested a shutdown. Call Close to wait until it has finished.
 func (s *Server) Done() <-chan struct{} { return s.stop }
 
-// Close ends the server and its connections, and waits for its goroutines. Without Config.DB all events are lost,
-// unless Restart follows. Further calls wait for the first one and return the same error.
+// Close stops the server, closes its connections and waits for its goroutines to exit. Without Config.DB, the events
+// are lost unless you call [Server.Restart]. Later calls wait for the first one and return the same error.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() {
 		close(s.stop)
@@ -359,10 +363,10 @@ func (s *Server) Close() error {
 func (cfg *Config) checkAdvertised() error {
 	for _, port := range []int{cfg.AdvertiseHTTPPort, cfg.AdvertiseTCPPort} {
 		if port < 0 || port > math.MaxUint16 {
-			return fmt.Errorf("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be from 0 to 65535, got %d", port)
+			return fmt.Errorf("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be between 0 and 65535, got %d", port)
 		}
 		if port != 0 && cfg.node != nil {
-			return errors.New("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be 0 in a cluster, because each node has other ports")
+			return errors.New("Config.AdvertiseHTTPPort and AdvertiseTCPPort must be 0 in a cluster, because each node has its own ports")
 		}
 	}
 	host := cfg.AdvertiseHost

@@ -38,7 +38,7 @@ func (s *Server) dropClientsAndClose() {
 		case <-s.stop: // Close was called
 		}
 		if err := s.Close(); err != nil {
-			s.log.LogAttrs(context.Background(), slog.LevelError, "the server could not be closed cleanly", slog.Any("err", err))
+			s.log.LogAttrs(context.Background(), slog.LevelError, "server did not shut down cleanly", slog.Any("err", err))
 		}
 	}()
 }

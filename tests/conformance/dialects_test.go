@@ -65,7 +65,7 @@ func TestTheSuiteTakesTheDialectOfTheServer(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "4.1", got)
 	_, err = chooseDialect("latest", "")
-	require.ErrorContains(t, err, `no dialect is called "latest"`)
+	require.ErrorContains(t, err, `unknown dialect "latest"`)
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	_, err = chooseDialect("", other.URL)

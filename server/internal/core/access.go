@@ -32,7 +32,7 @@ func (n *Node) accessChanged(streams []string) {
 		}
 		if stream == access.SettingsStream {
 			if err := n.loadSettings(); err != nil {
-				n.Log.LogAttrs(context.Background(), slog.LevelError, "the settings could not be read", slog.Any("err", err))
+				n.Log.LogAttrs(context.Background(), slog.LevelError, "cannot read $settings", slog.Any("err", err))
 			}
 		}
 		if stream == access.SettingsStream || strings.HasPrefix(stream, metaPrefix) {

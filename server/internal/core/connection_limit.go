@@ -9,7 +9,7 @@ const (
 	MaxConnections = 1000
 	// spareConnections are accepted beyond the limit, so that health checks still work. Other requests are refused.
 	spareConnections = 50
-	// UnusedAfter is how long a connection may wait for its request before it can be closed to make room.
+	// UnusedAfter is how long a connection may go without sending a request before it can be evicted for a new one.
 	UnusedAfter = time.Second
 )
 

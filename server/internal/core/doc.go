@@ -1,13 +1,12 @@
-// Package core is a server without its network: the log, the one goroutine that writes it, and readers.
+// Package core is the server without its network layer: the log, its single writer goroutine, and readers.
 //
-// Everybody who wants to change the log sends a Request with Node.Submit, or calls one of the functions that do so,
-// such as Node.Write. The writer takes the requests that wait, decides each of them against the log, commits all of
-// them together, tells the functions that were registered with Node.OnCommit which streams have new events, and then
-// replies to each request.
+// Every change to the log is a [Request], submitted through [Node.Submit] or a helper such as [Node.Write]. The writer
+// takes the queued requests, validates each against the log and commits them together. It then tells the
+// [Node.OnCommit] callbacks which streams have new events, and replies to each request.
 //
-// A View is the log as it was at one moment. A Reader is a view for one user: it checks rights, resolves links and
-// makes pages. Neither waits for the writer.
+// A [View] is a snapshot of the log. A [Reader] is a view on behalf of one user, which checks permissions, resolves
+// links and builds pages. Neither waits for the writer.
 //
-// In a cluster, the writer of the leader proposes what it has staged to the other nodes, and commits it when a majority
-// has it (replication.go). The writers of the other nodes forward requests to the leader (forward.go).
+// In a cluster, the leader's writer proposes its staged records to the other nodes and commits them once a majority has
+// them (replication.go). The writers of the other nodes forward requests to the leader (forward.go).
 package core

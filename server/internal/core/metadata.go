@@ -165,7 +165,7 @@ func (v View) Info(stream string) (StreamInfo, error) {
 	return i, nil
 }
 
-// ReadError is an error that a client gets as the text of the result Error. The texts are those of a real server.
+// ReadError is sent to the client as the message of an Error result. The messages are those of a real server.
 type ReadError string
 
 func (e ReadError) Error() string { return string(e) }

@@ -11,7 +11,7 @@ import (
 // firstPosition is the position of the first event. A real server has an epoch record of this size before it.
 const firstPosition = 168
 
-// OpenStore opens the log in a folder. Without a folder it returns a new log in memory.
+// OpenStore opens the database in a directory, or returns a new in-memory log if the directory is "".
 func OpenStore(folder string) (store.Store, error) {
 	if folder == "" {
 		return store.NewMemory(firstPosition), nil

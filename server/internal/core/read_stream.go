@@ -126,7 +126,7 @@ func DecodeResolved(event, link []byte, names *messages.Names) (e messages.Resol
 	return e, err
 }
 
-// ReadPage reads a page of a stream without checking rights, and calls take for each record.
+// ReadPage reads a page of a stream without checking permissions, and calls take for each record.
 func (v View) ReadPage(m *messages.StreamRead, take func(r *store.Record)) (messages.StreamPage, error) {
 	e := pageReader{Reader: Reader{View: v}, last: -1, take: func(r *store.Record, _, _ []byte) bool {
 		take(r)

@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/store"
 )
 
-// Reader reads the log for one user, as it was when the reader was made. It returns only what the user may read. The
-// TCP side and the HTTP side both use it, so that they give the same replies.
+// Reader reads a snapshot of the log on behalf of one user, and returns only what that user may read. The TCP and HTTP
+// servers both use it, so that their replies agree.
 type Reader struct {
 	View
 	user      *access.User // nil for an anonymous user
@@ -50,11 +50,12 @@ func (r *Reader) errorText(err error) string {
 	if text := ReadError(""); errors.As(err, &text) {
 		return string(text)
 	}
-	r.Log.LogAttrs(context.Background(), slog.LevelError, "the store could not be read", slog.Any("err", err))
+	r.Log.LogAttrs(context.Background(), slog.LevelError, "cannot read the database", slog.Any("err", err))
 	return TextReadFailed
 }
 
-// ReadEvent reads one event, and the target of a link if the request says so. The text belongs to the result Error.
+// ReadEvent reads one event, and resolves it if it is a link and the request asks for that. The string is the message
+// of an Error result.
 func (r *Reader) ReadEvent(m *messages.EventRead) (result messages.ReadEventResult, found Resolved, text string) {
 	result, found, err := r.resolvedEvent(m)
 	if err == nil && (result == messages.ReadEventNoStream || result == messages.ReadEventNotFound) {

@@ -81,7 +81,7 @@ func (w *writer) lockCluster() bool {
 	}
 	r.leader, r.resigning = s.Leader, s.Resigning
 	if err := w.applyLog(&s); err != nil {
-		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the log of the cluster could not be stored", slog.Any("err", err))
+		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot store the replicated log", slog.Any("err", err))
 		return false
 	}
 	r.world = world
@@ -193,7 +193,7 @@ func (w *writer) becameLeader(s *quorum.Status) {
 	r.leads, r.term = true, s.Term
 	r.member.term.Store(s.Term)
 	if err := w.node.events.BecameLeader(); err != nil {
-		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the groups could not be read", slog.Any("err", err))
+		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "cannot load persistent subscriptions", slog.Any("err", err))
 	}
 	if slices.ContainsFunc(s.Log, func(e *quorum.Entry) bool { return !e.Begins }) {
 		return
@@ -241,7 +241,7 @@ func (w *writer) propose(batch []*Request) {
 }
 
 // textNoScavenge is the reply to an operator who asks a node of a cluster for a scavenge.
-const textNoScavenge = "The nodes of an embedded cluster keep their whole log."
+const textNoScavenge = "An embedded cluster does not support scavenging."
 
 func (r *Request) isScavenge() bool { return r.links == nil && r.Command == messages.ScavengeDatabase }
 

@@ -12,7 +12,7 @@ import (
 type Rules struct {
 	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous, NoIndexes, NoAppendRecords bool
 
-	// Kurrent is true for the dialect 26.1. Its gRPC side follows KurrentDB 26.1.0, and that of all others 23.10.6.
+	// Kurrent is true for dialect 26.1, which follows KurrentDB 26.1.0 over gRPC. All other dialects follow 23.10.6.
 	Kurrent bool
 
 	Generation Generation

@@ -43,9 +43,9 @@ func EventSize(e *messages.NewEvent) int {
 	return len(e.Data) + len(e.Metadata) + 2*dotnet.UTF16Length(e.Type)
 }
 
-// AppendSeveral asks the writer to append to several streams, and waits for the reply. It does not check rights, and a
-// node that does not lead refuses it. The result is WrongExpectedVersion if a part has failed. Events without an id get
-// one. After an error, the writer may still use s.
+// AppendSeveral submits a multi-stream append to the writer and waits for the reply. It does not check permissions, and
+// only the leader accepts it. The result is WrongExpectedVersion if any part fails. Events without an ID get one. After
+// an error, the writer may still use s.
 func (n *Node) AppendSeveral(s *Several) (Outcome, error) {
 	r := n.NewRequest()
 	r.Command, r.GRPC, r.several = messages.WriteEvents, true, s

@@ -1,7 +1,7 @@
 package core
 
-// Signal sends to c without blocking. c has room for one value, which is enough to wake the receiver: it then looks at
-// everything that waits for it.
+// Signal sends to c without blocking. A buffer of one value is enough, because a receiver that wakes up handles all
+// pending work.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -13,10 +13,10 @@ import (
 // requests. Reads continue, and writes succeed again as soon as the store accepts them.
 
 // textNotStored is the reply to the clients. The error of the store is in the log of the server.
-const textNotStored = "It could not be stored, and nothing was changed. The log of the server says why."
+const textNotStored = "The write failed and nothing was changed. See the server's log messages for the cause."
 
 // ErrNotStored says that the store has refused the links of the projections.
-var ErrNotStored = errors.New("the store refuses writes")
+var ErrNotStored = errors.New("the database is rejecting writes")
 
 // failBatch rolls a batch back and replies to its requests. If the rollback fails too, nobody knows whether the batch
 // was stored. The replies are timeouts in this case, and nothing is written any more.
@@ -52,7 +52,7 @@ func (w *writer) rollback(cause error) (known bool) {
 	w.node.metadata.forget()
 	if !w.storeFailing {
 		w.storeFailing = true
-		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the store refuses writes",
+		w.node.Log.LogAttrs(context.Background(), slog.LevelError, "the database is rejecting writes",
 			slog.Any("err", cause), slog.Bool("needs_restart", w.fatal != nil))
 	}
 	return known

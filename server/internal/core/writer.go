@@ -271,7 +271,7 @@ func (w *writer) notifyFollowers() {
 	}
 	if w.storeFailing {
 		w.storeFailing = false
-		w.node.Log.LogAttrs(context.Background(), slog.LevelInfo, "the store accepts writes again")
+		w.node.Log.LogAttrs(context.Background(), slog.LevelInfo, "the database accepts writes again")
 	}
 }
 

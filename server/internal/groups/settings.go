@@ -54,9 +54,9 @@ func KnownStrategy(name string) bool {
 	return slices.Contains([]string{RoundRobin, DispatchToSingle, Pinned, PinnedByCorrelation}, name)
 }
 
-// Check returns the text that refuses invalid settings, "" if they are valid. A real server accepts a negative live
-// buffer, but then other groups stop. Most other useless values are allowed, and the group delivers nothing, as on a
-// real server.
+// Check returns the reason why the settings are invalid, or "" if they are valid. A real server accepts a negative live
+// buffer, but its other groups then stop. Most other useless values are allowed and make the group deliver nothing, as
+// on a real server.
 func (s *Settings) Check() string {
 	if s.LiveBuffer < 0 {
 		return "The live buffer size must not be negative."

@@ -24,7 +24,7 @@ type Stats struct {
 	InFlight   int // outstanding messages
 	Consumers  []ConsumerStats
 
-	// Checkpoint and LastKnown as texts, "" if there is none. A group on $all has positions here, and -1 above.
+	// Checkpoint and LastKnown as strings, or "" if there is none. A group on $all has positions here, and -1 above.
 	CheckpointText, LastKnownText string
 }
 

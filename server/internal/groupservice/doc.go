@@ -1,11 +1,8 @@
-// Package groupservice runs the groups of persistent subscriptions: it creates and deletes them, connects consumers,
-// reads the log for the groups and writes their checkpoints and parked messages. What a group does with a message is
-// decided by package groups.
+// Package groupservice runs persistent subscription groups. It creates and deletes them, connects consumers, reads the
+// log on their behalf, and writes their checkpoints and parked messages. Package groups decides what happens to each
+// message.
 //
-// The groups get their events and the time in feed.go.
-//
-// A group on $all reads the log through its filter, see log.go. Only gRPC clients can change or consume it.
-//
-// A message is parked by group.Park in park.go: it writes a link to the event to the stream
-// $persistentsubscription-STREAM::GROUP-parked.
+// feed.go supplies the groups with events and clock ticks. A group on $all reads the log through its filter (log.go),
+// and only gRPC clients can change or consume it. To park a message, group.Park (park.go) writes a link to the event
+// into $persistentsubscription-STREAM::GROUP-parked.
 package groupservice

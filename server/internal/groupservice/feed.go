@@ -228,7 +228,7 @@ func (s *Service) readForGroup(g *group) {
 // succeeded logs an error of the store, and returns true if there is none.
 func (s *Service) succeeded(err error) bool {
 	if err != nil {
-		s.node.Log.LogAttrs(context.Background(), slog.LevelError, "a group could not read the store", slog.Any("err", err))
+		s.node.Log.LogAttrs(context.Background(), slog.LevelError, "persistent subscription cannot read the database", slog.Any("err", err))
 	}
 	return err == nil
 }

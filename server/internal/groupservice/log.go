@@ -23,7 +23,7 @@ const (
 func CompileFilter(f *groups.Filter) (*core.Filter, error) {
 	if f != nil {
 		if size := len(strings.Join(f.Prefixes, ",")); size >= maxFilter {
-			return nil, fmt.Errorf("the prefixes of the filter have %d bytes; use fewer than %d", size, maxFilter)
+			return nil, fmt.Errorf("the filter's prefixes total %d bytes; use fewer than %d", size, maxFilter)
 		}
 	}
 	return core.CompileFilter(f)
@@ -76,7 +76,7 @@ func (g *group) picks(r *store.Record) bool {
 	picked, err := g.filter.Picks(r)
 	if err != nil {
 		g.filterErr = err
-		g.service.node.Log.LogAttrs(context.Background(), slog.LevelError, "a group has stopped", slog.String("group", g.key), slog.Any("err", err))
+		g.service.node.Log.LogAttrs(context.Background(), slog.LevelError, "persistent subscription stopped", slog.String("group", g.key), slog.Any("err", err))
 		g.Close()
 	}
 	return picked

@@ -51,7 +51,7 @@ const (
 	textBadStart     = "Invalid Start From position: event number must be greater than or equal to -1."
 	textBadBatch     = "Specified argument was out of the range of valid values. (Parameter 'ReadBatchSize may not be greater than or equal to BufferSize')"
 	textTooMany      = "There are too many groups."
-	textNotRunning   = "This node does not run the groups. Send the request to the leader."
+	textNotRunning   = "This node does not run persistent subscriptions. Send the request to the leader."
 	textNotKept      = "The groups could not be stored: "
 )
 

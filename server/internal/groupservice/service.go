@@ -142,7 +142,7 @@ func (s *Service) add(settings *groups.Settings) (*group, error) {
 		at := parseLogCheckpoint(checkpoint)
 		g.Group = groups.NewOnLog(*settings, at, g, time.Now)
 		if g.faulted = l.BadStart && at == groups.NoPosition; g.faulted {
-			s.node.Log.LogAttrs(context.Background(), slog.LevelWarn, "a group drops its consumers, because no event begins at its start: update it with the position of an event",
+			s.node.Log.LogAttrs(context.Background(), slog.LevelWarn, "persistent subscription dropped its consumers because its start is not the position of an event: update its start position",
 				slog.String("group", key), slog.String("start", l.Start.String()))
 		}
 	} else {

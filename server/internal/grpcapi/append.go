@@ -71,7 +71,7 @@ func (d *singleWrite) Reply(_ *core.Origin, outcome *core.Outcome) {
 func (d *singleWrite) Flush()           {}
 func (d *singleWrite) BodyReleased(int) {}
 
-var errWriteOrder = invalidRequest("The first request must have the options, and each other one an event.")
+var errWriteOrder = invalidRequest("The first message must contain the options, and each later message an event.")
 
 func (d *singleWrite) receiveOptions(c *call, right access.Right) error {
 	b, err := c.next()

@@ -94,7 +94,7 @@ var past = time.Unix(1, 0)
 func readFailure(err error) error {
 	switch {
 	case errors.Is(err, rpc.ErrCompressed):
-		return rpc.NewStatus(rpc.Unimplemented, "The request is compressed. Switch compression off in the client.")
+		return rpc.NewStatus(rpc.Unimplemented, "The request is compressed. Disable compression in the client.")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return rpc.NewStatus(rpc.DeadlineExceeded, "The request did not arrive in time.")
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):

@@ -27,7 +27,7 @@ const (
 	maxConsumerName = 256
 )
 
-var errSlowConsumer = rpc.NewStatus(rpc.ResourceExhausted, "The consumer does not read its messages. Connect again.")
+var errSlowConsumer = rpc.NewStatus(rpc.ResourceExhausted, "The consumer is not reading its messages. Reconnect to continue.")
 
 // groupConsumer is a call of Read. The group puts its messages into waiting, and the goroutine of the call sends them.
 // They share their memory with the group.

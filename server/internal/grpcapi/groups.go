@@ -181,7 +181,7 @@ func (c *call) restartGroupService(*rpcpb.Empty) (*rpcpb.Empty, error) {
 	return &rpcpb.Empty{}, c.Groups.Restart()
 }
 
-var errNoGroupStart = rpc.NewStatus(rpc.InvalidArgument, "The request does not say where the group begins.")
+var errNoGroupStart = rpc.NewStatus(rpc.InvalidArgument, "The request has no start position for the group.")
 
 // groupSettingsOf returns the settings that Create and Update have in common.
 func groupSettingsOf(o *rpcpb.GroupChange_Options) (*groups.Settings, error) {

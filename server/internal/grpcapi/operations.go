@@ -45,12 +45,12 @@ func (c *call) startScavenge(m *rpcpb.ScavengeRequest) (*rpcpb.ScavengeReply, er
 	case m.GetOptions() == nil:
 		return nil, errOptionsMissing
 	case c.Host.InCluster():
-		return nil, rpc.NewStatus(rpc.Unimplemented, "The nodes of an embedded cluster keep their whole log.")
+		return nil, rpc.NewStatus(rpc.Unimplemented, "An embedded cluster does not support scavenging.")
 	}
 	id, begun, err := c.Node.BeginScavenge(c.user)
 	switch {
 	case err != nil:
-		return nil, rpc.NewStatus(rpc.Unavailable, "The scavenge did not begin: "+err.Error())
+		return nil, rpc.NewStatus(rpc.Unavailable, "The scavenge did not start: "+err.Error())
 	case !begun:
 		return &rpcpb.ScavengeReply{Id: id, Result: rpcpb.ScavengeReply_InProgress}, nil
 	}
@@ -64,5 +64,5 @@ func (c *call) stopScavenge(m *rpcpb.NamedRequest) (*rpcpb.ScavengeReply, error)
 	case id == "" || id != c.Node.Scavenging():
 		return nil, rpc.NewStatus(rpc.NotFound, "Scavenge id was invalid.", exception, "scavenge-not-found")
 	}
-	return nil, rpc.NewStatus(rpc.Unimplemented, "The embedded server cannot stop a scavenge. Wait for its end.")
+	return nil, rpc.NewStatus(rpc.Unimplemented, "The embedded server cannot stop a scavenge. Wait for it to finish.")
 }

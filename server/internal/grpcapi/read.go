@@ -94,9 +94,9 @@ func (c *call) checkRead(o *rpcpb.ReadRequest_Options) error {
 			name(true, stream, "Stream", "All"), name(o.GetExtent() != nil, subscribe, "Subscription", "Count"),
 			name(true, o.GetBackward(), "Backwards", "Forwards"), name(o.GetSelection() != nil, filtered, "Filter", "NoFilter")))
 	case o.GetIds() == nil:
-		return rpc.NewStatus(rpc.InvalidArgument, "The request does not say in which form it wants ids.")
+		return rpc.NewStatus(rpc.InvalidArgument, "The request has no uuid_option.")
 	case o.GetStream().GetFrom() == nil && o.GetAll().GetFrom() == nil:
-		return invalidRequest("The request does not say where to begin.")
+		return invalidRequest("The request has no start position.")
 	}
 	return nil
 }

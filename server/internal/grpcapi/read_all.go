@@ -111,7 +111,7 @@ func (r *reading) picks(filter *core.Filter, e *store.Record) bool {
 
 // filterFailed returns the status for an error of core.Filter.Picks. Clients do not retry its code.
 func filterFailed(err error) *rpc.Status {
-	return rpc.NewStatus(rpc.InvalidArgument, "The log was not read: "+err.Error()+".")
+	return rpc.NewStatus(rpc.InvalidArgument, "Cannot read $all: "+err.Error()+".")
 }
 
 // readFilter returns the filter of a read and the size of its window. The filter is nil if m is nil.
@@ -127,7 +127,7 @@ func readFilter(m *rpcpb.Filter) (filter *core.Filter, window uint64, err error)
 		return nil, 0, rpc.NewStatus(rpc.InvalidArgument, "The filter needs a window of at least 1 event.")
 	}
 	if filter, err = core.CompileFilter(of); err != nil {
-		return nil, 0, invalidRequest("The log was not read: %v.", err)
+		return nil, 0, invalidRequest("Cannot read $all: %v.", err)
 	}
 	return filter, window, nil
 }

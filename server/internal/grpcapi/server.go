@@ -1,10 +1,10 @@
-// Package grpcapi serves the gRPC protocol on the HTTP port. It shares the log, the users and the groups with the TCP
-// side.
+// Package grpcapi serves the gRPC protocol on the HTTP port. It shares the log, users and persistent subscriptions with
+// the TCP server.
 //
-// It follows the recordings of 26.1.0 if the dialect is 26.1, and those of 23.10.6 in all other dialects. Rights are
-// those of the dialect.
+// Dialect 26.1 follows the recordings of 26.1.0, and all other dialects follow those of 23.10.6. Authorization follows
+// the dialect.
 //
-// Each call has a goroutine, which runs the function of its method. The function returns the status as an error.
+// Each call runs its method's handler on its own goroutine, and the handler returns the gRPC status as an error.
 package grpcapi
 
 import (
@@ -137,7 +137,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", rpc.ContentType)
 	defer s.calls.Add(-1)
 	if s.calls.Add(1) > maxCalls {
-		c.end(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has as many open calls as it allows (%d). End some of them.", maxCalls)))
+		c.end(rpc.NewStatus(rpc.ResourceExhausted, fmt.Sprintf("The server has reached its limit of %d open calls. Close some of them.", maxCalls)))
 		return
 	}
 	defer c.release() // also after a panic
@@ -218,6 +218,6 @@ func (c *call) statusOf(err error) *rpc.Status {
 	case errors.Is(err, context.Canceled):
 		return rpc.NewStatus(rpc.Canceled, err.Error())
 	}
-	c.Node.Log.LogAttrs(c.ctx, slog.LevelError, "the store could not be read", slog.Any("err", err))
+	c.Node.Log.LogAttrs(c.ctx, slog.LevelError, "cannot read the database", slog.Any("err", err))
 	return rpc.NewStatus(rpc.Unknown, core.TextReadFailed)
 }

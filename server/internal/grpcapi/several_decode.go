@@ -20,7 +20,7 @@ import (
 // Messages with lists are decoded by hand. Generated code would take about 100 bytes for each empty element.
 
 var (
-	errNotUTF8   = errors.New("a text is not UTF-8")
+	errNotUTF8   = errors.New("a string is not valid UTF-8")
 	flatMessages = proto.UnmarshalOptions{DiscardUnknown: true}
 )
 

@@ -31,7 +31,7 @@ var (
 	errEmptySession = reasoned(rpc.FailedPrecondition, streamsDomain, "APPEND_SESSION_NO_REQUESTS",
 		"Append session started, but no append requests were sent before ending the session.")
 	errSeveralTimeout = reasoned(rpc.DeadlineExceeded, serverDomain, "OPERATION_TIMEOUT",
-		"The append was not confirmed. Either all of its records are stored or none. Repeat it with the same ids.")
+		"The append was not confirmed. Either all of its records are stored or none. Retry it with the same record IDs.")
 )
 
 // reasoned returns a status with a reason.
@@ -58,7 +58,7 @@ func shortened(text string) string {
 // severalNotLeader returns the error of a node that does not lead. leader is nil if it knows none.
 func severalNotLeader(leader *Address) error {
 	if leader == nil {
-		return reasoned(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "The server knows no leader. Try again later.")
+		return reasoned(rpc.Unavailable, serverDomain, "SERVER_NOT_READY", "No leader is known. Retry later.")
 	}
 	s := reasoned(rpc.FailedPrecondition, serverDomain, "NOT_LEADER_NODE",
 		"The server is not the leader node and cannot handle the request. Please retry your request against the leader node directly at "+

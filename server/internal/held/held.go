@@ -1,4 +1,4 @@
-// Package held bounds the memory that large requests and replies take on the HTTP port, with HTTP and gRPC together.
+// Package held limits the total memory that large HTTP and gRPC requests and replies use.
 package held
 
 import (
@@ -24,7 +24,7 @@ type Memory struct {
 	transfers []*Transfer
 }
 
-// New returns a memory with room for so many bytes.
+// New returns a Memory with the given capacity in bytes.
 func New(limit int64) *Memory { return &Memory{limit: limit} }
 
 // Transfer is a body or a reply.
@@ -35,8 +35,9 @@ type Transfer struct {
 	cut      func() // ends the transfer; nil if it does not wait for the client
 }
 
-// Begin counts a transfer if there is room. For this it ends transfers whose clients are idle, the longest idle one
-// first. A transfer that is alone may have any size. cut is not called after the end of the transfer.
+// Begin reserves memory for a transfer if enough is available. To free some, it aborts transfers whose clients are
+// idle, longest idle first. A transfer may have any size if it is the only one. cut is not called after the transfer
+// has ended.
 func (m *Memory) Begin(size int64, cut func()) (*Transfer, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -91,7 +92,7 @@ func (t *Transfer) End() {
 	}
 }
 
-// BeginWithin is Begin for a request that can wait, until its client is gone.
+// BeginWithin is like Begin, but waits for memory until the request's client disconnects.
 func (m *Memory) BeginWithin(gone <-chan struct{}, size int64, cut func()) (*Transfer, bool) {
 	tick := time.NewTicker(roomInterval)
 	defer tick.Stop()

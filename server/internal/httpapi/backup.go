@@ -20,7 +20,7 @@ func (c *call) backup() response {
 	case !c.user.IsOperator():
 		return response{status: http.StatusUnauthorized}
 	case !c.host.OnDisk():
-		return response{status: http.StatusNotFound, media: mediaPlain, body: []byte("the log of this server is in memory: only a server with a folder has a backup\n")}
+		return response{status: http.StatusNotFound, media: mediaPlain, body: []byte("the database is in memory: backups require a server with a database directory\n")}
 	}
 	return response{stream: c.sendBackup}
 }
@@ -33,7 +33,7 @@ func (c *call) sendBackup(w http.ResponseWriter) {
 		return &patientWriter{w, http.NewResponseController(w)}
 	})
 	if err != nil {
-		c.log.LogAttrs(c.Context(), slog.LevelWarn, "a backup is not complete", slog.Any("err", err))
+		c.log.LogAttrs(c.Context(), slog.LevelWarn, "backup incomplete", slog.Any("err", err))
 		panic(http.ErrAbortHandler) // closes the connection
 	}
 }

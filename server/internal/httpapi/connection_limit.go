@@ -41,7 +41,7 @@ func (s *connections) add(conn net.Conn, log *slog.Logger) (*connection, bool) {
 	s.mu.Unlock()
 	if a.Full {
 		if times, due := s.full.Happened(); due {
-			log.LogAttrs(context.Background(), slog.LevelWarn, "there are too many HTTP connections",
+			log.LogAttrs(context.Background(), slog.LevelWarn, "too many HTTP connections",
 				slog.String("addr", conn.RemoteAddr().String()), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}
@@ -102,7 +102,7 @@ func (g *roomCheck) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if g.connections.isSpare(r) {
 		w.Header().Set("Connection", "close")
 		if r.URL.Path != "/ping" && !strings.HasPrefix(r.URL.Path, "/health/") {
-			http.Error(w, "the server has as many HTTP connections as it allows (1,000): close some of them, and try again", http.StatusServiceUnavailable)
+			http.Error(w, "the server has reached its limit of 1,000 HTTP connections: close some of them and retry", http.StatusServiceUnavailable)
 			return
 		}
 	}

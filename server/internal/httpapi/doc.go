@@ -1,6 +1,5 @@
-// Package httpapi is the HTTP side of the server: streams, users, projections and groups of persistent subscriptions as
-// JSON, and the state of the node.
+// Package httpapi serves the HTTP API: streams, users, projections, persistent subscriptions and node status, as JSON.
 //
-// A request goes through api.answer in route.go, which checks the credentials, finds the route and chooses the media
-// type. The function of the route returns a response as a value, and api.send writes it.
+// Each request goes through api.answer in route.go, which authenticates it, finds the route and negotiates the media
+// type. The route's handler returns a response value, which api.send writes.
 package httpapi

@@ -298,7 +298,7 @@ func (a *api) statistics() map[string]any {
 	}
 }
 
-// Statistics returns the statistics of GET /stats?group=false as texts.
+// Statistics returns the statistics of GET /stats?group=false as strings.
 func (h *Server) Statistics() map[string]string {
 	flat, texts := make(map[string]any), make(map[string]string)
 	flatten(flat, "", h.api.statistics())

@@ -305,7 +305,7 @@ func (a *api) authenticate(r *http.Request) (*access.User, *response) {
 	case errors.Is(err, users.ErrOtherLogin):
 		return nil, &response{status: http.StatusInternalServerError}
 	}
-	a.log.LogAttrs(r.Context(), slog.LevelError, "a user could not be read", slog.Any("err", err))
+	a.log.LogAttrs(r.Context(), slog.LevelError, "cannot read user account", slog.Any("err", err))
 	return nil, &response{status: http.StatusServiceUnavailable}
 }
 

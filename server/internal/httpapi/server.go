@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
 
-// Server is the HTTP side of a server.
+// Server serves the HTTP API.
 type Server struct {
 	api      *api
 	scheme   string // such as http://
@@ -36,7 +36,7 @@ type Server struct {
 	closed bool
 }
 
-// Config says what the HTTP side serves.
+// Config configures a Server.
 type Config struct {
 	Listener net.Listener // speaks TLS if URL begins with https
 	URL      string       // the address for clients
@@ -57,7 +57,7 @@ type Config struct {
 	Log         *slog.Logger
 }
 
-// Host gives access to what only the server around the HTTP side knows: the TCP side and the cluster.
+// Host gives the HTTP API access to the rest of the server: its TCP connections and its cluster.
 type Host interface {
 	BackupHost
 	ElectionHost
@@ -83,7 +83,7 @@ type Connection struct {
 	Received      int64 // bytes
 }
 
-// Limits of the HTTP side.
+// Limits of the HTTP API.
 const (
 	headerDeadline = 10 * time.Second
 	idleDeadline   = time.Minute
@@ -99,7 +99,7 @@ const (
 	pingAfter        = 10 * time.Second // of silence; the client has the same time for its reply
 )
 
-// New returns an HTTP side that does not accept connections yet.
+// New returns a Server that does not accept connections yet.
 func New(cfg *Config) *Server {
 	scheme, _, _ := strings.Cut(cfg.URL, "//")
 	h := &Server{listener: cfg.Listener, scheme: scheme + "//"}
@@ -152,13 +152,13 @@ func (h *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer h.overHTTP2.Add(-1)
 	if h.overHTTP2.Add(1) > core.MaxConnections { // as many as HTTP/1.1 can have
-		http.Error(w, "the server has as many requests over HTTP/2 as it allows (1,000): try again later", http.StatusServiceUnavailable)
+		http.Error(w, "the server has reached its limit of 1,000 HTTP/2 requests: retry later", http.StatusServiceUnavailable)
 		return
 	}
 	h.plain.ServeHTTP(w, r)
 }
 
-// Addr returns the address that the HTTP side listens on.
+// Addr returns the address that the Server listens on.
 func (h *Server) Addr() string { return h.listener.Addr().String() }
 
 // NodeIdentity returns the addresses of the node.

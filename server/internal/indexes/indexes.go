@@ -1,8 +1,8 @@
-// Package indexes has the secondary indexes of KurrentDB: the events of user streams by category, by type, and all of
-// them together.
+// Package indexes implements KurrentDB's secondary indexes, which list the events of user streams by category, by type,
+// and all together.
 //
-// The indexes are lists of positions in memory. Readers bring them up to date from the log, so they cost a writer
-// nothing, and a server builds its indexes only when they are first read.
+// An index is an in-memory list of positions. Readers update it from the log, so indexes add no cost to writes and are
+// built only when they are first read.
 package indexes
 
 import (

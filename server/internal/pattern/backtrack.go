@@ -152,7 +152,7 @@ func (s *search) condition(t syntax.NodeType) matcher {
 	case syntax.NtBoundary, syntax.NtNonboundary:
 		return func(at int) bool { return dotnet.IsWordBoundary(s.text, at) == (t == syntax.NtBoundary) }
 	default:
-		s.err = errors.New("the pattern has syntax that .NET does not know")
+		s.err = errors.New("the pattern uses syntax that .NET does not support")
 		return nil
 	}
 }

@@ -1,11 +1,11 @@
-// Package pattern applies the regular expressions of filters as .NET does, with a limit on the work for each name.
+// Package pattern matches the regular expressions of filters as .NET does, with a limit on the work per name.
 //
-// Most patterns are applied in linear time by dotnet.Regexp. The others, such as those with a lookahead, are parsed by
-// regexp2, a port of the engine of .NET, and backtrack.go runs the tree and counts its steps.
+// dotnet.Regexp matches most patterns in linear time. The rest, such as those with a lookahead, are parsed by regexp2,
+// a port of the .NET engine, and backtrack.go evaluates the syntax tree while counting its steps.
 //
-// The matcher of regexp2 is not used because its only limit is a clock in a global goroutine. That goroutine outlives
-// the server, and in a bubble of testing/synctest its time stands still during a match. A count of steps is also the same
-// on a busy machine and on each node of a cluster. The tests compare both matchers.
+// regexp2's own matcher is not used because its only limit is a timeout, driven by a global goroutine. That goroutine
+// outlives the server, and in a testing/synctest bubble its clock stands still during a match. A step count also gives
+// the same result on a busy machine and on every node of a cluster. The tests compare the two matchers.
 package pattern
 
 import (
@@ -60,7 +60,7 @@ func CompileGo(pattern string) (*Pattern, error) {
 func compileBacktracking(pattern string) (p *Pattern, err error) {
 	defer func() {
 		if cause := recover(); cause != nil { // the pattern comes from a socket
-			p, err = nil, fmt.Errorf("the parser has failed: %v", cause)
+			p, err = nil, fmt.Errorf("parser panic: %v", cause)
 		}
 	}()
 	tree, err := syntax.Parse(dotnet.ExpandUnicode(pattern), syntax.ParseOptions{})
@@ -76,7 +76,7 @@ func compileBacktracking(pattern string) (p *Pattern, err error) {
 	return &Pattern{search: s}, nil
 }
 
-// Match reports whether a text contains a match, and how many steps that took. The error is ErrLimit.
+// Match reports whether a string contains a match, and how many steps that took. The only error is ErrLimit.
 func (p *Pattern) Match(text string) (found bool, steps int, err error) {
 	switch {
 	case p.linear != nil:

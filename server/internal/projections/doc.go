@@ -1,3 +1,3 @@
-// Package projections writes the index streams of the system projections: $streams, $ce-CATEGORY, $category-CATEGORY,
-// $et-TYPE and $bc-ID. It follows the log and adds a link for each event.
+// Package projections implements the system projections. It follows the log and writes links to new events into
+// $streams, $ce-CATEGORY, $category-CATEGORY, $et-TYPE and $bc-ID.
 package projections

@@ -114,7 +114,7 @@ func (p *Projector) Run() {
 		}
 	}
 	if !errors.Is(err, core.ErrClosed) {
-		p.node.Log.LogAttrs(context.Background(), slog.LevelError, "the projections failed", slog.Any("err", err))
+		p.node.Log.LogAttrs(context.Background(), slog.LevelError, "system projections failed", slog.Any("err", err))
 	}
 }
 

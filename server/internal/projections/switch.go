@@ -114,7 +114,7 @@ type State struct {
 	Progress   float64        // in percent
 }
 
-// Status returns Running as the text that clients get.
+// Status returns Running as the string that clients see.
 func (s *State) Status() string {
 	if s.Running {
 		return "Running"

@@ -67,10 +67,10 @@ func appendStored(b []byte, r *Record, stream uint64) []byte {
 // openBlock verifies the checksum of a block and returns its records.
 func openBlock(key, value []byte) ([]byte, error) {
 	if len(key) != positionSize {
-		return nil, fmt.Errorf("%w: the position of some records is not valid: %x", ErrDamaged, key)
+		return nil, fmt.Errorf("%w: invalid record position %x", ErrDamaged, key)
 	}
 	if len(value) < checksumSize || binary.BigEndian.Uint32(value) != checksum(key, value[checksumSize:]) {
-		return nil, fmt.Errorf("%w: wrong checksum of the records from position %v on", ErrDamaged, parsePosition(key))
+		return nil, fmt.Errorf("%w: checksum mismatch in the records starting at position %v", ErrDamaged, parsePosition(key))
 	}
 	return value[checksumSize:], nil
 }
@@ -134,13 +134,13 @@ func (e *entry) value() []byte {
 // parseEntry decodes an entry of the bucket streams.
 func parseEntry(key, value []byte) (e entry, err error) {
 	if len(key) != entryKeySize || len(value) != entryValueSize {
-		return e, fmt.Errorf("%w: invalid entry %x in the index of streams", ErrDamaged, key)
+		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
 	e.stream, e.first = binary.BigEndian.Uint64(key), int64(binary.BigEndian.Uint64(key[8:]))
 	e.block = parsePosition(value)
 	e.last, e.commit = int64(binary.BigEndian.Uint64(value[16:])), int64(binary.BigEndian.Uint64(value[24:]))
 	if e.first < 0 || e.last < e.first {
-		return e, fmt.Errorf("%w: invalid entry %x in the index of streams", ErrDamaged, key)
+		return e, fmt.Errorf("%w: invalid entry %x in the stream index", ErrDamaged, key)
 	}
 	return e, nil
 }

@@ -18,7 +18,7 @@ type damageError struct {
 
 // Error implements error.
 func (e *damageError) Error() string {
-	return fmt.Sprintf("%s: %v; restore a backup, or save all events that can be read with: eventstore salvage --db %q --to NEW_FOLDER",
+	return fmt.Sprintf("%s: %v; restore a backup, or recover the readable events with: eventstore salvage --db %q --to NEW_DIR",
 		e.path, e.err, filepath.Dir(e.path))
 }
 

@@ -99,7 +99,7 @@ func (d *Disk) Stage(end int64, records ...Record) error {
 		return d.fatal
 	}
 	if d.ahead.from > 0 && end > d.ahead.from {
-		return fmt.Errorf("%w: position %d is taken by events that are not finished", ErrOrder, end)
+		return fmt.Errorf("%w: position %d is occupied by an unfinished append", ErrOrder, end)
 	}
 	for i := range records {
 		if err := d.stage(&records[i]); err != nil {
@@ -252,7 +252,7 @@ func (d *Disk) update(change func(*bbolt.Tx) error) error {
 		err = fmt.Errorf("write %s: %w", d.path, err)
 	}
 	if readErr != nil || (id > 0 && reached >= id) {
-		d.fatal = fmt.Errorf("%w: the last write may or may not be stored, and nothing can be written until the store is opened again", err)
+		d.fatal = fmt.Errorf("%w: the last write may or may not be stored, and nothing can be written until the database is reopened", err)
 		return d.fatal
 	}
 	return err

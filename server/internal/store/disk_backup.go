@@ -2,9 +2,9 @@ package store
 
 import "io"
 
-// Backup writes a copy of the file, as it is when Backup begins. to gets the size of the copy and returns where to
-// write it. Reads and writes go on meanwhile. If Compact replaces the file, Backup goes on with the old one, whose room
-// is free only after the end.
+// Backup writes a snapshot of the file. to receives its size and returns the writer for it. Reads and writes continue
+// in the meantime. If Compact replaces the file, Backup keeps reading the old one, whose disk space is reclaimed only
+// when Backup returns.
 func (d *Disk) Backup(to func(size int64) io.Writer) error {
 	d.replacing.RLock()
 	db := d.db

@@ -23,8 +23,8 @@ const (
 )
 
 var (
-	errStopped = errors.New("the server ends")
-	errBackup  = errors.New("a backup is being read, and this system cannot replace an open file")
+	errStopped = errors.New("the server is shutting down")
+	errBackup  = errors.New("a backup is in progress, and this operating system cannot replace an open file")
 )
 
 // Compact implements Store.
@@ -33,7 +33,7 @@ func (d *Disk) Compact(stop <-chan struct{}) error {
 		return d.fatal
 	}
 	if err := d.compact(stop); err != nil {
-		return fmt.Errorf("write %s anew: %w; the bytes of removed events may still be in it: remove the cause and scavenge again", d.path, err)
+		return fmt.Errorf("compact %s: %w; the file may still contain removed events: fix the cause and scavenge again", d.path, err)
 	}
 	return nil
 }
@@ -75,7 +75,7 @@ func (d *Disk) compact(stop <-chan struct{}) error {
 	defer old.release()
 	if err := syncFolder(filepath.Dir(path)); err != nil {
 		// After a power failure the name may lead to the old file, which would not have later events.
-		d.fatal = fmt.Errorf("%w: nothing can be written until the store is opened again", err)
+		d.fatal = fmt.Errorf("%w: nothing can be written until the database is reopened", err)
 	}
 	return d.fatal
 }
@@ -109,7 +109,7 @@ func copyBuckets(to *guardedDB, from *bbolt.Tx, stop <-chan struct{}) error {
 			b.FillPercent = 1
 			for size := 0; k != nil && size < compactBytes; k, v = c.Next() {
 				if bytes.Compare(last, k) >= 0 || v == nil {
-					return fmt.Errorf("%w: the entries of %q are not in order", ErrDamaged, name)
+					return fmt.Errorf("%w: the entries of %q are out of order", ErrDamaged, name)
 				}
 				if err := b.Put(k, v); err != nil {
 					return err
@@ -169,6 +169,6 @@ func (d *Disk) replaceClosed(next *guardedDB, from, to string) error {
 			return renameErr
 		}
 	}
-	d.fatal = fmt.Errorf("%w: nothing can be read or written until the store is opened again", err)
+	d.fatal = fmt.Errorf("%w: nothing can be read or written until the database is reopened", err)
 	return d.fatal
 }

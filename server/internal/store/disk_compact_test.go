@@ -138,7 +138,7 @@ func TestACompactThatFailsChangesNothing(t *testing.T) {
 		t.Helper()
 		stop := make(chan struct{})
 		close(stop)
-		require.ErrorContains(t, r.disk.Compact(stop), "the server ends")
+		require.ErrorContains(t, r.disk.Compact(stop), "the server is shutting down")
 		r.disk.Renaming(open, func(string, string) error { return os.ErrPermission })
 		require.ErrorIs(t, r.disk.Compact(nil), os.ErrPermission)
 		r.goesOn()
@@ -153,7 +153,7 @@ func TestCompactDuringABackup(t *testing.T) {
 			if err := r.disk.Compact(nil); open {
 				require.NoError(t, err)
 			} else {
-				require.ErrorContains(t, err, "a backup is being read")
+				require.ErrorContains(t, err, "a backup is in progress")
 			}
 			return &backup
 		}))
@@ -199,7 +199,7 @@ func TestCompactLetsNoSecondServerIn(t *testing.T) {
 		open := func() {
 			if d, err := store.OpenDisk(r.folder, 100); err == nil {
 				t.Error("the folder is open twice", d.Close())
-			} else if !strings.Contains(err.Error(), "is open in another process") {
+			} else if !strings.Contains(err.Error(), "is already in use") {
 				t.Error(err)
 			}
 		}

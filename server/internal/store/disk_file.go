@@ -42,7 +42,7 @@ type shortenedError struct{ from, to int64 }
 
 // Error implements error.
 func (e shortenedError) Error() string {
-	return fmt.Sprintf("the file was shortened from %d to %d bytes while the server had it open", e.from, e.to)
+	return fmt.Sprintf("the file was truncated from %d to %d bytes while the server had it open", e.from, e.to)
 }
 
 // Is is called by errors.Is.

@@ -173,7 +173,7 @@ func streamID(tx *bbolt.Tx, name string) (uint64, error) {
 		return 0, nil
 	}
 	if len(v) != 8 {
-		return 0, fmt.Errorf("%w: invalid stream id", ErrDamaged)
+		return 0, fmt.Errorf("%w: invalid stream ID", ErrDamaged)
 	}
 	return binary.BigEndian.Uint64(v), nil
 }

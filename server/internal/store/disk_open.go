@@ -31,7 +31,7 @@ var (
 )
 
 const (
-	// DiskFile is the name of the file in its folder.
+	// DiskFile is the name of the database file.
 	DiskFile = "eventstore.db"
 	// diskFormat identifies the format of the file. A new format gets another number.
 	diskFormat = "goeventstore log 1"
@@ -42,9 +42,9 @@ const (
 // SavedPrefix begins the name of a copy that a server has saved because its file was removed. A time follows.
 const SavedPrefix = DiskFile + ".saved-"
 
-// OpenDisk opens the store in a folder. If there is none, it creates an empty one, whose first record will have the
-// position start. It does not do so beside a saved copy, because then the events would seem to be lost. Only one
-// process can have it open.
+// OpenDisk opens the store in a directory. If there is none, it creates an empty one whose first record will be at
+// position start, unless the directory contains a saved copy, whose events would then appear to be lost. Only one
+// process can have the store open.
 func OpenDisk(folder string, start int64) (*Disk, error) {
 	path := filepath.Join(folder, DiskFile)
 	info, err := os.Stat(path)
@@ -62,7 +62,7 @@ func OpenDisk(folder string, start int64) (*Disk, error) {
 		return nil, err
 	}
 	if info.Size() == 0 { // bbolt would take it for a new file
-		return nil, fmt.Errorf("%s: %w: it is empty; restore a backup, or remove the file to start with a new log", path, ErrDamaged)
+		return nil, fmt.Errorf("%s: %w: it is empty; restore a backup, or remove the file to start with an empty database", path, ErrDamaged)
 	}
 	db, file, err := openBolt(path, info.Size())
 	if err != nil {
@@ -106,8 +106,8 @@ func checkSaved(folder string) error {
 	}
 	for _, f := range slices.Backward(files) {
 		if strings.HasPrefix(f.Name(), SavedPrefix) {
-			return fmt.Errorf("%s is missing, but %s has its events, which a server saved when the file was removed: "+
-				"to go on with them, rename the saved file to %s; to start with an empty log, move it to another folder",
+			return fmt.Errorf("%s is missing, but %s holds the events that the server saved when it was removed: "+
+				"to keep using them, rename the saved file to %s; to start with an empty database, move it to another directory",
 				filepath.Join(folder, DiskFile), filepath.Join(folder, f.Name()), DiskFile)
 		}
 	}
@@ -216,7 +216,7 @@ func openBolt(path string, size int64) (*guardedDB, *diskFile, error) {
 	case errors.As(err, new(*fs.PathError)), errors.As(err, new(syscall.Errno)):
 		return nil, nil, fmt.Errorf("open %s: %w", path, err)
 	default:
-		return nil, nil, withAdvice(path, fmt.Errorf("%w, or it is not a log of the embedded server: %w", ErrDamaged, err))
+		return nil, nil, withAdvice(path, fmt.Errorf("%w, or it is not a database of the embedded server: %w", ErrDamaged, err))
 	}
 }
 
@@ -243,7 +243,7 @@ func checkBeforeOpen(path string, size int64) error {
 }
 
 func errInUse(folder string) error {
-	return fmt.Errorf("the folder %s is open in another process, or twice in this one", folder)
+	return fmt.Errorf("the directory %s is already in use by this or another process", folder)
 }
 
 // load reads the state and checks that the end of the log exists.
@@ -287,7 +287,7 @@ func (d *Disk) load() error {
 func checkFormat(tx *bbolt.Tx) error {
 	state := tx.Bucket(bucketState)
 	if state == nil || state.Get(keyFormat) == nil {
-		return errors.New("it is a bbolt file, but not a log of the embedded server")
+		return errors.New("it is a bbolt file, but not a database of the embedded server")
 	}
 	if format := string(state.Get(keyFormat)); format != diskFormat {
 		return fmt.Errorf("its format is %q, and this version of the server reads %q", format, diskFormat)
@@ -326,7 +326,7 @@ func checkEnd(tx *bbolt.Tx, tip Tip, ahead int64) error {
 	for len(records) > 0 && err == nil {
 		var s stored
 		if s, records, err = nextStored(records); err == nil && s.commit >= tip.End {
-			err = fmt.Errorf("%w: there is a record after the end of the log", ErrDamaged)
+			err = fmt.Errorf("%w: there is a record past the end of the log", ErrDamaged)
 		}
 	}
 	return err

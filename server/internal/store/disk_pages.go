@@ -60,7 +60,7 @@ func readMeta(f io.ReaderAt, at int64) (m meta, err error) {
 	sum := fnv.New64a()
 	_, _ = sum.Write(b[:metaSize-8])
 	if number32(b, 0) != metaMagic || number(b, metaSize-8) != sum.Sum64() {
-		return m, fmt.Errorf("%w: wrong checksum of the meta page at byte %d", ErrDamaged, at)
+		return m, fmt.Errorf("%w: checksum mismatch in the meta page at byte %d", ErrDamaged, at)
 	}
 	return meta{pageSize: int64(number32(b, 8)), root: number(b, 16), freeList: number(b, 32), end: number(b, 40), commit: number(b, 48)}, nil
 }
@@ -85,7 +85,7 @@ func readPages(f io.ReaderAt, size int64) *pageFile {
 func (p *pageFile) page(id uint64) ([]byte, error) {
 	header := make([]byte, pageHeaderSize)
 	if id > uint64(p.size/p.pageSize) {
-		return nil, fmt.Errorf("%w: page %d is behind the end of the file", ErrDamaged, id)
+		return nil, fmt.Errorf("%w: page %d is past the end of the file", ErrDamaged, id)
 	}
 	at := int64(id) * p.pageSize
 	if _, err := p.ReadAt(header, at); err != nil {
@@ -93,7 +93,7 @@ func (p *pageFile) page(id uint64) ([]byte, error) {
 	}
 	length := (int64(number32(header, 12)) + 1) * p.pageSize
 	if number(header, 0) != id || at+length > p.size {
-		return nil, fmt.Errorf("%w: page %d has other content", ErrDamaged, id)
+		return nil, fmt.Errorf("%w: page %d has unexpected content", ErrDamaged, id)
 	}
 	b := make([]byte, length)
 	if _, err := p.ReadAt(b, at); err != nil {
@@ -117,13 +117,13 @@ type element struct {
 func elements(page []byte) (all []element, isLeaf bool, err error) {
 	flags, count := binary.NativeEndian.Uint16(page[8:]), int(binary.NativeEndian.Uint16(page[10:]))
 	if flags != branchPage && flags != leafPage {
-		return nil, false, fmt.Errorf("%w: an unknown kind of page in the file", ErrDamaged)
+		return nil, false, fmt.Errorf("%w: unknown page type", ErrDamaged)
 	}
 	isLeaf = flags == leafPage
 	for i := range count {
 		at := pageHeaderSize + i*elementSize
 		if at+elementSize > len(page) {
-			return all, isLeaf, fmt.Errorf("%w: a page of the file has more entries than fit in it", ErrDamaged)
+			return all, isLeaf, fmt.Errorf("%w: a page claims more entries than it can hold", ErrDamaged)
 		}
 		head, e := page[at:], element{}
 		from, keySize, valueSize := number32(head, 0), number32(head, 4), uint64(0)
@@ -134,7 +134,7 @@ func elements(page []byte) (all []element, isLeaf bool, err error) {
 			e.page = number(head, 8)
 		}
 		if from += uint64(at); from+keySize+valueSize > uint64(len(page)) {
-			err = fmt.Errorf("%w: an entry of the file lies outside of its page", ErrDamaged)
+			err = fmt.Errorf("%w: an entry extends outside its page", ErrDamaged)
 			continue
 		}
 		e.key, e.value = page[from:from+keySize], page[from+keySize:from+keySize+valueSize]
@@ -157,7 +157,7 @@ const maxDepth = 32
 func (t *treeReader) read(id uint64, low, high []byte, depth int) error {
 	page, err := t.page(id)
 	if err == nil && (depth > maxDepth || id >= t.end) {
-		err = fmt.Errorf("%w: page %d is used where it does not belong", ErrDamaged, id)
+		err = fmt.Errorf("%w: unexpected reference to page %d", ErrDamaged, id)
 	}
 	if err != nil {
 		return t.lost(low, high, err)
@@ -168,7 +168,7 @@ func (t *treeReader) read(id uint64, low, high []byte, depth int) error {
 func (t *treeReader) readPage(page, low, high []byte, depth int) error {
 	all, isLeaf, err := elements(page)
 	if err == nil && !areInOrder(all, low, high) {
-		err = fmt.Errorf("%w: a page of the file has keys that are not in order", ErrDamaged)
+		err = fmt.Errorf("%w: a page's keys are out of order", ErrDamaged)
 	}
 	if err != nil {
 		if err := t.lost(low, high, err); err != nil {
@@ -234,7 +234,7 @@ func (t *treeReader) bucket(name []byte) error {
 func (p *pageFile) check() error {
 	t := treeReader{pageFile: p, lost: func(_, _ []byte, err error) error { return err }, visit: func(e *element) error {
 		if e.isBucket {
-			return fmt.Errorf("%w: there is a bucket %q where it does not belong", ErrDamaged, e.key)
+			return fmt.Errorf("%w: unexpected bucket %q", ErrDamaged, e.key)
 		}
 		return nil
 	}}

@@ -352,7 +352,7 @@ func (p *page) checkGap(before, e *entry) error {
 }
 
 func (p *page) gapError(first, last int64) error {
-	return fmt.Errorf("%w: the index has no events from %d to %d of the stream %q", ErrDamaged, first, last, p.name)
+	return fmt.Errorf("%w: the index lacks events %d to %d of stream %q", ErrDamaged, first, last, p.name)
 }
 
 // finder returns a finder for the entries of a stream, nil if the stream does not exist.
@@ -389,7 +389,7 @@ func (p *page) match(f *finder, e *entry, first, last, at int64) (past bool, err
 		}
 	}
 	if err == nil && reached != e.last {
-		err = fmt.Errorf("%w: the index has the events %d to %d of the stream %q in a wrong place", ErrDamaged, e.first, e.last, p.name)
+		err = fmt.Errorf("%w: the index has a wrong position for events %d to %d of stream %q", ErrDamaged, e.first, e.last, p.name)
 	}
 	return false, err
 }

@@ -162,14 +162,14 @@ type keptEntry struct {
 func (e *keptEntry) put(streams *bbolt.Bucket, stream uint64, block Position) error {
 	k, v := lastUpTo(streams.Cursor(), entryKey(stream, e.any))
 	if k == nil {
-		return fmt.Errorf("%w: an event that is not in its stream", ErrDamaged)
+		return fmt.Errorf("%w: an event is missing from its stream", ErrDamaged)
 	}
 	is, err := parseEntry(k, v)
 	if err != nil {
 		return err
 	}
 	if is.stream != stream || is.block != block {
-		return fmt.Errorf("%w: an event that is not in its stream", ErrDamaged)
+		return fmt.Errorf("%w: an event is missing from its stream", ErrDamaged)
 	}
 	if !e.kept {
 		return streams.Delete(is.key())

@@ -227,7 +227,7 @@ func TestOneProcessOpensAFolder(t *testing.T) {
 		folder := t.TempDir()
 		d := openDisk(t, folder)
 		_, err := store.OpenDisk(folder, 100)
-		require.EqualError(t, err, "the folder "+folder+" is open in another process, or twice in this one")
+		require.EqualError(t, err, "the directory "+folder+" is already in use by this or another process")
 		require.NoError(t, d.Close())
 		require.NoError(t, openDisk(t, folder).Close())
 		files, err := filepath.Glob(filepath.Join(folder, "*"))
@@ -252,11 +252,11 @@ func TestUnknownFilesAreRefused(t *testing.T) {
 			t.Helper()
 			require.NoError(t, os.WriteFile(path, nil, 0o600))
 		},
-		"is not a log of the embedded server": func(t *testing.T, path string) {
+		"is not a database of the embedded server": func(t *testing.T, path string) {
 			t.Helper()
 			require.NoError(t, os.WriteFile(path, []byte(strings.Repeat("no", 10_000)), 0o600))
 		},
-		"a bbolt file, but not a log of the embedded server": func(t *testing.T, path string) {
+		"a bbolt file, but not a database of the embedded server": func(t *testing.T, path string) {
 			t.Helper()
 			require.NoError(t, os.Remove(path))
 			change(func(tx *bbolt.Tx) error { _, err := tx.CreateBucket([]byte("log")); return err })(t, path)

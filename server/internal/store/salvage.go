@@ -31,19 +31,19 @@ type Gap struct {
 	First, Last int64
 }
 
-// Salvage copies all records that can be read from the file in a folder to a new file in another folder. It does not
-// change the old file.
+// Salvage copies all readable records from the database in one directory to a new database in another. It does not
+// change the original.
 //
-// It reads the log as the index leads to it. Where the index is damaged, it looks for blocks of records in the whole
-// file. Blocks have checksums, so no record is saved with another content. But some of these blocks may have events
-// that a scavenge had removed.
+// It reads the log through the index, and where the index is damaged, it scans the whole file for blocks of records.
+// Blocks have checksums, so a recovered record is never corrupt, but some blocks may contain events that a scavenge had
+// removed.
 func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	path := filepath.Join(from, DiskFile)
 	switch _, err := os.Stat(filepath.Join(to, DiskFile)); {
 	case err == nil:
-		return nil, fmt.Errorf("the folder %s has a log already: choose a new folder", to)
+		return nil, fmt.Errorf("the directory %s already contains a database: choose a new one", to)
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("check the folder %s: %w", to, err)
+		return nil, fmt.Errorf("check directory %s: %w", to, err)
 	}
 	pages, unlock, err := lockPages(path)
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -62,7 +62,7 @@ func Salvage(ctx context.Context, from, to string) (*Salvaged, error) {
 	}
 	s.to.salvages = true
 	if err = s.copyAll(); err == nil && s.Events == 0 {
-		err = fmt.Errorf("%s: no event can be read", path)
+		err = fmt.Errorf("%s: no readable events", path)
 	}
 	if err = errors.Join(err, s.to.Close()); err != nil {
 		return nil, errors.Join(err, os.Remove(filepath.Join(to, DiskFile)))
@@ -226,13 +226,13 @@ func (s *salvage) endBad(next []byte) {
 	where := "the records"
 	switch {
 	case s.last != nil && next != nil:
-		where += fmt.Sprintf(" between the positions %v and %v", parsePosition(s.last), parsePosition(next))
+		where += fmt.Sprintf(" between positions %v and %v", parsePosition(s.last), parsePosition(next))
 	case s.last != nil:
-		where += fmt.Sprintf(" after the position %v", parsePosition(s.last))
+		where += fmt.Sprintf(" after position %v", parsePosition(s.last))
 	case next != nil:
-		where += fmt.Sprintf(" before the position %v", parsePosition(next))
+		where += fmt.Sprintf(" before position %v", parsePosition(next))
 	}
-	s.report(errors.New(where + " have a wrong checksum"))
+	s.report(errors.New(where + " have a checksum mismatch"))
 }
 
 // bytesPerCommit is how much Salvage writes in one transaction.

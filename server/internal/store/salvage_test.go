@@ -67,7 +67,7 @@ func TestSalvageSavesWhatCanBeRead(t *testing.T) {
 	check := func(file []byte, what string) (lost, unreported int) {
 		result, events, err := salvaged(t, file)
 		if err != nil {
-			require.ErrorContains(t, err, "no event can be read", what)
+			require.ErrorContains(t, err, "no readable events", what)
 			refused++
 			return len(all), 0
 		}

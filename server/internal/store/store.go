@@ -1,8 +1,8 @@
-// Package store keeps the log of a server: all records in the order of their positions, and the streams that they form.
+// Package store stores a server's log: all records in position order, and the streams that they belong to.
 //
-// There is one writer and any number of readers, which do not wait for each other. A reader asks for the records up to
-// a position, and always sees the same ones, because the log only grows. The exception is a scavenge, which removes
-// records that a reader of an older position would have seen.
+// It supports one writer and any number of readers, none of which block each other. Because the log is append-only, a
+// reader that asks for the records up to a position always sees the same ones. The exception is a scavenge, which
+// removes records that a reader of an older position would have seen.
 package store
 
 import (
@@ -114,8 +114,8 @@ type Store interface {
 	// tombstone has to stay, because the head of the stream depends on it. Only one Scavenge may run at a time, in any
 	// goroutine.
 	Scavenge(drop func(*Record) (bool, error)) (Scavenged, error)
-	// Compact gives the room of removed records back, and leaves none of their bytes in a file. It may take as long as
-	// a copy of the log, and gives up when stop is closed. An error loses no record. For the writer only.
+	// Compact reclaims the disk space of removed records and leaves none of their bytes in a file. It can take as long
+	// as copying the log, and gives up when stop is closed. No record is lost if it fails. Only the writer may call it.
 	Compact(stop <-chan struct{}) error
 	// ScavengedTo returns the last Commit that the last applied Scavenge has examined, -1 if there was none. Positions
 	// up to there may have lost their records.

@@ -121,7 +121,7 @@ func (c *session) notAuthenticated(f *messages.Frame, err error) error {
 	case errors.Is(err, users.ErrOtherLogin):
 		c.sendText(messages.NotAuthenticated, f.ID, textInternalError)
 	default:
-		c.log.LogAttrs(context.Background(), slog.LevelError, "a user could not be read", slog.Any("err", err))
+		c.log.LogAttrs(context.Background(), slog.LevelError, "cannot read user account", slog.Any("err", err))
 		return c.sendMessage(messages.NotHandled, f.ID, &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()})
 	}
 	return nil

@@ -15,9 +15,9 @@ import (
 const idleAfter = time.Minute
 
 // textNoRoom is the reply to a request on a spare connection.
-const textNoRoom = "The server has as many connections as it allows (1,000). Close some of them, and try again."
+const textNoRoom = "The server has reached its limit of 1,000 connections. Close some of them and retry."
 
-var errMakesRoom = errors.New("the connection was idle, and the server has too many")
+var errMakesRoom = errors.New("idle connection evicted because the connection limit was reached")
 
 // serveConn starts the session of a connection. If there are too many, it ends the one that has been idle for longest.
 // If none is idle, the connection is a spare one, or is closed.
@@ -33,7 +33,7 @@ func (s *Server) serveConn(conn net.Conn) {
 	s.mu.Unlock()
 	if a.Full {
 		if times, due := s.full.Happened(); due {
-			s.log.LogAttrs(context.Background(), slog.LevelWarn, "there are too many connections",
+			s.log.LogAttrs(context.Background(), slog.LevelWarn, "too many connections",
 				slog.String("addr", c.addr), slog.Int("limit", core.MaxConnections), slog.Int("times", times))
 		}
 	}

@@ -118,7 +118,7 @@ func (c *session) handle(f *messages.Frame) error {
 		if f.Command == messages.NotHandled && c.server.dialect.Generation >= core.Generation226 {
 			return c.handleRequest(f)
 		}
-		c.log.LogAttrs(context.Background(), slog.LevelInfo, "the client has sent an error", slog.String("command", f.Command.String()))
+		c.log.LogAttrs(context.Background(), slog.LevelInfo, "client reported an error", slog.String("command", f.Command.String()))
 		return nil
 	default:
 		return c.handleRequest(f)

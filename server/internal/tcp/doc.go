@@ -1,6 +1,6 @@
-// Package tcp serves clients that speak the TCP protocol of the server.
+// Package tcp serves the TCP protocol.
 //
-// Each connection is a session with three goroutines: one reads requests and serves them (session.go, dispatch.go), one
-// writes what waits for the client (output.go), and one watches the heartbeats (heartbeat.go). The table services in
-// dispatch.go has the function for each command.
+// Each connection is a session with three goroutines: one reads and handles requests (session.go, dispatch.go), one
+// writes queued output (output.go), and one monitors heartbeats (heartbeat.go). The services table in dispatch.go maps
+// each command to its handler.
 package tcp

@@ -25,7 +25,7 @@ const (
 	lastWrite = time.Second
 )
 
-var errSlowReader = errors.New("the client does not read its replies")
+var errSlowReader = errors.New("the client is not reading its replies")
 
 // output is the data that waits for the socket. Everybody may add to it; only the session's write goroutine takes from
 // it. The lock is never held while the socket is used, so nobody waits for a slow client.

@@ -30,7 +30,7 @@ type Server struct {
 	sessions map[*session]struct{}
 	closed   bool
 
-	full throttle.Counter // there are too many connections
+	full throttle.Counter // too many connections
 }
 
 // Config says what a Server serves.

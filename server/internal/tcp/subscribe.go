@@ -18,7 +18,7 @@ import (
 const maxSubscriptions = 100_000
 
 // textManySubscriptions is the reply to one more.
-const textManySubscriptions = "The connection has as many subscriptions as it may have (100,000). Use another connection for more."
+const textManySubscriptions = "The connection has reached its limit of 100,000 subscriptions. Use another connection for more."
 
 // subscription is a cursor over a stream or the whole log. Events that are not delivered yet stay in the store.
 type subscription struct {

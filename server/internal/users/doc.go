@@ -1,4 +1,3 @@
-// Package users keeps the accounts of the server: it checks passwords and creates, changes and deletes users. Each user
-// is a stream of the log, $user-LOGIN, whose last event has the user's groups, such as $admins, and the hash of the
-// password.
+// Package users authenticates and manages the server's user accounts. Each user is stored as a stream, $user-LOGIN,
+// whose last event holds the password hash and the user's groups, such as $admins.
 package users

@@ -104,7 +104,7 @@ const maxAccounts = 10_000
 // Reasons why a user cannot sign in.
 var (
 	ErrUnauthorized = errors.New("unknown login, wrong password or disabled user")
-	ErrOtherLogin   = errors.New("the user's stream has another login")
+	ErrOtherLogin   = errors.New("the user's stream contains a different login")
 )
 
 // SignIn returns the user with this login and password. The time that it takes does not depend on the password. Errors
@@ -125,11 +125,11 @@ func (u *Service) SignIn(login, password string) (*access.User, error) {
 	return a.user, nil
 }
 
-// Anonymous returns the user of a request without credentials. It is nil unless rights are switched off.
+// Anonymous returns the user of a request without credentials. It is nil unless authorization is disabled.
 func (u *Service) Anonymous() *access.User { return u.everybody }
 
-// SwitchRightsOff gives all requests the rights of an administrator, whatever their credentials are. Nobody may use the
-// service yet.
+// SwitchRightsOff disables authorization, so that every request runs as admin regardless of its credentials. Call it
+// before the service is used.
 func (u *Service) SwitchRightsOff() {
 	u.everybody = &access.User{Login: "system", Roles: []string{access.RoleAdmins}}
 }

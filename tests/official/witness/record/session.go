@@ -1,4 +1,4 @@
-// Package record makes gRPC calls to an event store and writes down what came back.
+// Package record makes gRPC calls to an event store and records the responses.
 package record
 
 import (
