@@ -9,14 +9,14 @@ import (
 // ErrErased is typed.ErrErased.
 var ErrErased = errors.New("the personal data were erased after they were read")
 
-// Error says that new events were made from data whose key is gone. It matches ErrErased.
+// Error reports that new events were derived from data whose key has been erased. It matches ErrErased.
 type Error struct {
 	Person string
 	trace  *Trace // the outermost one that has the key; may be nil
 }
 
 func (e *Error) Error() string {
-	return fmt.Sprintf("the person %q: %v: read again, and make the events from the new values", e.Person, ErrErased)
+	return fmt.Sprintf("person %q: %v: read again and build the events from the new values", e.Person, ErrErased)
 }
 
 func (e *Error) Unwrap() error { return ErrErased }
@@ -38,7 +38,7 @@ func (t *Trace) IsStale(err error) bool {
 	return errors.As(err, &erased) && erased.trace == t
 }
 
-// MostChecked is how many keys a trace may have so that Check asks for all of them.
+// MostChecked is the largest number of keys in a trace for which Check verifies all of them.
 const MostChecked = 32
 
 // Has reports whether data of a person were read with this trace or an outer one.
@@ -46,9 +46,9 @@ func (t *Trace) Has(person string) bool {
 	return t != nil && (len(t.Expiry().set().appendOf(nil, person)) > 0 || t.outer.Has(person))
 }
 
-// Check is called before data of a person are encrypted. It returns an *Error if this trace or an outer one has a key that is
-// gone. It asks for each key of the person, and for those of other persons up to MostChecked. It skips the keys in stored, and
-// adds those that it finds.
+// Check is called before a person's data is encrypted. It returns an *Error if this trace or an outer one holds a key
+// that has been erased. It verifies every key of the person, and those of other persons if there are at most
+// MostChecked. It skips the keys in stored and adds those that it finds.
 func (t *Trace) Check(ctx context.Context, person string, stored map[KeyID]bool) error {
 	if t == nil {
 		return nil

@@ -1,10 +1,11 @@
-// Package erasure ends values that were computed from decrypted data together with their keys.
+// Package erasure makes values that were computed from decrypted data expire together with their keys, so that
+// crypto-shredding also reaches caches.
 //
-// Package typed reports each key that it decrypts with to the Trace in its context. The value that is computed meanwhile gets
-// the Expiry of the trace. A value with an Expiry is never stored, and is not used after it has expired.
+// Package typed reports each key that it decrypts with to the Trace in its context, and the value being computed gets
+// the Expiry of that trace. A value with an Expiry is never stored, and is not used after it has expired.
 //
-// An Expiry also says which keys these were. Before package typed encrypts new data, it checks that the keys of the Trace in its
-// context still exist. So a copy of erased data does not get a new key.
+// An Expiry also records the keys. Before package typed encrypts new data, it checks that the keys of the Trace in its
+// context still exist, so that a copy of erased data is never encrypted under a new key.
 package erasure
 
 import (
@@ -128,11 +129,12 @@ func (t *Trace) Expiry() *Expiry {
 	return t.expiry
 }
 
-// Renew reports whether what was computed can still be used. After the expiry it reads the keys again, which is cheaper than
-// reading all events. ctx is the result of Begin. If Renew returns false, the trace is empty.
+// Renew reports whether the computed value can still be used. After the expiry it reads the keys again, which is
+// cheaper than rereading all events. ctx is the result of Begin. If Renew returns false, the trace is empty.
 //
-// Keys without a cache expire at once, and a call for each event would need the square of their number. So after Renew has
-// read many of them, it trusts them for as long as that has taken. The first of them was that old already when it returned.
+// Uncached keys expire immediately, so that calling Renew for each event would take quadratic time. After reading many
+// of them, Renew therefore trusts them for as long as the reading took. The first key was already that old when it
+// returned.
 func (t *Trace) Renew(ctx context.Context) (bool, error) {
 	t.mu.Lock()
 	expiry, rest := t.expiry, t.rest

@@ -15,8 +15,8 @@ type KeyID [8]byte
 type Key struct {
 	Person string
 	ID     KeyID
-	// IsStored asks the store, past each cache, whether it still has the key. If not, the values that were computed with the
-	// key expire.
+	// IsStored asks the store, bypassing all caches, whether it still has the key. If not, the values that were
+	// computed with the key expire.
 	IsStored func(ctx context.Context) (bool, error)
 }
 

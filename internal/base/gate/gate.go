@@ -1,4 +1,4 @@
-// Package gate pauses and cuts the connections of a server.
+// Package gate pauses and resets the connections of a server, to simulate network faults.
 package gate
 
 import (
@@ -8,7 +8,7 @@ import (
 	"sync"
 )
 
-// Gate makes connections, and whoever calls Wait, wait while it is closed.
+// Gate blocks connections, and callers of Wait, while it is closed.
 type Gate struct {
 	mu     sync.Mutex
 	opened chan struct{} // nil while the gate is open, else closed by Open
@@ -18,7 +18,7 @@ type Gate struct {
 // New returns an open gate.
 func New() *Gate { return &Gate{conns: make(map[*gatedConn]struct{})} }
 
-// Close makes everybody who comes to the gate wait until Open.
+// Close blocks all traffic until Open is called.
 func (g *Gate) Close() {
 	g.mu.Lock()
 	if g.opened == nil {
@@ -27,7 +27,7 @@ func (g *Gate) Close() {
 	g.mu.Unlock()
 }
 
-// Open lets everybody pass.
+// Open lets traffic pass again.
 func (g *Gate) Open() {
 	g.mu.Lock()
 	if g.opened != nil {

@@ -11,10 +11,11 @@ import (
 	"unsafe"
 )
 
-// Encode returns the JSON of v if decode, which returns a value of the same type, reads all its content back. Otherwise
-// the error wraps a *LossError, the error of encoding or decoding, or both.
+// Encode returns the JSON of v, provided that decode, which returns a value of the same type, restores all of its
+// content. Otherwise the error wraps a *LossError, the encoding or decoding error, or both.
 //
-// The JSON is that of json.Marshal(v) if this is whole. If not, Encode tries &v, so that methods of pointers are called.
+// The JSON is that of json.Marshal(v) if that loses nothing. Otherwise Encode tries &v, so that methods with pointer
+// receivers are called.
 func Encode(v any, decode func(data []byte) (any, error)) ([]byte, error) {
 	data, err := json.Marshal(v)
 	if err == nil && isPlain(reflect.ValueOf(v), 0) {
@@ -47,7 +48,7 @@ func readBack(v reflect.Value, data []byte, decode func([]byte) (any, error), at
 	return nil
 }
 
-// Bare has the JSON of its value. Encode checks that value as if nothing were around it.
+// Bare encodes as its value. Encode checks that value as if it were at the top level.
 type Bare[V any] struct{ Value V }
 
 // MarshalJSON returns the value alone.
@@ -68,7 +69,8 @@ func Addressable(v reflect.Value) reflect.Value {
 	return c
 }
 
-// Field returns a field of an addressable struct. It can be used like an exported field also if it is none.
+// Field returns a field of an addressable struct. The result can be used like an exported field even if it is
+// unexported.
 func Field(v reflect.Value, i int) reflect.Value {
 	f := v.Field(i)
 	if f.CanInterface() {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Exact returns an error if a value that was read back from JSON differs from the original in a way that a program can
-// notice. The error names the field, and has nothing of its content.
+// Exact returns an error if a value that was decoded from JSON differs observably from the original. The error names
+// the field but does not include its content.
 func Exact[T any](original, restored T) error {
 	d := make(compared).find(reflect.ValueOf(&original).Elem(), reflect.ValueOf(&restored).Elem())
 	if d == nil {
@@ -46,7 +46,7 @@ func (c compared) isNew(a, b reflect.Value, length int) bool {
 	return true
 }
 
-const otherContent = "comes back with another content: use valid UTF-8, and correct its tag or its methods"
+const otherContent = "decodes to a different value: use valid UTF-8, and check its tag and marshaling methods"
 
 // find returns the first difference between two values of the same type, or nil.
 func (c compared) find(a, b reflect.Value) *difference {
@@ -81,16 +81,16 @@ func (c compared) findBehind(a, b reflect.Value) *difference {
 	isDigits := a.Kind() == reflect.Slice && a.Type().PkgPath() == "math/big" // zero has no digits, either nil or empty
 	switch {
 	case a.IsNil() && !b.IsNil() && a.Type() == reflect.TypeFor[json.RawMessage]():
-		return &difference{problem: "is nil, and comes back as the text null: add omitempty"}
+		return &difference{problem: "is nil but decodes as the literal null: add omitempty"}
 	case a.IsNil() != b.IsNil() && !isDigits:
-		return &difference{problem: "is nil only before or only after it is stored: remove omitempty, or use nil for an empty value"}
+		return &difference{problem: "changes between nil and non-nil when it is stored: remove omitempty, or use nil for an empty value"}
 	case a.IsNil() && b.IsNil():
 		return nil
 	}
 	switch a.Kind() {
 	case reflect.Interface:
 		if was, is := a.Elem().Type(), b.Elem().Type(); was != is {
-			return &difference{problem: fmt.Sprintf("has the type %v, and comes back as %v: use a type that is no interface", was, is)}
+			return &difference{problem: fmt.Sprintf("has type %v but decodes as %v: use a concrete type", was, is)}
 		}
 		return c.find(a.Elem(), b.Elem())
 	case reflect.Pointer:
@@ -123,7 +123,7 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 	for entries := a.MapRange(); entries.Next(); {
 		other := b.MapIndex(entries.Key())
 		if !other.IsValid() {
-			return &difference{problem: "comes back with other keys: use whole numbers or valid UTF-8"}
+			return &difference{problem: "decodes with different keys: use integers or valid UTF-8"}
 		}
 		if d := c.find(entries.Value(), other); d != nil {
 			return d.in("[]")
@@ -132,8 +132,8 @@ func (c compared) findInElements(a, b reflect.Value) *difference {
 	return nil
 }
 
-// WasExact reports whether JSON data are sure to give the value from which they were made. It is for data that were stored
-// without a call of Exact, so it can only judge by the type. The type must pass Check.
+// WasExact reports whether JSON data is certain to decode to the value that it was encoded from. It is for data that
+// was stored without calling Exact, so it can judge only by the type. The type must pass Check.
 func WasExact(t reflect.Type, data []byte) bool {
 	return !bytes.Contains(data, []byte(`\ufffd`)) && isAlwaysExact(t, make(map[reflect.Type]bool)) // JSON writes that for bytes that are not UTF-8
 }
@@ -174,7 +174,7 @@ func hasMethods(t reflect.Type) bool {
 	return p.Implements(jsonMarshaler) || p.Implements(jsonUnmarshaler) || p.Implements(textMarshaler) || p.Implements(textUnmarshaler)
 }
 
-// Describe returns a text with the exported fields of any type, at each depth, and their tags.
+// Describe returns a string that lists the exported fields of a type, recursively, with their tags.
 func Describe(t reflect.Type) string {
 	var text strings.Builder
 	seen := make(map[reflect.Type]int)

@@ -35,11 +35,11 @@ func TestExact(t *testing.T) {
 		require.NoError(t, afterJSON(t, c))
 	}
 	for problem, c := range map[string]cart{
-		"cart.Items is nil only":                {Items: map[string]int{}},
-		"cart.Items comes back with other keys": {Items: map[string]int{"\xff": 1}},
-		"cart.Times[] loses its time zone":      {Times: []time.Time{noon.In(time.FixedZone("CET", 3600))}},
-		"cart.Fact has the type int":            {Fact: 1},
-		"cart.Fact comes back with another":     {Fact: "\xff"},
+		"cart.Items changes between nil and non-nil": {Items: map[string]int{}},
+		"cart.Items decodes with different keys":     {Items: map[string]int{"\xff": 1}},
+		"cart.Times[] loses its time zone":           {Times: []time.Time{noon.In(time.FixedZone("CET", 3600))}},
+		"cart.Fact has type int":                     {Fact: 1},
+		"cart.Fact decodes to a different":           {Fact: "\xff"},
 	} {
 		require.ErrorContains(t, afterJSON(t, c), problem)
 	}

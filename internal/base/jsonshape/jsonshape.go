@@ -1,5 +1,5 @@
-// Package jsonshape checks whether JSON can store all values of a type, so that a snapshot has the same value as all events
-// together.
+// Package jsonshape checks whether the values of a type survive a JSON round trip, so that loading a snapshot gives the
+// same state as replaying all events.
 package jsonshape
 
 import (
@@ -69,9 +69,9 @@ func (s shape) add(t reflect.Type, path string, addressable bool) error {
 		if s.interfaces {
 			return nil
 		}
-		return fmt.Errorf("JSON cannot read back the type of %s, which is the interface %v: use another type", path, t)
+		return fmt.Errorf("JSON cannot read back the type of %s, which is the interface %v: use a concrete type", path, t)
 	case reflect.Func, reflect.Chan, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		return fmt.Errorf("JSON cannot store %s, which has the type %v: use another type, or give it the methods MarshalJSON and UnmarshalJSON", path, t)
+		return fmt.Errorf("JSON cannot store %s, which has type %v: use another type, or give it the methods MarshalJSON and UnmarshalJSON", path, t)
 	default: // numbers, strings and booleans
 		return nil
 	}
@@ -100,7 +100,7 @@ func (s shape) addFields(t reflect.Type, path string, addressable bool, names ma
 			name = f.Name
 		}
 		if names[name] {
-			return fmt.Errorf("JSON mixes up the fields with the name %q in %s: give them different names", name, path)
+			return fmt.Errorf("several fields have the JSON name %q in %s: give them different names", name, path)
 		}
 		names[name] = true
 		if err := s.add(f.Type, path+"."+f.Name, addressable); err != nil {
@@ -116,7 +116,7 @@ func (s shape) addKey(t reflect.Type, path string) error {
 		reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64, reflect.Uintptr:
 	default:
 		if !t.Implements(textMarshaler) {
-			return fmt.Errorf("JSON cannot store the keys of %s, which have the type %v: use strings or whole numbers", path, t)
+			return fmt.Errorf("JSON cannot store the keys of %s, which have type %v: use strings or integers", path, t)
 		}
 	}
 	return s.add(t, path+" key", false)

@@ -42,7 +42,7 @@ func TestOf(t *testing.T) {
 	for text, v := range map[string]any{
 		"field jsonshape.secret.cents: export it": secret{},
 		"field struct": struct{ A secret }{},
-		"mixes up the fields with the name \"By\"": struct {
+		"several fields have the JSON name \"By\"": struct {
 			opened
 			changed
 		}{},
@@ -57,7 +57,7 @@ func TestOf(t *testing.T) {
 		"in a map, use the type *big.Int":     map[string]big.Int{},
 		"the keys of map[float64]int":         map[float64]int{},
 		"which is the interface interface {}": map[string]any{},
-		"which has the type func()":           struct{ F func() }{},
+		"which has type func()":               struct{ F func() }{},
 	} {
 		_, err := Of(reflect.TypeOf(v))
 		require.ErrorContains(t, err, text)

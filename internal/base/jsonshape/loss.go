@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 )
 
-// LossError says which part of a value JSON does not store. It has no content of the value, not even the key of a map.
+// LossError reports which part of a value is lost in JSON. It includes none of the value's content, not even map keys.
 type LossError struct {
 	path string // such as .Lines[].price
 	cure string
@@ -33,8 +33,8 @@ const (
 	cureText    = "it is not valid UTF-8: use []byte"
 	cureZone    = "the offset of its time zone has seconds: use UTC"
 	curePointer = "in a map or an interface, use a pointer, because only the pointer has the method that encodes it"
-	cureOther   = `give it a key of its own, check the methods MarshalJSON and UnmarshalJSON in and around it (in a map, those of ` +
-		`a pointer are not called), or tag it json:"-" if it need not be stored`
+	cureOther   = `give it a key of its own, check the MarshalJSON and UnmarshalJSON methods of it and its parents (in a map, ` +
+		`pointer methods are not called), or tag it json:"-" if it need not be stored`
 )
 
 // in adds a step to the beginning of the path. e may be nil.

@@ -1,4 +1,4 @@
-// Package localcert generates the certificate of a test server that runs on this machine.
+// Package localcert generates the TLS certificate of a local test server.
 package localcert
 
 import (
@@ -24,8 +24,8 @@ type Identity struct {
 	CAFile string      // has the certificate of the authority
 }
 
-// New generates a certificate and an authority that signs it, and stores the certificate of the authority in dir. The
-// keys stay in memory. One certificate cannot be both, because the official clients for Node and Rust refuse that.
+// New generates a CA and a certificate signed by it, and writes the CA certificate to dir. The keys stay in memory. A
+// single self-signed certificate would not do, because the official Node and Rust clients reject it.
 func New(dir string) (*Identity, error) {
 	authority, err := newCertificate(&x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "eventstoretest authority"},

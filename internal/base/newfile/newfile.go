@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 )
 
-// Write calls fill with a temporary file in the folder of name. The file gets the name when it is complete and on disk.
-// Only its owner can read it. After an error nothing is left.
+// Write calls fill with a temporary file in the directory of name, and gives the file that name once it is complete and
+// synced. Only its owner can read it. After an error no file is left behind.
 func Write(name string, fill func(*os.File) error) error {
-	exists := fmt.Errorf("%s exists: choose another name", name)
+	exists := fmt.Errorf("%s already exists: choose another name", name)
 	if _, err := os.Lstat(name); err == nil {
 		return exists
 	}

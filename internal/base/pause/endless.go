@@ -11,8 +11,8 @@ const (
 	longestEndless = 30 * time.Second
 )
 
-// Endless returns the waits of b for work that must never be given up. When b returns backoff.Stop, the waits go on
-// from 100 ms and double up to 30 s.
+// Endless wraps b for work that must be retried forever. Once b returns backoff.Stop, the delays restart at 100 ms and
+// double up to 30 s.
 func Endless(b backoff.BackOff) backoff.BackOff { return &endless{b} }
 
 type endless struct{ backoff.BackOff }

@@ -1,4 +1,4 @@
-// Package pause has pauses and retry intervals. Each pause ends early when its context ends.
+// Package pause provides context-aware sleeps and retry backoffs.
 package pause
 
 import (
@@ -10,7 +10,7 @@ import (
 	"github.com/cenkalti/backoff/v4"
 )
 
-// For returns nil after d, or the context's error when the context ends first.
+// For sleeps for d and returns nil, or returns the context's error if ctx is done first.
 func For(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return ctx.Err()
@@ -25,8 +25,8 @@ func For(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// ContextError returns the error of a context that has ended, with its cause. When last is not nil, the text also has
-// this failure, the last one before the context ended. errors.Is holds for all three.
+// ContextError returns the error of a done context together with its cause. If last, the last failure before that, is
+// not nil, the error includes it too. errors.Is matches all three.
 func ContextError(ctx context.Context, last error) error {
 	err := ctx.Err()
 	if cause := context.Cause(ctx); !errors.Is(err, cause) {
@@ -38,8 +38,8 @@ func ContextError(ctx context.Context, last error) error {
 	return err
 }
 
-// Doubling returns waits that begin at first and double up to longest, without a limit on their number. Each one is
-// varied at random by up to a half, so that many clients do not retry at the same moment.
+// Doubling returns an unlimited exponential backoff that starts at first and doubles up to longest. Each delay has up
+// to 50% jitter, so that many clients do not retry at the same moment.
 func Doubling(first, longest time.Duration) backoff.BackOff {
 	return backoff.NewExponentialBackOff(
 		backoff.WithInitialInterval(first),
@@ -56,9 +56,9 @@ const (
 	stableAfter  = 10 * time.Second
 )
 
-// Retries spaces the attempts of a subscription to subscribe again. The first wait is about 50 ms, and the waits double
-// up to 5 s. They return to 50 ms when an event arrives, or when the server drops a subscription that has lasted for 10
-// s: a stream may have no events for a long time. It is for one goroutine at a time.
+// Retries is the backoff for resubscribing. The delay starts at about 50 ms and doubles up to 5 s. It is reset when an
+// event arrives, and also when the server drops a subscription that lasted at least 10 s, because a stream may be idle
+// for a long time. Retries is not safe for concurrent use.
 type Retries struct {
 	waits     backoff.BackOff
 	waited    bool      // since the last return to the first wait
@@ -68,7 +68,7 @@ type Retries struct {
 // NewRetries returns Retries that begin at the first wait.
 func NewRetries() Retries { return Retries{waits: Doubling(firstRetry, longestRetry)} }
 
-// Wait waits before the next attempt. It returns ContextError when ctx ends first.
+// Wait sleeps before the next attempt. It returns ContextError if ctx is done first.
 func (r *Retries) Wait(ctx context.Context) error {
 	r.waited = true
 	if For(ctx, r.waits.NextBackOff()) != nil {

@@ -1,5 +1,5 @@
-// Package quickjson decodes JSON like json.Unmarshal of the standard library. With Go versions before 1.27 it needs less
-// time. From 1.27 on, it calls the standard library, which has the same implementation.
+// Package quickjson decodes JSON like json.Unmarshal, but faster on Go versions before 1.27. From 1.27 on it calls the
+// standard library, which has the same implementation.
 package quickjson
 
 import (

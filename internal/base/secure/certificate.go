@@ -7,8 +7,7 @@ import (
 	"fmt"
 )
 
-// ExplainCertificate says why a handshake has not accepted the certificate of a server. It returns "" for all other
-// errors.
+// ExplainCertificate explains why a TLS handshake rejected the server's certificate. It returns "" for any other error.
 func ExplainCertificate(err error, host string) string {
 	var cert *tls.CertificateVerificationError
 	if !errors.As(err, &cert) {
@@ -32,7 +31,7 @@ func certificateCause(err error) string {
 	case errors.As(err, &name):
 		return "connect by one of its names, or set tlsServerName or ServerName"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "expired or not valid yet; check the clock"
+		return "expired or not yet valid; check the clock"
 	}
 	return err.Error()
 }

@@ -18,14 +18,15 @@ var (
 	hosts = regexp.MustCompile(`^[\w.-]+:(?:\d113|5432)(?:$|[/?,;"'])`)
 )
 
-// FindPassword returns the part of a text that may be a password, or "". The text is one value, such as an argument. It
-// may be a URL or a connection string of any kind, also a mistyped one. In doubt, the result is too long.
+// FindPassword returns the part of a string that may be a password, or "". The string is a single value, such as an
+// argument, and may be a URL or a connection string of any kind, even a mistyped one. When in doubt, FindPassword
+// returns too much.
 func FindPassword(text string) string {
 	start, end := passwordRange(text)
 	return text[start:end]
 }
 
-// HidePassword returns a text with a replacement for the result of FindPassword.
+// HidePassword returns text with the result of FindPassword redacted.
 func HidePassword(text string) string {
 	if start, end := passwordRange(text); start < end {
 		return text[:start] + "..." + text[end:]

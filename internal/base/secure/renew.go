@@ -24,14 +24,14 @@ func ReadFile(path string) ([]byte, error) {
 	defer f.Close() //nolint:errcheck // it was only read
 	b, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if err == nil && len(b) > maxFileSize {
-		err = fmt.Errorf("%s has more than %d bytes", path, maxFileSize)
+		err = fmt.Errorf("%s is larger than %d bytes", path, maxFileSize)
 	}
 	return b, err
 }
 
-// Renewable is a value that is made from files with certificates or keys, and that follows these files when they are
-// replaced. It compares their content, because a renewal can keep the size and the modification time, or change only a
-// symbolic link. It is safe for concurrent use.
+// Renewable is a value that is loaded from certificate or key files and reloaded when they are replaced. It compares
+// their contents, because a renewal may preserve the size and modification time, or change only a symbolic link. It is
+// safe for concurrent use.
 type Renewable[T any] struct {
 	load func(ReadFunc) (T, error)
 
@@ -75,7 +75,7 @@ func NewRenewable[T any](load func(ReadFunc) (T, error)) (*Renewable[T], error) 
 func (r *Renewable[T]) Current(log *slog.Logger) T {
 	value, err := r.renew()
 	if err != nil && log != nil {
-		log.Warn("the files for TLS cannot be used, so the previous ones stay in use: complete the renewal", slog.Any("err", err))
+		log.Warn("cannot reload the TLS files; using the previous ones until the renewal is complete", slog.Any("err", err))
 	}
 	return value
 }
@@ -102,7 +102,7 @@ func (r *Renewable[T]) renew() (T, error) {
 		f := r.seen[path]
 		// Package pem skips a block without an end, so a chain that is still being written would lose its last certificate.
 		if f.err == nil && bytes.Count(f.data, []byte("-----BEGIN")) > bytes.Count(f.data, []byte("-----END")) {
-			return nil, fmt.Errorf("%s is not complete", path)
+			return nil, fmt.Errorf("%s is incomplete", path)
 		}
 		return f.data, f.err
 	})

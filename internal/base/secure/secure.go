@@ -1,5 +1,5 @@
-// Package secure makes TLS connections that can be closed in one direction, and that work in virtual time. It also
-// follows the files of certificates when they are renewed, finds passwords in texts, and checks bearer tokens.
+// Package secure provides TLS connections that can be half-closed and that work in the virtual time of
+// testing/synctest. It also reloads renewed certificate files, redacts passwords and validates bearer tokens.
 package secure
 
 import (
@@ -9,11 +9,11 @@ import (
 	"sync"
 )
 
-// Listen returns a listener whose connections use TLS. The first Read of a connection makes the handshake. So a client
-// that does not complete the handshake does not delay Accept, and the read deadline of the server applies to it.
+// Listen returns a listener whose connections use TLS. The handshake happens in the first Read, so that a stalled
+// client does not block Accept and is subject to the server's read deadline.
 func Listen(l net.Listener, cfg *tls.Config) net.Listener { return listener{l, AtLeast12(cfg)} }
 
-// AtLeast12 returns a copy of a configuration whose lowest version is TLS 1.2, unless it has another one.
+// AtLeast12 returns a copy of cfg whose MinVersion defaults to TLS 1.2.
 func AtLeast12(cfg *tls.Config) *tls.Config {
 	cfg = cfg.Clone()
 	if cfg.MinVersion == 0 {

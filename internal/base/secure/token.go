@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Token returns a bearer token without the white space around it, because a file often ends with a line end. The error
+// Token validates a bearer token and trims the white space around it, because files often end with a newline. The error
 // does not contain the token.
 func Token(token string) (string, error) {
 	token = strings.TrimSpace(token)
@@ -24,5 +24,5 @@ func CheckPlainToken(addr string) error {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() || strings.EqualFold(host, "localhost") {
 		return nil
 	}
-	return fmt.Errorf("a token is sent without TLS only to a loopback address, and not to %s; use TLS", addr)
+	return fmt.Errorf("refusing to send a token to %s without TLS; use TLS or a loopback address", addr)
 }

@@ -22,8 +22,8 @@ type DB struct {
 }
 
 const (
-	// IdleLimit is how long a transaction may be idle that does nothing between its statements. PostgreSQL then ends it,
-	// because the machine that has begun it has failed. Otherwise PostgreSQL would keep its locks for hours.
+	// IdleLimit is how long a transaction that does no work between its statements may be idle. After that PostgreSQL
+	// aborts it, on the assumption that the client's machine has failed. Otherwise it would hold its locks for hours.
 	IdleLimit = 10 * time.Second
 	// busyWait is the time between two attempts when SQLite is busy, or a prepared statement is misplaced.
 	busyWait = 5 * time.Millisecond
@@ -33,11 +33,12 @@ const (
 	maxLost = 100
 )
 
-// ErrCommitLost says that the connection was lost during a COMMIT, that the context has ended, or that the database does
-// not know the outcome. The database may have committed the transaction.
+// ErrCommitLost means that the outcome of a COMMIT is unknown: the connection was lost, the context was done, or the
+// database itself does not know. The transaction may have been committed.
 var ErrCommitLost = errors.New("no reply to COMMIT")
 
-// NotBusy is an error of a function that Do has called. What it says about locks is about another database.
+// NotBusy wraps an error from the function passed to Do whose mention of locks concerns another database, so that Do
+// does not retry it.
 type NotBusy struct{ Err error }
 
 // Error returns the text of the error.

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// CreateTable executes the statement create, unless the quoted name already stands for a table. CREATE TABLE IF NOT EXISTS
-// alone looks only into the first schema of the search path, or into the main database of SQLite. An empty table there
-// would hide the one that other programs use.
+// CreateTable executes the statement create unless the quoted name already resolves to a table. CREATE TABLE IF NOT
+// EXISTS is not enough, because it looks only at the first schema of the search path, or at the main database of
+// SQLite, where a new empty table would hide the one that other programs use.
 func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted, create string) error {
 	exists, err := db.hasTable(ctx, tx, quoted)
 	if err == nil && !exists {

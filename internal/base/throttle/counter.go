@@ -11,9 +11,8 @@ const (
 	longestPause = 10 * time.Minute
 )
 
-// Counter says when to log something that can happen very often: with growing pauses. After a pause in which it
-// did not happen, it starts with the shortest pause again. The zero value is ready for use, by any number
-// of goroutines.
+// Counter decides when to log something that can happen very often, with growing intervals between messages. The
+// interval is reset after a quiet period. The zero value is ready to use, and is safe for concurrent use.
 type Counter struct {
 	mu    sync.Mutex
 	next  time.Time // when the next message may be logged

@@ -7,9 +7,9 @@ const (
 	longestReminder = time.Hour
 )
 
-// Reminder says when to log a problem that lasts: at once, after a minute, and then after pauses that double up to an
-// hour. A problem that comes back within a minute is the same one. The zero Reminder is ready for use, by one goroutine
-// at a time.
+// Reminder decides when to log a lasting problem: immediately, after a minute, and then at intervals that double up to
+// an hour. A problem that returns within a minute counts as the same one. The zero value is ready to use, but is not
+// safe for concurrent use.
 type Reminder struct {
 	since  time.Time // of the last problem; zero if there was none
 	logged time.Time

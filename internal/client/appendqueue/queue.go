@@ -1,15 +1,16 @@
-// Package appendqueue decides when the pending appends to one stream are sent, which of them share a request, and what
-// the result of a request means for each. It has no locks and no timers, and sends nothing: package transport does that.
+// Package appendqueue decides when the pending appends to one stream are sent, which of them are batched into one
+// request, and what the result of a request means for each of them. It holds only the rules: package transport has the
+// locks and timers, and does the sending.
 //
-// An append waits, or is under way in a request. The first append that waits is sent when one of these rules holds:
+// An append is either waiting or in flight. The first waiting append is sent when one of these rules holds:
 //
-//  1. Nothing is under way.
-//  2. Its order does not matter: no append of AppendAsync is under way, or it and all of those have ids of the caller.
+//  1. Nothing is in flight.
+//  2. Its order does not matter: no append of AppendAsync is in flight, or it and all of those have caller-chosen IDs.
 //  3. It follows the append before it. Either it expects the last event of that append, so that the server refuses it
 //     if it arrives first. Or both have new ids, the server keeps the order of requests, and there are no batches.
 //
-// It takes the next appends with it, as far as they can share a request. Under rules 2 and 3 it first gathers such
-// appends, until Due is called. When appends go back to waiting, only rule 1 holds.
+// The appends behind it join its request if they can be batched with it. Under rules 2 and 3 the queue first collects
+// such appends until Due is called. Once appends have been put back to waiting, only rule 1 applies.
 package appendqueue
 
 import (
@@ -36,7 +37,7 @@ const (
 )
 
 const (
-	// MaxBatch is the largest size of the frame of a batch.
+	// MaxBatch is the maximum frame size of a batch.
 	MaxBatch = 256 << 10
 	// enough is the size from which appends do not gather any longer. More would hardly save the server any work. With
 	// several batches, the callers of one can go on while the server stores the next.
@@ -45,7 +46,7 @@ const (
 	noStream = -1 // the lowest exact version. Any and StreamExists are lower
 )
 
-// Append is what a queue knows of an append. The exported fields must not change while it is in a queue.
+// Append is the queue's view of an append. The exported fields must not change while it is in a queue.
 type Append[T any] struct {
 	Owner         T
 	Sequence      uint64 // a later call has a higher number
@@ -94,7 +95,7 @@ func (a *Append[T]) mayShare() bool {
 	return a.Events > 0 && !a.Metadata && a.Expected != noStream && (a.IDs == NewIDs || a.isExact())
 }
 
-// Queue has the pending appends to one stream, in the order of the calls. Set Server before the first use.
+// Queue holds the pending appends to one stream, in call order. Set Server before the first use.
 type Queue[T any] struct {
 	Server *Server
 
@@ -127,7 +128,7 @@ func (q *Queue[T]) Add(a *Append[T]) {
 	q.waitingSize += a.Size
 }
 
-// Remove removes an append. If it is under way, its request must be given up.
+// Remove removes an append. If the append is in flight, the caller must abandon its request.
 func (q *Queue[T]) Remove(a *Append[T]) {
 	if q.next == a {
 		q.next = a.Next()
@@ -139,8 +140,8 @@ func (q *Queue[T]) Remove(a *Append[T]) {
 	}
 }
 
-// Abandon is for an append whose caller has left while its batch goes on. The caller may append the events again, so
-// later appends stay behind the batch.
+// Abandon marks an append whose caller has stopped waiting while its batch is still in flight. Later appends stay
+// behind the batch, because the caller may append the same events again.
 func (q *Queue[T]) Abandon(a *Append[T]) {
 	if !a.Async {
 		a.Async = true
@@ -148,10 +149,10 @@ func (q *Queue[T]) Abandon(a *Append[T]) {
 	}
 }
 
-// Due ends the gathering.
+// Due stops collecting appends for a batch.
 func (q *Queue[T]) Due() { q.due = q.next != nil }
 
-// Gathers reports whether appends wait only for further appends, or for Due.
+// Gathers reports whether the waiting appends are held back only to collect a larger batch, until Due is called.
 func (q *Queue[T]) Gathers() bool {
 	a := q.next
 	return q.sent > 0 && q.maySend(a) && q.Server.Batches && a.mayShare() && a.group == 0 && !q.due && q.waitingSize < enough
@@ -175,8 +176,8 @@ func (q *Queue[T]) Plan() (first *Append[T], n int) {
 	return first, n
 }
 
-// Send says that the n appends of Plan are under way. It reports whether they follow others under rule 3. Then they
-// must be sent on the same connection as those.
+// Send marks the n appends returned by Plan as in flight. It reports whether they are pipelined behind others under
+// rule 3, in which case they must be sent on the same connection.
 func (q *Queue[T]) Send(n int) (follows bool) {
 	if follows = q.sent > 0 && !q.mayOvertake(q.next); follows {
 		q.pipelined = true
@@ -230,8 +231,8 @@ func (q *Queue[T]) setSent(a *Append[T], sent bool) {
 	}
 }
 
-// IsPast reports whether all appends up to a Sequence have their results. With sentOnly it is enough that they are
-// under way, and need no further request unless something fails.
+// IsPast reports whether all appends up to a Sequence have completed. With sentOnly it is enough that they are in
+// flight and need no further request unless something fails.
 func (q *Queue[T]) IsPast(sequence uint64, sentOnly bool) bool {
 	oldest := q.First()
 	if sentOnly && !q.pipelined && !q.draining {

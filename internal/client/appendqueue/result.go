@@ -42,8 +42,8 @@ const (
 	alone // Again, in a request of its own. Resolve does not return it
 )
 
-// Interrupt says that an attempt has failed, and that the request of the n appends from first on needs another one. If it
-// returns true, the request must end with Withdrawn instead, because its appends must keep their places among others.
+// Interrupt records that an attempt has failed, so that the request for the n appends starting at first needs a retry.
+// If it returns true, the request must end with Withdrawn instead, because a retry could reorder its appends.
 func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
 	withdraw = q.pipelined && (n == 1 || first.isExact())
 	for a := first; n > 0; a, n = a.Next(), n-1 {
@@ -52,13 +52,13 @@ func (q *Queue[T]) Interrupt(first *Append[T], n int) (withdraw bool) {
 	return withdraw
 }
 
-// IsOvertaken reports whether an append must not be sent again, because a later one is stored.
+// IsOvertaken reports whether an append must not be resent because a later one has been stored.
 func (q *Queue[T]) IsOvertaken(a *Append[T]) bool {
 	return a.unchecked && len(q.stored) > 0 && a.Sequence < q.stored[len(q.stored)-1].sequence
 }
 
-// Resolve applies the result of the request of the n appends from first on. It calls each for them in their order.
-// offset is how many events of the request are before those of the append. each may remove the append.
+// Resolve applies a result to the n appends starting at first, and calls each for them in order. offset is the number
+// of events in the request that precede those of the append. each may remove the append.
 func (q *Queue[T]) Resolve(first *Append[T], n int, r Result, each func(a *Append[T], offset int, v Verdict)) {
 	// The stream has not reached the version yet. Either an earlier request has failed, or this one has overtaken it.
 	if r.Outcome == WrongVersion && first.follows && first.isExact() && (!r.HasCurrent || r.Current <= first.Expected) {

@@ -86,7 +86,7 @@ func expectationOf(version int64) (rpc.Expectation, error) {
 	case version == expectExists:
 		return rpc.ExpectExists, nil
 	}
-	return 0, fmt.Errorf("the expected version %d is not valid", version)
+	return 0, fmt.Errorf("invalid expected version %d", version)
 }
 
 // checkEvents returns the size of the events, or an error if a server would fail on a part of the append. A part that is
@@ -103,10 +103,10 @@ func checkEvents(m *messages.Append) (total int, err error) {
 		}
 	}
 	if size := max(largest, partSize) + len(m.Stream) + partOverhead; size > maxMessage {
-		return 0, tcpext.TooLarge.Errorf("an event and the name of its stream need %d bytes, and gRPC allows %d", size, maxMessage)
+		return 0, tcpext.TooLarge.Errorf("an event and its stream name take %d bytes, but gRPC allows at most %d", size, maxMessage)
 	}
 	if invalid >= 0 && total > partSize { // a server refuses an append with one part properly
-		return 0, fmt.Errorf("event %d of the append has no id or no type", invalid)
+		return 0, fmt.Errorf("event %d of the append has no ID or no type", invalid)
 	}
 	return total, nil
 }

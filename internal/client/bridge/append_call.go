@@ -206,7 +206,7 @@ func (c *batchCall) end(err error, refused bool) {
 
 	reply := refusalOfAppend(err, refused)
 	if len(pending) > 0 && c.b.cfg.Interrupted != nil && !isRefusalOfNode && (!refused || isInterrupted(err) || kind == noStatus || kind == notReady) {
-		c.b.fail(fmt.Errorf("an append has no reply: %v", err)) //nolint:errorlint // io.EOF would stand for the client
+		c.b.fail(fmt.Errorf("no reply to an append: %v", err)) //nolint:errorlint // io.EOF would stand for the client
 	}
 	var out []byte
 	for _, number := range slices.Sorted(maps.Keys(pending)) {

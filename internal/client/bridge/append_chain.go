@@ -17,4 +17,4 @@ func (b *Bridge) chainOf(body []byte) uint64 {
 	return tcpext.ChainOf(body)
 }
 
-var errChainBroken = errors.New("an earlier append of the chain has failed")
+var errChainBroken = errors.New("an earlier append in the chain failed")

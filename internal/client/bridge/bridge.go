@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Config has the node and the settings of a bridge. Every field without the word "optional" must be set.
+// Config holds the node and the settings of a bridge. Every field that is not marked optional must be set.
 type Config struct {
 	Addr string // host:port for HTTP
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -28,16 +28,19 @@ type Config struct {
 	PingInterval time.Duration // the bridge pings a connection, and probes a node, that has been silent for this time
 	PingTimeout  time.Duration // for the reply to a ping or a probe
 
-	// MaxCalls is optional. The bridge reads no frames while it serves so many requests. Each may hold a page. Appends and
-	// subscriptions do not count.
+	// MaxCalls is optional. The bridge stops reading frames while it serves this many requests, each of which may hold
+	// a page. Appends and subscriptions do not count.
 	MaxCalls int
-	// CallBuffer is optional. The node may send so many bytes of a call before the bridge reads them. The default is 4 MiB.
+	// CallBuffer is optional. It is how many bytes of a call the node may send before the bridge reads them. The
+	// default is 4 MiB.
 	CallBuffer int
-	// ExactPages is optional. A page then has the events that a TCP server would send, whatever its size and time, and reads have
-	// MaxCalls slots of their own. Without it, a large or slow page ends early, and later events take the place of missing ones.
+	// ExactPages is optional. It makes a page contain exactly the events that a TCP server would send, however large or
+	// slow, and gives reads their own MaxCalls slots. Without it, a large or slow page ends early, and later events
+	// take the place of missing ones.
 	ExactPages bool
-	// Interrupted is optional, for a foreign client. The bridge calls it and ends instead of making the client repeat appends whose
-	// call was interrupted, because later ones would overtake them. It also resumes subscriptions instead of dropping them.
+	// Interrupted is optional, and is meant for third-party clients. When a call with appends is interrupted, the
+	// bridge calls it and shuts down instead of making the client retry, because later appends would overtake the
+	// retries. It also makes the bridge resume subscriptions instead of dropping them.
 	Interrupted func(cause error)
 	// Logger is optional. It gets warnings about single subscriptions and pages.
 	Logger *slog.Logger
@@ -95,8 +98,8 @@ type readLoop struct {
 	hasToken                   bool   // that is the present frame
 }
 
-// Dial connects to the node and asks for its version. If dialling again is useless, the error matches conn.ErrRefused.
-// The bridge keeps the values of ctx, and does not end with it.
+// Dial connects to the node and queries its version. If the failure is permanent, the error matches conn.ErrRefused.
+// The bridge keeps the values of ctx but outlives it.
 func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b := &Bridge{cfg: cfg, turn: make(chan struct{}, 1), subscriptions: make(map[messages.ID]*subscription)}
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))

@@ -141,7 +141,7 @@ func (b *Bridge) setHeaders(ctx context.Context, h http.Header, s sender) error 
 		case err != nil:
 			return rpc.NewStatus(rpc.Unauthenticated, "get the token: "+err.Error())
 		case token == "" || strings.Map(printable, token) != token:
-			return rpc.NewStatus(rpc.Unauthenticated, "the token is empty, or has characters that a header cannot have")
+			return rpc.NewStatus(rpc.Unauthenticated, "the token is empty or contains characters that are invalid in an HTTP header")
 		}
 		h["Authorization"] = []string{"Bearer " + token}
 	}
@@ -191,7 +191,7 @@ func (c *call) canceled() error {
 
 // malformed returns the error for a reply that is not valid.
 func (c *call) malformed(err error) error {
-	return c.failed(interruption(rpc.Internal, "the reply is not valid: "+err.Error()))
+	return c.failed(interruption(rpc.Internal, "invalid reply: "+err.Error()))
 }
 
 // ready reports whether next can return a message without waiting.
@@ -210,7 +210,7 @@ func (c *call) next() ([]byte, error) {
 			case b[0] != 0:
 				return nil, c.malformed(rpc.ErrCompressed)
 			case length > maxReply:
-				return nil, c.malformed(fmt.Errorf("a message has %d bytes, and at most %d are allowed", length, maxReply))
+				return nil, c.malformed(fmt.Errorf("a message of %d bytes exceeds the limit of %d", length, maxReply))
 			case len(b) >= size:
 				c.start += size
 				return b[rpc.HeadSize:size], nil
@@ -262,9 +262,9 @@ func (c *call) end() error {
 	s := rpc.FinalStatus(c.reply)
 	switch {
 	case s == nil:
-		return c.failed(interruption(rpc.Internal, "the call has ended without a status"))
+		return c.failed(interruption(rpc.Internal, "the call ended without a status"))
 	case s.Code == rpc.OK && c.start < len(c.buffer):
-		return c.malformed(errors.New("the call has ended inside a message"))
+		return c.malformed(errors.New("the call ended in the middle of a message"))
 	}
 	return c.ended(s)
 }
@@ -279,7 +279,7 @@ func (c *call) close() {
 }
 
 // errNoMessage says that a call has ended with the status OK, and without the reply that it must have.
-var errNoMessage = rpc.NewStatus(rpc.Unknown, "the call has ended without a reply")
+var errNoMessage = rpc.NewStatus(rpc.Unknown, "the call ended without a reply")
 
 // unary makes a call with one request and one reply.
 func (b *Bridge) unary(ctx context.Context, s sender, method string, request, reply proto.Message) error {

@@ -225,7 +225,7 @@ func TestConnectSaysWhatThePortSpeaks(t *testing.T) {
 			w := newWorld(t, server.Dialect50())
 			return w.network, grpcTarget(w.server.URL())
 		},
-		"speaks the TCP protocol and not": func(t *testing.T) (*memnet.Network, string) {
+		"speaks the TCP protocol, not": func(t *testing.T) (*memnet.Network, string) {
 			w := newWorld(t, server.Dialect50())
 			return w.network, "kurrentdb://" + hostOf(w.server.URL())
 		},
@@ -243,7 +243,7 @@ func TestConnectSaysWhatThePortSpeaks(t *testing.T) {
 		"older than 22.10": func(t *testing.T) (*memnet.Network, string) {
 			return startScripted(t, "", script{"GetSupportedMethods": func(scriptedCall) *rpc.Status { return rpc.NewStatus(rpc.Unimplemented, "") }}), scriptedTarget
 		},
-		"has no HTTP/2": func(t *testing.T) (*memnet.Network, string) {
+		"does not support HTTP/2": func(t *testing.T) (*memnet.Network, string) {
 			n := memnet.New()
 			serveHTTP(t, n, false, http.NotFound)
 			return n, scriptedTarget

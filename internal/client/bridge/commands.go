@@ -205,7 +205,7 @@ func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
 		if isLogin {
 			l.login = nobody
 		}
-		return "", rpc.NewStatus(rpc.Unauthenticated, "a login cannot have a colon over gRPC")
+		return "", rpc.NewStatus(rpc.Unauthenticated, "a user name cannot contain a colon over gRPC")
 	}
 	if login, password, ok := strings.Cut(l.credentials, ":"); !ok || login != string(f.Login) || password != string(f.Password) {
 		l.credentials = string(f.Login) + ":" + string(f.Password)

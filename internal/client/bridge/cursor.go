@@ -17,7 +17,7 @@ import (
 // same call. A cursor is only a cache: each request is complete, and gets a new call if the old one is gone.
 
 const (
-	// StreamingBuffer is the Config.CallBuffer for long reads. A call receives at most so many bytes in a round trip.
+	// StreamingBuffer is the Config.CallBuffer for long reads. A call receives at most this many bytes per round trip.
 	StreamingBuffer = 16 << 20
 	// maxCursors is how many calls of a bridge may wait for the client. Other long reads have a call for each page.
 	maxCursors = 4

@@ -201,23 +201,23 @@ func (b *Bridge) connect(ctx context.Context) error {
 	case err == nil && n.version.since(22, 10, 0):
 		return nil
 	case err == nil:
-		return &refusedError{text: fmt.Sprintf("the server has the version %.40q, and gRPC needs 22.10 or later; %s", features.GetVersion(), textUseTCP)}
+		return &refusedError{text: fmt.Sprintf("the server runs version %.40q, but gRPC requires 22.10 or later; %s", features.GetVersion(), textUseTCP)}
 	case b.ctx.Err() != nil:
 		return n.explain(ctx, s, context.Cause(b.ctx)) //nolint:contextcheck // only the cause is read
 	case kind == noStatus:
-		return fmt.Errorf("the server accepted the connection and did not answer a gRPC call: %w", context.Cause(ctx))
+		return fmt.Errorf("the server accepted the connection but did not answer a gRPC call: %w", context.Cause(ctx))
 	case kind == denied, kind == forbidden:
-		return &refusedError{fmt.Sprintf("%v: ask for the version of the server: %v", ErrAccessDenied, err), ErrAccessDenied}
+		return &refusedError{fmt.Sprintf("%v: get the server version: %v", ErrAccessDenied, err), ErrAccessDenied}
 	case e == nil && status.Code == rpc.Unimplemented:
-		return &refusedError{text: "the server is no EventStoreDB, or is older than 22.10, which gRPC needs; " + textUseTCP}
+		return &refusedError{text: "the server is not EventStoreDB, or is older than 22.10, which gRPC requires; " + textUseTCP}
 	case e != nil && e.httpStatus == http.StatusRequestHeaderFieldsTooLarge:
-		return &refusedError{"ask for the version of the server: " + err.Error(), err}
+		return &refusedError{"get the server version: " + err.Error(), err}
 	case e != nil && kind == failed && (e.untouched || e.httpStatus == 0):
 		return &refusedError{"this port does not speak gRPC: " + err.Error(), err}
 	case e != nil && kind == undecided && e.httpStatus == 0:
 		return n.explain(ctx, s, err)
 	}
-	return fmt.Errorf("ask for the version of the server: %w", err)
+	return fmt.Errorf("get the server version: %w", err)
 }
 
 // sameNode returns the address for further connections. A name may stand for all nodes of a cluster, so this is the IP
@@ -232,7 +232,7 @@ func sameNode(addr string, remote net.Addr) string {
 
 const (
 	textUseTCP  = "connect to its TCP port with tcp://"
-	textNoHTTP2 = "this port does not speak gRPC, because it has no HTTP/2; servers before 20.6 have only TCP, usually on port 1113"
+	textNoHTTP2 = "this port does not speak gRPC, because it does not support HTTP/2; servers before 20.6 support only TCP, usually on port 1113"
 )
 
 // explain finds out what the port speaks, after the first connection has failed with err. It sends no credentials.
@@ -249,7 +249,7 @@ func (n *node) explain(ctx context.Context, s *socket, err error) error {
 	case plain && bytes.HasPrefix(greeting, []byte("HTTP/")) && !n.speaksTLS(ctx):
 		return &refusedError{textNoHTTP2, err}
 	case n.speaksTCP(ctx, nil) || !plain && n.speaksTCP(ctx, n.cfg.TLS):
-		return &refusedError{"this port speaks the TCP protocol and not gRPC; use tcp://, or the HTTP port, which is usually 2113", err}
+		return &refusedError{"this port speaks the TCP protocol, not gRPC; use tcp://, or the HTTP port, which is usually 2113", err}
 	case plain && n.speaksTLS(ctx):
 		return &refusedError{"the server uses TLS on this port; remove tls=false from the connection string", err}
 	case plain && len(greeting) > 0:

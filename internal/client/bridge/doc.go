@@ -1,10 +1,10 @@
-// Package bridge serves the frames of the TCP protocol with gRPC calls to one node. The client reaches it through a
-// pipe in memory, and the gateway through a socket. docs/maintainers/grpc.md has the rules and their reasons.
+// Package bridge translates the frames of the TCP protocol into gRPC calls to one node. The client reaches it through
+// an in-memory pipe, and the gateway through a socket. docs/maintainers/grpc.md explains the rules.
 //
 // Package tcpext defines the commands, fields and errors that the bridge adds to the TCP protocol.
 //
 // Backoff and discovery are left to the client. When a call fails, the bridge sends the TCP reply that makes the client
-// repeat the request or give up. It closes its net.Conn only when the node is lost, and the client then connects again.
+// retry or give up. It closes its net.Conn only when the node is lost, which makes the client reconnect.
 //
 // # Files
 //

@@ -35,7 +35,7 @@ type exactRead struct {
 	silence *time.Timer // ends the attempt when the node has sent nothing for Config.Timeout
 }
 
-var errLarge = errors.New("the read needs the memory for a large one")
+var errLarge = errors.New("the read exceeds the memory limit for small reads")
 
 // isExactRead reports whether serveExactly serves a command.
 func (b *Bridge) isExactRead(c messages.Command) bool {

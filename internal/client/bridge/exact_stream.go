@@ -20,7 +20,7 @@ import (
 // readStreamExactly is readStream for Config.ExactPages.
 func (r *request) readStreamExactly(ctx context.Context, m *messages.StreamRead) error {
 	if m.Stream == "" || m.From < -1 {
-		return fmt.Errorf("the stream %q cannot be read from the event number %d", m.Stream, m.From)
+		return fmt.Errorf("cannot read stream %q from event number %d", m.Stream, m.From)
 	}
 	page, err := r.exactStreamPage(ctx, m)
 	if err != nil {

@@ -75,7 +75,7 @@ func TestNoPartOfAnInvalidAppendIsSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPeer(t, startScripted(t, "26.1.0", nil).Dial, scriptedAddr)
 		for want, first := range map[string]messages.NewEvent{
-			"event 0 of the append has no id": {Type: "t"},
+			"event 0 of the append has no ID": {Type: "t"},
 			"or no type":                      {ID: uuid.New()},
 			"too large":                       {ID: uuid.New(), Type: strings.Repeat("t", 8<<20)}, // servers count two bytes for a character
 		} {

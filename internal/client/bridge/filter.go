@@ -54,7 +54,7 @@ func explainPattern(f *rpcpb.Filter, err error) error {
 	switch _, s := kindOf(err); {
 	case s == nil || pattern == "":
 	case servertext.IsUnhandledException(s.Message):
-		return fmt.Errorf("the server has failed on a filter with the regular expression %.200q; use the syntax of .NET", pattern)
+		return fmt.Errorf("the server failed on a filter with the regular expression %.200q; use .NET syntax", pattern)
 	case servertext.RefusesPattern(s.Message):
 		return errors.New(s.Message)
 	}
@@ -62,10 +62,10 @@ func explainPattern(f *rpcpb.Filter, err error) error {
 }
 
 // errNoSearch makes our client read all events and apply the filter itself.
-var errNoSearch = tcpext.Unsupported.Errorf("filters with rare matches on servers before 23.10; read without the filter")
+var errNoSearch = tcpext.Unsupported.Errorf("filters that rarely match on servers before 23.10; read without the filter")
 
 // errSparse ends a filtered read that has been silent for long.
-var errSparse = interruption(rpc.DeadlineExceeded, "the filter has rare matches")
+var errSparse = interruption(rpc.DeadlineExceeded, "the filter rarely matches")
 
 func (r *request) readFiltered(ctx context.Context) error {
 	var m pb.FilteredReadAllEvents

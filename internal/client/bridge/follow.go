@@ -47,8 +47,8 @@ const (
 )
 
 var (
-	errSilent = interruption(rpc.DeadlineExceeded, "the call has gone silent")
-	errMoved  = interruption(rpc.Canceled, "the server or a proxy has closed the connection of the call")
+	errSilent = interruption(rpc.DeadlineExceeded, "the call stopped responding")
+	errMoved  = interruption(rpc.Canceled, "the server or a proxy closed the call's connection")
 )
 
 // follow serves a subscription until it ends.

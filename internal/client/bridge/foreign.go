@@ -47,7 +47,7 @@ func (r *request) resumes(ctx context.Context, f *feed, err error, failures int)
 	case !resumes && f.end.Load() != messages.DeletedNumber:
 		r.warn(ctx, "subscription dropped", f.stream, slog.Any("err", err))
 	case resumes && failures <= 1 && !isInterrupted(err):
-		r.warn(ctx, "the server has ended a subscription, and the gateway resumes it", f.stream, slog.Any("err", err))
+		r.warn(ctx, "the server ended a subscription; resuming it", f.stream, slog.Any("err", err))
 	}
 	return resumes
 }
@@ -68,7 +68,7 @@ func (r *request) closeGap(ctx context.Context, stream string, resolve bool, las
 	r.out = r.out[:0]
 	skipTo := func(number int64) {
 		if number > last+1 {
-			r.warn(ctx, "a subscription has missed events that were removed before the server sent them", stream,
+			r.warn(ctx, "a subscription missed events that were removed before the server sent them", stream,
 				slog.Int64("first", last+1), slog.Int64("last", number-1))
 		}
 		last = number - 1

@@ -38,7 +38,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 	code, advice := rpc.Unknown, ""
 	switch n {
 	case http.StatusOK:
-		e.httpStatus, advice = 0, fmt.Sprintf(" and the type %.80q instead of gRPC", reply.Header.Get("Content-Type"))
+		e.httpStatus, advice = 0, fmt.Sprintf(" and content type %.80q instead of gRPC", reply.Header.Get("Content-Type"))
 	case http.StatusBadRequest:
 		code = rpc.Internal
 	case http.StatusUnauthorized:
@@ -64,7 +64,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 		e.untouched = true
 	}
 	name := strings.TrimSpace(fmt.Sprintf("%d %s", n, http.StatusText(n)))
-	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with the HTTP status " + name + advice}
+	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with HTTP status " + name + advice}
 	return e
 }
 
@@ -78,7 +78,7 @@ func errorOfTransport(err error) *httpError {
 	e := interruption(rpc.Internal, "the call was interrupted: "+text)
 	switch {
 	case strings.Contains(text, "REFUSED_STREAM"): // HAProxy also sends it when it has lost the reply to a request
-		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy has reset the call with REFUSED_STREAM"
+		e.status.Code, e.status.Message = rpc.Unavailable, "the server or a proxy reset the call with REFUSED_STREAM"
 	case strings.Contains(text, "graceful shutdown GOAWAY"), strings.Contains(text, "cannot rewind body"): // the GOAWAY came before the request was written
 		e.kind, e.untouched, e.status.Code, e.status.Message = busy, true, rpc.Unavailable, "the server or a proxy did not accept the call"
 	case strings.Contains(text, "INADEQUATE_SECURITY"):

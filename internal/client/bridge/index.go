@@ -22,7 +22,7 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// HasIndexes reports whether the version of the node has indexes. They can be switched off.
+// HasIndexes reports whether the node's version supports indexes. They may still be disabled.
 func (b *Bridge) HasIndexes() bool { return b.Since(25, 1, 0) }
 
 // indexOf returns the name of the index that the node serves a filter from, or "". f may be nil.
@@ -99,8 +99,8 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 		p.end = false
 		return cmp.Or(err, p.disorder)
 	}
-	return fmt.Errorf("the server ends the index %q at C:%d/P:%d although it has further events, because a scavenge has removed %d or more "+
-		"in a row; rebuild the indexes of the server, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
+	return fmt.Errorf("the server ends the index %q at C:%d/P:%d although more events follow, because a scavenge removed %d or more "+
+		"in a row; rebuild the server's indexes, or %s", p.index, p.from.Commit, p.from.Prepare, indexPage, index.Advice)
 }
 
 // endsIndexPage reports whether a page of an index must end before the event at a position. The first event of a transaction
@@ -110,7 +110,7 @@ func (r *request) endsIndexPage(p *allPage, at Position) bool {
 	c.previous = at
 	switch {
 	case previous != endOfAll && at.Before(previous) != p.Backward:
-		p.disorder = fmt.Errorf("the server has the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
+		p.disorder = fmt.Errorf("the server returns the events of a transaction in the wrong order in the index %q, at C:%d/P:%d; %s",
 			p.index, at.Commit, at.Prepare, index.Advice)
 	case at.Commit == at.Prepare || !p.wants(at):
 		return false

@@ -73,7 +73,7 @@ func TestScavengedEntriesDoNotEndAnIndex(t *testing.T) {
 		require.Equal(t, 10+3500, n, "the node passes fewer than 2,000 entries if the count is large")
 
 		_, err = count(t, 4900, from, append(opts, es.StreamPrefix("$idx-ce-a"))...)
-		require.ErrorContains(t, err, "although it has further events, because a scavenge has removed 2000 or more in a row")
+		require.ErrorContains(t, err, "although more events follow, because a scavenge removed 2000 or more in a row")
 
 		n, err = count(t, 4900, from, append(opts, es.Category("a"))...)
 		require.NoError(t, err)

@@ -73,7 +73,7 @@ func (r *request) lastByMetadata(ctx context.Context, stream string) (last int64
 	switch kind, _ := kindOf(err); {
 	case kind == denied && isDeleted:
 		return -1, false, rpc.NewStatus(rpc.FailedPrecondition,
-			tcpext.Unsupported.Text("the stream is deleted, and servers before 24.10.5 tell its last number only to users who may write to it"))
+			tcpext.Unsupported.Text("the stream is deleted, and servers before 24.10.5 report its last event number only to users who may write to it"))
 	case kind == denied: // nothing says that the stream is deleted
 		return -1, true, nil
 	}
@@ -106,5 +106,5 @@ func (r *request) lastByAppending(ctx context.Context, stream string) (int64, er
 	case *rpcpb.WriteReply_Conflict_CurrentNoStream:
 		return -1, nil
 	}
-	return -1, rpc.NewStatus(rpc.FailedPrecondition, "the server does not say the last number of the stream")
+	return -1, rpc.NewStatus(rpc.FailedPrecondition, "the server did not report the stream's last event number")
 }

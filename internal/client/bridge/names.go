@@ -58,8 +58,8 @@ func (r *request) explainDelete(ctx context.Context, m *pb.DeleteStream, err err
 	last, readErr := r.lastNumber(ctx, m.GetEventStreamId())
 	switch kind, _ := kindOf(readErr); {
 	case kind == denied:
-		return rpc.NewStatus(rpc.FailedPrecondition, "the stream has another version, or is hard-deleted; "+
-			"for a name that is not ASCII, only users who may read the stream learn which")
+		return rpc.NewStatus(rpc.FailedPrecondition, "the stream has a different version or is hard-deleted; "+
+			"for a non-ASCII name, telling which requires permission to read the stream")
 	case readErr != nil:
 		return err
 	case last == messages.DeletedNumber:
@@ -87,7 +87,7 @@ const (
 
 var (
 	errNoGroup   = rpc.NewStatus(rpc.NotFound, "the group does not exist", "exception", exceptionNoGroup)
-	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has no room for another consumer", "exception", exceptionGroupFull)
+	errGroupFull = rpc.NewStatus(rpc.FailedPrecondition, "the group has reached its maximum number of consumers", "exception", exceptionGroupFull)
 )
 
 // explainChange returns the hidden error of creating, updating or deleting a group.
@@ -97,11 +97,11 @@ func (r *request) explainChange(ctx context.Context, stream, group string, err e
 	case infoErr != nil:
 		return err
 	case creating && exists:
-		return rpc.NewStatus(rpc.AlreadyExists, "the group exists")
+		return rpc.NewStatus(rpc.AlreadyExists, "the group already exists")
 	case !creating && !exists:
 		return errNoGroup
 	}
-	return rpc.NewStatus(rpc.Internal, err.Error()+"; the server cannot send its reason for a name that is not ASCII, so check the settings")
+	return rpc.NewStatus(rpc.Internal, err.Error()+"; the server cannot send its reason for a non-ASCII name, so check the settings")
 }
 
 // explainJoin returns the hidden error of joining a group, or the call of another attempt. The caller must close it.

@@ -210,7 +210,7 @@ func (r *request) streamPage(ctx context.Context, m *messages.StreamRead) (page 
 		return page, err
 	}
 	if m.From < 0 && !m.Backward {
-		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at the event number %d", m.From))
+		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at event number %d", m.From))
 	}
 	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
 		page, err = r.readEvents(ctx, m)
@@ -311,7 +311,7 @@ func (r *request) readEvent(ctx context.Context) error {
 		return err
 	}
 	if m.Number < -1 {
-		return fmt.Errorf("the event number %d is not valid", m.Number)
+		return fmt.Errorf("invalid event number %d", m.Number)
 	}
 	r.needsLeader = m.RequireLeader
 	result, text := messages.ReadEventNotFound, ""

@@ -56,7 +56,7 @@ func lacks(format string, args ...any) error { return featureError(fmt.Sprintf(f
 // encode returns the body of a call of f.method, for the body of AppendStreams.
 func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	if f.method == "" {
-		return nil, lacks("atomic appends to several streams on servers before 25.1.1; update the server, preferably to 26.1, or append to each stream")
+		return nil, lacks("atomic appends to several streams on servers before 25.1.1; upgrade the server, preferably to 26.1, or append to each stream")
 	}
 	var m rpcpb.SeveralRequest
 	if !f.unicodeTypes { // so it is for each node with methodSession
@@ -66,7 +66,7 @@ func (f *severalFeatures) encode(request []byte) ([]byte, error) {
 	}
 	for _, r := range m.GetRecords() {
 		if name := r.GetSchema().GetName(); strings.ContainsFunc(name, func(c rune) bool { return c > unicode.MaxASCII }) {
-			return nil, lacks("types that are not ASCII, such as %.100q, in an append to several streams on servers before 26.1; update the server, or use Append", name)
+			return nil, lacks("non-ASCII event types, such as %.100q, in an append to several streams on servers before 26.1; upgrade the server, or use Append", name)
 		}
 	}
 	if f.method == methodSession {
@@ -89,7 +89,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		}
 		if p != parts[len(parts)-1] {
 			return nil, lacks("events for %.200q before and after those of another stream on servers before 26.0.3; "+
-				"update the server, or put the events of each stream together", stream)
+				"upgrade the server, or put the events of each stream together", stream)
 		}
 		r.Stream, p.Records = "", append(p.Records, r)
 	}
@@ -98,7 +98,7 @@ func encodeSession(m *rpcpb.SeveralRequest) (body []byte, err error) {
 		p := byName[stream]
 		if p == nil {
 			return nil, lacks("checks of streams that get no events, such as %.200q, on servers before 26.0.3; "+
-				"update the server, or give that stream an event too", stream)
+				"upgrade the server, or give that stream an event too", stream)
 		}
 		p.Expected = proto.Int64(check.GetStream().GetState())
 	}

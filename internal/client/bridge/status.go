@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// ErrAccessDenied is the error of the client with this name. Dial returns it if a proxy denies access.
+// ErrAccessDenied is eventstore.ErrAccessDenied. Dial returns it if a proxy denies access.
 var ErrAccessDenied = errors.New("access denied")
 
 // kind says what the end of a call means.

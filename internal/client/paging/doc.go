@@ -1,6 +1,6 @@
-// Package paging decides how a read is split into requests: how many events a page has, how it shrinks after a failure, and
-// how much is read ahead. Every read of the client goes through a Reader. The root package decodes the replies, and tells
-// the Reader where the next page begins.
+// Package paging decides how a read is split into requests: how many events a page holds, how it shrinks after a
+// failure, and how much is read ahead. Every read of the client goes through a Reader. The root package decodes the
+// replies and tells the Reader where the next page begins.
 //
 // # Page size
 //
@@ -15,16 +15,17 @@
 // From its second page on, a Reader requests the next page before it returns the current one. A caller that stops within
 // the first page causes a single request.
 //
-// Over TCP, a long forward read of a stream has three pages on their way. The start of the later ones is a guess, and the
-// Reader stops guessing after a wrong one. In $all, only a page says where the next one begins.
+// Over TCP, a long forward read of a stream keeps three pages in flight. The Reader has to guess where the later ones
+// start, and stops guessing after a wrong guess. In $all it cannot guess, because only a page tells where the next one
+// begins.
 //
-// Over gRPC, the bridge keeps its call open between pages. The call may run ahead by 16 times the events that the caller has
-// taken, so a reader that stops early wastes little. A caller that needs more than two seconds for a page starts at zero
-// again.
+// Over gRPC, the bridge keeps its call open between pages. The call may run ahead by 16 times the number of events that
+// the caller has consumed, so that a reader that stops early wastes little. The count is reset when the caller takes
+// more than two seconds for a page.
 //
 // # Memory
 //
-// A Reader can always have one page of the usual size. Larger pages and those that are read ahead come from a budget of
-// 32 MiB, which all readers of a client share. Over TCP, readers also wait while 8 MiB of pages are on their way. These limits
-// are computed from the events of earlier pages.
+// A Reader can always hold one page of the usual size. Larger pages and read-ahead draw on a budget of 32 MiB that all
+// readers of a client share. Over TCP, readers also wait while 8 MiB of pages are in flight. Page sizes are estimated
+// from the events of earlier pages.
 package paging

@@ -14,7 +14,7 @@ import (
 
 const allStreams = "$all"
 
-// Query has what all pages of a read have in common.
+// Query holds the parameters that all pages of a read share.
 type Query struct {
 	Stream        string
 	ResolveLinks  bool
@@ -47,7 +47,7 @@ type Pager[C, P any] interface {
 	Close()
 }
 
-// Reader requests the pages of one read. It is for one goroutine at a time, which must call Begin first and Close last.
+// Reader requests the pages of one read. It is not safe for concurrent use. Call Begin first and Close last.
 type Reader struct {
 	shared *Shared
 	query  Query
@@ -87,9 +87,9 @@ func (r *Reader) Begin(shared *Shared, q Query) {
 // and must not ask for a page that was too large once more.
 func (r *Reader) usesExperience() bool { return !r.size.fixed || r.query.Use == CatchUp }
 
-// Fetch makes the page at a place the current one. left is how many events the caller still wants, or 0 for all. For a
-// catch-up it is only an estimate. The reply is in the call, which is valid until the next Fetch or Close. After an error, the
-// call may be nil. The caller must call Opened after it has decoded the head of the reply.
+// Fetch makes the page at the given place the current one. left is the number of events that the caller still wants, or
+// 0 for all; for a catch-up it is only an estimate. The returned call holds the reply and is valid until the next Fetch
+// or Close. It may be nil after an error. The caller must call Opened once it has decoded the head of the reply.
 func (r *Reader) Fetch(ctx context.Context, at Place, left int64) (*transport.Call, error) {
 	if !r.returnedAt.IsZero() {
 		r.size.handled(r.covered, time.Since(r.returnedAt))
@@ -237,8 +237,8 @@ func (r *Reader) Asked() int { return int(r.page.count()) }
 // events now.
 func (r *Reader) IsStale() bool { return r.page.connection != r.shared.t.Connection() }
 
-// Opened is called when the current page has turned out to have so many events. hasMatch is false if a filter has left out
-// all of them. The pages then grow quickly, so that a read passes long parts of the log without a match.
+// Opened reports the number of events in the current page to the Reader. hasMatch is false if a filter excluded all of
+// them. Pages then grow quickly, so that a read gets through long parts of the log without a match.
 func (r *Reader) Opened(events int, hasMatch bool) {
 	q := r.page
 	r.returnedAt = time.Now()

@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Place says where a page begins, and what it has.
+// Place says where a page begins and which events it includes.
 type Place struct {
 	Commit, Prepare int64      // a position in $all. For a stream, Commit is an event number. -1 is the end
 	Backward        bool       // the direction
@@ -128,8 +128,8 @@ func (q *request) muchLess() int32 {
 // maxRepeats ends the attempts for a page whose first events are small, and whose later ones do close the connection.
 const maxRepeats = 5
 
-// Repeat implements transport.Page. It asks for the whole page again if a smaller one shows that its size was probably not
-// why the connections were lost.
+// Repeat implements transport.Page. It requests the full page again if a smaller one shows that the page size probably
+// did not cause the connection losses.
 func (q *request) Repeat(size int) bool {
 	q.connection = q.t.Connection()
 	if !q.suspected || q.repeats == 0 || int64(size)*int64(q.asked) > pageBytes*int64(q.count()) {

@@ -74,7 +74,7 @@ func not(v string) (string, error) {
 func milliseconds(v string) (string, error) {
 	n, err := strconv.Atoi(v)
 	if err != nil || n < 1 || n > int(24*time.Hour/time.Millisecond) {
-		return "", errors.New("want milliseconds, from 1 to 86400000 (a day)")
+		return "", errors.New("want milliseconds from 1 to 86400000 (one day)")
 	}
 	return (time.Duration(n) * time.Millisecond).String(), nil
 }
@@ -143,7 +143,7 @@ func parseConnectionString(s string) (Target, error) {
 		}
 		k := netKeyNamed(name)
 		if k == nil && !isConnectionString(name+"=") { // it may be a part of a password
-			return Target{}, transport.Argument("connection string: a key is not valid; keys have only letters and spaces")
+			return Target{}, transport.Argument("connection string: invalid key; keys may contain only letters and spaces")
 		}
 		if k == nil {
 			return Target{}, transport.Argument("connection string: %w", unknownKey(name, netKeyNames()))
@@ -208,7 +208,7 @@ func (t *Target) setAddress(given map[string]string) error {
 	case gossip && !one && !dns:
 		return t.seeds(seeds)
 	}
-	return errors.New("exactly one of ConnectTo, ClusterDns and GossipSeeds is needed")
+	return errors.New("exactly one of ConnectTo, ClusterDns and GossipSeeds is required")
 }
 
 func gossipPort(given map[string]string) (int, error) {

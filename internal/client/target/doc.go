@@ -1,5 +1,6 @@
-// Package target parses a target, which says where a client connects to and with which settings. A target is a URL such
-// as tcp://admin:changeit@node:1113?timeout=2s, or a connection string of the .NET client.
+// Package target parses connection strings, which name the server or cluster and hold the client's settings. A
+// connection string is a URL such as tcp://admin:changeit@node:1113?timeout=2s, or has the format of the official gRPC
+// clients or of the .NET TCP client. The code calls its parsed form a target.
 //
 //	target.go             Target, and parsing a URL
 //	connection_string.go  parsing a connection string of the .NET client

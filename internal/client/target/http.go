@@ -19,19 +19,19 @@ const DefaultHTTPPort = DefaultGossipPort
 type HTTPSide struct {
 	// Addrs are the host:port of one or more nodes. A request can go to any of them.
 	Addrs []string
-	// TLS is nil for http.
+	// TLS is nil for plain HTTP.
 	TLS *tls.Config
-	// LoadTLS returns the configuration for the next connection, if it can change. It is nil if it cannot.
+	// LoadTLS returns the configuration for the next connection. It is nil if the configuration never changes.
 	LoadTLS func() *tls.Config
 	// Credentials returns the login and password for requests. Two empty strings make requests anonymous.
 	Credentials func(ctx context.Context) (user, password string, err error)
-	// Token returns a bearer token for requests, which replaces Credentials. It is nil without one.
+	// Token returns a bearer token, which replaces Credentials. It is nil if the client has no token.
 	Token func(ctx context.Context) (string, error)
 	// Dial opens network connections.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Timeout is how long one request may take.
 	Timeout time.Duration
-	// Translate returns where to dial an address that a node advertises. It is nil without WithAddressTranslation.
+	// Translate maps an address that a node advertises to the one to dial. It is nil without WithAddressTranslation.
 	Translate func(advertised string) (addr string, err error)
 }
 
@@ -54,7 +54,7 @@ func FromHTTP(s string) (string, bool) {
 func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
 	_, isHTTP := FromHTTP(text)
 	if strings.HasPrefix(text, "http://") && o.TLS != nil {
-		return HTTPSide{}, transport.Argument("WithTLS needs an https:// URL, got http://")
+		return HTTPSide{}, transport.Argument("WithTLS requires an https:// URL, got http://")
 	}
 	side := HTTPSide{Addrs: strings.Split(t.Addr, ","), Dial: o.Dial, Timeout: o.Timeout, Credentials: o.Supply, Token: o.Token, Translate: o.Translate}
 	if side.Credentials == nil {
@@ -63,7 +63,7 @@ func NewHTTPSide(text string, t Target, o *Options) (HTTPSide, error) {
 	if t.Scheme == "tcp" && (!isHTTP || !hasPort(text)) {
 		host, _, err := net.SplitHostPort(t.Addr)
 		if err != nil {
-			return HTTPSide{}, transport.Argument("target: %w", err)
+			return HTTPSide{}, transport.Argument("connection string: %w", err)
 		}
 		side.Addrs = []string{net.JoinHostPort(host, strconv.Itoa(DefaultHTTPPort))}
 	}

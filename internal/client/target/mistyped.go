@@ -34,9 +34,9 @@ func hide(s string, err error) error {
 	if rest := credentials.ReplaceAllString(s, ""); !strings.Contains(rest, "@") {
 		return err
 	}
-	return transport.Argument("the target is not valid; want %s. In the user and the password, write "+
-		"%%23 for #, %%25 for %%, %%2F for /, %%3B for ;, %%3F for ?, %%40 for @ and %%20 for a blank. "+
-		"Write other special characters as their bytes in UTF-8, such as %%C3%%A4 for ä", exampleFor(s))
+	return transport.Argument("invalid connection string; want %s. Percent-encode special characters in the user name and password, using "+
+		"%%23 for #, %%25 for %%, %%2F for /, %%3B for ;, %%3F for ?, %%40 for @ and %%20 for a space. "+
+		"Encode any others as their UTF-8 bytes, such as %%C3%%A4 for ä", exampleFor(s))
 }
 
 // exampleFor returns the form of a valid target with the same protocol as a mistyped one.
@@ -49,7 +49,7 @@ func exampleFor(s string) string {
 
 // Without the @ or the host, a password is where the host or the port should be. So these errors quote neither.
 var (
-	errHost = errors.New("an address is not a valid host: want host:port, or [address]:port for an IPv6 address")
+	errHost = errors.New("invalid host: want host:port, or [address]:port for an IPv6 address")
 	errPort = errors.New("port must be 1 to 65535, and a password must be followed by @ and the host")
 )
 
@@ -58,7 +58,7 @@ func urlProblem(err error) error {
 	if strings.Contains(err.Error(), "invalid port") {
 		return errPort
 	}
-	return errors.New("it has a character that is not allowed in its place, such as a blank")
+	return errors.New("it contains an invalid character, such as a space")
 }
 
 // exampleHost returns host[:port] with a port, for the advice in an error. It returns another example unless the text is
@@ -94,9 +94,9 @@ func unknownKey(name string, names []string) error {
 	near := nearest(removeSpaces(name), names)
 	switch {
 	case loginKey.MatchString(name):
-		return fmt.Errorf("unknown key %q: write the login before the host, as in user:password@host", name)
+		return fmt.Errorf("unknown key %q: put the credentials before the host, as in user:password@host", name)
 	case likeName.MatchString(name) && 3*distance(strings.ToLower(removeSpaces(name)), strings.ToLower(near)) <= len(near):
 		return fmt.Errorf("unknown key %q, did you mean %q?", name, near)
 	}
-	return fmt.Errorf("unknown key, which is not shown because it may be a part of a password; did you mean %q?", near)
+	return fmt.Errorf("unknown key (not shown because it may be part of a password); did you mean %q?", near)
 }

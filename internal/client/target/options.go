@@ -10,11 +10,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// KeepAlive is the default for both the interval and the timeout of pings over gRPC, as in the official clients.
+// KeepAlive is the default interval and timeout of keepalive pings over gRPC, as in the official clients.
 const KeepAlive = 10 * time.Second
 
-// Options has everything that a target and the options of a client can set. An option replaces the setting of the
-// target.
+// Options holds everything that a connection string and the client's options can set. An option overrides the
+// connection string.
 type Options struct {
 	transport.Config
 	TargetTLS     TLS    // the TLS settings of the target. Config.TLS replaces them
@@ -24,7 +24,7 @@ type Options struct {
 	RequireLeader *bool // the default for calls. nil means true if the preference is the leader
 }
 
-// Doubling returns pauses that begin with first and double up to 5 s, with a jitter of 50 %. They never end.
+// Doubling returns an unlimited exponential backoff that starts at first and doubles up to 5 s, with 50% jitter.
 func Doubling(first time.Duration) backoff.BackOff {
 	return backoff.NewExponentialBackOff(
 		backoff.WithInitialInterval(first),

@@ -93,14 +93,14 @@ func (t *Target) check() error {
 		}
 	}
 	if (o.TargetTLS.UserCert == "") != (o.TargetTLS.UserKey == "") {
-		return errors.New("a user certificate needs both keys, userCertFile and userKeyFile")
+		return errors.New("a user certificate requires both userCertFile and userKeyFile")
 	}
 	if o.GossipScheme != "" && t.isGRPC() {
-		return errors.New("key gossip does not apply to gRPC, which uses the same port as gossip: use the key tls")
+		return errors.New("key gossip does not apply to gRPC, which uses the same port as gossip: use tls instead")
 	}
 	for _, name := range []string{"gossip", "gossipTimeout"} {
 		if _, given := t.Settings[name]; given && t.Scheme == "tcp" {
-			return fmt.Errorf("key %s applies only to discover:// and gossip:// targets", name)
+			return fmt.Errorf("key %s applies only to discover:// and gossip://", name)
 		}
 	}
 	return nil

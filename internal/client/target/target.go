@@ -22,7 +22,7 @@ const (
 	DefaultGossipPort = 2113 // for HTTP: discover://, gossip:// and kurrentdb://
 )
 
-// Target is a parsed target. The root package documents the fields.
+// Target is a parsed connection string. The root package documents the fields.
 type Target struct {
 	Scheme         string
 	Addr           string
@@ -31,9 +31,9 @@ type Target struct {
 	Settings       map[string]string
 }
 
-// Parse parses a target: a URL, or a connection string of the official gRPC clients or of the .NET client for TCP. Its
-// errors never contain the password. In a mistyped target it can be anywhere, so they quote only parts that are clearly
-// something else.
+// Parse parses a connection string: a URL, or the format of the official gRPC clients or of the .NET TCP client. Its
+// errors never contain the password. Because a typo can move the password anywhere, they quote only parts that are
+// clearly something else.
 func Parse(s string) (Target, error) {
 	s = officialToURL(trim(s))
 	t, err := parse(s)
@@ -50,27 +50,27 @@ func parse(s string) (Target, error) {
 	if !strings.Contains(s, "://") {
 		example := exampleHost(s, DefaultPort)
 		if strings.HasSuffix(example, ":"+strconv.Itoa(DefaultHTTPPort)) { // this port has gRPC, and no TCP protocol
-			return Target{}, transport.Argument("the target has no scheme; want kurrentdb://%s", example)
+			return Target{}, transport.Argument("the connection string has no scheme; want kurrentdb://%s", example)
 		}
-		return Target{}, transport.Argument("the target has no scheme; want tcp://%s", example)
+		return Target{}, transport.Argument("the connection string has no scheme; want tcp://%s", example)
 	}
 	u, err := url.Parse(withFirstSeed(s))
 	if err != nil {
-		return Target{}, transport.Argument("the target is not a valid URL: %w; want %s", urlProblem(err), exampleFor(s))
+		return Target{}, transport.Argument("the connection string is not a valid URL: %w; want %s", urlProblem(err), exampleFor(s))
 	}
 	scheme, unknown := schemeNamed(u.Scheme)
 	switch {
 	case u.Scheme == "http" || u.Scheme == "https":
 		example := exampleHost(u.Host, DefaultHTTPPort)
 		host, _, _ := net.SplitHostPort(example)
-		return Target{}, transport.Argument("target %s://: want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
+		return Target{}, transport.Argument("connection string: %s:// is not supported; want tcp://%s for the TCP protocol, or kurrentdb://%s?tls=%t for gRPC",
 			u.Scheme, net.JoinHostPort(host, strconv.Itoa(DefaultPort)), example, u.Scheme == "https")
 	case u.Scheme == "":
-		return Target{}, transport.Argument("the target has no scheme; want tcp://host:%d", DefaultPort)
+		return Target{}, transport.Argument("the connection string has no scheme; want tcp://host:%d", DefaultPort)
 	case unknown != nil:
-		return Target{}, transport.Argument("target: %w", unknown)
+		return Target{}, transport.Argument("connection string: %w", unknown)
 	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
-		return Target{}, transport.Argument("target: a path is not allowed; want %s", exampleFor(s))
+		return Target{}, transport.Argument("connection string: a path is not allowed; want %s", exampleFor(s))
 	}
 	hosts := []string{u.Host}
 	if scheme.several {
@@ -78,31 +78,31 @@ func parse(s string) (Target, error) {
 		for i, h := range hosts {
 			one, err := url.Parse("gossip://" + strings.TrimSpace(h))
 			if err != nil {
-				return Target{}, transport.Argument("target: address %d is not a valid host:port: %w; want %s", i+1, urlProblem(err), exampleFor(s))
+				return Target{}, transport.Argument("connection string: address %d is not a valid host:port: %w; want %s", i+1, urlProblem(err), exampleFor(s))
 			}
 			hosts[i] = one.Host
 		}
 	}
 	var t Target
 	if err := t.setHosts(scheme, hosts); err != nil {
-		return Target{}, transport.Argument("target: %w; want %s", err, exampleFor(s))
+		return Target{}, transport.Argument("connection string: %w; want %s", err, exampleFor(s))
 	}
 	if u.User != nil {
 		t.User = u.User.Username()
 		t.Password, _ = u.User.Password()
 	}
 	if err := t.parseQuery(u.RawQuery); err != nil {
-		return Target{}, transport.Argument("target: %w", err)
+		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	return t, nil
 }
 
-// Validate checks a target that a program has made or changed. It returns the target as Parse would, with its default
-// ports.
+// Validate checks a target that a program has built or modified. It returns the target as Parse would, with default
+// ports filled in.
 func (t Target) Validate() (Target, error) {
 	scheme, err := schemeNamed(t.Scheme)
 	if err != nil {
-		return Target{}, transport.Argument("target: %w", err)
+		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	hosts := []string{t.Addr}
 	if scheme.several {
@@ -110,17 +110,17 @@ func (t Target) Validate() (Target, error) {
 	}
 	valid := Target{TLS: t.TLS, User: t.User, Password: t.Password}
 	if err := valid.setHosts(scheme, hosts); err != nil {
-		return Target{}, transport.Argument("target: %w", err)
+		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	var settings []setting
 	for _, name := range slices.Sorted(maps.Keys(t.Settings)) {
 		settings = append(settings, setting{name, t.Settings[name]})
 	}
 	if err := valid.setAll(settings); err != nil {
-		return Target{}, transport.Argument("target: %w", err)
+		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	if err := valid.check(); err != nil {
-		return Target{}, transport.Argument("target: %w", err)
+		return Target{}, transport.Argument("connection string: %w", err)
 	}
 	return valid, nil
 }
@@ -199,7 +199,7 @@ func hostPort(s string, port int) (string, error) {
 	case err != nil || n < 1 || n > 65535:
 		return "", errPort
 	case host == "":
-		return "", errors.New("the host is missing: write it after the login, as in user:password@host:port")
+		return "", errors.New("the host is missing: put it after the credentials, as in user:password@host:port")
 	case !isAddress(host) && (!utf8.ValidString(host) || strings.ContainsFunc(host, isInvalidInHost)):
 		return "", errHost
 	}

@@ -25,9 +25,9 @@ type TLS struct {
 	files *secure.Renewable[*tls.Config] // Config sets it
 }
 
-// Loader returns a function that returns the configuration for the files as they are now, for clients that run when
-// they change. While the files cannot be used, the function returns the last configuration, and logs a warning. Without
-// a file, Loader returns nil. first is the result of Config, and is nil if that has failed.
+// Loader returns a function that returns the configuration for the current contents of the files, so that a running
+// client picks up renewed certificates. While the files are unusable, the function logs a warning and returns the last
+// good configuration. first is the result of Config. Loader returns nil if first is nil or no file is configured.
 func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
 	if first == nil || t.CA == "" && t.UserCert == "" {
 		return nil
@@ -39,7 +39,7 @@ func (t *TLS) Loader(first *tls.Config) func() *tls.Config {
 func (t *TLS) Config() (_ *tls.Config, err error) {
 	if t.files, err = secure.NewRenewable(t.load); err != nil {
 		if slices.ContainsFunc([]string{t.CA, t.UserCert, t.UserKey}, func(name string) bool { return secure.FindPassword(name) != "" }) {
-			err = transport.Argument("a file for TLS cannot be used, and its name may have a password: give only a path " +
+			err = transport.Argument("cannot load a TLS file, whose name is not shown because it may contain a password; give only a path " +
 				"in tlsCA, userCertFile and userKeyFile, and separate keys with &")
 		}
 		return nil, err
@@ -104,7 +104,7 @@ func readFile(read secure.ReadFunc, key, name string) ([]byte, error) {
 	case err != nil:
 		return nil, transport.Argument("key %s: %w", key, err)
 	case bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff")):
-		return nil, transport.Argument("key %s: %s is in UTF-16: save it in UTF-8", key, name)
+		return nil, transport.Argument("key %s: %s is encoded in UTF-16: save it as UTF-8", key, name)
 	}
 	return bytes.TrimPrefix(b, []byte("\uFEFF")), nil
 }

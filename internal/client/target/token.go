@@ -9,14 +9,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-// CheckLogin checks that a client can use its token or its user certificate with the target. For a token without TLS,
-// it limits Dial to this machine.
+// CheckLogin checks that the client's token or user certificate can be used with the connection string. If a token
+// would be sent without TLS, it restricts Dial to loopback addresses.
 func (o *Options) CheckLogin() (err error) {
 	switch {
 	case o.Token != nil && !o.GRPC:
-		return transport.Argument("WithTokenFunc needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+		return transport.Argument("WithTokenFunc requires a gRPC connection string, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
 	case o.TargetTLS.UserCert != "" && !o.GRPC:
-		return transport.Argument("key userCertFile needs a target for gRPC, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
+		return transport.Argument("key userCertFile requires a gRPC connection string, such as kurrentdb://host:%d; over TCP, use a password", DefaultHTTPPort)
 	case o.Token != nil && o.TLS == nil:
 		o.Dial, err = loopbackOnly(strings.Split(o.Addr, ","), o.Dial)
 	}

@@ -22,7 +22,7 @@ func TestATokenWithoutTLSStaysOnThisMachine(t *testing.T) {
 	_, err := o.Dial(t.Context(), "tcp", "127.0.0.1:2123")
 	require.ErrorIs(t, err, io.EOF)
 	_, err = o.Dial(t.Context(), "tcp", "leader.example:2113")
-	require.ErrorContains(t, err, "only to a loopback address, and not to leader.example:2113")
+	require.ErrorContains(t, err, "refusing to send a token to leader.example:2113 without TLS")
 	o.Addr += ",localhost.example:2113"
 	require.ErrorIs(t, o.CheckLogin(), transport.ErrArgument)
 }

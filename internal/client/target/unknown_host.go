@@ -11,11 +11,11 @@ import (
 // failedLookup matches the text of a *net.DNSError. The errors of gossip have only this text.
 var failedLookup = regexp.MustCompile(`\blookup ([^\s:]+)(?: on \S+)?: `)
 
-// UnknownHost returns a replacement for an error that says that the host of a target was not found, if the address may
-// be a part of a password. Otherwise it returns nil. text is what the target was parsed from.
+// UnknownHost returns a replacement for a "host not found" error whose address may be part of a password, and nil for
+// any other error. text is the connection string.
 //
-// Some targets are valid although their host is missing. In tcp://admin:1234 the password has become the port, and in
-// tcp://admin:p@ssword a part of it has become the host. Only the failure of the lookup shows that.
+// Some connection strings are valid even though their host is missing: in tcp://admin:1234 the password has become the
+// port, and in tcp://admin:p@ssword part of it has become the host. Only the failed lookup reveals that.
 func UnknownHost(text string, err error) error {
 	lookup := failedLookup.FindStringSubmatch(err.Error())
 	if lookup == nil {
@@ -37,10 +37,10 @@ func UnknownHost(text string, err error) error {
 	usualPort := port == strconv.Itoa(DefaultPort) || port == strconv.Itoa(DefaultHTTPPort)
 	switch {
 	case hasLogin && !strings.Contains(text, "@"+host+":"):
-		return hiddenError{fmt.Sprintf("the host of the target was not found, and is not shown because it may be a part of "+
+		return hiddenError{fmt.Sprintf("the host in the connection string was not found, and is not shown because it may be part of "+
 			"the password; want %s, with %%40 for an @ in the password", exampleFor(text)), err}
 	case !usualPort && (!hasLogin && len(addrs) == 1 || !hasPorts || host == "admin"):
-		return hiddenError{fmt.Sprintf("the host %q was not found; if this is a user, want %s", host, exampleFor(text)), err}
+		return hiddenError{fmt.Sprintf("the host %q was not found; if this is a user name, want %s", host, exampleFor(text)), err}
 	}
 	return nil
 }

@@ -27,8 +27,8 @@ func (a *async) reset() {
 	a.state.Store(0)
 }
 
-// Start sends the request and does not wait for the reply. ctx applies to the whole operation. When the call is
-// settled, the transport takes back the slots of EnterAppend.
+// Start sends the request without waiting for the reply. ctx applies to the whole operation. When the call is settled,
+// the transport releases the slots taken by EnterAppend.
 func (c *Call) Start(ctx context.Context) {
 	if c.isTimed() {
 		ctx = c.reportStart(ctx)
@@ -37,8 +37,8 @@ func (c *Call) Start(ctx context.Context) {
 	c.send(ctx)
 }
 
-// Wait waits until a call that was started is settled, and returns true. Err then has the result. It returns false when
-// ctx ends first.
+// Wait blocks until a started call is settled and returns true, after which Err has the result. It returns false if ctx
+// is done first.
 func (c *Call) Wait(ctx context.Context) bool {
 	if c.async.state.Load() != claimed|settled {
 		done := c.outcome()

@@ -49,8 +49,8 @@ func encodeCredentials(user, password string) ([]byte, error) {
 	return b, nil
 }
 
-// SupplyPanic is the error of a Config.Supply that has recovered from a panic. After other errors, a call whose
-// credentials were rejected waits for better ones. After this one it fails.
+// SupplyPanic is the error of a Config.Supply that panicked. A call whose credentials were rejected fails on this
+// error, whereas after other errors it waits for new credentials.
 type SupplyPanic struct{ Err error }
 
 func (e SupplyPanic) Error() string { return e.Err.Error() }

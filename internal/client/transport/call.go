@@ -22,9 +22,9 @@ import (
 //
 // # States
 //
-// A call is queued while it waits for a connection, sent while it waits for a reply, and delayed while it pauses before
-// the next attempt. An append is held while it, or an earlier one to the same stream, is compared with the stored
-// events. In the end a call is settled. A state in brackets applies when there is no connection.
+// A call is queued while it waits for a connection, sent while it waits for a reply, and delayed during the backoff
+// before a retry. An append is held while it, or an earlier one to the same stream, is compared with the stored events.
+// Finally a call is settled. A state in brackets applies when there is no connection.
 //
 //	state    event                                              next state     function
 //	new      Do or Start                                        sent [queued]  submit
@@ -52,8 +52,8 @@ import (
 // a held one in Transport.repeated. The goroutine that removes the call from there makes the next step, so there is
 // only one at a time.
 //
-// When the context of a call ends, the call is abandoned. Do returns at once. After that, nothing reads memory of the
-// caller, such as the data of events. A held append may still be compared, because the Call has the event ids. A
+// When the context of a call is done, the call is abandoned and Do returns immediately. From then on nothing reads the
+// caller's memory, such as event data. A held append may still be compared, because the Call has the event IDs. A
 // goroutine that finds an abandoned call drops it.
 type Call struct {
 	t            *Transport
@@ -154,7 +154,7 @@ func (c *Call) reset() bool {
 	return true
 }
 
-// Do sends the request and waits until the call is settled or ctx ends.
+// Do sends the request and waits until the call is settled or ctx is done.
 func (c *Call) Do(ctx context.Context) (err error) {
 	t := c.t
 	defer t.LeavePage(c.page.room)

@@ -10,9 +10,9 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Chain sends appends to any streams in their order, on one connection, without waiting for replies. It sends each one
-// once, and none after the first failure. The caller limits how many are in flight, and repeats those that have failed.
-// One goroutine at a time may use a Chain.
+// Chain pipelines appends to any streams, in order, on one connection. It sends each append once and stops at the first
+// failure. The caller limits how many are in flight and retries those that fail. A Chain is not safe for concurrent
+// use.
 type Chain struct {
 	t           *Transport
 	conn        *conn.Conn // nil if there was no connection
@@ -76,7 +76,7 @@ func (c *Chain) send(m *messages.Append) *Link {
 // Done reports whether Wait would return at once.
 func (l *Link) Done() bool { return l.done.Load() }
 
-// Wait waits for the reply, for the timeout of the client or for the end of the connection. It fails only when ctx ends.
+// Wait waits for the reply, the client's timeout or the loss of the connection. It fails only if ctx is done.
 func (l *Link) Wait(ctx context.Context) error {
 	for !l.Done() {
 		select {

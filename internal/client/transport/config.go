@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Config has the target and the settings of a transport. Every field without the word "optional" must be set.
+// Config holds the settings of a transport. Every field that is not marked optional must be set.
 type Config struct {
 	Target   string           // for the log, without a password
 	Addr     string           // for errors of Connect and Shutdown
@@ -31,7 +31,7 @@ type Config struct {
 	GRPC  bool                                      // the nodes speak gRPC, and their addresses are those for HTTP
 	Token func(ctx context.Context) (string, error) // optional, for gRPC: returns the token for calls without credentials
 
-	// Translate returns where to dial an address that a node advertises. It is optional.
+	// Translate maps an address that a node advertises to the one to dial. It is optional.
 	Translate func(advertised string) (addr string, err error)
 
 	Timeout           time.Duration // for one attempt of a call, and for connecting
@@ -49,7 +49,7 @@ type Config struct {
 	Authenticate      bool
 	Preference        cluster.Preference
 
-	// LeaderCheckInterval is how often a client of a cluster asks its node whether it leads.
+	// LeaderCheckInterval is how often a cluster client checks whether its node is still the leader.
 	LeaderCheckInterval time.Duration
 
 	// FindStored looks for appends among the last events of their stream, which is the same for all. The credentials are
@@ -66,7 +66,7 @@ type Found struct {
 	Events int   // how many of its events are there, from the first one on. 0 if it was not found
 }
 
-// Errors has functions that make errors whose types the caller defines.
+// Errors holds constructors for the error types that the caller defines.
 type Errors struct {
 	// Failed makes the error of a failed operation.
 	Failed func(operation string, f Failure) error
@@ -82,8 +82,7 @@ type Failure struct {
 	Err      error
 }
 
-// Observer has functions that the transport calls for certain events. All are optional. Heartbeat, Retried and Late run
-// on goroutines that must not wait.
+// Observer holds optional hooks that the transport calls. Heartbeat, Retried and Late must not block.
 type Observer struct {
 	Dialed       func(addr string, took time.Duration, err error)
 	Connected    func(addr string)

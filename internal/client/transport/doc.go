@@ -1,15 +1,16 @@
-// Package transport keeps one connection to a server, or to the right node of a cluster, and sends requests over it.
-// The client in the root package and the packages subscription and persistent are built on it.
+// Package transport maintains one connection to a server, or to the preferred node of a cluster, and sends requests
+// over it, with retries, reconnects and failover. The client in the root package and the packages subscription and
+// persistent are built on it.
 //
 // # Files
 //
 //	transport.go     Transport: connect, close, state
 //	supervisor.go    the goroutine that replaces the connection when it is lost
-//	dial.go          finding the address of a node, and dialling it
+//	dial.go          finding the address of a node, and dialing it
 //	grpc.go          reaching a node over gRPC
 //	auth.go          credentials, and waiting for a server that has not loaded its users yet
 //	logins.go        logins and passwords that newer servers cannot read
-//	failover.go      moving to another node when the current one does not lead
+//	failover.go      moving to another node when the current one is not the leader
 //	leader_check.go  checking whether the connected node is still the leader
 //	workers.go       waiting for goroutines, while functions of the user may call Close
 //	log.go           the default logger
@@ -22,8 +23,8 @@
 //	chain.go         Chain: appends that must be stored in their order
 //	chain_order.go   whether the server keeps that order
 //	barrier.go       calls that stay behind earlier appends
-//	retry.go         when a call is sent again, and after which pause
-//	repeated.go      comparing appends with the stored events before they are sent again
+//	retry.go         when a call is retried, and with which backoff
+//	repeated.go      comparing appends with the stored events before they are resent
 //	queue.go         calls that wait for a connection
 //	async.go         calls for which no goroutine waits
 //	limit.go         how many operations and bytes may be in flight

@@ -38,13 +38,14 @@ var (
 // ErrBadRequest matches the errors that Errors.Refused returns.
 var ErrBadRequest = errors.New("bad request")
 
-// ErrMayPass matches the ErrBadRequest of a subscription whose request is not the cause, so that a later one may work.
-var ErrMayPass = errors.New("the failure may pass")
+// ErrMayPass matches the ErrBadRequest of a subscription that failed for a reason other than its request, so that a
+// retry may succeed.
+var ErrMayPass = errors.New("the failure may be temporary")
 
 // ErrPatternRefused matches the ErrBadRequest of a TCP server that supports filters but cannot compile this one.
-var ErrPatternRefused = errors.New("the pattern is refused")
+var ErrPatternRefused = errors.New("the server rejected the pattern")
 
-// Argument returns an ErrArgument with a text.
+// Argument returns an ErrArgument with a formatted message.
 func Argument(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrArgument, fmt.Errorf(format, args...))
 }
@@ -109,7 +110,7 @@ func ResultTimeout(r messages.OperationResult, message string) error {
 
 // callEnded returns the error for a reply with the reason tcpext.CallEnded.
 func callEnded(detail string) error {
-	return &shortError{fmt.Sprintf("no reply, because the call has ended: %.300q", detail), conn.ErrTimeout}
+	return &shortError{fmt.Sprintf("the gRPC call ended without a reply: %.300q", detail), conn.ErrTimeout}
 }
 
 // tooLarge adds ErrTooLarge to an error about the size of a frame.

@@ -18,8 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Window limits the frames that an Exchange holds until Recv returns them. A single frame may be larger than Bytes if
-// the exchange holds no others.
+// Window limits the frames that an Exchange buffers until Recv returns them. A single frame may be larger than Bytes if
+// the buffer is otherwise empty.
 type Window struct{ Frames, Bytes int }
 
 // Exchange is a request with many replies, such as that of a subscription. It gets every frame with its correlation id.
@@ -44,7 +44,7 @@ type Window struct{ Frames, Bytes int }
 //	any      the connection is lost                      ended  conn.ErrLost
 //	any      Close, of the exchange or of the transport  ended  ErrClosed
 //
-// While an exchange is opening, Open returns the errors in the lines with "opening" and conn.ErrLost, or tries again
+// While an exchange is opening, Open returns the errors in the lines with "opening" and conn.ErrLost, or retries
 // with a new exchange. Recv returns all other errors, and Err has the first one.
 type Exchange struct {
 	t           *Transport
@@ -384,8 +384,8 @@ func (x *Exchange) end(err error, unsubscribe bool, credentials []byte) {
 	x.signal()
 }
 
-// Recv returns the next frame, and waits for it until ctx ends. The exchange stays open when ctx ends. The body is
-// valid until the next call of Recv.
+// Recv waits for the next frame and returns it. If ctx is done first, the exchange stays open. The body is valid until
+// the next call of Recv.
 func (x *Exchange) Recv(ctx context.Context) (messages.Reply, error) {
 	var one [1]messages.Reply
 	_, err := x.RecvMany(ctx, one[:])

@@ -217,7 +217,7 @@ func (t *Transport) dialTarget(ctx context.Context, old *conn.Conn, h hint) *con
 }
 
 // errNoOtherMember says that the cluster names only nodes that the client has tried already.
-var errNoOtherMember = errors.New("the cluster names no other member")
+var errNoOtherMember = errors.New("the cluster reports no other node")
 
 // dialNamedMember dials the member that the cluster names. It asks the cluster again until there is one, or until
 // dialling the hint has failed.

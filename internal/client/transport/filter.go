@@ -14,12 +14,12 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// WithFilter makes a request for $all with a filter. It calls do(true), and do sends a request that the server filters.
-// Servers before 20.6 reply with BadRequest. In that case, and for later requests on the same connection, WithFilter
-// calls do(false). Then do sends a request without the filter, and must filter the events itself.
+// WithFilter makes a filtered request for $all. It first calls do(true), which sends a request for the server to
+// filter. Servers before 20.6 reply with BadRequest. In that case, and for later requests on the same connection,
+// WithFilter calls do(false), which must send the request without the filter and filter the events itself.
 //
-// Over gRPC a refusal holds only for its request. A later filter may name an index, in which the client would find nothing.
-// So does the refusal of a pattern over TCP.
+// Over gRPC a rejection applies only to its own request, because a later filter may name an index, in which the client
+// would find nothing. A pattern that is rejected over TCP also affects only its own request.
 //
 // cannotFilter is nil if the client can apply the filter. Otherwise WithFilter returns it in place of calling do(false).
 func (t *Transport) WithFilter(cannotFilter error, do func(serverFilters bool) error) error {
@@ -33,13 +33,13 @@ func (t *Transport) WithFilter(cannotFilter error, do func(serverFilters bool) e
 		case t.GRPC:
 			refusal = strings.TrimSuffix(err.Error(), ".")
 		case errors.Is(err, ErrPatternRefused):
-			refusal = "the server cannot compile the pattern in the syntax of .NET"
+			refusal = "the server cannot compile the pattern as a .NET regular expression"
 		default:
 			t.unfiltered.Store(c) // the next connection may be to a newer server
 		}
 	}
 	if cannotFilter != nil {
-		return fmt.Errorf("%s, and the client cannot filter in its place: %w", refusal, cannotFilter)
+		return fmt.Errorf("%s, and the client cannot apply the filter itself: %w", refusal, cannotFilter)
 	}
 	return do(false)
 }
@@ -96,7 +96,7 @@ var filteredProbe = messages.Of(messages.FilteredReadAllEventsForward, &pb.Filte
 })
 
 // errFiltersUnknown says that a server is older than 20.6.
-var errFiltersUnknown = errors.New("the server does not know filters")
+var errFiltersUnknown = errors.New("the server does not support filters")
 
 // filterWaiter gets nil when the server knows filteredProbe, and errFiltersUnknown when it does not.
 type filterWaiter chan error

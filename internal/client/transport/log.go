@@ -11,9 +11,9 @@ import (
 // recordsAMinute is how many records with the same message the default logger passes on in a minute.
 const recordsAMinute = 10
 
-// DefaultLogger returns the logger of a client without WithLogger. It passes warnings and errors on to the logger that
-// slog.Default returns at that time. Of each message it passes on recordsAMinute records. The next one that it passes
-// on has the attribute "dropped", with the number of those that it has left out.
+// DefaultLogger returns the logger of a client without WithLogger. It forwards warnings and errors to the current
+// slog.Default, but at most recordsAMinute records per minute for each message. The next forwarded record has the
+// attribute "dropped" with the number of suppressed records.
 func DefaultLogger() *slog.Logger {
 	return slog.New(&defaultHandler{limit: throttle.NewLimiter(recordsAMinute, time.Minute), handler: func() slog.Handler { return slog.Default().Handler() }})
 }

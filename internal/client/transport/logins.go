@@ -20,11 +20,11 @@ func newerLimit(credentials []byte) error {
 	password := int(credentials[1+login])
 	switch {
 	case login > maxCredential:
-		return Argument("credentials: the login has %d bytes, and servers from 20.6 on allow at most %d", login, maxCredential)
+		return Argument("credentials: the user name is %d bytes long, but servers from 20.6 on allow at most %d", login, maxCredential)
 	case password > maxCredential:
-		return Argument("credentials: the password has %d bytes, and servers from 20.6 on allow at most %d", password, maxCredential)
+		return Argument("credentials: the password is %d bytes long, but servers from 20.6 on allow at most %d", password, maxCredential)
 	case credentials[1] >= utf8.RuneSelf:
-		return Argument("credentials: the login begins with a letter beyond ASCII, which servers from 20.6 on do not support")
+		return Argument("credentials: the user name begins with a non-ASCII character, which servers from 20.6 on do not support")
 	}
 	return nil
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// Page decides about the size of a page of events between two attempts. The transport calls it with the lock of the call,
-// and not after the call was abandoned, so it may change the request.
+// Page adjusts the size of a page of events between attempts. The transport calls it while holding the call's lock, and
+// never after the call is abandoned, so it may modify the request.
 type Page interface {
 	// Shrink is called when an attempt has ended without a reply. It reports whether the next one asks for fewer events.
 	Shrink(cause error) bool
-	// Repeat is called with the size of the reply. If it returns true, the request is sent again.
+	// Repeat is called with the size of the reply. If it returns true, the request is resent.
 	Repeat(size int) bool
 }
 
@@ -24,8 +24,9 @@ type page struct {
 	room   int64  // what the call has taken with EnterPage
 }
 
-// Page says that the request is for a page of events. buffer is optional memory for the body of the reply, which the caller
-// must not use before the call is settled. The call gives back room, which the caller has taken with EnterPage.
+// Page marks the call as a request for a page of events. buffer is optional memory for the body of the reply, which the
+// caller must not use until the call is settled. The call releases room, the bytes that the caller reserved with
+// EnterPage.
 func (c *Call) Page(p Page, buffer []byte, room int64) { c.page = page{p, buffer, room} }
 
 // shrinkPage reports whether the next attempt asks for fewer events.
@@ -49,7 +50,7 @@ func (c *Call) repeatsPage(size int) bool {
 // while more than 10 MiB wait to be sent on it.
 const pendingPageBytes = 8 << 20
 
-// EnterPage waits until a page of n bytes may be on its way.
+// EnterPage waits until a page of n bytes may be in flight, and reserves those bytes.
 func (t *Transport) EnterPage(ctx context.Context, n int64) error {
 	return slotError(ctx, t.pages.acquire(ctx, n))
 }
@@ -57,7 +58,7 @@ func (t *Transport) EnterPage(ctx context.Context, n int64) error {
 // TryEnterPage is EnterPage without waiting.
 func (t *Transport) TryEnterPage(n int64) bool { return t.pages.tryAcquire(n) }
 
-// LeavePage gives back what EnterPage has taken, if no call does.
+// LeavePage releases the bytes of EnterPage, unless they were handed to a call.
 func (t *Transport) LeavePage(n int64) {
 	if n > 0 {
 		t.pages.release(n)

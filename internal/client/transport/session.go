@@ -25,9 +25,9 @@ func NewSession(t *Transport, credentials []byte, needsLeader bool, err error) S
 	return Session{t: t, credentials: credentials, needsLeader: needsLeader, err: err}
 }
 
-// Open sends a request and waits for the first reply, which the first Recv returns. After NotHandled it pauses and
-// tries again, and it may look for the leader, as a Call does. If the request can be repeated, as that of a
-// subscription, Open also tries again after a timeout or a lost connection.
+// Open sends a request and waits for the first reply, which the first Recv returns. After NotHandled it backs off and
+// retries, possibly on a new leader, as a Call does. If the request is safe to repeat, as a subscription is, Open also
+// retries after a timeout or a lost connection.
 func (s Session) Open(ctx context.Context, r messages.Request, w Window) (*Exchange, error) {
 	if s.err != nil {
 		return nil, s.t.Errors.Failed("open "+r.Command().String(), Failure{Err: s.err})

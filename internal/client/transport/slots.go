@@ -25,15 +25,15 @@ func (t *Transport) Enter(ctx context.Context, nested bool) error {
 // TryEnter takes a slot if one is free, and does not wait.
 func (t *Transport) TryEnter() bool { return !t.draining.Load() && t.inFlight.tryAcquire(1) }
 
-// Leave gives back the slot of Enter.
+// Leave releases the slot taken by Enter.
 func (t *Transport) Leave(nested bool) {
 	if !nested {
 		t.inFlight.release(1)
 	}
 }
 
-// EnterAppend takes room for the bytes of an append, and then a slot. In this order, an append that waits for room does
-// not occupy a slot that a read could use.
+// EnterAppend reserves the bytes of an append and then takes a slot. The order matters, because an append that waits
+// for bytes must not occupy a slot that a read could use.
 func (t *Transport) EnterAppend(ctx context.Context, w *Write) error {
 	w.size = int64(w.countBytes())
 	return t.EnterWrite(ctx, w.credentials, w.size)
@@ -62,10 +62,10 @@ func (t *Transport) EnterWrite(ctx context.Context, credentials []byte, n int64)
 	return nil
 }
 
-// LeaveAppend gives back what EnterAppend has taken.
+// LeaveAppend releases what EnterAppend has taken.
 func (t *Transport) LeaveAppend(w *Write) { t.LeaveWrite(w.size) }
 
-// LeaveWrite gives back what EnterWrite has taken.
+// LeaveWrite releases what EnterWrite has taken.
 func (t *Transport) LeaveWrite(n int64) {
 	t.inFlight.release(1)
 	t.bytes.release(n)

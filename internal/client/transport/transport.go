@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Transport keeps one connection to a server. When the connection is lost, it dials again until it succeeds, with
-// pauses. It repeats the calls in flight if that is safe. All methods are safe for concurrent use.
+// Transport maintains one connection to a server. When the connection is lost, it reconnects with backoff until it
+// succeeds, and retries the calls in flight where that is safe. All methods are safe for concurrent use.
 type Transport struct {
 	Config // not changed after Connect
 
@@ -99,8 +99,7 @@ func (s State) String() string {
 // connectTime is the timeout of Connect if its context has no deadline.
 const connectTime = 10 * time.Second
 
-// Connect returns a transport that is connected. It tries until ctx ends, or until an error shows that further attempts
-// are useless.
+// Connect returns a connected transport. It retries until ctx is done or an error is permanent.
 func Connect(ctx context.Context, cfg Config) (*Transport, error) {
 	t, err := newTransport(cfg)
 	if err != nil {
@@ -227,8 +226,8 @@ func (t *Transport) Close() {
 	t.Workers.Wait()
 }
 
-// Shutdown refuses new calls with ErrClosed. It waits until the calls in flight have ended, or until ctx ends, and
-// closes the transport.
+// Shutdown rejects new calls with ErrClosed, waits until the calls in flight have completed or ctx is done, and closes
+// the transport.
 func (t *Transport) Shutdown(ctx context.Context) error {
 	t.draining.Store(true)
 	err := t.inFlight.waitUntilUnused(ctx)
@@ -255,9 +254,9 @@ func (t *Transport) logState(s State) {
 }
 
 // errNoMoreWaits says that a backoff allows no further attempt.
-var errNoMoreWaits = errors.New("the backoff has ended")
+var errNoMoreWaits = errors.New("the backoff allows no more retries")
 
-// Sleep waits for the next interval of waits. It returns an error when ctx ends first, or when waits has ended.
+// Sleep waits for the next interval of waits. It returns an error if ctx is done first or waits returns backoff.Stop.
 func Sleep(ctx context.Context, waits backoff.BackOff) error {
 	d := waits.NextBackOff()
 	if d == backoff.Stop {

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// Workers waits for goroutines, as sync.WaitGroup does, except for those that are calling a function of the user. Such
-// a function may itself call Close, which would otherwise wait for ever.
+// Workers waits for goroutines like sync.WaitGroup, except for those that are inside a user callback. A callback may
+// call Close, which would otherwise deadlock.
 type Workers struct {
 	mu      sync.Mutex
 	changed *sync.Cond // nil until the first Wait

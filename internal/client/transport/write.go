@@ -71,9 +71,9 @@ var (
 	// errWithdrawn ends a request whose appends get other requests. No caller gets it.
 	errWithdrawn = errors.New("the request is withdrawn")
 
-	errOvertaken = errors.New("a later append to the stream was stored first, so the client has not sent this one again")
+	errOvertaken = errors.New("a later append to the stream was stored first, so this one was not retried")
 	errMisplaced = errors.New("the events are stored, but not in the order of the calls")
-	errCut       = errors.New("the server has stored only the first events of the append: read the stream before you append the others")
+	errCut       = errors.New("the server stored only the first events of the append: read the stream before you append the rest")
 )
 
 // BeginAppend returns a new call whose request is its field Append. credentials is nil for those of the client.

@@ -10,7 +10,7 @@ import (
 // metadataPrefix and the name of a stream are the name of its metastream.
 const metadataPrefix = "$$"
 
-// Control checks rights.
+// Control checks permissions.
 type Control struct {
 	settings Options
 	lists    func(stream string) (*List, error) // returns the committed access list of a stream
@@ -21,13 +21,12 @@ type Control struct {
 
 // Options say what differs between versions.
 type Options struct {
-	NoAnonymous bool // users who are not signed in have no rights
-	// MetaOfMeta: the metastream of a metastream is a system stream. Without it, nobody has rights on it.
+	NoAnonymous bool // anonymous users have no permissions
+	// MetaOfMeta makes the metastream of a metastream a system stream. Otherwise nobody may access it.
 	MetaOfMeta bool
 }
 
-// NewControl returns an access control with the built-in default lists. lists returns the committed access list of a
-// stream.
+// NewControl returns a Control with the built-in default ACLs. lists returns the committed ACL of a stream.
 func NewControl(o Options, lists func(stream string) (*List, error), log *slog.Logger) *Control {
 	a := &Control{settings: o, lists: lists, log: log}
 	a.defaults.Store(BuiltInSettings)
@@ -37,14 +36,14 @@ func NewControl(o Options, lists func(stream string) (*List, error), log *slog.L
 // SetDefaults sets the lists for streams without their own.
 func (a *Control) SetDefaults(s *Settings) { a.defaults.Store(s) }
 
-// Changed is called when an access list or the defaults have changed.
+// Changed is called when an ACL or the defaults have changed.
 func (a *Control) Changed() { a.changes.Add(1) }
 
-// Version changes with every call of Changed. A right that was granted stays valid while the version is the same.
+// Version changes with every call of Changed. A granted permission stays valid as long as the version is the same.
 func (a *Control) Version() uint64 { return a.changes.Load() }
 
-// Allowed reports whether a user has a right on a stream. u is nil for an anonymous user. The access list of the stream
-// decides, then the one in $settings, then the built-in default.
+// Allowed reports whether a user has a permission on a stream. u is nil for an anonymous user. The stream's ACL takes
+// precedence, then the one in $settings, then the built-in default.
 func (a *Control) Allowed(u *User, stream string, r Right) bool {
 	if u == nil && a.settings.NoAnonymous {
 		return false

@@ -1,7 +1,7 @@
-// Package access decides who may read, write and delete a stream. Control.Allowed is the one place where the server
-// checks a right.
+// Package access decides who may read, write and delete a stream. Control.Allowed is the only place where the embedded
+// server checks a permission.
 //
-// A right comes from the access list ($acl) in the metadata of the stream, else from the default lists in the stream
-// $settings, else from the built-in defaults: everybody has all rights on the streams of users, and administrators have
-// them on system streams, whose names begin with $.
+// A permission comes from the ACL ($acl) in the stream's metadata, or else from the default ACLs in the stream
+// $settings, or else from the built-in defaults. These grant everybody all permissions on user streams, and restrict
+// system streams, whose names begin with $, to administrators.
 package access

@@ -6,10 +6,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
-// Right is a right on a stream.
+// Right is a permission on a stream.
 type Right uint8
 
-// The rights on a stream. MetaRead and MetaWrite are those on its metadata.
+// The permissions on a stream. MetaRead and MetaWrite apply to its metadata.
 const (
 	Read Right = iota
 	Write
@@ -19,7 +19,7 @@ const (
 	rights // the number of rights
 )
 
-// AllStreams is the name of the whole log in rights.
+// AllStreams is the name under which permissions on the whole log are checked.
 const AllStreams = "$all"
 
 // Roles with a special meaning.
@@ -29,8 +29,8 @@ const (
 	RoleOps    = "$ops"
 )
 
-// List has the roles for each right. For a nil list, the defaults apply. An empty list leaves the right to
-// administrators.
+// List is an ACL, which holds the roles for each permission. Nil roles mean that the defaults apply, and empty roles
+// restrict the permission to administrators.
 type List [rights][]string
 
 // aclKeys has the keys of $acl by right.

@@ -6,10 +6,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/dotnet"
 )
 
-// SettingsStream has the default access lists in its last event.
+// SettingsStream holds the default ACLs in its last event.
 const SettingsStream = "$settings"
 
-// Settings has the access lists for streams without their own. It never changes.
+// Settings holds the ACLs for streams without their own. It never changes.
 type Settings struct {
 	user, system List
 }

@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// User is a user who has signed in. A nil *User is anonymous.
+// User is an authenticated user. A nil *User is anonymous.
 type User struct {
 	Login string
 	Roles []string // the groups of the user, and the login
-	// ExactCase: a role in an access list must have the same upper and lower case as that of the user.
+	// ExactCase makes the comparison of roles case-sensitive.
 	ExactCase bool
 }
 
-// IsAdmin reports whether the user is an administrator. Administrators have all rights that anybody can have.
+// IsAdmin reports whether the user is an administrator, who has every permission that can be granted.
 func (u *User) IsAdmin() bool { return u.hasRole(RoleAdmins) }
 
 // hasRole reports whether the user has a role.

@@ -1,4 +1,4 @@
-// Package dotnet reads and writes texts and JSON as the libraries of a real server do, which is a .NET program. Its
-// JSON reader accepts much that is no JSON, and metadata and access lists mean the same only if this server accepts it
-// too.
+// Package dotnet handles strings, JSON and regular expressions like the .NET libraries of a real server. The server's
+// JSON reader accepts much that is not valid JSON, and metadata and ACLs have the same meaning here only if we accept
+// it too.
 package dotnet

@@ -61,7 +61,7 @@ func NewJSONReader(data []byte) *JSONReader {
 	return &JSONReader{rest: DecodeUTF8(strings.TrimPrefix(string(data), "\ufeff"))}
 }
 
-// NewTextReader returns a reader for a text. A byte order mark is part of the text, and so an error.
+// NewTextReader returns a reader for a string. A byte order mark is not skipped, and is therefore an error.
 func NewTextReader(data []byte) *JSONReader { return &JSONReader{rest: DecodeUTF8(string(data))} }
 
 // Next reads a token. It returns false at the end and at an error.

@@ -31,7 +31,7 @@ func CompileRegexp(pattern string) (*Regexp, error) {
 	}
 	plain, err := regexp.Compile(forPlainText(tree).String()) // this also limits the size of prog
 	if err != nil {
-		return nil, fmt.Errorf("so many repetitions or nested groups %w", ErrBacktracking)
+		return nil, fmt.Errorf("this number of repetitions or nested groups %w", ErrBacktracking)
 	}
 	prog, err := syntax.Compile(tree.Simplify())
 	return &Regexp{plain: plain, prog: prog}, err
@@ -62,7 +62,7 @@ func isPlainText(text string) bool {
 	return true
 }
 
-// AppendUTF16 appends the characters that a text has in .NET.
+// AppendUTF16 appends the UTF-16 code units of text, which are its characters in .NET.
 func AppendUTF16(chars []rune, text string) []rune {
 	for _, r := range text {
 		if r > maxChar {
@@ -74,7 +74,7 @@ func AppendUTF16(chars []rune, text string) []rune {
 	return chars
 }
 
-// MatchString reports whether a text contains a match.
+// MatchString reports whether text contains a match.
 func (r *Regexp) MatchString(text string) bool {
 	if isPlainText(text) {
 		return r.plain.MatchString(text)

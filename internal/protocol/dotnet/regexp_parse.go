@@ -217,7 +217,7 @@ func anchor(op syntax.Op) *syntax.Regexp {
 // nest counts a group or class until the returned function is called.
 func (p *regexpParser) nest() (leave func()) {
 	if p.depth++; p.depth > maxNesting {
-		p.fail("such deep nesting %w", ErrBacktracking)
+		p.fail("nesting this deep %w", ErrBacktracking)
 	}
 	return func() { p.depth-- }
 }

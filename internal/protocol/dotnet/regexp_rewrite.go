@@ -48,8 +48,8 @@ func (s charSet) inClass() string {
 	return b.String()
 }
 
-// ExpandPOSIXClasses replaces each class such as the inner one of [[:alpha:]] by its ranges. .NET accepts such a pattern, but
-// takes the name for a list of characters.
+// ExpandPOSIXClasses replaces each POSIX class, such as the inner one of [[:alpha:]], by its ranges. .NET accepts such
+// a pattern but treats the name as a list of characters.
 func ExpandPOSIXClasses(pattern string) string {
 	if !strings.Contains(pattern, "[:") {
 		return pattern

@@ -1,5 +1,5 @@
-// Package gossipdoc knows the keys of the document in which a server describes the nodes of its cluster: the reply to
-// GET /gossip?format=json.
+// Package gossipdoc defines the keys of the gossip document, in which a server describes the nodes of its cluster in
+// reply to GET /gossip?format=json.
 package gossipdoc
 
 import "strings"

@@ -1,5 +1,5 @@
-// Package index knows the names of KurrentDB's secondary indexes, and which events they have. A client reads an index as
-// $all, with the name of the index as the only stream prefix of its filter.
+// Package index defines the names of KurrentDB's secondary indexes and which events they contain. A client reads an
+// index as $all, with the index name as the only stream prefix of its filter.
 package index
 
 import (
@@ -22,7 +22,7 @@ func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
 
 // NeedsGRPC returns the error for reading an index over TCP, where the server would find no events.
 func NeedsGRPC(name string) error {
-	return fmt.Errorf("%w: the index %q needs KurrentDB 25.1 or later over gRPC; %s", errors.ErrUnsupported, name, Advice)
+	return fmt.Errorf("%w: the index %q requires KurrentDB 25.1 or later over gRPC; %s", errors.ErrUnsupported, name, Advice)
 }
 
 // Advice says what to do on a server without indexes.
@@ -57,8 +57,8 @@ func IsUserDefined(name string) bool {
 	return name != all && !strings.HasPrefix(name, categoryPrefix) && !strings.HasPrefix(name, typePrefix)
 }
 
-// MayHave reports whether an event belongs into an index. For a user-defined index it returns false only for the events
-// that no index has.
+// MayHave reports whether an event belongs in an index. For a user-defined index it returns false only for events that
+// no index contains.
 func MayHave(name, stream, eventType string) bool {
 	if IsLeftOut(stream, eventType) {
 		return false

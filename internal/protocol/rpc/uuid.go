@@ -16,7 +16,7 @@ func NewUUID(id uuid.UUID) *rpcpb.UUID {
 	return &rpcpb.UUID{Form: &rpcpb.UUID_Halves_{Halves: &rpcpb.UUID_Halves{High: high, Low: low}}}
 }
 
-// ParseUUID returns the id in a generated message. It is the zero id if the message has none, or a text that is no id.
+// ParseUUID returns the id in a generated message. It is the zero id if the message has none, or an invalid one.
 func ParseUUID(m *rpcpb.UUID) uuid.UUID {
 	if h := m.GetHalves(); h != nil {
 		return fromHalves(uint64(h.GetHigh()), uint64(h.GetLow()))

@@ -1,4 +1,4 @@
-// Package streammeta reads the metadata of a stream as servers do, and changes one key of them without touching the rest.
+// Package streammeta parses stream metadata as servers do, and changes one key without touching the rest.
 //
 // Servers accept much that is not JSON, such as a trailing comma, and ignore all metadata if one value has the wrong type.
 // The embedded server and the commands that move data share this parser, so recordings of real servers check both.
@@ -147,10 +147,10 @@ func Values(data []byte) map[string]string {
 	return values
 }
 
-// Same reports whether metadata have the same keys and values, in whatever order and spelling.
+// Same reports whether two metadata documents have the same keys and values, regardless of order and formatting.
 func Same(a, b []byte) bool { return bytes.Equal(a, b) || maps.Equal(Values(a), Values(b)) }
 
-// Quote returns valid metadata without rules, which have a text under the key KeyIgnored.
+// Quote returns valid metadata that has no rules and holds text under the key KeyIgnored.
 func Quote(text []byte) []byte {
 	return Join([]Member{{Name: KeyIgnored, Text: string(dotnet.AppendQuoted(nil, dotnet.DecodeUTF8(string(text))))}})
 }

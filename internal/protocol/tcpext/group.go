@@ -40,7 +40,7 @@ func StartAndFilter(m proto.Message) (from Position, filter *pb.Filter, err erro
 	unknown := m.ProtoReflect().GetUnknown()
 	number, _, n := protowire.ConsumeTag(unknown)
 	if number != fieldOfAll {
-		return from, nil, fmt.Errorf("%w: a group on $all has no start; use package persistent", messages.ErrMalformed)
+		return from, nil, fmt.Errorf("%w: a group on $all has no start position; use package persistent", messages.ErrMalformed)
 	}
 	fields, _ := protowire.ConsumeBytes(unknown[n:])
 	f := wire.Fields{Rest: fields}

@@ -12,8 +12,9 @@ func (p Position) Before(q Position) bool {
 	return cmp.Or(cmp.Compare(p.Commit, q.Commit), cmp.Compare(p.Prepare, q.Prepare)) < 0
 }
 
-// Marker returns where a forward read of the events after the one at p begins. gRPC does not say where a record ends.
-// So this is a position that no record can have, and that comes before the next event. Only a bridge understands it.
+// Marker returns the position from which a forward read returns the events after the one at p. Because gRPC does not
+// report where a record ends, this is a position that no record can have and that precedes the next event. Only a
+// bridge understands it.
 func (p Position) Marker() Position {
 	switch {
 	case p.Commit == p.Prepare: // not (C, C+1), because clients refuse a commit that is before its prepare
@@ -24,7 +25,7 @@ func (p Position) Marker() Position {
 	return p // no event is there
 }
 
-// Marked is the opposite of Marker. It returns false if p has not the form of a marker.
+// Marked is the inverse of Marker. It returns false if p does not have the form of a marker.
 func (p Position) Marked() (event Position, ok bool) {
 	switch {
 	case p.Prepare >= 0 && p.Commit == p.Prepare+1:

@@ -21,8 +21,8 @@ import (
 // expectAny is the expected version that checks nothing.
 const expectAny = -2
 
-// SeveralRequest returns the request AppendStreams. It refuses what a server would store in another way than the caller
-// has written it. If a stream has several parts, only the expected version of the first one is sent.
+// SeveralRequest returns the request AppendStreams. It rejects anything that a server would not store exactly as given.
+// If a stream has several parts, only the expected version of the first one is sent.
 func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 	var m rpcpb.SeveralRequest
 	names, ids := make(map[string]string), make(map[uuid.UUID]bool)
@@ -30,7 +30,7 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 		folded := strings.ToUpper(strings.ToLower(p.Stream))
 		other, known := names[folded]
 		if known && other != p.Stream {
-			return nil, fmt.Errorf("the server takes %.200q and %.200q for one stream: append to them in separate calls", other, p.Stream)
+			return nil, fmt.Errorf("the server treats %.200q and %.200q as the same stream: append to them in separate calls", other, p.Stream)
 		}
 		names[folded] = p.Stream
 		switch {
@@ -44,7 +44,7 @@ func SeveralRequest(parts []messages.Append) (messages.Request, error) {
 			e := &p.Events[i]
 			record, err := recordOf(p.Stream, e)
 			if ids[e.ID] { // the server would not recognize a repeated request
-				err = fmt.Errorf("another event has the id %s too: give each event its own", e.ID)
+				err = fmt.Errorf("duplicate event ID %s: give each event its own", e.ID)
 			}
 			if err != nil {
 				return nil, fmt.Errorf("stream %.200q: events[%d]: %w", p.Stream, i, err)
@@ -63,7 +63,7 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	if strings.ContainsFunc(e.Type, func(c rune) bool {
 		return !unicode.IsLetter(c) && !unicode.IsNumber(c) && !strings.ContainsRune("_.$:-", c)
 	}) {
-		return nil, fmt.Errorf("the type %.100q may have only letters, digits and _.$:- here: use Append for links and other types", e.Type)
+		return nil, fmt.Errorf("event type %.100q may contain only letters, digits and _.$:- in a multi-stream append: use Append for links and other types", e.Type)
 	}
 	schema := &rpcpb.SeveralRecord_Schema{Format: rpcpb.SeveralRecord_Bytes, Name: e.Type}
 	if e.ContentType == 1 {
@@ -71,7 +71,7 @@ func recordOf(stream string, e *messages.NewEvent) (*rpcpb.SeveralRecord, error)
 	}
 	properties, err := propertiesOf(e.Metadata, schema)
 	if err != nil {
-		return nil, fmt.Errorf("the metadata would not come back the same: %w", err)
+		return nil, fmt.Errorf("the server would alter the metadata: %w", err)
 	}
 	return &rpcpb.SeveralRecord{Id: proto.String(e.ID.String()), Stream: stream, Schema: schema, Data: e.Data, Properties: properties}, nil
 }
@@ -82,7 +82,7 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 		return nil, nil
 	}
 	if !utf8.Valid(metadata) || !json.Valid(metadata) || bytes.TrimSpace(metadata)[0] != '{' {
-		return nil, errors.New("they must be a JSON object in UTF-8")
+		return nil, errors.New("it must be a JSON object in UTF-8")
 	}
 	d := valueDecoder{Decoder: json.NewDecoder(bytes.NewReader(metadata)), text: metadata}
 	d.UseNumber()
@@ -95,7 +95,7 @@ func propertiesOf(metadata []byte, schema *rpcpb.SeveralRecord_Schema) (properti
 		case !strings.HasPrefix(key, "$schema."):
 			properties = append(properties, p)
 		case added[key] == "" || added[key] != p.GetValue().GetText(): // a copy of a stored event has the right values
-			return nil, fmt.Errorf("the key %.100q belongs to the server; remove it", key)
+			return nil, fmt.Errorf("the key %.100q is reserved by the server; remove it", key)
 		}
 	}
 	return properties, err
@@ -119,7 +119,7 @@ func (d valueDecoder) token() (json.Token, error) {
 	start := d.InputOffset()
 	t, err := d.Token()
 	if s, _ := t.(string); strings.ContainsRune(s, utf8.RuneError) && bytes.Contains(bytes.ToLower(d.text[start:d.InputOffset()]), []byte(`\ud`)) {
-		return nil, fmt.Errorf("the text %.100q is not valid Unicode", s)
+		return nil, fmt.Errorf("the string %.100q is not valid Unicode", s)
 	}
 	return t, err
 }
@@ -139,7 +139,7 @@ func (d valueDecoder) value(depth int) (*rpcpb.Value, error) {
 		return &rpcpb.Value{Kind: &rpcpb.Value_Number{Number: f}}, nil
 	case json.Delim:
 		if depth == maxDepth {
-			return nil, fmt.Errorf("they have more than %d levels", maxDepth)
+			return nil, fmt.Errorf("it is nested more than %d levels deep", maxDepth)
 		}
 		if t == '{' {
 			return d.object(depth + 1)

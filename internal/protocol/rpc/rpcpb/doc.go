@@ -1,7 +1,7 @@
-// Package rpcpb holds the protobuf messages of the gRPC protocol, generated from goeventstore/rpc/v1 in this folder.
+// Package rpcpb holds the protobuf messages of the gRPC protocol, generated from goeventstore/rpc/v1 in this directory.
 //
-// The messages have the field numbers of real servers, and names of our own. So a program can link an official client
-// too: two types with one name would make it panic at its start.
+// The messages use the field numbers of real servers but names of our own, so that a program can also link an official
+// client. Two types with the same name would make it panic at startup.
 //
 // After a change of a .proto file run
 //
