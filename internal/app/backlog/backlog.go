@@ -1,4 +1,5 @@
-// Package backlog counts the events that wait after a checkpoint. The lag of groups, listeners and projections comes from it.
+// Package backlog counts the unprocessed events after a checkpoint, which is the lag of a group, a listener or a
+// projection.
 package backlog
 
 import (
@@ -20,7 +21,7 @@ const firstPage = 64
 // lastPage is how long after Query.Until a server may still search for events over gRPC.
 const lastPage = time.Second
 
-// Query says which events wait.
+// Query selects the events to count.
 type Query struct {
 	Stream string                // or eventstore.AllStreams
 	From   eventstore.Checkpoint // where the consumer continues. Nothing waits at End
@@ -31,10 +32,11 @@ type Query struct {
 	Where eventstore.Filter
 	// Keep selects among the events that Where has selected. nil keeps all.
 	Keep func(*eventstore.Event) bool
-	// Limit is after about how many events of the stream or the log the count ends. A stream without Where and Keep is not
-	// scanned, and has no limit. With Where, a server counts only the selected events of $all over gRPC, so set Until too.
+	// Limit is roughly how many events of the stream or log are scanned at most. A stream without Where and Keep needs
+	// no scan and has no limit. Over gRPC, with Where, only the matching events of $all count toward it, so set Until
+	// too.
 	Limit int
-	// Until is when a scan ends at the latest, after its current page. Zero means that only Limit ends it.
+	// Until is the deadline of a scan, which still finishes its current page. Zero means that only Limit ends the scan.
 	Until   time.Time
 	Options []eventstore.ReadOption // for each read, such as a login
 }
@@ -50,8 +52,8 @@ type Backlog struct {
 	Next eventstore.Checkpoint
 }
 
-// Count counts the events of a query. Events that were truncated or have expired do not count in a stream, but do in $all,
-// which still delivers them. Nothing waits in a stream that is missing or deleted.
+// Count counts the events that a query selects. Truncated and expired events do not count in a stream, but they do in
+// $all, which still delivers them. A missing or deleted stream has no backlog.
 func Count(ctx context.Context, c *eventstore.Client, q Query) (Backlog, error) {
 	count := scan
 	switch {

@@ -8,7 +8,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 )
 
-// Current is Find without the filter. Over gRPC it asks the running group, which each user may do.
+// Current is like Find, but does not return the filter. Over gRPC it queries the running group, which any user may do.
 func Current(ctx context.Context, c *eventstore.Client, stream, name string, opts ...eventstore.CallOption) (*Group, error) {
 	if !c.Transport().Protocol().GroupInfo {
 		return Find(ctx, c, stream, name, opts...)

@@ -1,5 +1,6 @@
-// Package groupconfig reads and sends the settings of groups. A server stores them in a stream that only administrators may
-// read by default. That stream is the only place that has the filter of a group on $all, and over TCP the only source of any setting.
+// Package groupconfig reads and changes the settings of persistent subscriptions (groups). A server stores them in a
+// stream that by default only administrators may read. That stream is the only source for the filter of a group on
+// $all, and over TCP for any setting.
 package groupconfig
 
 import (
@@ -106,7 +107,7 @@ func (f *Filter) String() string {
 }
 
 // FilterRisk says what a group with a filter can lose, and what to do about it.
-const FilterRisk = "the server moves the checkpoint of a filtered group past events that were not delivered yet, and loses them at " +
+const FilterRisk = "the server moves the checkpoint of a filtered group past undelivered events, and loses them on " +
 	"a restart, an election or an update; create the group without a filter, and set persistent.Config.Where in its workers"
 
 // entry is a group in the JSON of a server.
@@ -139,7 +140,7 @@ func (e *entry) group() Group {
 		g.Filter = &Filter{ByType: strings.EqualFold(f.Context, "eventtype")}
 		switch kind := strings.ToLower(f.Type); {
 		case !g.Filter.ByType && !strings.EqualFold(f.Context, "streamid"), kind != "regex" && kind != "prefix":
-			g.Err = fmt.Errorf("its filter has the unknown form %q of %q", f.Type, f.Context)
+			g.Err = fmt.Errorf("its filter has unknown type %q or context %q", f.Type, f.Context)
 		case kind == "regex":
 			g.Filter.Regexp = f.Data
 		default:
@@ -166,7 +167,7 @@ func ParseStart(text string) (from eventstore.Checkpoint, err error) {
 func Decode(e *eventstore.Event) ([]Group, error) {
 	var config struct{ Entries []entry }
 	if err := json.Unmarshal(e.Data, &config); err != nil {
-		return nil, fmt.Errorf("decode the groups in the event %d of %s: %w", e.Number, e.Stream, err)
+		return nil, fmt.Errorf("decode the groups in event %d of %s: %w", e.Number, e.Stream, err)
 	}
 	groups := make([]Group, len(config.Entries))
 	for i := range config.Entries {

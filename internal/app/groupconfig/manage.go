@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/messages/pb"
 )
 
-// Change returns the request that creates or updates a group. It checks nothing, so it can send all settings that servers
-// accept. The numbers must have 32 bits. where is the filter of a new group on $all.
+// Change returns the request that creates or updates a group. It validates nothing, so that it can send any settings
+// that servers accept. The numbers must fit in 32 bits. where is the filter of a new group on $all.
 func Change(command messages.Command, s *Settings, from eventstore.Checkpoint, where eventstore.Filter) messages.Request {
 	start, isNumber := from.Number()
 	switch {
@@ -47,7 +47,8 @@ func Removal(stream, name string) messages.Request {
 	return messages.Of(messages.DeletePersistentSubscription, &pb.DeletePersistentSubscription{SubscriptionGroupName: &name, EventStreamId: &stream})
 }
 
-// Send sends a request of Change or Removal. It returns conflict if a new group exists, or if another one does not.
+// Send sends a request built by Change or Removal. It returns conflict if the group to create already exists, or if the
+// group to update or delete does not.
 func Send(ctx context.Context, c *eventstore.Client, r messages.Request, conflict error, opts ...eventstore.CallOption) error {
 	received, err := c.Call(ctx, r, opts...)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
-// Config has the settings of a gateway. Every field without the word "optional" must be set.
+// Config holds the settings of a gateway. Every field that is not marked optional must be set.
 type Config struct {
 	Target           string // a connection string for gRPC, without a login
 	MaxConnections   int
@@ -32,7 +32,7 @@ type Config struct {
 
 	// Gossip is optional. Serve answers GET /gossip on it, and closes it.
 	Gossip net.Listener
-	// AdvertiseHost and AdvertisePort are optional. The gossip has them instead of the address for TCP clients.
+	// AdvertiseHost and AdvertisePort are optional. The gossip advertises them instead of the listen address.
 	AdvertiseHost string
 	AdvertisePort int
 }
@@ -47,7 +47,7 @@ type Gateway struct {
 	warnings *throttle.Limiter // by message
 }
 
-// New returns a gateway. It connects to nothing yet. Its errors are about the target, and never have a password.
+// New returns a gateway without connecting yet. Its errors concern the connection string and never contain a password.
 func New(cfg Config) (*Gateway, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -64,8 +64,8 @@ func New(cfg Config) (*Gateway, error) {
 
 const textUnreachable = "the server cannot be reached"
 
-// Check connects to the server once. It returns an error if the target can never work, for example because only one
-// side uses TLS. It only logs other failures, because the server may start later.
+// Check connects to the server once. It returns an error if the connection string can never work, for example because
+// only one side uses TLS. Other failures are only logged, because the server may start later.
 func (g *Gateway) Check(ctx context.Context) error {
 	b, _, err := g.nodes.dial(ctx, nil, nil)
 	switch {
@@ -85,10 +85,10 @@ func (g *Gateway) Check(ctx context.Context) error {
 const acceptPause = 100 * time.Millisecond
 
 // errStopping is why sessions end when Serve does.
-var errStopping = errors.New("the gateway stops")
+var errStopping = errors.New("the gateway is shutting down")
 
-// Serve serves the clients of l until ctx ends. It then closes l, gives pending appends drainTime for their replies,
-// closes all connections and returns nil. It returns an error if somebody else closes l.
+// Serve serves the clients of l until ctx is done. It then closes l, waits up to drainTime for the replies to pending
+// appends, closes all connections and returns nil. It returns an error if l is closed by someone else.
 func (g *Gateway) Serve(ctx context.Context, l net.Listener) error {
 	g.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "gateway started",
 		slog.String("listen", l.Addr().String()), slog.Bool("tls", g.cfg.TLS != nil), slog.String("target", g.nodes.options.Target))
@@ -139,7 +139,7 @@ func (g *Gateway) accept(ctx context.Context, l net.Listener, goroutines *sync.W
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("accept connections: %w", err)
 		default:
-			g.warn(ctx, "a connection cannot be accepted", slog.Any("err", err))
+			g.warn(ctx, "cannot accept a connection", slog.Any("err", err))
 			_ = pause.For(ctx, acceptPause)
 		}
 	}

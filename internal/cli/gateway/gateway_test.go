@@ -22,11 +22,11 @@ import (
 
 func TestATargetGivesClientsNoRights(t *testing.T) {
 	for target, want := range map[string]string{
-		"kurrentdb://admin:s3cret@node":                   "remove the login",
+		"kurrentdb://admin:s3cret@node":                   "remove the credentials",
 		"kurrentdb://node?userCertFile=c&userKeyFile=k":   "remove userCertFile",
 		"kurrentdb://a,b?nodePreference=follower":         "remove the node preference",
 		"kurrentdb://node?readOnly=true":                  "remove readOnly",
-		"tcp://admin:s3cret@node":                         "needs a server with gRPC",
+		"tcp://admin:s3cret@node":                         "requires a gRPC connection string",
 		"kurrentdb://admin:s3cret@node?tls=false&token=x": "unknown key",
 	} {
 		_, err := New(Config{Target: target})
@@ -257,7 +257,7 @@ func TestAnAppendWithALostReplyIsNotRefusedAndNotRepeated(t *testing.T) {
 		m := appendOf("a", 1)
 		c.send(m)
 		c.expectEnd()
-		w.logged("an append has no reply")
+		w.logged("no reply to an append")
 		require.Greater(t, c.heartbeats, 3, "the client must not take the gateway for dead meanwhile")
 		release()
 		last, err := direct.LastEvent(w.Context(), "a")

@@ -84,7 +84,7 @@ func (g *Gateway) serveGossip(ctx context.Context, socket net.Conn, tcp net.Addr
 	status, kind := http.StatusOK, "text/plain"
 	switch request, err := http.ReadRequest(bufio.NewReader(io.LimitReader(nc, maxGossipRequest))); {
 	case err != nil:
-		status, body = http.StatusBadRequest, []byte("This port of the gateway takes HTTP requests for /gossip.\n")
+		status, body = http.StatusBadRequest, []byte("This port of the gateway accepts only HTTP requests for /gossip.\n")
 	case request.Method != http.MethodGet || request.URL.Path != "/gossip":
 		status, body = http.StatusNotFound, []byte("The gateway serves only GET /gossip. Send other HTTP requests to the server.\n")
 	default:

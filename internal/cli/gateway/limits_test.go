@@ -70,7 +70,7 @@ func TestTheNumberOfSubscriptionsIsLimited(t *testing.T) {
 		for range w.gateway.cfg.MaxSubscriptions {
 			id = c.subscribe("a")
 		}
-		require.Contains(t, c.expect(c.send(subscriptionTo("a")), messages.BadRequest, nil), "allows 3 subscriptions")
+		require.Contains(t, c.expect(c.send(subscriptionTo("a")), messages.BadRequest, nil), "allows at most 3 subscriptions")
 		_, err := c.Write(c.frame(id, messages.Raw(messages.UnsubscribeFromStream, nil)))
 		require.NoError(t, err)
 		c.expect(id, messages.SubscriptionDropped, nil)
@@ -82,9 +82,9 @@ func TestRequestsThatAreTooLargeAreRefused(t *testing.T) {
 	inWorld(t, Config{}, func(w *world) {
 		c := w.dial("")
 		for want, r := range map[string]messages.Request{
-			"the gateway allows 17825792":      messages.Raw(messages.WriteEvents, make([]byte, maxAppend+1)),
-			"the gateway allows 131072":        messages.Raw(messages.Ping, make([]byte, maxRequest+1)),
-			"the gateway allows 100000 events": messages.Raw(messages.WriteEvents, bytes.Repeat([]byte{3<<3 | 2, 0}, maxEvents+1)),
+			"the gateway allows at most 17825792":      messages.Raw(messages.WriteEvents, make([]byte, maxAppend+1)),
+			"the gateway allows at most 131072":        messages.Raw(messages.Ping, make([]byte, maxRequest+1)),
+			"the gateway allows at most 100000 events": messages.Raw(messages.WriteEvents, bytes.Repeat([]byte{3<<3 | 2, 0}, maxEvents+1)),
 		} {
 			require.Contains(t, c.expect(c.send(r), messages.BadRequest, nil), want)
 		}

@@ -38,15 +38,15 @@ func newNodes(cfg *Config) (*nodes, error) {
 	o.Timeout, o.HeartbeatInterval, o.HeartbeatTimeout = 7*time.Second, target.KeepAlive, target.KeepAlive
 	switch t.Apply(o); {
 	case !o.GRPC:
-		return nil, errors.New("the gateway needs a server with gRPC, such as kurrentdb://host:2113")
+		return nil, errors.New("the gateway requires a gRPC connection string, such as kurrentdb://host:2113")
 	case o.User != "" || o.Password != "":
-		return nil, errors.New("remove the login: each client sends its own, and the gateway adds no rights")
+		return nil, errors.New("remove the credentials: each client sends its own, and the gateway grants no permissions")
 	case o.TargetTLS.UserCert != "":
-		return nil, errors.New("remove userCertFile and userKeyFile: every client would get the rights of this user")
+		return nil, errors.New("remove userCertFile and userKeyFile: every client would get this user's permissions")
 	case o.Preference != cluster.Leader:
 		return nil, errors.New("remove the node preference: the gateway always connects to the leader")
 	case o.ReadOnly:
-		return nil, errors.New("remove readOnly: the gateway passes on writes, and only the server can refuse them")
+		return nil, errors.New("remove readOnly: the gateway forwards writes, and only the server can reject them")
 	}
 	if o.TargetTLS.On {
 		if o.TLS, err = o.TargetTLS.Config(); err != nil {
@@ -73,7 +73,7 @@ func (n *nodes) dial(ctx context.Context, interrupted func(error), log *slog.Log
 			return b, *named, err
 		}
 		n.leader.CompareAndSwap(named, nil)
-		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "the named leader cannot be reached, so the target is dialled", slog.Any("err", err))
+		n.options.Logger.LogAttrs(ctx, slog.LevelWarn, "cannot reach the advertised leader; falling back to the connection string", slog.Any("err", err))
 	}
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err

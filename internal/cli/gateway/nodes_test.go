@@ -42,7 +42,7 @@ func TestTheGatewayDialsItsTargetIfTheNamedLeaderCannotBeReached(t *testing.T) {
 			}
 			require.EqualValues(t, 0, w.dial(admin).stores(appendOf("a", 1)))
 			require.Less(t, time.Since(begun), w.gateway.nodes.options.Timeout)
-			w.logged("the named leader cannot be reached")
+			w.logged("cannot reach the advertised leader")
 		})
 	}
 }

@@ -90,7 +90,7 @@ func (s *session) readRequest() error {
 		if _, err := s.in.Discard(h.size); err != nil {
 			return err
 		}
-		return s.refuse(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s has %d bytes, and the gateway allows %d", h.command, h.size, limit)))
+		return s.refuse(h.id, tcpext.TooLarge.Text(fmt.Sprintf("%s is %d bytes long, but the gateway allows at most %d", h.command, h.size, limit)))
 	}
 	if isDelete := h.command == messages.DeleteStream; isDelete || h.command == messages.WriteEvents {
 		if id, err = s.appends.add(s.ctx, h.id, h.size, isDelete); err != nil {
@@ -134,7 +134,7 @@ func (s *session) readRest(h head, id messages.ID) (messages.Frame, error) {
 func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err error) {
 	switch {
 	case f.Trusted:
-		return false, errors.New("the client has sent a trusted write, which only nodes may send")
+		return false, errors.New("the client sent a trusted write, which only nodes may send")
 	case f.Command == messages.Authenticate && !f.HasCredentials:
 		return false, s.send(id, messages.NotAuthenticated, "No user credentials provided.")
 	case f.Command == messages.Authenticate:
@@ -145,11 +145,11 @@ func (s *session) check(id messages.ID, f *messages.Frame) (passes bool, err err
 			s.wide.Store(m.GetVersion() != 0)
 		}
 	case f.Command == messages.WriteEvents && countEvents(f.Body) > maxEvents:
-		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows %d events in an append", maxEvents)))
+		return false, s.refuse(id, tcpext.TooLarge.Text(fmt.Sprintf("the gateway allows at most %d events in an append", maxEvents)))
 	case f.Command == messages.TransactionStart: // the bridge refuses it
 		s.logRefusal(tcpext.Unsupported.Text("transactions"))
 	case !s.bridge.HasRoomFor(f.Command, s.g.cfg.MaxSubscriptions):
-		return false, s.refuse(id, fmt.Sprintf("the gateway allows %d subscriptions on a connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
+		return false, s.refuse(id, fmt.Sprintf("the gateway allows at most %d subscriptions per connection; raise --max-subscriptions", s.g.cfg.MaxSubscriptions))
 	}
 	return true, nil
 }

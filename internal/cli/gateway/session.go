@@ -38,7 +38,7 @@ const (
 var (
 	errSilent     = fmt.Errorf("the client has sent nothing for %s", clientTimeout)
 	errNotReading = fmt.Errorf("the client has not read its replies for %s", clientTimeout)
-	errClosed     = errors.New("the bridge has closed the connection")
+	errClosed     = errors.New("the bridge closed the connection")
 )
 
 // session is the connection of a client, as its bridge sees it.
@@ -103,7 +103,7 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 	}
 	level, reason := slog.LevelWarn, err.Error()
 	if err == io.EOF { //nolint:errorlint // a wrapped one is from the node
-		level, reason = slog.LevelInfo, "the client has closed the connection"
+		level, reason = slog.LevelInfo, "the client closed the connection"
 	} else if errors.Is(err, errStopping) {
 		level = slog.LevelInfo
 	}
@@ -146,7 +146,7 @@ func (s *session) sendHeartbeats() {
 		case <-ticker.C:
 		}
 		if s.appends.hasOlder(limit) {
-			s.end(fmt.Errorf("an append has no reply %s after its first byte", limit))
+			s.end(fmt.Errorf("no reply to an append within %s of its first byte", limit))
 		}
 		if err := s.send(messages.ID(uuid.New()), messages.HeartbeatRequest, ""); err != nil {
 			s.end(err)

@@ -130,7 +130,7 @@ func TestASubscriptionIsResumedAfterAnError(t *testing.T) {
 				id := c.subscribe(stream)
 				w.fill("a", 5, 1)
 				c.appeared(id, 1, 5)
-				w.logged("the gateway resumes it")
+				w.logged("resuming it")
 				w.logged("stream=" + name + "\n")
 				_, err := c.Write(c.frame(id, messages.Raw(messages.UnsubscribeFromStream, nil)))
 				require.NoError(t, err)
