@@ -20,22 +20,22 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// Errors of this package. Methods also return eventstore.ErrAccessDenied, ErrNotAuthenticated, ErrTimeout and
-// ErrArgument.
+// Errors returned by this package. Methods also return [eventstore.ErrAccessDenied], [eventstore.ErrNotAuthenticated],
+// [eventstore.ErrTimeout] and [eventstore.ErrArgument].
 var (
-	// ErrNotFound says that the user, group, projection or other resource does not exist.
+	// ErrNotFound means that the user, group, projection or other resource does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrConflict says that the resource exists already, or that another client changed it at the same time.
+	// ErrConflict means that the resource already exists, or that another client changed it concurrently.
 	ErrConflict = errors.New("conflict")
-	// ErrUnsupported says that this version of the server does not support the request.
+	// ErrUnsupported means that the server's version does not support the request.
 	ErrUnsupported = errors.New("the server does not support this")
-	// ErrTooLarge says that a reply is larger than 16 MiB.
+	// ErrTooLarge means that a reply is larger than 16 MiB.
 	ErrTooLarge = errors.New("the reply is too large")
 )
 
-// StatusError is a reply with a status that reports a failure. errors.Is compares it with the errors of this package.
+// StatusError is a reply with a failure status. Use [errors.Is] to match it against the errors of this package.
 type StatusError struct {
-	Status int    // the HTTP status, or the one that corresponds to the status of a gRPC call
+	Status int    // the HTTP status, or the equivalent of a gRPC status
 	Reason string // from the body of the reply, or else from its status line
 	is     error
 }
@@ -52,13 +52,14 @@ func (e *StatusError) Error() string {
 	return text
 }
 
-// Unwrap returns the error that the status stands for, such as ErrNotFound, or nil.
+// Unwrap returns the error that corresponds to the status, such as [ErrNotFound], or nil.
 func (e *StatusError) Unwrap() error { return e.is }
 
 // maxReply is the largest body of a reply.
 const maxReply = 16 << 20
 
-// Admin sends requests to the HTTP API of one server or cluster. It is safe for concurrent use.
+// Admin is a client for the HTTP API of one server or cluster. It is safe for concurrent use, and needs no closing
+// because it keeps no connections open.
 type Admin struct {
 	side   target.HTTPSide
 	scheme string
@@ -73,8 +74,9 @@ type Admin struct {
 	login       eventstore.CallOption                                                   // of As or AsToken, or nil
 }
 
-// New returns an Admin. text is a target as for eventstore.Connect, or http(s)://[user:password@]host[:port]. New does
-// not connect yet. All errors of New and the methods are *eventstore.OpError.
+// New returns an Admin without connecting to the server. text is a connection string as for [eventstore.Connect], or
+// http(s)://[user:password@]host[:port]. All errors of New and of the Admin's methods are of type
+// [*eventstore.OpError].
 func New(text string, opts ...eventstore.Option) (*Admin, error) {
 	side, err := eventstore.ParseHTTPSide(text, opts...)
 	if err != nil {
@@ -119,7 +121,7 @@ func (a *Admin) client(r *request) *http.Client {
 	}
 }
 
-// URL returns the HTTP address, without credentials. For a cluster it is the address of the first node.
+// URL returns the server's HTTP address without credentials. For a cluster it is the address of the first node.
 func (a *Admin) URL() string { return a.scheme + a.side.Addrs[0] }
 
 // request describes a request and its reply.
@@ -184,7 +186,7 @@ func (a *Admin) attempt(ctx context.Context, r *request) error {
 	case err != nil && ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w after %v", eventstore.ErrTimeout, a.side.Timeout)
 	case err != nil && strings.Contains(err.Error(), `malformed HTTP response "\x00\x00`): // the first frame of HTTP/2
-		return errors.New("this port accepts only HTTP/2, like a proxy for gRPC; use an address that passes HTTP/1.1 to the server")
+		return errors.New("this port accepts only HTTP/2, like a proxy for gRPC; use an address that forwards HTTP/1.1 to the server")
 	case err != nil:
 		return err
 	case status >= 200 && status < 300:
@@ -233,8 +235,8 @@ var statusErrors = map[int]error{
 	http.StatusNotImplemented: ErrUnsupported,
 }
 
-// unauthorizedError returns the meaning of the status 401. Servers send it for wrong credentials, and also when a user
-// has no right to do something. A user who can read his own account has the right credentials.
+// unauthorizedError interprets status 401, which servers send both for wrong credentials and for a missing permission.
+// If the user can read their own account, the credentials are valid.
 func (a *Admin) unauthorizedError(ctx context.Context, r *request, authorization string) error {
 	if authorization == "" && (a.side.TLS == nil || len(a.side.TLS.Certificates) == 0) {
 		return eventstore.ErrAccessDenied

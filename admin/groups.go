@@ -13,35 +13,35 @@ import (
 	"github.com/goeventstore/eventstore/persistent"
 )
 
-// Group is the present state of a persistent subscription.
+// Group is the current state of a persistent subscription.
 //
-// Some servers report only a summary of a group whose name or stream contains ?, #, / or \. Its buffers are then 0 and
-// its Consumers nil. In a list, its Settings are zero too, unless the user is an administrator.
+// Some servers report only a summary of a group whose name or stream contains ?, #, / or \. Its buffer counts are then
+// 0 and Consumers is nil. In a list, its Settings are zero too, unless the user is an administrator.
 type Group struct {
 	Stream, Name  string
 	Status        string // "Live", "Behind", ...
 	Settings      GroupSettings
 	PerSecond     float64
-	Processed     int64 // deliveries since the server has loaded the group, with repeated ones
+	Processed     int64 // deliveries since the server loaded the group, including retries
 	LastProcessed int64 // event number of the last checkpoint, -1 before the first one
 	LastKnown     int64 // number of the last event of the stream, -1 before the first one; see Lag
 	ReadBuffer    int
 	LiveBuffer    int64
 	RetryBuffer   int
-	InFlight      int // sent to consumers and not acknowledged yet
+	InFlight      int // sent to consumers and not yet acknowledged
 	Connections   int
-	Consumers     []Consumer // not in a list
+	Consumers     []Consumer // set by Admin.Group, but not in lists
 
-	// A group on $all has these positions instead of LastProcessed and LastKnown, which are 0. A position is zero
-	// before the first checkpoint or event, and for other groups.
+	// A group on $all reports these positions instead of LastProcessed and LastKnown, which are then 0. They are zero
+	// before the first checkpoint or event, and for groups on other streams.
 	LastProcessedPosition, LastKnownPosition eventstore.Position
 
-	// Checkpoint is where the group continues after a restart, such as After(41). It is zero before the first checkpoint.
-	// Some servers do not report a checkpoint that they have loaded, and only administrators can then see it.
+	// Checkpoint is where the group resumes after a restart, such as After(41). It is zero before the first checkpoint.
+	// Some servers do not report a checkpoint that they loaded at startup, in which case only administrators see it.
 	Checkpoint eventstore.Checkpoint
-	// OldestWaiting is when the oldest event that counts for Lag was written. Servers do not say which event that is. So
-	// this is the time of the newest event that it can be, and the true one is never younger. It is exact if Lag is
-	// exact and the messages are finished in order. It is zero if nothing waits, or if the events cannot be read.
+	// OldestWaiting is when the oldest event included in Lag was written. Because servers do not report which event
+	// that is, this is the time of the newest candidate, and the real event may be older. It is exact if Lag is exact
+	// and messages are completed in order. It is zero if there is no backlog or the events cannot be read.
 	OldestWaiting time.Time
 	// Filter describes the server-side filter of a group on $all, such as `stream prefix "order-"`. It is empty if the
 	// group has none, or if the user may not read it. By default, only administrators may.
@@ -53,14 +53,14 @@ type Group struct {
 	summary bool // the server has not reported the buffers and the consumers
 }
 
-// Parked returns the number of parked messages, and false if they could not be counted. By default, only administrators
+// Parked returns the number of parked messages, or false if they could not be counted. By default only administrators
 // may count them.
 func (g *Group) Parked() (int64, bool) { return g.parked, g.counted }
 
 func (g *Group) isLive() bool { return strings.Contains(g.Status, "Live") }
 
-// GroupSettings are the settings of a group as the server reports them. To create or update a group, use
-// persistent.Settings, which ForCreate returns.
+// GroupSettings are the settings of a group as the server reports them. To create or update a group, convert them to
+// [persistent.Settings] with [GroupSettings.ForCreate].
 type GroupSettings struct {
 	ResolveLinks    bool
 	StartFrom       int64               // -1 for the end; 0 for a group on $all
@@ -81,8 +81,9 @@ type GroupSettings struct {
 // longestTimeout is the MessageTimeout that package persistent sends for Never.
 const longestTimeout = math.MaxInt32 * time.Millisecond
 
-// ForCreate returns the settings as persistent.Create and persistent.Update take them, so that a group can be created
-// again, on another server or under another name. Servers do not report the filter of a group on $all, so set it again.
+// ForCreate converts the settings for [persistent.Create] and [persistent.Update], so that you can recreate a group on
+// another server or under another name. The filter of a group on $all is not included, because servers do not report
+// it.
 func (s GroupSettings) ForCreate() persistent.Settings {
 	from := eventstore.Start
 	switch {
@@ -108,7 +109,7 @@ func (s GroupSettings) ForCreate() persistent.Settings {
 	}
 }
 
-// Consumer is a client that has joined a group.
+// Consumer is a client that is connected to a group.
 type Consumer struct {
 	From      string  `json:"from"`
 	User      string  `json:"username"`

@@ -17,12 +17,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// Groups returns the groups of all streams, with their lag. It makes a few requests for each group, for 16 groups at a time.
+// Groups returns the groups of all streams, including their lag. It makes a few requests per group, for 16 groups at a
+// time.
 //
-// Only the leader of a cluster has groups. If the target names a single node that is not the leader, the result is empty.
+// Only the leader of a cluster runs groups, so the result is empty if the connection string names a single node that is
+// not the leader.
 func (a *Admin) Groups(ctx context.Context) ([]Group, error) { return a.GroupsOf(ctx, "") }
 
-// GroupsOf returns the groups of one stream. The result is empty when the stream has no groups.
+// GroupsOf is like [Admin.Groups] for the groups of one stream. The result is empty if the stream has none.
 func (a *Admin) GroupsOf(ctx context.Context, stream string) ([]Group, error) {
 	a, err := a.atLeader(ctx)
 	if err != nil {
@@ -35,7 +37,7 @@ func (a *Admin) GroupsOf(ctx context.Context, stream string) ([]Group, error) {
 	return a.completeList(ctx, found)
 }
 
-// Group returns one group with all fields.
+// Group returns one group, including its consumers.
 func (a *Admin) Group(ctx context.Context, stream, name string) (Group, error) {
 	g, err := a.find(ctx, stream, name)
 	if err != nil {
@@ -74,7 +76,7 @@ func (a *Admin) atLeader(ctx context.Context) (*Admin, error) {
 			return &leader, nil
 		}
 	}
-	return nil, a.failed("find the groups", "", errors.New("the cluster has no leader: try again"))
+	return nil, a.failed("find the groups", "", errors.New("the cluster has no leader: retry later"))
 }
 
 // summaries returns the server's list of the groups of a stream, or of all groups for "".
@@ -159,8 +161,8 @@ func forEach(groups []Group, f func(*Group)) {
 	}
 }
 
-// RestartGroups restarts the part of the server that runs persistent subscriptions. Their consumers are dropped, and
-// each group continues at its checkpoint. It needs a server from 20.10 on, and a user in $admins or $ops.
+// RestartGroups restarts the server's persistent subscription subsystem. All consumers are dropped, and each group
+// resumes from its checkpoint. It requires server version 20.10 or later and a user in $admins or $ops.
 func (a *Admin) RestartGroups(ctx context.Context) error {
 	return a.do(ctx, request{op: "restart groups", method: http.MethodPost, path: "/subscriptions/restart"})
 }
@@ -170,13 +172,13 @@ func (a *Admin) RestartGroups(ctx context.Context) error {
 func fitsInPath(name string) bool { return !strings.ContainsAny(name, `?#/\`) }
 
 // errNoPath says that a server cannot handle a request because of the names in its path.
-var errNoPath error = noPathError{}
+var errNoPath = noPathError{}
 
 type noPathError struct{}
 
 func (noPathError) Error() string {
-	return `the server's HTTP API cannot address names with a slash, or before version 20 with ?, # or \: use a group with ` +
-		"other names; an administrator with a tcp:// or kurrentdb:// target can still see this one and discard its parked messages"
+	return `the server's HTTP API cannot address names with a slash, or before version 20 with ?, # or \: use ` +
+		"other names; an administrator who connects with tcp:// or kurrentdb:// can still see this group and discard its parked messages"
 }
 
 // Is also matches ErrNotFound, because that is the server's reply.

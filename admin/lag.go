@@ -18,23 +18,24 @@ import (
 //   - For any other group, the last known event is the end of the stream. The events after the checkpoint wait, except
 //     for those that are finished already. Only a limit of that number is known: see mostFinished.
 
-// Lag returns the number of messages that are neither acknowledged nor parked, or a lower bound: see LagIsLowerBound.
-// While the group works, it can be a second old.
+// Lag returns the number of messages that are neither acknowledged nor parked. The number may be a lower bound, see
+// [Group.LagIsLowerBound], and for an active group it can be up to a second old.
 func (g *Group) Lag() int64 { return max(g.lag.least, g.inMemory()) }
 
-// LagIsLowerBound reports whether more messages may wait than Lag says. That is so in these cases, unless the group is live:
+// LagIsLowerBound reports whether the backlog may be larger than [Group.Lag]. For a group that is not live, that
+// happens in these cases:
 //
 //   - The user may not read the stream or the checkpoint, or the reads fail or take longer than the timeout of one request.
 //   - More than 20,000 events of $all are left to scan, or the scans of one call take more than 3 seconds.
-//   - Events were appended while the group was behind, and the server's figures leave open how many messages after the
-//     checkpoint are finished. LagAtMost is then usually close to the truth.
+//   - Events were appended while the group was behind, and the server's figures do not show how many messages after the
+//     checkpoint are complete. [Group.LagAtMost] is then usually close to the real lag.
 func (g *Group) LagIsLowerBound() bool {
 	most, known := g.LagAtMost()
 	return !known || most > g.Lag()
 }
 
-// LagAtMost returns how many messages wait at most, and false if that is not known. It equals Lag when that is exact.
-// Otherwise it also counts the finished messages after the checkpoint, which the group delivers again after a restart.
+// LagAtMost returns an upper bound for the lag, or false if none is known. It equals [Group.Lag] when that is exact.
+// Otherwise it includes completed messages after the checkpoint, which the group would redeliver after a restart.
 func (g *Group) LagAtMost() (int64, bool) {
 	return max(g.lag.most, g.Lag()), g.lag.hasMost || g.isLive() && !g.summary
 }

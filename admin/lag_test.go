@@ -204,7 +204,7 @@ func TestLagWithoutAConnection(t *testing.T) {
 			begun := time.Now()
 			require.Equal(t, "480+", lagOf(s.group("jobs", "g")))
 			require.Less(t, time.Since(begun), limit)
-			require.ErrorContains(t, s.admin.DiscardParkedUpTo(t.Context(), "jobs", "g", 1), "use a tcp:// or kurrentdb:// target")
+			require.ErrorContains(t, s.admin.DiscardParkedUpTo(t.Context(), "jobs", "g", 1), "use a tcp:// or kurrentdb:// connection string")
 		}
 	})
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/secure"
 )
 
-// As returns a copy of a whose requests have this login and password. They replace the password or the token of New,
-// and the credentials of WithClient. A copy costs little, so it can be used for one call.
+// As returns a copy of a that authenticates with this user name and password, instead of the credentials or token given
+// to [New] or [Admin.WithClient]. Copies are cheap, so you can create one for a single call.
 func (a *Admin) As(user, password string) *Admin {
 	with := *a
 	with.side.Token = nil
 	with.side.Credentials = func(context.Context) (string, string, error) {
 		if user == "" || password == "" {
-			return "", "", fmt.Errorf("%w: As: the login or the password is empty", eventstore.ErrArgument)
+			return "", "", fmt.Errorf("%w: As: the user name or password is empty", eventstore.ErrArgument)
 		}
 		return user, password, nil
 	}
@@ -25,7 +25,8 @@ func (a *Admin) As(user, password string) *Admin {
 	return &with
 }
 
-// AsToken is As for a bearer token, such as one of OAuth. Without TLS, it is sent only to a loopback address.
+// AsToken is like [Admin.As] for a bearer token, such as an OAuth access token. Without TLS, the token is sent only to
+// loopback addresses.
 func (a *Admin) AsToken(token string) *Admin {
 	with := *a
 	valid, invalid := secure.Token(token)
@@ -44,9 +45,10 @@ func (a *Admin) AsToken(token string) *Admin {
 }
 
 // dialError says that a node could not be reached, so that the request can go to another node.
-type dialError struct{ error }
+type dialError struct{ err error }
 
-func (e *dialError) Unwrap() error { return e.error }
+func (e *dialError) Error() string { return e.err.Error() }
+func (e *dialError) Unwrap() error { return e.err }
 
 func (a *Admin) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	addr = cmp.Or(a.dialAt, addr)

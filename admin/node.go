@@ -12,14 +12,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/gossipdoc"
 )
 
-// Info has the version and the state of a node.
+// Info holds the version and state of a node.
 type Info struct {
 	Version     string `json:"esVersion"`
 	State       string `json:"state"`           // "master", "leader", ...
 	Projections string `json:"projectionsMode"` // "None", "System", "All"; empty when the server does not report it
 }
 
-// IsAtLeast reports whether the node has this version or a later one. A preview counts as its release.
+// IsAtLeast reports whether the node runs this version or a later one. A preview counts as the release that it
+// precedes.
 func (i Info) IsAtLeast(major, minor, patch int) bool {
 	var has [3]int
 	_, _ = fmt.Sscanf(i.Version, "%d.%d.%d", &has[0], &has[1], &has[2]) // what is missing is 0
@@ -33,21 +34,22 @@ func (a *Admin) Info(ctx context.Context) (Info, error) {
 	return reply, err
 }
 
-// Ping returns nil when the node has replied.
+// Ping checks that the node responds.
 func (a *Admin) Ping(ctx context.Context) error {
 	return a.do(ctx, request{op: "ping", method: http.MethodGet, path: "/ping"})
 }
 
-// Gossip is what a node knows about its cluster. To choose a node for a client, use cluster.Gossip.
+// Gossip is a node's view of its cluster. To choose a node for a client, use the Gossip type of package cluster
+// instead.
 type Gossip struct {
 	Members    []Member `json:"members"`
 	ServerIP   string   `json:"serverIp"`
 	ServerPort int      `json:"serverPort"`
 }
 
-// Member is one node of a cluster, with everything that a node reports about it. To connect to a node, cluster.Member
-// is enough. The port of a protocol that the node does not accept is 0. Servers from version 20 on have one HTTP
-// address, which is in ExternalHTTPIP and ExternalHTTPPort.
+// Member is one node of a cluster, with everything that the gossip reports about it. A port is 0 if the node does not
+// accept that protocol. From version 20 on, servers have a single HTTP address, which is in ExternalHTTPIP and
+// ExternalHTTPPort.
 type Member struct {
 	InstanceID            uuid.UUID `json:"instanceId"`
 	TimeStamp             time.Time `json:"timeStamp"`
@@ -70,8 +72,8 @@ type Member struct {
 	NodePriority          int       `json:"nodePriority"`
 }
 
-// Gossip returns what the node knows about its cluster. A single node before version 21.2 does not reply, unless it
-// runs with GossipOnSingleNode. Gossip then returns ErrTimeout or a StatusError with the status 408.
+// Gossip returns the node's view of its cluster. Before version 21.2, a standalone server does not reply unless it runs
+// with GossipOnSingleNode, and Gossip returns [eventstore.ErrTimeout] or a [StatusError] with status 408.
 func (a *Admin) Gossip(ctx context.Context) (Gossip, error) {
 	var reply struct {
 		Gossip
@@ -92,10 +94,10 @@ func (a *Admin) Gossip(ctx context.Context) (Gossip, error) {
 	return found, err
 }
 
-// Stats has the statistics of a node, as a tree of names. The names depend on the version of the server.
+// Stats holds the statistics of a node as a tree of names, which depend on the server's version.
 type Stats map[string]any
 
-// Number returns a number from the tree. The names are the path to it, such as "proc", "mem".
+// Number returns the number at a path in the tree, such as "proc", "mem", and reports whether there is one.
 func (s Stats) Number(names ...string) (n float64, ok bool) {
 	var at any = map[string]any(s)
 	for _, name := range names {
@@ -116,8 +118,9 @@ func (a *Admin) Stats(ctx context.Context) (Stats, error) {
 	return reply, err
 }
 
-// Scavenge starts a scavenge, which can remove deleted and expired events from the disk of the node. It does not wait for
-// the end. The server writes the result to the stream $scavenges. The user must be in $admins or $ops.
+// Scavenge starts a scavenge, which reclaims the disk space of deleted and expired events on the node. It does not wait
+// for the scavenge to finish; the server writes the result to the stream $scavenges. The user must be in $admins or
+// $ops.
 func (a *Admin) Scavenge(ctx context.Context) error {
 	return a.do(ctx, request{op: "scavenge", method: http.MethodPost, path: "/admin/scavenge"})
 }

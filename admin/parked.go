@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 )
 
-// ReplayParked makes the server deliver all parked messages of a group again.
+// ReplayParked makes the server redeliver all parked messages of a group.
 func (a *Admin) ReplayParked(ctx context.Context, stream, name string) error {
 	return a.replay(ctx, stream, name, "")
 }
@@ -24,12 +24,12 @@ func (a *Admin) ReplayParked(ctx context.Context, stream, name string) error {
 // firstWithStopAt is the first major version of servers with the parameter stopAt.
 const firstWithStopAt = 20
 
-// ReplayParkedUpTo replays the parked messages whose ParkedMessage.Number is less than stopAt, which must be at least
-// 1. It does nothing when there are none. A server before version 20 would replay all parked messages. For such a
-// server ReplayParkedUpTo returns ErrUnsupported and does nothing.
+// ReplayParkedUpTo replays the parked messages whose [ParkedMessage.Number] is less than stopAt, which must be at least
+// 1. It does nothing if there are none. Before version 20 it returns [ErrUnsupported], because the server would replay
+// all parked messages.
 //
-// A user who may replay parked messages but not read them, such as one in $ops, must make sure that stopAt is greater
-// than the number of the oldest one. Servers do not check it, and park messages again that were replayed before.
+// If the user may replay parked messages but not read them, as with $ops, you must make sure that stopAt is greater
+// than the number of the oldest one. Servers do not check this, and would park previously replayed messages again.
 func (a *Admin) ReplayParkedUpTo(ctx context.Context, stream, name string, stopAt int64) error {
 	op := "replay parked messages of group " + name
 	if err := checkStopAt(op, stream, stopAt); err != nil {
@@ -69,15 +69,16 @@ func (a *Admin) replay(ctx context.Context, stream, name, query string) error {
 	return a.do(ctx, request{op: op, stream: stream, method: http.MethodPost, path: segments("subscriptions", stream, name, "replayParked") + query})
 }
 
-// ParkedStream returns the name of the stream where the server keeps the parked messages of a group, as links.
+// ParkedStream returns the name of a group's dead-letter stream, in which the server keeps links to its parked
+// messages.
 func ParkedStream(stream, name string) string {
 	return groupconfig.Prefix + stream + "::" + name + groupconfig.ParkedSuffix
 }
 
-// ParkedMessage is a parked message of a group.
+// ParkedMessage is a message in a group's dead-letter stream.
 type ParkedMessage struct {
-	Number int64 // in the stream of parked messages; -1 if the server does not tell it
-	// The parked event. When it does not exist any more, only Stream and EventNumber are set.
+	Number int64 // in the dead-letter stream; -1 if the server does not report it
+	// The parked event. If it no longer exists, only Stream and EventNumber are set.
 	Stream      string
 	EventNumber int64
 	EventID     uuid.UUID
@@ -100,8 +101,7 @@ func (m *ParkedMessage) setReason(metadata []byte) {
 // maxParked is how many messages Parked returns at most.
 const maxParked = 1000
 
-// Parked returns the newest parked messages of a group, the newest first. It returns at most count messages, and never
-// more than 1,000.
+// Parked returns up to count of a group's most recently parked messages, newest first. count is capped at 1,000.
 func (a *Admin) Parked(ctx context.Context, stream, name string, count int) ([]ParkedMessage, error) {
 	count = min(max(count, 1), maxParked)
 	r := a.readerOfParked(ctx, stream, name)
@@ -150,7 +150,7 @@ func (a *Admin) parkedOverHTTP(ctx context.Context, stream, name string, count i
 	return found, nil
 }
 
-// ParkedCount returns how many messages of a group are parked.
+// ParkedCount returns the number of parked messages of a group.
 func (a *Admin) ParkedCount(ctx context.Context, stream, name string) (int64, error) {
 	oldest, next, err := a.parkedRange(ctx, "count parked messages of group "+name, stream, name)
 	return max(next-oldest, 0), err
@@ -256,7 +256,7 @@ func (a *Admin) nextNumber(op, stream string, page parkedPage) (int64, error) {
 	number, _, _ := strings.Cut(page.ETag, ";")
 	last, err := strconv.ParseInt(number, 10, 64)
 	if err != nil {
-		return 0, a.failed(op, stream, fmt.Errorf("the eTag %q has no number", page.ETag))
+		return 0, a.failed(op, stream, fmt.Errorf("the eTag %q contains no event number", page.ETag))
 	}
 	return last + 1, nil
 }

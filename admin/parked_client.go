@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ParkedReason stands for the parked messages of a group that have the same reason.
+// ParkedReason summarizes the messages of a group that were parked for the same reason.
 type ParkedReason struct {
 	Reason         string
 	Count          int64
@@ -23,9 +23,9 @@ type ParkedReason struct {
 // maxByReason is how many messages ParkedByReason reads at most.
 const maxByReason = 10_000
 
-// ParkedByReason groups the newest 10,000 parked messages by their reason, the most frequent first. If it cannot connect
-// (see WithClient), it reads the newest 1,000 over HTTP. Compare the sum of the counts with ParkedCount to see whether there
-// are more.
+// ParkedByReason groups the newest 10,000 parked messages by reason, most frequent first. If it cannot connect a client
+// (see [Admin.WithClient]), it reads only the newest 1,000 over HTTP. To see whether there are more, compare the sum of
+// the counts with [Admin.ParkedCount].
 func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]ParkedReason, error) {
 	r := a.newReader(ctx)
 	defer r.close()
@@ -47,12 +47,13 @@ func (a *Admin) ParkedByReason(ctx context.Context, stream, name string) ([]Park
 	return found, nil
 }
 
-// DiscardParkedUpTo removes the parked messages whose ParkedMessage.Number is less than stopAt, which must be at least 1.
-// The group does not deliver them again, and their events stay in their streams. Messages that are parked later are not
-// affected, however large stopAt is. It works with all versions, and needs an administrator and a client: see WithClient.
+// DiscardParkedUpTo removes the parked messages whose [ParkedMessage.Number] is less than stopAt, which must be at
+// least 1. The group does not redeliver them, and their events stay in their streams. Messages that are parked later
+// are not affected, however large stopAt is. It works with all server versions, and requires an administrator and a
+// client connection (see [Admin.WithClient]).
 //
-// A replay that runs at the same time can still deliver the messages, or make them parked again. The parkedMessageCount
-// in the statistics of a real server includes them until the next replay or restart. ParkedCount does not.
+// A concurrent replay can still deliver the messages or park them again. A real server keeps counting them in its
+// parkedMessageCount statistic until the next replay or restart, but [Admin.ParkedCount] does not.
 func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stopAt int64) error {
 	op := "discard parked messages of group " + name
 	if err := checkStopAt(op, stream, stopAt); err != nil {
@@ -65,7 +66,7 @@ func (a *Admin) DiscardParkedUpTo(ctx context.Context, stream, name string, stop
 	defer r.close()
 	c, err := r.client()
 	if err != nil {
-		return a.failed(op, stream, fmt.Errorf("this needs a connection over TCP or gRPC; use a tcp:// or kurrentdb:// target: %w", err))
+		return a.failed(op, stream, fmt.Errorf("this requires a TCP or gRPC connection; use a tcp:// or kurrentdb:// connection string: %w", err))
 	}
 	return a.limited(ctx, op, stream, func(ctx context.Context) error {
 		oldest, next, err := r.parkedRange(ctx, stream, name)

@@ -10,10 +10,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// Projection has the state and the progress of a projection.
+// Projection holds the status and progress of a projection.
 type Projection struct {
 	Name           string  `json:"name"`
-	Status         string  `json:"status"` // "Running", "Stopped", "Faulted (...)", or several of them with "/" between
+	Status         string  `json:"status"` // "Running", "Stopped", "Faulted (...)", or several separated by "/"
 	StateReason    string  `json:"stateReason"`
 	Mode           string  `json:"mode"` // "Continuous", ...
 	Version        int64   `json:"version"`
@@ -26,14 +26,14 @@ type Projection struct {
 	Writes         int     `json:"writesInProgress"`
 	Reads          int     `json:"readsInProgress"`
 
-	ProcessingMillis int64  `json:"coreProcessingTime"` // the time that it has spent on events
+	ProcessingMillis int64  `json:"coreProcessingTime"` // time spent processing events
 	CachedPartitions int    `json:"partitionsCached"`
 	CheckpointStatus string `json:"checkpointStatus"`                   // empty unless a checkpoint is being written
 	PendingBefore    int    `json:"writePendingEventsBeforeCheckpoint"` // emitted events that are not written yet, before the checkpoint
 	PendingAfter     int    `json:"writePendingEventsAfterCheckpoint"`  // and after it
 }
 
-// Running reports whether the projection runs.
+// Running reports whether the projection is running.
 func (p *Projection) Running() bool { return strings.Contains(p.Status, "Running") }
 
 // projection is a Projection in the JSON of a server.
@@ -58,7 +58,7 @@ func (p *progress) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*float64)(p))
 }
 
-// Projections returns all projections. It returns ErrNotFound when the server runs without projections.
+// Projections returns all projections. It returns [ErrNotFound] if the server runs with projections disabled.
 func (a *Admin) Projections(ctx context.Context) ([]Projection, error) {
 	var reply struct{ Projections []projection }
 	err := a.do(ctx, request{op: "list projections", method: http.MethodGet, path: "/projections/any", into: &reply})
@@ -95,14 +95,14 @@ func (a *Admin) Projection(ctx context.Context, name string) (Projection, error)
 	return Projection{}, a.failed(op, "", fmt.Errorf("%w in the list of projections", ErrNotFound))
 }
 
-// ProjectionState returns the state of a projection as JSON, or the state of a partition if partition is not empty.
-// The result is empty for a partition that does not exist, and for system projections, which have no state. For a name
-// that needs gRPC it is {} in these cases; see CreateProjection.
+// ProjectionState returns the state of a projection as JSON, or that of one partition if partition is not empty. The
+// result is empty for a partition that does not exist, and for system projections, which have no state. If the name
+// requires gRPC (see [Admin.CreateProjection]), the result in these cases is {} instead.
 func (a *Admin) ProjectionState(ctx context.Context, name, partition string) (json.RawMessage, error) {
 	return a.projectionValue(ctx, name, "State", partition)
 }
 
-// ProjectionResult returns the result of a projection, with the same parameters as ProjectionState.
+// ProjectionResult is like [Admin.ProjectionState] for the result of a projection.
 func (a *Admin) ProjectionResult(ctx context.Context, name, partition string) (json.RawMessage, error) {
 	return a.projectionValue(ctx, name, "Result", partition)
 }

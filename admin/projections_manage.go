@@ -14,32 +14,34 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
 )
 
-// MaxQuerySize is how many bytes the query of a projection may have, and also its metadata.
+// MaxQuerySize is the maximum size in bytes of a projection's query, and also of its metadata.
 const MaxQuerySize = 1 << 20
 
-// CreateProjectionOptions has the settings of a new projection. The zero value is a projection that only keeps a state.
+// CreateProjectionOptions holds the settings of a new projection. The zero value creates one that only maintains a
+// state.
 type CreateProjectionOptions struct {
-	// Emit allows the query to write events with emit and linkTo. Without it, such a query is faulted.
+	// Emit allows the query to write events with emit and linkTo. Without it, a query that does so faults.
 	Emit bool
-	// TrackEmittedStreams records the streams that the query writes, so that DeleteProjection can delete them. It needs
-	// Emit and the engine 1.
+	// TrackEmittedStreams records the streams that the query writes, so that DeleteProjection can delete them. It
+	// requires Emit and engine 1.
 	TrackEmittedStreams bool
-	// Engine is the version of the engine, 1 or 2. It cannot be changed later. 2 processes partitions in parallel, and
-	// needs KurrentDB 26.1. Default: 1.
+	// Engine is the version of the projection engine, 1 (the default) or 2, and cannot be changed later. Engine 2
+	// processes partitions in parallel and requires KurrentDB 26.1.
 	Engine int
-	// Metadata is stored with the definition, such as the id of a deployment. Its values are encoded as JSON. It needs
-	// KurrentDB 26.2.
+	// Metadata is stored with the definition, for example to record a deployment ID. Its values are encoded as JSON. It
+	// requires KurrentDB 26.2.
 	Metadata map[string]any
 }
 
-// CreateProjection creates a continuous projection from a query in JavaScript, and starts it. It returns ErrConflict if
-// the name is in use, and ErrUnsupported if the server is too old for an option.
+// CreateProjection creates and starts a continuous projection from a JavaScript query. It returns [ErrConflict] if the
+// name is in use, and [ErrUnsupported] if the server is too old for an option.
 //
-// Servers accept a query with errors. The Status of the projection then becomes "Faulted", and StateReason has the error.
+// Servers accept a query that has errors. The projection's Status then becomes "Faulted", and StateReason holds the
+// error.
 //
-// A name with one of / \ ? # or with % and two hexadecimal digits needs a server from 22.10 on. The methods for such a
-// projection use gRPC, and so does Metadata. Followers do not forward these calls: if the target is a single follower,
-// they return eventstore.ErrNotLeader.
+// A name that contains / \ ? # or a % followed by two hexadecimal digits requires server version 22.10 or later,
+// because all methods then use gRPC. So does a request with Metadata. Followers do not forward gRPC calls, so these
+// return [eventstore.ErrNotLeader] if the connection string names a single follower.
 func (a *Admin) CreateProjection(ctx context.Context, name, source string, o CreateProjectionOptions) error {
 	op := "create projection " + name
 	metadata, err := encodeMetadata(6, o.Metadata)
@@ -48,9 +50,9 @@ func (a *Admin) CreateProjection(ctx context.Context, name, source string, o Cre
 	case o.Engine < 0 || o.Engine > 2:
 		err = fmt.Errorf("the engine must be 1 or 2, got %d", o.Engine)
 	case o.TrackEmittedStreams && !o.Emit:
-		err = errors.New("tracking emitted streams needs the option to emit")
+		err = errors.New("tracking emitted streams requires the emit option")
 	case o.TrackEmittedStreams && o.Engine == 2:
-		err = errors.New("the engine 2 cannot track emitted streams")
+		err = errors.New("engine 2 cannot track emitted streams")
 	default:
 		err = checkQuery(source)
 	}
@@ -70,17 +72,17 @@ func (a *Admin) CreateProjection(ctx context.Context, name, source string, o Cre
 	})
 }
 
-// UpdateProjectionOptions has what UpdateProjection changes besides the query.
+// UpdateProjectionOptions holds what [Admin.UpdateProjection] changes besides the query.
 type UpdateProjectionOptions struct {
-	// Emit changes whether the query may write events. Default: the setting stays as it is. It must not be nil for a
-	// name that needs gRPC, because a server would switch the setting off.
+	// Emit changes whether the query may write events, and nil keeps the current setting. It must not be nil for a name
+	// that requires gRPC, because the server would disable the setting.
 	Emit *bool
 	// Metadata is stored with the new definition; see CreateProjectionOptions.
 	Metadata map[string]any
 }
 
-// UpdateProjection replaces the query of a projection. The projection continues at its checkpoint with its state, so
-// call ResetProjection to apply the new query to earlier events.
+// UpdateProjection replaces the query of a projection. The projection keeps its state and resumes from its checkpoint,
+// so call [Admin.ResetProjection] if the new query should also apply to earlier events.
 func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o UpdateProjectionOptions) error {
 	op := "update projection " + name
 	metadata, err := encodeMetadata(5, o.Metadata)
@@ -103,8 +105,8 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 	// Over HTTP, a missing parameter keeps the setting. Over gRPC, servers take no_emit_options for false.
 	r.beforeRPC = func(leader *Admin) error {
 		if !isPlain(name) {
-			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or kept: "+
-				"say whether it may emit"))
+			return invalid(op, errors.New("the emit setting of a projection with this name cannot be read or preserved: "+
+				"specify whether it may emit"))
 		}
 		var present struct {
 			Emit bool `json:"emitEnabled"`
@@ -119,7 +121,7 @@ func (a *Admin) UpdateProjection(ctx context.Context, name, source string, o Upd
 func checkQuery(source string) error {
 	switch {
 	case len(source) > MaxQuerySize:
-		return fmt.Errorf("the query has %d bytes, at most %d are allowed", len(source), MaxQuerySize)
+		return fmt.Errorf("the query is %d bytes long, but at most %d are allowed", len(source), MaxQuerySize)
 	case strings.TrimSpace(source) == "":
 		return errors.New("the query is empty")
 	case !utf8.ValidString(source):
@@ -133,20 +135,20 @@ func (a *Admin) EnableProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "enable", "Enable", named(name))
 }
 
-// DisableProjection stops a projection, which keeps its checkpoint and its results. The projection may continue for a
-// moment after the reply.
+// DisableProjection stops a projection, which keeps its checkpoint and results. It may keep running for a moment after
+// the call returns.
 func (a *Admin) DisableProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "disable", "Disable", wire.AppendBool(named(name), 2, true))
 }
 
-// AbortProjection stops a projection without writing a checkpoint. When it is enabled, it processes the events after
-// its last checkpoint again.
+// AbortProjection stops a projection without writing a checkpoint, so that it reprocesses the events since its last
+// checkpoint when it is enabled again.
 func (a *Admin) AbortProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "abort", "Disable", named(name))
 }
 
-// ResetProjection makes a projection discard its state and begin again with the first event. The streams that it emits
-// to are truncated and written again, so their readers get each event a second time, with a new number.
+// ResetProjection makes a projection discard its state and restart from the first event. The streams that it emits to
+// are truncated and rewritten, so their readers receive each event a second time, under a new number.
 func (a *Admin) ResetProjection(ctx context.Context, name string) error {
 	return a.projectionCommand(ctx, name, "reset", "Reset", named(name))
 }
@@ -159,18 +161,19 @@ func (a *Admin) projectionCommand(ctx context.Context, name, command, rpcMethod 
 	})
 }
 
-// DeleteProjectionOptions says which streams are deleted with a projection. By default they all stay.
+// DeleteProjectionOptions selects the streams to delete along with a projection. By default all are kept.
 type DeleteProjectionOptions struct {
-	// EmittedStreams are those that the query has written while TrackEmittedStreams was set.
+	// EmittedStreams deletes the streams that the query wrote while TrackEmittedStreams was set.
 	EmittedStreams bool
-	// StateStream is passed to the server. Versions up to 26.1 record it, but keep the streams of states and results.
+	// StateStream asks the server to delete the state and result streams. Versions up to 26.1 record the request but
+	// keep the streams.
 	StateStream bool
-	// CheckpointStream has the progress of the projection.
+	// CheckpointStream deletes the stream that records the projection's progress.
 	CheckpointStream bool
 }
 
-// DeleteProjection deletes a projection that is stopped or faulted. Call DisableProjection first, also after
-// AbortProjection. System projections cannot be deleted. The user must be in $admins or $ops.
+// DeleteProjection deletes a stopped or faulted projection. Call [Admin.DisableProjection] first, even after
+// [Admin.AbortProjection]. System projections cannot be deleted. The user must be in $admins or $ops.
 func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProjectionOptions) error {
 	path := fmt.Sprintf("%s?deleteStateStream=%t&deleteCheckpointStream=%t&deleteEmittedStreams=%t",
 		segments("projection", name), o.StateStream, o.CheckpointStream, o.EmittedStreams)
@@ -180,12 +183,12 @@ func (a *Admin) DeleteProjection(ctx context.Context, name string, o DeleteProje
 		rpcMethod: "Delete", rpcOptions: wire.AppendBool(options, 4, o.CheckpointStream),
 	})
 	if failure := (*StatusError)(nil); errors.As(err, &failure) && servertext.RefusesProjectionDelete(failure.Reason) {
-		failure.Reason += " (disable the projection first, also after an abort; system projections cannot be deleted)"
+		failure.Reason += " (disable the projection first, even after an abort; system projections cannot be deleted)"
 	}
 	return err
 }
 
-// RestartProjections restarts the part of the server that runs projections. It needs a server from 20.6 on, and a user in
+// RestartProjections restarts the server's projection subsystem. It requires server version 20.6 or later and a user in
 // $admins or $ops.
 func (a *Admin) RestartProjections(ctx context.Context) error {
 	return a.do(ctx, request{ // without a media type, the reply is 415

@@ -49,11 +49,11 @@ const maxProjectionName = 2000
 func checkProjectionName(name string) error {
 	switch {
 	case name == "":
-		return errors.New("the name of the projection is empty")
+		return errors.New("the projection name is empty")
 	case len(name) > maxProjectionName:
-		return fmt.Errorf("the name of the projection has %d bytes, at most %d are allowed", len(name), maxProjectionName)
+		return fmt.Errorf("the projection name is %d bytes long, but at most %d are allowed", len(name), maxProjectionName)
 	case !utf8.ValidString(name):
-		return errors.New("the name of the projection is not valid UTF-8")
+		return errors.New("the projection name is not valid UTF-8")
 	}
 	return nil
 }
@@ -78,13 +78,13 @@ func (a *Admin) doProjection(ctx context.Context, r *projectionRequest) error {
 		return err
 	}
 	unsupported := func(what, version string) error {
-		return a.failed(r.op, "", fmt.Errorf("%w: %s needs version %s, and the server has %s", ErrUnsupported, what, version, info.Version))
+		return a.failed(r.op, "", fmt.Errorf("%w: %s requires version %s, but the server runs %s", ErrUnsupported, what, version, info.Version))
 	}
 	switch {
 	case r.hasMetadata && !info.IsAtLeast(26, 2, 0): // older servers would ignore these options
-		return unsupported("the metadata of a projection", "26.2")
+		return unsupported("projection metadata", "26.2")
 	case r.hasEngine2 && !info.IsAtLeast(26, 1, 0):
-		return unsupported("the engine 2", "26.1")
+		return unsupported("engine 2", "26.1")
 	case isPlain(r.name) && !r.hasMetadata:
 		return a.do(ctx, r.request)
 	case info.IsAtLeast(22, 10, 0):
@@ -118,8 +118,8 @@ func (a *Admin) callLeader(ctx context.Context, r *projectionRequest, info Info)
 // findLeader returns a copy of a for the leader. The credentials for a single node do not go to another one.
 func (a *Admin) findLeader(ctx context.Context, op string, info Info) (*Admin, error) {
 	if !a.isCluster {
-		return nil, a.failed(op, "", fmt.Errorf("%w: the node has the state %s and does not forward this request; "+
-			"use a target for the cluster, such as kurrentdb+discover://%s", eventstore.ErrNotLeader, info.State, a.side.Addrs[0]))
+		return nil, a.failed(op, "", fmt.Errorf("%w: the node is in state %s and does not forward this request; "+
+			"connect to the cluster instead, as in kurrentdb+discover://%s", eventstore.ErrNotLeader, info.State, a.side.Addrs[0]))
 	}
 	gossip, err := a.Gossip(ctx)
 	if err != nil {
@@ -154,10 +154,10 @@ func encodeMetadata(field protowire.Number, metadata map[string]any) (b []byte, 
 			err = errors.New("the key is not valid UTF-8")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the metadata %q: %w", key, err)
+			return nil, fmt.Errorf("metadata key %q: %w", key, err)
 		}
 		if b = wire.AppendBytes(b, field, wire.AppendBytes(wire.AppendString(nil, 1, key), 2, encoded)); len(b) > MaxQuerySize {
-			return nil, fmt.Errorf("the metadata have more than %d bytes", MaxQuerySize)
+			return nil, fmt.Errorf("the metadata is larger than %d bytes", MaxQuerySize)
 		}
 	}
 	return b, nil
@@ -179,7 +179,7 @@ func rpcOutcome(reply *http.Response, body []byte, hasValue bool) (status int, r
 	s := rpc.FinalStatus(reply)
 	switch {
 	case s == nil || s.Code == rpc.OK && (len(body) < rpc.HeadSize || body[0] != 0):
-		return 0, "", nil, fmt.Errorf("%w: the reply is not that of a gRPC call", eventstore.ErrProtocol)
+		return 0, "", nil, fmt.Errorf("%w: not a gRPC reply", eventstore.ErrProtocol)
 	case s.Code == rpc.OK && hasValue:
 		value, err = decodeValue(body[rpc.HeadSize:])
 		return http.StatusOK, "", value, err

@@ -17,10 +17,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/target"
 )
 
-// WithClient returns a copy of a that reads the streams of groups through c, with opts such as eventstore.As. c must be
-// connected to the same server or cluster, and stays the caller's to close.
+// WithClient returns a copy of a that reads the streams of groups through c, with opts such as [eventstore.As]. c must
+// be connected to the same server or cluster, and the caller remains responsible for closing it.
 //
-// Without a client, each call that needs these streams connects to the target of New, and disconnects before it returns.
+// Without a client, each call that needs these streams opens its own connection with the arguments of [New], and closes
+// it before returning.
 func (a *Admin) WithClient(c *eventstore.Client, opts ...eventstore.CallOption) *Admin {
 	with := *a
 	with.given, opts = nil, slices.Clone(opts)
@@ -101,7 +102,7 @@ func (a *Admin) newReader(ctx context.Context) *reader {
 }
 
 // errInterrupted is what the other callers of once get if its function panics.
-var errInterrupted = errors.New("an earlier read has panicked")
+var errInterrupted = errors.New("an earlier read panicked")
 
 // once is like sync.OnceValues. Its callers wait for a channel, because time stands still in a bubble of testing/synctest
 // while a goroutine waits for a mutex.

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// User is a user of the server.
+// User is a user account on the server.
 type User struct {
 	Login    string    `json:"loginName"`
 	FullName string    `json:"fullName"`
@@ -15,38 +15,38 @@ type User struct {
 	Updated  time.Time `json:"dateLastUpdated"` // zero when the server does not report it
 }
 
-// NewUser describes a user for CreateUser.
+// NewUser describes a user for [Admin.CreateUser].
 type NewUser struct {
 	Login    string   `json:"loginName"`
 	FullName string   `json:"fullName"`
-	Groups   []string `json:"groups"` // $admins and $ops have additional rights
+	Groups   []string `json:"groups"` // $admins and $ops have additional permissions
 	Password string   `json:"password"`
 }
 
-// Users returns all users. Servers before 5.0.2 return them without credentials, too.
+// Users returns all users. Servers before 5.0.2 return them even to anonymous clients.
 func (a *Admin) Users(ctx context.Context) ([]User, error) {
 	var reply struct{ Data []User }
 	err := a.do(ctx, request{op: "list users", method: http.MethodGet, path: "/users/", into: &reply})
 	return reply.Data, err
 }
 
-// User returns one user. Servers from 20.6 on return it only to administrators. A user reads its own account with
-// CurrentUser.
+// User returns one user. From 20.6 on, servers allow this only for administrators; other users can read their own
+// account with [Admin.CurrentUser].
 func (a *Admin) User(ctx context.Context, login string) (User, error) {
 	var reply struct{ Data User }
 	err := a.do(ctx, request{op: "get user " + login, method: http.MethodGet, path: segments("users", login), into: &reply})
 	return reply.Data, err
 }
 
-// CurrentUser returns the user whose credentials the Admin has.
+// CurrentUser returns the user that a authenticates as.
 func (a *Admin) CurrentUser(ctx context.Context) (User, error) {
 	var reply struct{ Data User }
 	err := a.do(ctx, request{op: "get current user", method: http.MethodGet, path: "/users/%24current", into: &reply})
 	return reply.Data, err
 }
 
-// CreateUser creates a user. When a user with this login exists, CreateUser succeeds if the password is the same, and
-// returns ErrConflict if it is not.
+// CreateUser creates a user. If the login already exists, CreateUser succeeds when the password is the same and returns
+// [ErrConflict] otherwise.
 func (a *Admin) CreateUser(ctx context.Context, u NewUser) error {
 	if u.Groups == nil {
 		u.Groups = []string{}
@@ -66,7 +66,7 @@ func (a *Admin) UpdateUser(ctx context.Context, login, fullName string, groups [
 	return a.do(ctx, request{op: "update user " + login, method: http.MethodPut, path: segments("users", login), body: body})
 }
 
-// DeleteUser deletes a user. The login can be used again.
+// DeleteUser deletes a user. The login can be reused afterward.
 func (a *Admin) DeleteUser(ctx context.Context, login string) error {
 	return a.do(ctx, request{op: "delete user " + login, method: http.MethodDelete, path: segments("users", login)})
 }
@@ -81,9 +81,9 @@ func (a *Admin) DisableUser(ctx context.Context, login string) error {
 	return a.userCommand(ctx, login, "disable", nil)
 }
 
-// ChangePassword replaces the password of a user. It needs the current password, and returns ErrAccessDenied when that
-// is wrong. Servers from 20.6 on allow it only to the user itself, and return ErrAccessDenied to an administrator, who
-// uses ResetPassword instead.
+// ChangePassword changes a user's password, and returns [eventstore.ErrAccessDenied] if the current password is wrong.
+// From 20.6 on, users can change only their own password this way. An administrator gets ErrAccessDenied too, and must
+// use [Admin.ResetPassword] instead.
 func (a *Admin) ChangePassword(ctx context.Context, login, current, password string) error {
 	return a.userCommand(ctx, login, "change-password", struct {
 		Current string `json:"currentPassword"`
@@ -91,8 +91,7 @@ func (a *Admin) ChangePassword(ctx context.Context, login, current, password str
 	}{current, password})
 }
 
-// ResetPassword replaces the password of a user. The current password is not needed, but the rights of an administrator
-// are.
+// ResetPassword sets a user's password without knowing the current one. It requires an administrator.
 func (a *Admin) ResetPassword(ctx context.Context, login, password string) error {
 	return a.userCommand(ctx, login, "reset-password", struct {
 		New string `json:"newPassword"`
