@@ -63,7 +63,7 @@ func TestBackupAndRestore(t *testing.T) {
 	require.Contains(t, stdout, `{"owner":"ada"}`)
 	_ = p.cmd.Process.Kill()
 	_ = p.cmd.Wait() // then stderr is complete
-	require.NotContains(t, p.stderr.String(), "a new one was made")
+	require.NotContains(t, p.stderr.String(), "created a new one")
 }
 
 // A server whose log is removed ends with an error. The next one says that it has made a new log.
@@ -82,7 +82,7 @@ func TestServeARemovedFolder(t *testing.T) {
 
 	p = start(t, args...)
 	require.Zero(t, p.end(t, syscall.SIGTERM))
-	require.Contains(t, p.stderr.String(), "there was no database, so a new one was made")
+	require.Contains(t, p.stderr.String(), "no database found, created a new one")
 	require.Contains(t, p.stderr.String(), folder)
 }
 
@@ -110,16 +110,16 @@ func TestSalvageADamagedLog(t *testing.T) {
 
 	code, _, stderr := runProgram(t, append([]string{"serve"}, serve(folder)...)...)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, path+": the file is damaged: wrong checksum of the records from position C:")
-	require.Contains(t, stderr, `eventstore salvage --db "`+folder+`" --to NEW_FOLDER`)
+	require.Contains(t, stderr, path+": the file is damaged: checksum mismatch in the records starting at position C:")
+	require.Contains(t, stderr, `eventstore salvage --db "`+folder+`" --to NEW_DIR`)
 
 	code, stdout, stderr := runProgram(t, "salvage", "--db", folder, "--to", saved)
 	require.Zero(t, code, stderr)
-	require.Contains(t, stderr, "have a wrong checksum")
+	require.Contains(t, stderr, "have a checksum mismatch")
 	require.Contains(t, stdout, `{"stream":"s","firstLost":1,"lastLost":1}`)
 	code, _, stderr = runProgram(t, "salvage", "--db", folder, "--to", saved)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, "has a log already")
+	require.Contains(t, stderr, "already contains a database")
 	p = start(t, serve(saved)...)
 	code, stdout, stderr = runProgram(t, "read", "s", "--connect", target())
 	require.Zero(t, code, stderr)
@@ -128,7 +128,7 @@ func TestSalvageADamagedLog(t *testing.T) {
 	require.Equal(t, 2, strings.Count(stdout, "\n"))
 	code, _, stderr = runProgram(t, "salvage", "--db", saved, "--to", saved+"2")
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, "is open in another process")
+	require.Contains(t, stderr, "is already in use")
 }
 
 func TestABackupIsADatabase(t *testing.T) {

@@ -64,7 +64,7 @@ func TestFlagsOfTheGateway(t *testing.T) {
 		"is not a host name":          func(c *gatewayCommand) { c.Gossip, c.Advertise = "127.0.0.1:0", "host:1" },
 		"must be used together":       func(c *gatewayCommand) { c.TLSCert = "c" },
 		"must be at least 1":          func(c *gatewayCommand) { c.MaxConnections = 0 },
-		"--connect: remove the login": func(c *gatewayCommand) { c.Connect = "kurrentdb://admin:changeit@127.0.0.1" },
+		"--connect: remove the credentials": func(c *gatewayCommand) { c.Connect = "kurrentdb://admin:changeit@127.0.0.1" },
 	} {
 		c := gatewayCommand{Listen: "127.0.0.1:1113", Connect: "kurrentdb://127.0.0.1", MaxConnections: 1, MaxSubscriptions: 1}
 		require.NoError(t, c.Validate())

@@ -160,7 +160,7 @@ func TestServeAFolder(t *testing.T) {
 		if n < testenv.ByLane[int64](1, 2) { // it waits a second for the folder
 			code, _, stderr := runProgram(t, append([]string{"serve"}, args...)...)
 			require.Equal(t, exitFailed, code)
-			require.Contains(t, stderr, "is open in another process")
+			require.Contains(t, stderr, "is already in use")
 		}
 		require.Zero(t, p.end(t, syscall.SIGTERM))
 	}
@@ -230,7 +230,7 @@ func TestWrongCommandLines(t *testing.T) {
 		{"serve --secure 127.0.0.1:0", "--secure requires --tls-cert"},
 		{"serve --dialect 20.10", "--dialect 20.10 uses TLS on every port"},
 		{"serve --dialect 20.10 --tls-cert c --tls-key k --secure 127.0.0.1:0", "--tcp already uses TLS"},
-		{"serve --dialect 6", `--dialect: no dialect is called "6": there are 3.9.3, `},
+		{"serve --dialect 6", `--dialect: unknown dialect "6": use one of 3.9.3, `},
 		{"read", "expected \"<stream>\""},
 		{"read s --from here", `an age such as 15m, start or end, got "here"`},
 		{"read s --from tcp://admin:s3c/r@t@node", `got "tcp://admin:..."`},

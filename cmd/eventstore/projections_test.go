@@ -83,9 +83,9 @@ func TestTheRequestsOfTheProjectionCommands(t *testing.T) {
 	}
 	for command, says := range map[string]string{
 		"create taken":                     "eventstore projections update",
-		"create p --track-emitted-streams": "needs the option to emit",
-		"create p --metadata deploy=7":     "needs version 26.2",
-		"update p --metadata deploy=7":     "needs version 26.2",
+		"create p --track-emitted-streams": "requires the emit option",
+		"create p --metadata deploy=7":     "requires version 26.2",
+		"update p --metadata deploy=7":     "requires version 26.2",
 		"create p missing.js":              "missing.js",
 		"reset p":                          "--yes",
 		"delete p":                         "--yes",

@@ -181,7 +181,7 @@ func TestServeCluster(t *testing.T) {
 	require.Contains(t, get(t, more[1]+"/gossip"), "Master")
 	if runtime.GOOS != "windows" {
 		require.Zero(t, p.end(t, syscall.SIGTERM))
-		require.Contains(t, p.stderr.String(), "all in one process")
+		require.Contains(t, p.stderr.String(), "run in one process")
 	}
 
 	for args, want := range map[string]string{"--db x": "--cluster and --db cannot be used together", "--http off": "HOST:PORT"} {

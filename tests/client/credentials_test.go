@@ -286,9 +286,9 @@ func strict(p *scripted.Peer) {
 // limit.
 func TestCredentialsThatNewerServersCannotRead(t *testing.T) {
 	for name, tt := range map[string]struct{ login, password, says string }{
-		"login":                     {strings.Repeat("x", 128), "p", "the login has 128 bytes, and servers from 20.6 on allow at most 127"},
-		"password":                  {"u", strings.Repeat("x", 200), "the password has 200 bytes, and servers from 20.6 on allow at most 127"},
-		"first letter beyond ASCII": {"üser", "p", "the login begins with a letter beyond ASCII"},
+		"login":                     {strings.Repeat("x", 128), "p", "the user name is 128 bytes long, but servers from 20.6 on allow at most 127"},
+		"password":                  {"u", strings.Repeat("x", 200), "the password is 200 bytes long, but servers from 20.6 on allow at most 127"},
+		"first letter beyond ASCII": {"üser", "p", "the user name begins with a non-ASCII character"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			play(t, strict, func(t *testing.T, c *eventstore.Client) {

@@ -114,10 +114,10 @@ func TestAUserCertificate(t *testing.T) {
 	require.ErrorIs(t, err, eventstore.ErrRefused, "the certificate of the server is checked by default")
 
 	for target, says := range map[string]string{
-		"tls://" + node + login: "key userCertFile needs a target for gRPC",
+		"tls://" + node + login: "key userCertFile requires a gRPC connection string",
 		"kurrentdb://" + node + "&userCertFile=" + file(trusted) + "&userKeyFile=" + file(keyPEM): "want a certificate and its key",
-		"kurrentdb://" + node + "&tlsCAFile=" + file([]byte("\xff\xfe-\x00")):                     "is in UTF-16",
-		"kurrentdb://" + node + "&tlsCAFile=" + file(make([]byte, 1<<20+1)):                       "has more than 1048576 bytes",
+		"kurrentdb://" + node + "&tlsCAFile=" + file([]byte("\xff\xfe-\x00")):                     "is encoded in UTF-16",
+		"kurrentdb://" + node + "&tlsCAFile=" + file(make([]byte, 1<<20+1)):                       "is larger than 1048576 bytes",
 	} {
 		_, err := eventstore.Connect(t.Context(), target, dialer)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
@@ -178,7 +178,7 @@ func TestATokenReplacesThePassword(t *testing.T) {
 
 func TestATokenNeedsGRPCAndTLS(t *testing.T) {
 	withToken := eventstore.WithTokenFunc(func(context.Context) (string, error) { return "t", nil })
-	for target, says := range map[string]string{"tls://node": "needs a target for gRPC", "kurrentdb://node?tls=false": "use TLS"} {
+	for target, says := range map[string]string{"tls://node": "requires a gRPC connection string", "kurrentdb://node?tls=false": "use TLS"} {
 		_, err := eventstore.Connect(t.Context(), target, withToken, eventstore.WithDialer(memnet.New().Dial))
 		require.ErrorIs(t, err, eventstore.ErrArgument)
 		require.ErrorContains(t, err, says)

@@ -52,7 +52,7 @@ func TestNoErrorHasThePasswordOfAMistypedTarget(t *testing.T) {
 				require.Error(t, err, target)
 				assert.NotRegexp(t, mistyped.Password, err.Error(), target)
 				if errors.Is(err, eventstore.ErrArgument) {
-					assert.Regexp(t, `want |write |did you mean|must |give |is needed|keys have only|is empty`, err.Error(), target)
+					assert.Regexp(t, `want |write |did you mean|must |give |put |is required|keys may contain only|is empty`, err.Error(), target)
 				}
 			}
 			assert.NotRegexp(t, mistyped.Password, log.String(), target)
@@ -67,7 +67,7 @@ func TestAHostThatIsNotFoundIsNamedUnlessItMayBeAPassword(t *testing.T) {
 			"tcp://admin:changeit@node.example":    "connect to node.example:1113",
 			"kurrentdb://node":                     "connect to node:2113",
 			"kurrentdb://node1:2111,node2:2112":    "node2:2112",
-			"tcp://admin:1234":                     `connect: the host "admin" was not found; if this is a user, want tcp://user:password@host:1113`,
+			"tcp://admin:1234":                     `connect: the host "admin" was not found; if this is a user name, want tcp://user:password@host:1113`,
 			"kurrentdb://admin:p@ssword?tls=false": "want kurrentdb://user:password@host:2113, with %40 for an @ in the password",
 		} {
 			err := connectBriefly(t, target, new(bytes.Buffer))

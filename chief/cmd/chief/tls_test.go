@@ -97,7 +97,7 @@ func TestTLS(t *testing.T) {
 	require.Len(t, renewalWarning.FindAllString(n.end(), -1), 1)
 }
 
-var renewalWarning = regexp.MustCompile(`the previous ones stay in use.*file\.pem`)
+var renewalWarning = regexp.MustCompile(`using the previous ones.*file\.pem`)
 
 func TestRenewedAuthoritiesOfClients(t *testing.T) {
 	server, old, renewed := newIdentity(t, "server"), newIdentity(t, "old"), newIdentity(t, "renewed")

@@ -162,7 +162,7 @@ func TestSettingsThatStopTheStart(t *testing.T) {
 		{start{env: "EVENTSTORE_URL=esdb://admin:s3cret@db", args: "--insecure"}, "EVENTSTORE_URL is not a known setting"},
 		{start{env: "KURRENTDB_NEW__THING=s3cret", args: "--insecure"}, "KURRENTDB_NEW__THING is not a known setting"},
 		{start{args: "--dialekt 26.1"}, "--dialekt is not a known setting"},
-		{start{env: "KURRENTDB_INSECURE=true", args: "--dialect 6"}, "no dialect is called"},
+		{start{env: "KURRENTDB_INSECURE=true", args: "--dialect 6"}, "unknown dialect"},
 		{start{env: "KURRENTDB_INSECURE=1"}, `KURRENTDB_INSECURE must be true or false, got "1"`},
 		{start{args: "--insecure --run-projections"}, "--run-projections must be None, System or All"},
 		{start{args: "--insecure --node-port 65536"}, "--node-port must be a number from 0 to 65535"},

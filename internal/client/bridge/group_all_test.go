@@ -50,7 +50,7 @@ func TestLifeOfAGroupOnAll(t *testing.T) {
 		s.Where = es.EventTypeRegexp("^t$")
 		require.NoError(t, persistent.Create(ctx, w.grpc, allStreams, "g", s))
 		require.ErrorContains(t, persistent.Update(ctx, w.grpc, allStreams, "g", s), "cannot change the filter")
-		require.ErrorContains(t, persistent.Create(ctx, w.grpc, "a", "g", s), "Where needs a group on $all")
+		require.ErrorContains(t, persistent.Create(ctx, w.grpc, "a", "g", s), "Where requires a group on $all")
 		require.NoError(t, persistent.Update(ctx, w.grpc, allStreams, "g", persistent.DefaultSettings()))
 		_, err := w.grpc.AppendOne(ctx, "a", es.Any, es.EventData{Type: "other"})
 		require.NoError(t, err)
