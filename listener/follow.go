@@ -203,6 +203,6 @@ func (l *Listener) noteNoCheckpoint(ctx context.Context, err error) {
 	if l.hasFollowed {
 		level = slog.LevelWarn
 	}
-	l.cfg.Logger.LogAttrs(ctx, level, "listener is starting without a checkpoint", slog.String("listener", l.cfg.Name),
+	l.cfg.Logger.LogAttrs(ctx, level, "a listener is starting without a checkpoint", slog.String("listener", l.cfg.Name),
 		slog.String("from", l.cfg.From.String()), slog.Any("err", err))
 }

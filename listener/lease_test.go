@@ -398,7 +398,7 @@ func TestAnInstanceThatWaitsForHoursIsLoggedRarely(t *testing.T) {
 		require.NoError(t, stopOwner())
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		require.Contains(t, log.String(), `msg="listener recovered from a problem" listener=l problem="the listener waits for the lease" after=`)
+		require.Contains(t, log.String(), `msg="a listener recovered from a problem" listener=l problem="the listener waits for the lease" after=`)
 		require.NoError(t, stop())
 	})
 }

@@ -55,7 +55,7 @@ func succeed(context.Context, eventstore.ResolvedEvent) error { return nil }
 
 func panicking(context.Context, eventstore.ResolvedEvent) error { panic("a mistake") }
 
-const givenUp = `msg="listener gave up on an event" listener=s event=0@s attempts=2 err="the handler panicked: a mistake" recorded_in=skipped-s`
+const givenUp = `msg="a listener gave up on an event" listener=s event=0@s attempts=2 err="the handler panicked: a mistake" recorded_in=skipped-s`
 
 func TestEachKindLogsASkippedEvent(t *testing.T) {
 	for name, kind := range kinds {
@@ -102,13 +102,13 @@ func TestTheErrorOfRunIsLogged(t *testing.T) {
 		l, err := listener.New(c, listener.Config{Stream: "s"}, succeed)
 		require.NoError(t, err)
 		require.ErrorIs(t, l.Run(t.Context()), eventstore.ErrStreamDeleted)
-		require.Contains(t, log.String(), `level=ERROR msg="listener or fan-out stopped with an error" err="listener \"s\": `)
+		require.Contains(t, log.String(), `level=ERROR msg="a listener or fan-out stopped with an error" err="listener \"s\": `)
 		f, err := listener.NewFanout(c, listener.FanoutConfig{Stream: "s"})
 		require.NoError(t, err)
 		for range 2 {
 			require.ErrorIs(t, f.Run(t.Context()), eventstore.ErrStreamDeleted)
 		}
-		require.Equal(t, 1, strings.Count(log.String(), `level=ERROR msg="listener or fan-out stopped with an error" err="fan-out of `))
+		require.Equal(t, 1, strings.Count(log.String(), `level=ERROR msg="a listener or fan-out stopped with an error" err="fan-out of `))
 	})
 }
 

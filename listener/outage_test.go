@@ -236,7 +236,7 @@ func TestALastingProblemIsLoggedAfterGrowingPauses(t *testing.T) {
 		const says = `msg="a listener has a problem" listener=balances problem="the handler fails"`
 		require.InDelta(t, 29, strings.Count(log.String(), says), 2)
 		require.Contains(t, log.String(), `err="no such table: balances" next="the listener retries according to Config.OnFailure"`)
-		require.Equal(t, 1, strings.Count(log.String(), `msg="listener recovered from a problem" listener=balances problem="the handler fails" after=24h0m`))
+		require.Equal(t, 1, strings.Count(log.String(), `msg="a listener recovered from a problem" listener=balances problem="the handler fails" after=24h0m`))
 	})
 }
 
@@ -263,7 +263,7 @@ func TestAListenerOfAnEmptyCategoryIsNotSilent(t *testing.T) {
 			require.NoError(t, stop())
 			got.want(t, 0, 1)
 			require.Equal(t, 4, strings.Count(log.String(), options), "at once, and after 1, 3 and 7 minutes")
-			require.Contains(t, log.String(), `msg="listener recovered from a problem" listener=$ce-account problem="the stream has no events" after=10m1s`)
+			require.Contains(t, log.String(), `msg="a listener recovered from a problem" listener=$ce-account problem="the stream has no events" after=10m1s`)
 		})
 	}
 }

@@ -116,6 +116,6 @@ func TestLoggerOfAListener(t *testing.T) {
 		l, err := listener.New(c, listener.Config{Stream: "s", Logger: slog.New(slog.NewTextHandler(&log, nil))}, new(named).handle)
 		require.NoError(t, err)
 		require.NoError(t, start(t, l)())
-		require.Contains(t, log.String(), "listener is starting without a checkpoint")
+		require.Contains(t, log.String(), "a listener is starting without a checkpoint")
 	})
 }

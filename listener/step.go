@@ -88,7 +88,7 @@ func (s *step) skip(ctx context.Context) error {
 	s.result.givenUp = 1
 	s.solved(storeFails)
 	o := s.events[0].Original()
-	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "listener gave up on an event",
+	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
 		slog.String("listener", s.cfg.Name),
 		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", s.attempts),
 		slog.Any("err", s.lastError), slog.String("recorded_in", s.cfg.failureStream()))

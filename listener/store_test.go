@@ -141,7 +141,7 @@ func TestAMissingCheckpointIsLogged(t *testing.T) {
 		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: listener.FileStore(dir)}, new(seen).handle)
 		require.NoError(t, err)
 		stop := start(t, l)
-		says := fmt.Sprintf("level=INFO msg=\"listener is starting without a checkpoint\" listener=l from=start err=%q",
+		says := fmt.Sprintf("level=INFO msg=\"a listener is starting without a checkpoint\" listener=l from=start err=%q",
 			"no checkpoint in "+filepath.Join(dir, "l.checkpoint"))
 		require.Contains(t, log.String(), says)
 		pauseAndResume := func() {

@@ -136,7 +136,7 @@ func (l *Listener) report(p problem, err error) {
 // and drop its result. A closed client is how programs end.
 func logEnd(log *slog.Logger, err error) {
 	if err != nil && !errors.Is(err, eventstore.ErrClosed) {
-		log.Error("listener or fan-out stopped with an error", slog.Any("err", err))
+		log.Error("a listener or fan-out stopped with an error", slog.Any("err", err))
 	}
 }
 
@@ -170,7 +170,7 @@ func (l *Listener) solved(p problem) {
 	since, existed := l.reminders[p].Over()
 	l.mu.Unlock()
 	if existed {
-		l.cfg.Logger.Info("listener recovered from a problem", slog.String("listener", l.cfg.Name),
+		l.cfg.Logger.Info("a listener recovered from a problem", slog.String("listener", l.cfg.Name),
 			slog.String("problem", problemTexts[p].what), slog.Duration("after", time.Since(since)))
 	}
 }
