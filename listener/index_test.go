@@ -314,7 +314,7 @@ func TestAnIndexAsTheStreamSaysWhatToUse(t *testing.T) {
 		stop := start(t, l)
 		time.Sleep(time.Second)
 		synctest.Wait()
-		require.ErrorContains(t, l.Status().LastError, `follow $all with the filter StreamPrefix("$idx-ce-account")`)
+		require.ErrorContains(t, l.Status().LastError, `subscribe to $all with the filter StreamPrefix("$idx-ce-account")`)
 		require.NoError(t, stop())
 	})
 }

@@ -36,7 +36,7 @@ func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {
 	_, err := filters.FromConfig("s", eventstore.StreamPrefix("$idx-user-large"), nil)
 	require.ErrorIs(t, err, eventstore.ErrArgument)
-	require.ErrorContains(t, err, "follow $all with it")
+	require.ErrorContains(t, err, "use it with $all instead")
 	_, err = filters.FromConfig(eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), nil)
 	require.NoError(t, err)
 	_, err = filters.FromConfig("s", eventstore.StreamPrefix("$idx-et-opened"), nil)
