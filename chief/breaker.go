@@ -14,20 +14,20 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// BreakerConfig has the settings of a circuit breaker. A value of zero or less stands for the default.
+// BreakerConfig configures a circuit breaker. Zero or negative values select the defaults.
 type BreakerConfig struct {
-	// Failures is how many calls in a row must fail before no further calls are made. Default: 5.
+	// Failures is the number of consecutive failures that opens the breaker. Default: 5.
 	Failures int
-	// CallTimeout is how long a call may take. Choose less than Config.Timeout: when the whole request has ended, the breaker
-	// cannot know who was slow, and does not count the call. Default: 3 s.
+	// CallTimeout limits the duration of a call. Keep it below Config.Timeout: if the whole request times out first,
+	// the breaker cannot tell what was slow and does not count the call. Default: 3 s.
 	CallTimeout time.Duration
-	// Reset is how long no calls are made. Then one call tries whether the writer works again. Default: 1 min.
+	// Reset is how long the breaker stays open before it lets one trial call through. Default: 1 min.
 	Reset time.Duration
 }
 
-// WithBreaker returns a Writer that stops calling w for some time when w cannot be reached or does not answer. Meanwhile
-// commands fail at once with UNAVAILABLE, so that a writer with problems does not get even more calls. An answer of the writer
-// is not a failure, also if it refuses the command, except for the codes UNAVAILABLE and DEADLINE_EXCEEDED.
+// WithBreaker wraps w in a circuit breaker. When w is repeatedly unreachable or too slow, commands fail immediately
+// with UNAVAILABLE for a while, which gives it time to recover. A response from the writer does not count as a failure,
+// even if it rejects the command, unless its code is UNAVAILABLE or DEADLINE_EXCEEDED.
 func WithBreaker(w Writer, cfg BreakerConfig) Writer {
 	return &breakerWriter{writer: w, breaker: NewBreaker(cfg)}
 }
@@ -38,7 +38,7 @@ type Breaker struct {
 	breaker *gobreaker.TwoStepCircuitBreaker[any]
 }
 
-// NewBreaker returns a circuit breaker that allows calls.
+// NewBreaker returns a circuit breaker that is closed, so it lets calls through.
 func NewBreaker(cfg BreakerConfig) *Breaker {
 	if cfg.Failures <= 0 {
 		cfg.Failures = 5
@@ -80,20 +80,23 @@ func (b *breakerWriter) HandleEvent(ctx context.Context, event, state *anypb.Any
 	return next, err
 }
 
-// ErrBreakerOpen is the error of Breaker.Do when it does not make a call. Its gRPC code is UNAVAILABLE.
-var ErrBreakerOpen = errors.New("the last calls failed")
+// ErrBreakerOpen matches the error that [Breaker.Do] returns instead of making a call. That error has the gRPC code
+// UNAVAILABLE.
+var ErrBreakerOpen = errors.New("the circuit breaker is open")
 
-type openError struct{ error }
+type openError struct{ err error }
 
-func (e openError) GRPCStatus() *status.Status { return status.Convert(e.error) }
+func (e openError) Error() string { return e.err.Error() }
+
+func (e openError) GRPCStatus() *status.Status { return status.Convert(e.err) }
 
 func (openError) Is(target error) bool { return target == ErrBreakerOpen }
 
-// Do calls do, unless the last calls failed. The time of the context is limited by BreakerConfig.CallTimeout.
+// Do calls do unless the breaker is open. The context passed to do expires after BreakerConfig.CallTimeout.
 func (b *Breaker) Do(ctx context.Context, do func(context.Context) error) error {
 	done, err := b.breaker.Allow()
 	if err != nil {
-		return openError{failure(codes.Unavailable, ReasonNotStored, fmt.Sprintf("no call is made for up to %v, because the last ones failed", b.cfg.Reset))}
+		return openError{failure(codes.Unavailable, ReasonNotStored, fmt.Sprintf("the circuit breaker is open for up to %v because recent calls failed", b.cfg.Reset))}
 	}
 	result := errNotCounted // also after a panic
 	defer func() { done(result) }()

@@ -65,7 +65,7 @@ func TestTheCircuitBreaker(t *testing.T) {
 					require.NoError(t, err)
 					return
 				}
-				requireStatus(t, err, codes.Unavailable, "no call is made for up to 200ms")
+				requireStatus(t, err, codes.Unavailable, "the circuit breaker is open for up to 200ms")
 				requireReason(t, err, chief.ReasonNotStored)
 				require.Zero(t, calls.Load())
 				time.Sleep(reset + time.Millisecond)

@@ -69,7 +69,7 @@ func (s *Service) processCommand(ctx context.Context, r *chiefpb.ProcessCommandR
 		}
 		return &chiefpb.ProcessCommandResponse{State: after.state, Meta: after.meta}, nil
 	case c.key != "" && eventstore.MaybeApplied(err) && ctx.Err() == nil: // clients may repeat this one
-		return nil, failure(codes.Unavailable, ReasonMaybeStored, "the events of the command may have been stored: "+err.Error())
+		return nil, failure(codes.Unavailable, ReasonMaybeStored, "the command's events may have been stored: "+err.Error())
 	}
 	return nil, err
 }
@@ -130,7 +130,7 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 			return e, nil, err
 		}
 		if e.last++; e.last >= math.MaxUint32 {
-			return e, nil, status.Error(codes.FailedPrecondition, "the entity has as many events as the revision number allows")
+			return e, nil, status.Error(codes.FailedPrecondition, "the entity has reached the maximum revision number")
 		}
 		e.meta = &chiefpb.MetaData{EntityId: e.meta.GetEntityId(), RevisionNumber: uint32(e.last + 1), RevisionDate: now, Headers: c.persisted}
 		e.state, err = s.cfg.Writer.HandleEvent(ctx, event, e.state, e.meta)
@@ -151,7 +151,7 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 			return e, nil, err
 		}
 		if size += len(data.Data); size > maxAppend {
-			return e, nil, status.Errorf(codes.ResourceExhausted, "the events of the command and their states have more than %d bytes", maxAppend)
+			return e, nil, status.Errorf(codes.ResourceExhausted, "the command's events and their states exceed the limit of %d bytes", maxAppend)
 		}
 		if err := c.states.add(len(data.Data)); err != nil {
 			return e, nil, err
@@ -166,7 +166,7 @@ func (s *Service) handle(ctx context.Context, e entity, c *command) (entity, []e
 func (s *Service) checkSize(r *chiefpb.Revision, before int) error {
 	if size := proto.Size(r.GetState()); size > max(s.cfg.MaxStateBytes, before) {
 		return failure(codes.ResourceExhausted, ReasonNotStored,
-			fmt.Sprintf("the new state has %d bytes, and the limit is %d: keep less in the state, or raise the limit", size, s.cfg.MaxStateBytes))
+			fmt.Sprintf("the new state is %d bytes, which exceeds the limit of %d: make the state smaller or raise the limit", size, s.cfg.MaxStateBytes))
 	}
 	limit := s.cfg.MaxStateBytes + eventRoom
 	if before > limit {
@@ -174,7 +174,7 @@ func (s *Service) checkSize(r *chiefpb.Revision, before int) error {
 	}
 	if size := proto.Size(r); size > limit {
 		return failure(codes.ResourceExhausted, ReasonNotStored, fmt.Sprintf(
-			"an event, its state and their metadata have %d bytes, and the limit is %d: make them smaller, or raise the limit for states", size, limit))
+			"an event with its state and metadata is %d bytes, which exceeds the limit of %d: make them smaller or raise the state limit", size, limit))
 	}
 	return nil
 }

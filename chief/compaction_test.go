@@ -130,7 +130,7 @@ func TestCompactionKeepsIdempotencyKeys(t *testing.T) {
 		}
 		time.Sleep(compactionTime)
 		_, err := send("first")
-		requireStatus(t, err, codes.AlreadyExists, "processed before")
+		requireStatus(t, err, codes.AlreadyExists, "already processed")
 		balance, err := send("second")
 		require.NoError(t, err)
 		require.Equal(t, int64(2), balance)

@@ -1,53 +1,60 @@
-// Package chief processes the commands of applications over gRPC, and keeps the state of their entities in EventStore. It
-// does what Chief of State does, with the same messages, so the clients and write handlers of an application need no
-// change.
+// Package chief implements an event sourcing service for clients and business rules in any language. It speaks the gRPC
+// protocol of Chief of State, so existing clients and write handlers work unchanged, and it stores its events in
+// EventStoreDB, KurrentDB or the embedded server. The chief command runs it as a standalone program. To run it in your
+// own:
 //
 //	service, err := chief.New(client, chief.Config{
 //		Service: "bank",
-//		Writer:  chief.RemoteWriter(conn),
+//		Writer:  chief.RemoteWriter(conn), // a connection to your write handler
 //	})
+//	if err != nil {
+//		return err
+//	}
 //	defer service.Close()
+//	grpcServer := grpc.NewServer(service.ServerOptions()...)
 //	service.Register(grpcServer)
+//	return grpcServer.Serve(listener)
 //
-// An entity is something with an id and a state, such as a bank account. For each command, the service asks the writer
-// which events follow from it, and which state the entity has after each event. It stores all events of a command
-// together, or none.
+// Clients send commands to an entity, which is anything with an ID and a state, such as a bank account. For each
+// command, the [Service] asks a [Writer] which events result and what the state is after each of them, and then appends
+// the events atomically.
 //
-// Each entity has its own stream, <service>-<entity id>. Each event in it also has the state after the event, so the
-// service reads only the last one. Any number of processes can serve the same entities. If two of them work on one entity
-// at the same time, one stores its events, and the other starts again with the new state.
+// Each entity has its own stream, <service>-<entity ID>. Every event is stored with the resulting state, so loading an
+// entity takes a single read. Any number of processes can serve the same entities: if two of them race on an entity,
+// the loser handles its command again with the new state.
 //
-// The HistoryService of package chiefpb has the earlier states, by revision or by time. In Go, use Service.At,
-// Service.AtTime and Service.History.
+// [Service.At], [Service.AtTime] and [Service.History] return past states, as does the gRPC HistoryService of package
+// [chiefpb]. [Service.Subscribe] and [Service.SubscribeAll] follow new events, and Config.Subscriptions offers the same
+// to gRPC clients. [Service.HTTPHandler] serves clients that cannot use gRPC. Config.KeepEvents removes old events once
+// all read sides have handled them.
 //
-// Config.KeepEvents removes old events, as soon as all read sides have handled them.
-//
-// Clients without gRPC can use Service.HTTPHandler. Config.Subscriptions lets clients follow the events of one entity
-// or of all, and Service.Subscribe and Service.SubscribeAll do that in Go.
+// Package [github.com/goeventstore/eventstore/chief/chieftyped] lets you write rules and clients with your own message
+// types, [github.com/goeventstore/eventstore/chief/readside] keeps read models up to date, and
+// [github.com/goeventstore/eventstore/chief/chieftest] helps with tests.
 //
 // # Errors
 //
-// A client gets the errors of the writer as they are: code, message and details. These codes come from the service:
+// An error from the writer reaches the client unchanged, with its code, message and details. The service itself uses
+// these codes:
 //
-//   - INVALID_ARGUMENT: a part of the request is missing or not valid, or the writer has returned a type that is not
-//     allowed.
+//   - INVALID_ARGUMENT: part of the request is missing or invalid, or the writer returned a type that is not allowed.
 //   - NOT_FOUND: the entity has no state.
-//   - DEADLINE_EXCEEDED: see Config.Timeout.
-//   - UNAVAILABLE: EventStore cannot be reached or is too busy, or the writer failed too often, see WithBreaker.
-//   - ABORTED: the entity does not have the expected revision.
-//   - ALREADY_EXISTS: a command with this idempotency key was processed, and its result is deleted.
-//   - OUT_OF_RANGE: a subscription would begin after the last event of EventStore.
-//   - RESOURCE_EXHAUSTED: a limit of Config is reached, or an event and its state are too large for EventStore.
-//   - UNKNOWN: the events of the command may have been stored.
-//   - INTERNAL: everything else.
+//   - DEADLINE_EXCEEDED: the request took longer than Config.Timeout.
+//   - UNAVAILABLE: the event store is unreachable or overloaded, or the circuit breaker of [WithBreaker] is open.
+//   - ABORTED: the entity is not at the expected revision.
+//   - ALREADY_EXISTS: a command with this idempotency key was processed before, but its result has been deleted.
+//   - OUT_OF_RANGE: a subscription's checkpoint is beyond the end of the log.
+//   - RESOURCE_EXHAUSTED: a limit in [Config] was reached, or an event and its state are too large for the event store.
+//   - UNKNOWN: the command's events may or may not have been stored.
+//   - INTERNAL: any other failure.
 //
-// # Commands that are sent again
+// # Retrying commands
 //
-// Give each command an idempotency key, and you can send it again after any error. The entity remembers the key during its
-// next events, see Config.KeyWindow. If the command also has the expected revision, it never has an effect twice, however
-// late you repeat it. See IdempotencyKeyHeader and ExpectedRevisionHeader.
+// A command with an idempotency key ([IdempotencyKeyHeader]) is safe to retry after any error, as long as the entity
+// has received fewer than Config.KeyWindow events in the meantime. If the command also has an expected revision
+// ([ExpectedRevisionHeader]), it is never applied twice, however late the retry.
 //
-// Without a key, a command can be sent again only after an error with ReasonNotStored. After ReasonMaybeStored, after an
-// error of the connection and after a deadline of the client, read the state first. So let gRPC repeat commands by itself,
-// after UNAVAILABLE, only if they have a key.
+// Without a key, a retry is safe only after an error with [ReasonNotStored]. After [ReasonMaybeStored], a connection
+// error or a client-side deadline, check the entity's state first. For the same reason, enable gRPC's automatic retries
+// on UNAVAILABLE only for commands that have a key.
 package chief

@@ -94,7 +94,7 @@ func (s *Service) limitEvents(ctx context.Context, e entity) error {
 	if code == codes.Unknown { // The metadata may have been stored, but no event.
 		code = codes.Unavailable
 	}
-	return failure(code, ReasonNotStored, "limit the events of the entity: "+err.Error())
+	return failure(code, ReasonNotStored, "set the entity's event limit: "+err.Error())
 }
 
 // format is the version of chiefpb.StoredEvent.
@@ -114,12 +114,12 @@ func (e entity) encode(event *anypb.Any) (eventstore.EventData, error) {
 	return eventstore.EventData{Type: eventType, Data: data}.WithNewID(), nil
 }
 
-// ParseEvent decodes an event of a service that was read from EventStore. For example, a subscription to the category of the
-// service delivers such events. Its stream must be that of an entity.
+// ParseEvent decodes an event that you have read directly from the event store, for example through a subscription to
+// the service's category. The event must belong to an entity's stream.
 func ParseEvent(stored *eventstore.Event) (*chiefpb.Revision, error) {
 	_, id, ok := strings.Cut(stored.Stream, "-")
 	if !ok {
-		return nil, fmt.Errorf("%w: chief: %q is not the stream of an entity", eventstore.ErrArgument, stored.Stream)
+		return nil, fmt.Errorf("%w: chief: %q is not an entity's stream", eventstore.ErrArgument, stored.Stream)
 	}
 	var e entity
 	if err := e.decode(id, stored); err != nil {
@@ -134,7 +134,7 @@ func (e *entity) decode(id string, stored *eventstore.Event) error {
 	var m chiefpb.StoredEvent
 	err := proto.Unmarshal(stored.Data, &m)
 	if err == nil && m.GetFormat() != format {
-		err = fmt.Errorf("the event has the format %d, and this program knows only %d", m.GetFormat(), format)
+		err = fmt.Errorf("the event has format version %d, but this program supports only %d", m.GetFormat(), format)
 	}
 	if err != nil {
 		return fmt.Errorf("decode %s %d@%s: %w", stored.Type, stored.Number, stored.Stream, err)

@@ -15,12 +15,12 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// A google.rpc.ErrorInfo with the domain ErrorDomain says whether the events of a failed command may have been stored. Its
-// reason is ReasonNotStored or ReasonMaybeStored.
+// An error from the service can carry a google.rpc.ErrorInfo with the domain ErrorDomain, whose reason tells the client
+// whether the command's events may have been stored.
 const (
 	ErrorDomain       = "chief.goeventstore"
-	ReasonNotStored   = "NOT_STORED"   // the command changed nothing, and can be sent again
-	ReasonMaybeStored = "MAYBE_STORED" // the command can be sent again only with the same idempotency key
+	ReasonNotStored   = "NOT_STORED"   // the command had no effect and is safe to retry
+	ReasonMaybeStored = "MAYBE_STORED" // a retry is safe only with the same idempotency key
 )
 
 // failure returns an error of the service with an ErrorInfo.
@@ -57,7 +57,7 @@ func statusError(err error) error {
 	code, reason, text := codes.Internal, ReasonNotStored, err.Error()
 	if eventstore.MaybeApplied(err) {
 		// Many clients repeat a request after UNAVAILABLE, and this one could have an effect twice.
-		code, reason, text = codes.Unknown, ReasonMaybeStored, "the events of the command may have been stored: "+text
+		code, reason, text = codes.Unknown, ReasonMaybeStored, "the command's events may have been stored: "+text
 	}
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// The writer is a Go value here. For a write handler in another program, use RemoteWriter.
+// This example uses a Writer written in Go. To call a write handler in another program, use RemoteWriter.
 func Example() {
 	if err := runBank(context.Background()); err != nil {
 		fmt.Println(err)
@@ -59,7 +59,7 @@ func runBank(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	// With a key, the command can be sent again after any error.
+	// The idempotency key makes it safe to retry, so the second call below has no effect.
 	ctx = metadata.AppendToOutgoingContext(ctx, chief.IdempotencyKeyHeader, "d34f")
 	bank := cospb.NewChiefOfStateServiceClient(conn)
 	command := &cospb.ProcessCommandRequest{EntityId: "account-7", Command: pack(wrapperspb.String("5 -2"))}

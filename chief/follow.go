@@ -55,7 +55,7 @@ func (s *Service) follow(
 	f.source.OnNotice = func(n subscription.Notice) {
 		switch n.Kind { //nolint:exhaustive // the others change nothing
 		case subscription.NoticeBeyond: // New events up to the checkpoint would be missing.
-			cancel(status.Errorf(codes.OutOfRange, "%v. Events were lost, or this is another database: subscribe from the start", n.Err))
+			cancel(status.Errorf(codes.OutOfRange, "%v; events were lost or this is a different database: subscribe from the start", n.Err))
 		case subscription.NoticeCaughtUp:
 			f.isLive = true
 			f.leaveGate()
@@ -89,7 +89,7 @@ func (f *follower) open(ctx context.Context) (*subscription.Subscription, error)
 	f.isLive = false
 	sub, err := subscription.Open(opening, f.client, f.source)
 	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-		err = status.Errorf(codes.Unavailable, "EventStore did not reply within %v", f.cfg.Timeout)
+		err = status.Errorf(codes.Unavailable, "the event store did not respond within %v", f.cfg.Timeout)
 	}
 	return sub, err
 }
@@ -176,7 +176,7 @@ func (f *follower) nextRevision(ctx context.Context, sub *subscription.Subscript
 			continue // chief import stores such events in place of those that Chief of State had deleted
 		}
 		if _, all := sub.Checkpoint().Position(); all && err != nil {
-			err = fmt.Errorf("%w. To leave it out, subscribe from the checkpoint %q", err, sub.Checkpoint())
+			err = fmt.Errorf("%w; to skip this event, subscribe from checkpoint %q", err, sub.Checkpoint())
 		}
 		return e.revision(), err
 	}

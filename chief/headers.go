@@ -20,7 +20,7 @@ func headerNames(names []string) ([]string, error) {
 	for _, name := range names {
 		name = strings.TrimSpace(name)
 		if name == "" || !isPrintable(name) || strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
-			return nil, fmt.Errorf("the name of a header must have letters, digits, \"-\", \"_\" and \".\" only, got %q", name)
+			return nil, fmt.Errorf("a header name must contain only letters, digits, \"-\", \"_\" and \".\", got %q", name)
 		}
 		if !hasName(all, name) {
 			all = append(all, name)
@@ -77,7 +77,7 @@ func (s *Service) propagatedHeaders(received metadata.MD) (pairs []string, err e
 		}
 		for _, value := range received.Get(name) {
 			if !isBinary(name) && !isPrintable(value) {
-				return nil, status.Errorf(codes.InvalidArgument, "the header %s must have printable ASCII characters only", strings.ToLower(name))
+				return nil, status.Errorf(codes.InvalidArgument, "the header %s must contain only printable ASCII characters", strings.ToLower(name))
 			}
 			pairs = append(pairs, name, value)
 		}

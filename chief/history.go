@@ -16,8 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// History returns the revisions of an entity, oldest first. It begins at the revision from, or at the first one that is not
-// deleted. It has no elements if there are none.
+// History returns the revisions of an entity, oldest first, starting at revision from or at the first later one that
+// has not been deleted. The sequence is empty if there are none.
 func (s *Service) History(ctx context.Context, id string, from uint32) iter.Seq2[*chiefpb.Revision, error] {
 	return func(yield func(*chiefpb.Revision, error) bool) {
 		for stored, err := range s.client.ReadStream(ctx, s.stream(id), eventstore.At(max(int64(from)-1, 0)), eventstore.RawLinks(), eventstore.RequireLeader(true)) {
@@ -43,8 +43,8 @@ func (e entity) revision() *chiefpb.Revision {
 	return &chiefpb.Revision{Event: e.event, State: e.state, Meta: e.meta}
 }
 
-// At returns one revision of an entity. The error is eventstore.ErrEventNotFound or eventstore.ErrStreamNotFound if there is
-// none, or if it is deleted.
+// At returns one revision of an entity. If the revision does not exist or has been deleted, the error matches
+// [eventstore.ErrEventNotFound] or [eventstore.ErrStreamNotFound].
 func (s *Service) At(ctx context.Context, id string, revision uint32) (*chiefpb.Revision, error) {
 	if revision == 0 {
 		return nil, fmt.Errorf("%w: the first revision of %q is 1", eventstore.ErrEventNotFound, id)
@@ -60,15 +60,16 @@ func (s *Service) At(ctx context.Context, id string, revision uint32) (*chiefpb.
 	return e.revision(), nil
 }
 
-// AtTime returns the last revision whose date is not after t. Its errors are those of At. The dates come from the clocks of
-// the processes that stored the events. It reads few events, also from a long history.
+// AtTime returns the latest revision whose timestamp is not after t, with the same errors as [Service.At]. It uses
+// binary search, so it is fast even on a long history. Timestamps come from the clocks of the processes that stored the
+// events.
 func (s *Service) AtTime(ctx context.Context, id string, t time.Time) (*chiefpb.Revision, error) {
 	first, err := s.listRevisions(ctx, &chiefpb.ListRevisionsRequest{EntityId: id, Limit: 1})
 	if err != nil {
 		return nil, err
 	}
 	if len(first.GetRevisions()) == 0 || first.GetRevisions()[0].GetMeta().GetRevisionDate().AsTime().After(t) {
-		return nil, fmt.Errorf("%w: %q has no revision of %v or earlier", eventstore.ErrEventNotFound, id, t)
+		return nil, fmt.Errorf("%w: %q has no revision at or before %v", eventstore.ErrEventNotFound, id, t)
 	}
 	found := first.GetRevisions()[0]
 	held := claim{budget: &s.memory.states} // for the revision that it keeps during further reads
@@ -162,7 +163,7 @@ func (s *Service) listRevisions(ctx context.Context, r *chiefpb.ListRevisionsReq
 			return response, nil
 		}
 		if order, _ := page.Next.Compare(from); order <= 0 {
-			return nil, fmt.Errorf("%w: the page of %q at %v does not lead to a later one", eventstore.ErrProtocol, page.Stream, from)
+			return nil, fmt.Errorf("%w: reading %q at %v made no progress", eventstore.ErrProtocol, page.Stream, from)
 		}
 		if from = page.Next; len(page.Events) == 0 { // the events were deleted
 			count = longestPage

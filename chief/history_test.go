@@ -76,7 +76,7 @@ func TestTheStateAtATime(t *testing.T) {
 		})
 	}
 	_, err := at(first)
-	requireStatus(t, err, codes.NotFound, "has no revision of 2023")
+	requireStatus(t, err, codes.NotFound, "has no revision at or before 2023")
 	var events []eventstore.EventData
 	for i := range int64(count) {
 		data, err := proto.Marshal(&chiefpb.StoredEvent{
@@ -89,7 +89,7 @@ func TestTheStateAtATime(t *testing.T) {
 	_, err = es.Append(t.Context(), "bank-7", eventstore.NoStream, events)
 	require.NoError(t, err)
 	_, err = at(first - 1)
-	requireStatus(t, err, codes.NotFound, "has no revision of 2023")
+	requireStatus(t, err, codes.NotFound, "has no revision at or before 2023")
 	for second := range int64(10 * count) {
 		r, err := at(first + second)
 		require.NoError(t, err)

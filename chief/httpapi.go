@@ -24,20 +24,19 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// HTTPHandler returns the HTTP API of Chief of State, for clients without gRPC:
+// HTTPHandler returns a handler for the HTTP API of Chief of State, which serves clients that cannot use gRPC:
 //
 //	POST /v1/commands/{entityId}/process with the JSON {"command": "..."}
 //	GET  /v1/entities/{entityId}/state
 //
-// Both reply with {"state": "...", "meta": {...}}. A command or a state is the base64 text of an encoded
-// google.protobuf.Any. Headers have the same effect as with gRPC. If the name of a header ends with "-bin", its value
-// is base64 text.
+// Both respond with {"state": "...", "meta": {...}}. Commands and states are serialized google.protobuf.Any messages in
+// base64. Headers work as they do over gRPC, and the value of a header whose name ends in "-bin" is base64 too.
 //
-// An error is {"error": "...", "code": "...", "details": [...]}, with the name of the gRPC code, and the base64 text of
-// each detail. The HTTP status is the one that google.rpc.Code gives for the code, such as 404 for NOT_FOUND. The field
-// "reason" is ReasonNotStored or ReasonMaybeStored if the error has one of them.
+// An error response is {"error": "...", "code": "...", "details": [...]}, with the name of the gRPC code and each
+// detail in base64. Its HTTP status follows the mapping of google.rpc.Code, such as 404 for NOT_FOUND. If the error has
+// [ReasonNotStored] or [ReasonMaybeStored], that is in the "reason" field.
 //
-// Interceptors of a gRPC server do not see these requests. To check who sends them, wrap the handler.
+// These requests bypass gRPC interceptors, so wrap the handler to authenticate them.
 func (s *Service) HTTPHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var out result
@@ -127,7 +126,7 @@ func headersOf(r *http.Request) (metadata.MD, error) {
 			if isBinary(name) {
 				decoded, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "="))
 				if err != nil {
-					return nil, status.Errorf(codes.InvalidArgument, "the header %s must have base64 text: %v", name, err)
+					return nil, status.Errorf(codes.InvalidArgument, "the header %s must be base64-encoded: %v", name, err)
 				}
 				value = string(decoded)
 			}
@@ -144,7 +143,7 @@ const largestBody = 6 << 20
 func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.Any, error) {
 	// Browsers send this type to another site only if that site allows it.
 	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return nil, refuse(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the header Content-Type must be application/json, got %q", r.Header.Get("Content-Type"))
+		return nil, refuse(http.StatusUnsupportedMediaType, codes.InvalidArgument, "the Content-Type header must be application/json, got %q", r.Header.Get("Content-Type"))
 	}
 	connection := http.NewResponseController(w)
 	_ = connection.SetReadDeadline(time.Now().Add(s.cfg.Timeout)) // not every server supports it
@@ -162,10 +161,10 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 		_ = connection.SetReadDeadline(time.Time{}) // or the request would end then
 	}
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return nil, refuse(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the body of the request has more than %d bytes", largestBody)
+		return nil, refuse(http.StatusRequestEntityTooLarge, codes.ResourceExhausted, "the request body exceeds the limit of %d bytes", largestBody)
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return nil, refuse(http.StatusRequestTimeout, codes.DeadlineExceeded, "the body of the request did not arrive within %v", s.cfg.Timeout)
+		return nil, refuse(http.StatusRequestTimeout, codes.DeadlineExceeded, "the request body did not arrive within %v", s.cfg.Timeout)
 	}
 	var in struct {
 		Command jsonAny `json:"command"`
@@ -174,7 +173,7 @@ func (s *Service) readCommand(w http.ResponseWriter, r *http.Request) (*anypb.An
 		err = json.Unmarshal(asUTF8(body), &in)
 	}
 	if err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, `the body must be JSON like {"command": "CgFh"}, with the base64 text of an encoded google.protobuf.Any: %v`, err)
+		return nil, status.Errorf(codes.InvalidArgument, `the body must be JSON like {"command": "CgFh"}, with a serialized google.protobuf.Any in base64: %v`, err)
 	}
 	return in.Command.Any, nil
 }
@@ -213,9 +212,11 @@ var httpStatus = map[codes.Code]int{
 
 // refusedRequest is an error with an HTTP status that no gRPC code has, such as 415.
 type refusedRequest struct {
-	error
+	err    error
 	status int
 }
+
+func (r refusedRequest) Error() string { return r.err.Error() }
 
 func refuse(number int, c codes.Code, format string, args ...any) error {
 	return refusedRequest{status.Errorf(c, format, args...), number}
@@ -224,7 +225,7 @@ func refuse(number int, c codes.Code, format string, args ...any) error {
 func replyError(w http.ResponseWriter, err error) {
 	var refused refusedRequest
 	if errors.As(err, &refused) {
-		err = refused.error
+		err = refused.err
 	}
 	failed := status.Convert(statusError(err))
 	out := struct {
@@ -241,7 +242,7 @@ func replyError(w http.ResponseWriter, err error) {
 	}
 	body, err := json.Marshal(out)
 	if err != nil {
-		body = []byte(`{"error":"the details of the error cannot be encoded","code":"INTERNAL"}`)
+		body = []byte(`{"error":"cannot encode the error details","code":"INTERNAL"}`)
 	}
 	reply(w, cmp.Or(refused.status, httpStatus[failed.Code()], http.StatusInternalServerError), body)
 }

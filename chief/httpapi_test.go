@@ -216,13 +216,13 @@ func TestHTTPRequestsThatAreNotValid(t *testing.T) {
 		"no body":           {"POST", commands, "", 400, "INVALID_ARGUMENT", "the body must be JSON like"},
 		"no JSON":           {"POST", commands, "command=1", 400, "INVALID_ARGUMENT", "the body must be JSON like"},
 		"a list":            {"POST", commands, "[]", 400, "INVALID_ARGUMENT", "the body must be JSON like"},
-		"an object":         {"POST", commands, `{"command":{"@type":"x"}}`, 400, "INVALID_ARGUMENT", "base64 text of an encoded google.protobuf.Any"},
+		"an object":         {"POST", commands, `{"command":{"@type":"x"}}`, 400, "INVALID_ARGUMENT", "a serialized google.protobuf.Any in base64"},
 		"no base64":         {"POST", commands, `{"command":"?"}`, 400, "INVALID_ARGUMENT", "base64"},
 		"no message":        {"POST", commands, `{"command":"AAAA"}`, 400, "INVALID_ARGUMENT", "the body must be JSON like"},
 		"no command":        {"POST", commands, `{}`, 400, "INVALID_ARGUMENT", "no command sent"},
 		"null":              {"POST", commands, `{"command":null}`, 400, "INVALID_ARGUMENT", "no command sent"},
 		"an empty command":  {"POST", commands, `{"command":""}`, 400, "INVALID_ARGUMENT", "no command sent"},
-		"too large":         {"POST", commands, strings.Repeat(" ", 6<<20) + "{}", 413, "RESOURCE_EXHAUSTED", "more than 6291456 bytes"},
+		"too large":         {"POST", commands, strings.Repeat(" ", 6<<20) + "{}", 413, "RESOURCE_EXHAUSTED", "exceeds the limit of 6291456 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := call(test.method, test.path, test.body)
@@ -257,7 +257,7 @@ func TestABodyThatDoesNotArrive(t *testing.T) {
 	reply, err := io.ReadAll(conn)
 	require.NoError(t, err)
 	require.Contains(t, string(reply), "HTTP/1.1 408 ")
-	require.Contains(t, string(reply), "the body of the request did not arrive within 50ms")
+	require.Contains(t, string(reply), "the request body did not arrive within 50ms")
 }
 
 // The writer works until the time of the request is over, or until the client has gone.

@@ -28,7 +28,7 @@ type httpHandler struct {
 func newHTTPHandler(baseURL, path string, client *http.Client) (httpHandler, error) {
 	base, err := url.Parse(baseURL)
 	if err != nil || (base.Scheme != "http" && base.Scheme != "https") || base.Host == "" {
-		return httpHandler{}, fmt.Errorf("%w: chief: the URL of a handler must begin with http:// or https:// and have a host", eventstore.ErrArgument)
+		return httpHandler{}, fmt.Errorf("%w: chief: a handler URL must begin with http:// or https:// and have a host", eventstore.ErrArgument)
 	}
 	if client == nil {
 		client = http.DefaultClient

@@ -14,13 +14,19 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// HTTPReader returns a function that calls an HTTP read handler for Chief of State. Package readside uses it. It sends POST
-// requests with JSON to /v1/readside/handle below the base URL. A nil client is http.DefaultClient.
+// HTTPReader returns a function that calls a Chief of State read handler over HTTP, for use as a readside.Handler. It
+// posts JSON to /v1/readside/handle under baseURL. If client is nil, [http.DefaultClient] is used.
 //
-// The handler has handled the event if it replies with 200 and {"successful": true}. The value may also be "true" or 1. It
-// has refused the event if it replies with 200 and {"successful": false} or {}, with 409, 412 or 422, or with 400 or 500 and a
-// text of its own. A text is not its own if it has the name of the code, such as "Internal Server Error". HTML is never a
-// refusal. Each other reply can be that of a proxy. Its error has the gRPC code UNAVAILABLE, so that no readside.Policy applies.
+// The handler confirms an event by responding with 200 and {"successful": true}, where the value can also be "true" or
+// 1. It rejects the event with one of these responses:
+//
+//   - 200 with {"successful": false} or {}
+//   - 409, 412 or 422
+//   - 400 or 500 with a specific message, meaning one that does not contain the status text, such as "Internal Server
+//     Error"
+//
+// An HTML response is never a rejection. Any other response could have come from a proxy, so it is reported with the
+// gRPC code UNAVAILABLE, to which no readside.Policy applies.
 func HTTPReader(baseURL string, client *http.Client) (func(context.Context, *chiefpb.HandleReadSideRequest) error, error) {
 	h, err := newHTTPHandler(baseURL, "v1/readside", client)
 	return func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
@@ -62,11 +68,11 @@ func readResult(r *httpReply) error {
 	case r.StatusCode == http.StatusOK && ok && successful:
 		return nil
 	case r.StatusCode == http.StatusOK && ok:
-		return errors.New("the read handler has replied successful=false")
+		return errors.New("the read handler returned successful=false")
 	case isReadRefusal(r):
 		return refusal(r)
 	default:
-		return status.Errorf(codes.Unavailable, "the reply %s neither confirms nor refuses the event: %s", r.Status, excerpt(r.body))
+		return status.Errorf(codes.Unavailable, "the reply %s neither confirms nor rejects the event: %s", r.Status, excerpt(r.body))
 	}
 }
 

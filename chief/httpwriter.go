@@ -9,13 +9,21 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// HTTPWriter returns a Writer that calls an HTTP write handler for Chief of State. It sends POST requests with JSON to
-// /v1/writeside/handleCommand and /v1/writeside/handleEvent below the base URL, such as http://127.0.0.1:8080. A nil client
-// is http.DefaultClient.
+// HTTPWriter returns a [Writer] that calls a Chief of State write handler over HTTP. It posts JSON to
+// /v1/writeside/handleCommand and /v1/writeside/handleEvent under baseURL, such as http://127.0.0.1:8080. If client is
+// nil, [http.DefaultClient] is used.
 //
-// To refuse a command, the handler replies with one of these codes, and the client gets the gRPC code with the text of the
-// body. 400 is INVALID_ARGUMENT, 403 PERMISSION_DENIED, 409 ABORTED, 412 FAILED_PRECONDITION, 429 RESOURCE_EXHAUSTED and 503
-// UNAVAILABLE. All others except 200 are INTERNAL.
+// To reject a command, the handler responds with one of these statuses and a message in the body. The client receives
+// the message with the corresponding gRPC code:
+//
+//	400  INVALID_ARGUMENT
+//	403  PERMISSION_DENIED
+//	409  ABORTED
+//	412  FAILED_PRECONDITION
+//	429  RESOURCE_EXHAUSTED
+//	503  UNAVAILABLE
+//
+// Any other status except 200 is reported as INTERNAL, and so is one of these with an empty body.
 func HTTPWriter(baseURL string, client *http.Client) (Writer, error) {
 	h, err := newHTTPHandler(baseURL, "v1/writeside", client)
 	return &httpWriter{h}, err

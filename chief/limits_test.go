@@ -57,10 +57,10 @@ func TestOnlyWhatClientsCanReceiveIsStored(t *testing.T) {
 	stream, err := n.Subscribe(t.Context(), &cospb.SubscribeRequest{EntityId: id, SubscriptionId: subscription}, grpc.MaxCallRecvMsgSize(4<<20))
 	begun(t, stream, err)
 
-	requireStatus(t, n.resize(t.Context(), id, 3<<20+1, 0), codes.ResourceExhausted, "the new state has 3145729 bytes, and the limit is 3145728")
-	requireStatus(t, n.resize(t.Context(), id, 3<<20, 1000<<10), codes.ResourceExhausted, "an event, its state and their metadata have")
+	requireStatus(t, n.resize(t.Context(), id, 3<<20+1, 0), codes.ResourceExhausted, "the new state is 3145729 bytes, which exceeds the limit of 3145728")
+	requireStatus(t, n.resize(t.Context(), id, 3<<20, 1000<<10), codes.ResourceExhausted, "an event with its state and metadata is")
 	long := metadata.AppendToOutgoingContext(t.Context(), "x-long", strings.Repeat("x", 2000))
-	requireStatus(t, n.resize(long, id, 3<<20, 1000<<10-1100), codes.ResourceExhausted, "an event, its state and their metadata have")
+	requireStatus(t, n.resize(long, id, 3<<20, 1000<<10-1100), codes.ResourceExhausted, "an event with its state and metadata is")
 	require.Empty(t, storedEvents(t, es, "bank-"+id))
 
 	require.NoError(t, n.resize(t.Context(), id, 3<<20, 1000<<10-1100))
@@ -74,11 +74,11 @@ func TestAStateAboveTheLimitCanShrink(t *testing.T) {
 	n := start(t, es, chief.Config{Writer: sizes{}, MaxStateBytes: 100})
 	_, err := n.state("7")
 	require.NoError(t, err)
-	requireStatus(t, n.resize(t.Context(), "7", 1100<<10+1, 0), codes.ResourceExhausted, "the limit is 100")
+	requireStatus(t, n.resize(t.Context(), "7", 1100<<10+1, 0), codes.ResourceExhausted, "the limit of 100")
 	for _, size := range []int{1100 << 10, 1050 << 10, 200, 50, 100} {
 		require.NoError(t, n.resize(t.Context(), "7", size, 0))
 	}
-	requireStatus(t, n.resize(t.Context(), "7", 101, 0), codes.ResourceExhausted, "the limit is 100")
+	requireStatus(t, n.resize(t.Context(), "7", 101, 0), codes.ResourceExhausted, "the limit of 100")
 }
 
 // held is a chief.Writer that reports each command of the entity "held", and handles it when release is closed.
@@ -110,7 +110,7 @@ func TestWaitingCommandsHaveALimitInBytes(t *testing.T) {
 	_, stateErr := n.state("7")
 	close(w.release)
 	require.NoError(t, <-first)
-	requireStatus(t, err, codes.ResourceExhausted, "the waiting commands have")
+	requireStatus(t, err, codes.ResourceExhausted, "the waiting commands are using")
 	require.Equal(t, []any{http.StatusTooManyRequests, chief.ReasonNotStored}, []any{r.status, r.Reason})
 	requireStatus(t, stateErr, codes.NotFound, "no state")
 
@@ -165,7 +165,7 @@ func TestStatesAndSubscribersHaveALimitInBytes(t *testing.T) {
 	r := serveHTTP(t, n)(http.MethodGet, "/v1/entities/held/state", "")
 	close(w.release)
 	require.NoError(t, <-first)
-	requireStatus(t, large, codes.ResourceExhausted, "the states of other requests have")
+	requireStatus(t, large, codes.ResourceExhausted, "the states of other requests are using")
 	require.NoError(t, small)
 	require.Equal(t, http.StatusTooManyRequests, r.status)
 	require.Len(t, storedEvents(t, es, "bank-7"), 1)
@@ -176,7 +176,7 @@ func TestStatesAndSubscribersHaveALimitInBytes(t *testing.T) {
 		return err
 	}
 	require.NoError(t, receive("held", 2))
-	requireStatus(t, receive("held", 2), codes.ResourceExhausted, "the events for other subscribers have")
+	requireStatus(t, receive("held", 2), codes.ResourceExhausted, "the events for other subscribers are using")
 	require.NoError(t, receive("7", 1), "small events are always sent")
 }
 

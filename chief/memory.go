@@ -107,7 +107,7 @@ func (c *claim) add(bytes int) error {
 	c.bytes += int64(bytes)
 	if others := b.used.Add(int64(bytes)) - c.bytes; others >= b.limit && c.bytes > b.free {
 		return failure(codes.ResourceExhausted, ReasonNotStored,
-			fmt.Sprintf("the %s have %d bytes, and the limit is %d: try again later", b.what, others, b.limit))
+			fmt.Sprintf("the %s are using %d bytes, and the limit is %d: retry later", b.what, others, b.limit))
 	}
 	return nil
 }
@@ -131,9 +131,10 @@ func (g gate) enter(ctx context.Context) error {
 
 func (g gate) leave() { <-g }
 
-// ServerOptions returns options for the gRPC server of the service. gRPC receives a whole request before the service can
-// count or refuse it. With these options the server receives only 8 requests at a time, and 64 KiB of each other one.
-// They apply to all services of the server, except for health checks and for methods in which the client sends a stream.
+// ServerOptions returns options for [grpc.NewServer] that bound the memory used by incoming requests. They are needed
+// because gRPC receives a request in full before the service can count or reject it. With these options, the server
+// receives only 8 requests at a time, and buffers 64 KiB of each of the others. This applies to every service on the
+// server, except for health checks and client-streaming methods.
 func (s *Service) ServerOptions() []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.StatsHandler(arrivals{make(gate, mostArrivals), s.cfg.Timeout}),

@@ -166,7 +166,7 @@ func TestTooManyCommandsOfAnEntity(t *testing.T) {
 	}
 	<-entered
 	err := <-results
-	requireStatus(t, err, codes.ResourceExhausted, "2 commands of the entity wait already")
+	requireStatus(t, err, codes.ResourceExhausted, "2 commands are already waiting for this entity")
 	requireReason(t, err, chief.ReasonNotStored)
 	n.ok("other", "1")
 	leave <- struct{}{}

@@ -19,12 +19,13 @@ import (
 
 // Optional headers of ProcessCommand.
 const (
-	// IdempotencyKeyHeader has a text that the client chooses for one command of an entity. If the command is sent again with
-	// the same key, to any process, it is not handled again, and the client gets the result of the first time. See
-	// Config.KeyWindow for the limit. A command that failed or had no events changed nothing, and is handled again.
+	// IdempotencyKeyHeader carries a client-chosen string that identifies one command for an entity. If the command is
+	// retried with the same key, through any process, it is not handled again and the client receives the original
+	// result. Config.KeyWindow sets how long keys are remembered. A command that failed or produced no events stores no
+	// key, so its retry is handled normally.
 	IdempotencyKeyHeader = "chief-idempotency-key"
-	// ExpectedRevisionHeader has the revision that the entity must have, in decimal digits. It is 0 for an entity without a
-	// state. If the entity has another one, the command fails with ABORTED.
+	// ExpectedRevisionHeader carries the revision that the entity must have, as a decimal number, or 0 for an entity
+	// without a state. If the revision differs, the command fails with ABORTED.
 	ExpectedRevisionHeader = "chief-expected-revision"
 )
 
@@ -42,7 +43,7 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 	switch keys := received(ctx, IdempotencyKeyHeader); {
 	case len(keys) == 0:
 	case len(keys) > 1 || keys[0] == "" || len(keys[0]) > longestKey:
-		return c, status.Errorf(codes.InvalidArgument, "%s must have one value with 1 to %d bytes", IdempotencyKeyHeader, longestKey)
+		return c, status.Errorf(codes.InvalidArgument, "%s must be a single value of 1 to %d bytes", IdempotencyKeyHeader, longestKey)
 	case !utf8.ValidString(keys[0]):
 		return c, status.Errorf(codes.InvalidArgument, "%s must be UTF-8, got %q", IdempotencyKeyHeader, keys[0])
 	default:
@@ -51,7 +52,7 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 	if revisions := received(ctx, ExpectedRevisionHeader); len(revisions) > 0 {
 		n, err := strconv.ParseUint(revisions[0], 10, 32)
 		if len(revisions) > 1 || err != nil {
-			return c, status.Errorf(codes.InvalidArgument, "%s must have one value, a revision number, got %q", ExpectedRevisionHeader, revisions)
+			return c, status.Errorf(codes.InvalidArgument, "%s must be a single revision number, got %q", ExpectedRevisionHeader, revisions)
 		}
 		c.revision = int64(n)
 	}
@@ -61,7 +62,7 @@ func conditionsOf(ctx context.Context) (conditions, error) {
 // check returns an error if the entity does not have the expected revision.
 func (c conditions) check(e entity) error {
 	if now := int64(e.meta.GetRevisionNumber()); c.revision >= 0 && c.revision != now {
-		return failure(codes.Aborted, ReasonNotStored, fmt.Sprintf("the entity has the revision %d, and the command expects %d", now, c.revision))
+		return failure(codes.Aborted, ReasonNotStored, fmt.Sprintf("the entity is at revision %d, but the command expects %d", now, c.revision))
 	}
 	return nil
 }
@@ -79,7 +80,7 @@ func (s *Service) resultOf(ctx context.Context, key string, e entity) (entity, b
 		id := e.meta.GetEntityId()
 		stored, err := s.readRevision(ctx, id, revision)
 		if errors.Is(err, eventstore.ErrEventNotFound) || errors.Is(err, eventstore.ErrStreamNotFound) {
-			return e, false, status.Errorf(codes.AlreadyExists, "the command was processed before. Its result, revision %d, is deleted", revision)
+			return e, false, status.Errorf(codes.AlreadyExists, "the command was already processed, but its result, revision %d, has been deleted", revision)
 		}
 		if err != nil {
 			return e, false, err

@@ -57,7 +57,7 @@ func TestACommandThatIsSentAgain(t *testing.T) {
 
 	require.NoError(t, es.TruncateBefore(t.Context(), "bank-7", 6))
 	_, err := n.process(with(t, chief.IdempotencyKeyHeader, "a"), "7", "10")
-	requireStatus(t, err, codes.AlreadyExists, "revision 6, is deleted")
+	requireStatus(t, err, codes.AlreadyExists, "revision 6, has been deleted")
 }
 
 // Two processes get the same command at the same time.
@@ -81,7 +81,7 @@ func TestExpectedRevision(t *testing.T) {
 	n := start(t, run(t).Client(t), chief.Config{})
 	for i := range 3 {
 		_, err := n.process(with(t, chief.ExpectedRevisionHeader, i+1), "7", "1")
-		requireStatus(t, err, codes.Aborted, fmt.Sprintf("the entity has the revision %d, and the command expects %d", i, i+1))
+		requireStatus(t, err, codes.Aborted, fmt.Sprintf("the entity is at revision %d, but the command expects %d", i, i+1))
 		requireReason(t, err, chief.ReasonNotStored)
 		ctx := with(t, chief.ExpectedRevisionHeader, i, chief.IdempotencyKeyHeader, i)
 		for range 2 { // a repeated command expects the revision before the first time

@@ -23,63 +23,68 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// Config has the settings of a Service. Service and Writer are required.
+// Config configures a [Service]. The Service and Writer fields are required.
 type Config struct {
-	// Service is the first part of the names of all streams. It must not contain "-", so that the projection $by_category of
-	// the server can find them.
+	// Service is the prefix of all stream names. It must not contain "-", so that the server's $by_category projection
+	// puts the streams in one category.
 	Service string
-	// Writer decides what commands do.
+	// Writer implements the business rules.
 	Writer Writer
-	// Timeout is how long a request may take, with all calls of the writer. It also counts the time that a command waits for
-	// earlier ones of the same entity. Default: 5 s.
+	// Timeout limits the duration of a request, including all calls to the writer and the time that a command waits
+	// behind earlier commands for the same entity. Default: 5 s.
 	Timeout time.Duration
 
-	// MaxWaiting is how many commands of one entity may wait for an earlier one in this process. Further ones fail at once
-	// with RESOURCE_EXHAUSTED. Default: 1000.
+	// MaxWaiting is the maximum number of commands that can be queued for one entity in this process. Further commands
+	// fail immediately with RESOURCE_EXHAUSTED. Default: 1000.
 	MaxWaiting int
-	// MaxWaitingBytes limits the commands of all entities, from their arrival until their reply. While they have so many
-	// bytes, further ones fail at once with RESOURCE_EXHAUSTED. A command counts with its headers and 8 KiB more. See also
-	// Service.ServerOptions. Default: 32 MiB.
+	// MaxWaitingBytes limits the total size of the commands that have been received and not yet answered, across all
+	// entities. Each command counts with its headers plus 8 KiB. While the limit is reached, further commands fail
+	// immediately with RESOURCE_EXHAUSTED. See also [Service.ServerOptions]. Default: 32 MiB.
 	//
-	// The states that requests work on have a limit of the same size, but of at least 32 MiB. So do the last revisions of all
-	// gRPC subscriptions.
+	// The same value, but at least 32 MiB, separately limits the states that requests are working on, and the latest
+	// revisions of all gRPC subscriptions.
 	MaxWaitingBytes int
-	// MaxStateBytes is how many bytes a state may have. Together with its event and their metadata, it may have 1000 KiB
-	// more. Otherwise the command fails with RESOURCE_EXHAUSTED. A larger state that is already stored can change, but not
-	// grow. Default: 3 MiB, so that the messages fit into the 4 MiB that gRPC programs accept by default.
+	// MaxStateBytes is the maximum size of a state. Together with its event and their metadata, a state can be 1000 KiB
+	// larger. A command that exceeds either limit fails with RESOURCE_EXHAUSTED. A stored state that is already too
+	// large can change but not grow. Default: 3 MiB, so that messages fit into gRPC's default limit of 4 MiB.
 	MaxStateBytes int
-	// KeyWindow is for how many events an entity remembers the idempotency key of a command, see IdempotencyKeyHeader. Each
-	// event needs about 10 bytes for each key that is remembered. Choose more for an entity that gets hundreds of commands
-	// while a client waits before it repeats one. Default: 100.
+	// KeyWindow is the number of events for which an entity remembers a command's idempotency key (see
+	// [IdempotencyKeyHeader]), at most 10000. Each remembered key adds about 10 bytes to an event. Raise it if an
+	// entity can receive hundreds of commands before a client retries. Default: 100.
 	KeyWindow int
 
-	// KeepEvents is how many events of an entity are kept, counted from the last one. The state does not need the others, but
-	// they are missing in the history, and a command that is sent again gets ALREADY_EXISTS if its events are gone. The limit
-	// is written to the metadata of the stream when the entity gets its first event, and can be changed there later by setting
-	// MaxCount. The next scavenge of the server frees the space. Default: all.
+	// KeepEvents enables compaction, which keeps only this many of each entity's most recent events. The state does not
+	// depend on older events, but they disappear from the history, and a retried command fails with ALREADY_EXISTS if
+	// its events have been removed. The limit is written to the stream's metadata with the entity's first event, and
+	// you can change it there later by setting MaxCount. The server's next scavenge reclaims the disk space. Default:
+	// keep all events.
 	//
-	// No event is removed that a read side of package readside has not handled or has skipped. This holds for each read side that
-	// has ever run, in any process, until ReadSides.Forget. If there are read sides, the limit is in the key chiefKeepEvents
-	// instead of $maxCount, the service truncates the streams every 5 s, and the client needs the permission to read $all.
+	// An event is never removed while a read side of package readside has skipped it or not yet handled it. That
+	// includes every read side that has ever run, in any process, until ReadSides.Forget removes it. If there are read
+	// sides, the limit is stored in the metadata key chiefKeepEvents instead of $maxCount, the service itself truncates
+	// the streams every 5 s, and the client needs permission to read $all.
 	KeepEvents int64
-	// CompactExisting applies KeepEvents to each entity without a limit of its own, also to those that were created without
-	// KeepEvents. The service then writes no limit for a new entity, so a change of KeepEvents applies to all of them.
+	// CompactExisting applies KeepEvents to every entity that has no limit of its own, including those that were
+	// created without KeepEvents. The service then writes no limit for new entities, so a later change of KeepEvents
+	// affects all of them.
 	CompactExisting bool
 
-	// PropagatedHeaders are the names of request headers that the writer gets with each command. RemoteWriter sends them as
-	// headers. The writer always gets traceparent, tracestate and baggage, also with events.
+	// PropagatedHeaders names the request headers that are forwarded to the writer with each command. [RemoteWriter]
+	// sends them as gRPC headers. The trace headers traceparent, tracestate and baggage are always forwarded, with
+	// events too.
 	PropagatedHeaders []string
-	// PersistedHeaders are the names of request headers that are stored with the events of the command. Everybody who gets
-	// the metadata of the event can see them. They match in upper and lower case, and are stored as they are written here.
+	// PersistedHeaders names the request headers that are stored with a command's events, where anyone who receives the
+	// event's metadata can see them. They are matched case-insensitively and stored as spelled here.
 	PersistedHeaders []string
 
-	// Subscriptions lets gRPC clients follow the events of all entities, with the methods of Chief of State or with the
-	// SubscriptionService of package chiefpb. Default: they get UNIMPLEMENTED, as in Chief of State. Service.Subscribe and
-	// Service.SubscribeAll always work.
+	// Subscriptions lets gRPC clients follow the events of all entities, through either the methods of Chief of State
+	// or the SubscriptionService of package chiefpb. By default these calls fail with UNIMPLEMENTED, as in Chief of
+	// State. [Service.Subscribe] and [Service.SubscribeAll] work regardless.
 	Subscriptions bool
 
-	// CheckTypes allows only the events in EventTypes and the states in StateTypes. These are full names of messages, such as
-	// "bank.v1.AccountOpened". An empty list allows none. Default: all types are allowed.
+	// CheckTypes restricts events to the types in EventTypes, and states to those in StateTypes. Both list fully
+	// qualified message names, such as "bank.v1.AccountOpened", and an empty list allows nothing. By default all types
+	// are allowed.
 	CheckTypes             bool
 	EventTypes, StateTypes []string
 }
@@ -104,8 +109,8 @@ type Service struct {
 	subscriptions map[string]map[*context.CancelCauseFunc]bool // by their ids. Each function ends one
 }
 
-// New returns a service that stores its events with the client. It sends no request, but starts compaction if
-// Config.KeepEvents is set. The caller closes the service, and then the client.
+// New returns a service that stores its events through client. It makes no request itself, but starts compaction in the
+// background if Config.KeepEvents is set. Close the service before you close the client.
 func New(client *eventstore.Client, cfg Config) (*Service, error) {
 	invalid := func(format string, args ...any) (*Service, error) {
 		return nil, fmt.Errorf("%w: chief: %s", eventstore.ErrArgument, fmt.Sprintf(format, args...))
@@ -155,7 +160,7 @@ func New(client *eventstore.Client, cfg Config) (*Service, error) {
 		engine: &engine.Engine[struct{}]{
 			Streams: engine.NewStreams(engine.OnServer(client)), Alone: true, MaxWaiting: cfg.MaxWaiting,
 			Full: func(waiting int) error {
-				return failure(codes.ResourceExhausted, ReasonNotStored, fmt.Sprintf("%d commands of the entity wait already, which is the limit", waiting))
+				return failure(codes.ResourceExhausted, ReasonNotStored, fmt.Sprintf("%d commands are already waiting for this entity, which is the limit", waiting))
 			},
 		},
 	}
@@ -186,8 +191,8 @@ func typeSet(names []string) map[protoreflect.FullName]bool {
 
 var errClosed = failure(codes.Unavailable, ReasonNotStored, "the service is closed")
 
-// Close waits for the requests in progress, which takes at most Config.Timeout. New requests fail with UNAVAILABLE. So
-// do subscriptions, for which Close does not wait, because a client can be slow.
+// Close waits for the requests in progress to finish, which takes at most Config.Timeout. New requests and active
+// subscriptions fail with UNAVAILABLE. Close does not wait for subscriptions to end, because their clients can be slow.
 func (s *Service) Close() error {
 	s.mu.Lock()
 	s.closed = true
@@ -207,12 +212,13 @@ func (s *Service) Close() error {
 
 const serviceName = "chief_of_state.v1.ChiefOfStateService"
 
-// Register adds the ChiefOfStateService to a gRPC server, and the HistoryService of package chiefpb. With
-// Config.Subscriptions it also adds the SubscriptionService.
+// Register registers the ChiefOfStateService and the HistoryService of package chiefpb with a gRPC server, as well as
+// the SubscriptionService if Config.Subscriptions is set.
 //
-// It also adds the health service and reflection of gRPC, unless the server has them. If you have your own ones, register
-// them first: gRPC ends the program when a service is registered twice. This health service says SERVING until Close. The
-// reflection lets tools such as grpcurl call the services, also in a program without generated code of chief_of_state.v1.
+// It also registers gRPC health checking and reflection unless the server already has them. If you provide your own,
+// register them first, because gRPC exits the program when a service is registered twice. The health service reports
+// SERVING until [Service.Close] is called. Reflection lets tools such as grpcurl call the services, even if the program
+// does not link generated code for chief_of_state.v1.
 func (s *Service) Register(server grpc.ServiceRegistrar) {
 	original := &grpc.ServiceDesc{
 		ServiceName: serviceName,

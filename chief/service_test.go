@@ -252,7 +252,7 @@ func TestResultsOfTheWriterThatFailTheCommand(t *testing.T) {
 		"no type is allowed":           {writer{events: []*anypb.Any{one}, state: one}, []string{}, codes.InvalidArgument, "invalid event: " + number},
 		"a text that is not UTF-8":     {writer{events: []*anypb.Any{{TypeUrl: "\xff"}}, state: one}, nil, codes.Internal, "UTF-8"},
 		"an event that is too large":   {writer{events: []*anypb.Any{large}, state: large}, nil, codes.ResourceExhausted, "too large"},
-		"events that are too large":    {writer{events: []*anypb.Any{one, one, one, one, one, one, one, one}, state: large}, nil, codes.ResourceExhausted, "have more than"},
+		"events that are too large":    {writer{events: []*anypb.Any{one, one, one, one, one, one, one, one}, state: large}, nil, codes.ResourceExhausted, "their states exceed the limit of"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := chief.Config{Writer: test.writer, MaxStateBytes: 20 << 20, CheckTypes: test.types != nil, EventTypes: test.types, StateTypes: test.types}

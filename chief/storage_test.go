@@ -36,8 +36,8 @@ func TestEventsThatTheServiceCannotRead(t *testing.T) {
 		event eventstore.EventData
 		text  string
 	}{
-		"newer": {eventstore.EventData{Type: "t", Data: newer}, "decode t 0@bank-newer: the event has the format 2"},
-		"empty": {eventstore.EventData{Type: "t"}, "the format 0"},
+		"newer": {eventstore.EventData{Type: "t", Data: newer}, "decode t 0@bank-newer: the event has format version 2"},
+		"empty": {eventstore.EventData{Type: "t"}, "format version 0"},
 		"json":  {eventstore.EventData{Type: "t", Data: []byte("{}")}, "decode t 0@bank-json"},
 		"link":  {eventstore.EventData{Type: "$>", Data: []byte("0@bank-empty")}, "decode $> 0@bank-link"},
 	} {
@@ -158,7 +158,7 @@ func TestKeepEvents(t *testing.T) {
 		return eventstoretest.Pass
 	})()
 	_, err = start(t, srv.Client(t, eventstore.WithMaxAttempts(1)), chief.Config{KeepEvents: 3}).process(t.Context(), "9", "1")
-	requireStatus(t, err, codes.Unavailable, "limit the events of the entity")
+	requireStatus(t, err, codes.Unavailable, "set the entity's event limit")
 	requireReason(t, err, chief.ReasonNotStored)
 	require.Empty(t, storedEvents(t, es, "bank-9"))
 }
@@ -203,7 +203,7 @@ func TestACommandWithAnUnknownResult(t *testing.T) {
 				n.ok("7", "1")
 				remove := srv.Intercept(loseOutcome)
 				_, err := n.process(t.Context(), "7", "5")
-				requireStatus(t, err, test.code, "the events of the command may have been stored")
+				requireStatus(t, err, test.code, "the command's events may have been stored")
 				requireReason(t, err, chief.ReasonMaybeStored)
 				remove()
 				require.Eventually(t, func() bool {

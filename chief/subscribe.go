@@ -14,11 +14,11 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// Subscribe returns the revisions of an entity like History, and then waits for new ones. It has no end, except with an
-// error: that of ctx, or the gRPC code UNAVAILABLE after Close. The entity need not exist yet. If the connection to
-// EventStore is lost, the sequence continues after the last revision as soon as there is a new connection.
+// Subscribe returns the revisions of an entity like [Service.History], and then waits for new ones. The entity does not
+// have to exist yet. To receive only new revisions, set from to the current revision plus 1.
 //
-// For new revisions only, let from be the revision of the present state plus 1.
+// If the connection to the event store is lost, the sequence resumes after the reconnect without missing a revision. It
+// only ever ends with an error, such as that of ctx, or UNAVAILABLE after [Service.Close].
 func (s *Service) Subscribe(ctx context.Context, id string, from uint32) iter.Seq2[*chiefpb.Revision, error] {
 	return func(yield func(*chiefpb.Revision, error) bool) {
 		err := s.subscribe(ctx, subscriber{}, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, func(r *chiefpb.SubscribeResponse) error {
@@ -36,12 +36,12 @@ func (s *Service) Subscribe(ctx context.Context, id string, from uint32) iter.Se
 // errLeft ends a subscription when the caller has left its loop.
 var errLeft = errors.New("the caller has left the loop")
 
-// SubscribeAll returns the revisions of all entities, in the order in which they were stored, and then waits for new
-// ones. Each comes with a checkpoint. To continue after it, pass this text to a later call. The first call can have
-// "start", or "end" for new revisions only. Otherwise SubscribeAll is like Subscribe.
+// SubscribeAll is like [Service.Subscribe], but returns the revisions of all entities in the order in which they were
+// stored. Each comes with a checkpoint that you can pass to a later call to resume after it. In the first call, pass
+// "start", or "end" to receive only new revisions.
 //
-// It follows the stream $all, which the user of the client must have the right to read. By default only administrators
-// have it. Events that were deleted may come too, until a scavenge has removed them.
+// SubscribeAll follows $all, so the client's user needs permission to read it, which only administrators have by
+// default. Deleted events may still be delivered until a scavenge removes them.
 func (s *Service) SubscribeAll(ctx context.Context, checkpoint string) iter.Seq2[*chiefpb.SubscribeAllResponse, error] {
 	return func(yield func(*chiefpb.SubscribeAllResponse, error) bool) {
 		err := s.subscribeAll(ctx, subscriber{}, &chiefpb.SubscribeAllRequest{Checkpoint: checkpoint}, func(r *chiefpb.SubscribeAllResponse) error {
@@ -85,7 +85,7 @@ func (s *Service) subscribeAll(ctx context.Context, who subscriber, r *chiefpb.S
 	if r.GetCheckpoint() != "" {
 		err := from.UnmarshalText([]byte(r.GetCheckpoint()))
 		if _, isNumber := from.Number(); err != nil || isNumber {
-			return status.Errorf(codes.InvalidArgument, `the checkpoint must be "start", "end" or that of a response, got %q`, r.GetCheckpoint())
+			return status.Errorf(codes.InvalidArgument, `the checkpoint must be "start", "end" or a checkpoint from a response, got %q`, r.GetCheckpoint())
 		}
 	}
 	cfg := subscription.Config{Stream: eventstore.AllStreams, From: from, Where: eventstore.StreamPrefix(s.stream(""))}

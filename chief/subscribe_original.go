@@ -18,7 +18,7 @@ import (
 // This file has the subscriptions of Chief of State. They send only new events, and each has an id.
 
 var (
-	errNoSubscriptions = status.Error(codes.Unimplemented, "subscriptions are switched off: set COS_SUBSCRIPTION_ENABLED or Config.Subscriptions")
+	errNoSubscriptions = status.Error(codes.Unimplemented, "subscriptions are disabled: set COS_SUBSCRIPTION_ENABLED or Config.Subscriptions")
 	errUnsubscribed    = errors.New("the client has unsubscribed")
 )
 

@@ -171,7 +171,7 @@ func TestSubscriptionsThatAreNotValid(t *testing.T) {
 	stream, _ = n.subscribeAll(t.Context(), "start")
 	_, err = stream.Recv()
 	requireStatus(t, err, codes.Internal, "decode t 0@bank-json")
-	_, checkpoint, ok := strings.Cut(status.Convert(err).Message(), "subscribe from the checkpoint ")
+	_, checkpoint, ok := strings.Cut(status.Convert(err).Message(), "subscribe from checkpoint ")
 	require.True(t, ok)
 	stream, _ = n.subscribeAll(t.Context(), strings.Trim(checkpoint, `"`))
 	n.ok("7", "1")
@@ -328,7 +328,7 @@ func TestASubscriptionWithoutEventStore(t *testing.T) {
 	stream, err := n.subscriptions.Subscribe(t.Context(), &chiefpb.SubscribeRequest{EntityId: "7"})
 	require.NoError(t, err)
 	_, err = stream.Recv()
-	requireStatus(t, err, codes.Unavailable, "EventStore did not reply within 50ms")
+	requireStatus(t, err, codes.Unavailable, "the event store did not respond within 50ms")
 }
 
 func TestSubscriptionsInGo(t *testing.T) {

@@ -9,23 +9,25 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Writer decides what commands and events do. RemoteWriter and HTTPWriter return one for a service in any language. The
-// methods are called by several goroutines, and must not have side effects: after a conflict with another process, the same
-// command is handled again. They must not change their arguments. An entity without events has the state
-// google.protobuf.Empty, and the revision number 0.
+// Writer holds the business rules: it turns commands into events, and events into states. [RemoteWriter] and
+// [HTTPWriter] return a Writer that calls a handler written in any language.
 //
-// If the error of a method has a gRPC status, the client gets this status. Otherwise it gets INTERNAL with the text of the
-// error.
+// The methods are called concurrently and must not modify their arguments. They must not have side effects either,
+// because a command is handled again after a conflict with another process. An entity without events has the state
+// google.protobuf.Empty and revision 0.
+//
+// If a method returns an error with a gRPC status, the client receives that status. Any other error is reported as
+// INTERNAL with the error's text.
 type Writer interface {
-	// HandleCommand returns the events that follow from a command. state is the state of the entity, and meta describes its
-	// last event. Without events, the command changes nothing, and the client gets the same state.
+	// HandleCommand returns the events that result from a command, given the entity's state and the metadata of its
+	// last event. If it returns no events, nothing is stored and the client receives the current state.
 	HandleCommand(ctx context.Context, command, state *anypb.Any, meta *chiefpb.MetaData) (events []*anypb.Any, err error)
-	// HandleEvent returns the state after an event. state is the one before it, and meta describes the event.
+	// HandleEvent returns the state after an event, given the state before it and the event's metadata.
 	HandleEvent(ctx context.Context, event, state *anypb.Any, meta *chiefpb.MetaData) (next *anypb.Any, err error)
 }
 
-// RemoteWriter returns a Writer that calls the WriteSideHandlerService of an application. gRPC accepts responses of at most
-// 4 MiB unless conn has the option grpc.MaxCallRecvMsgSize.
+// RemoteWriter returns a [Writer] that calls an application's WriteSideHandlerService over conn. gRPC limits responses
+// to 4 MiB unless conn was created with [grpc.MaxCallRecvMsgSize].
 func RemoteWriter(conn grpc.ClientConnInterface) Writer { return remoteWriter{conn} }
 
 type remoteWriter struct{ conn grpc.ClientConnInterface }

@@ -4,9 +4,9 @@
 // 	protoc        (unknown)
 // source: chief/chiefpb/chief.proto
 
-// The messages of the package chief_of_state.v1, with the same fields, and the events that are stored. The package has
-// another name, because a Go program may have its own code of chief_of_state.v1, and a name can be registered only once.
-// Names are not a part of encoded messages.
+// This file defines the stored events, and messages with the same fields as those of chief_of_state.v1. The package has
+// a different name because a Go program may link its own code for chief_of_state.v1, and a name can only be registered
+// once. Encoded messages are still compatible, because they do not contain names.
 
 package chiefpb
 
@@ -611,13 +611,13 @@ func (x *HandleEventResponse) GetResultingState() *anypb.Any {
 	return nil
 }
 
-// StoredEvent is the data of an event in EventStore.
+// StoredEvent is the data of an event in the event store.
 type StoredEvent struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Event          *anypb.Any             `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
 	ResultingState *anypb.Any             `protobuf:"bytes,2,opt,name=resulting_state,json=resultingState,proto3" json:"resulting_state,omitempty"`
 	Meta           *MetaData              `protobuf:"bytes,3,opt,name=meta,proto3" json:"meta,omitempty"`
-	// The version of this format, which is 1. A program refuses events with a version that it does not know.
+	// The version of this format, currently 1. Readers reject events with an unknown version.
 	Format        uint32 `protobuf:"varint,4,opt,name=format,proto3" json:"format,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -681,13 +681,13 @@ func (x *StoredEvent) GetFormat() uint32 {
 	return 0
 }
 
-// StoredMetadata is the metadata of the last event of a command in EventStore. It is empty if none of the last commands of
-// the entity had an idempotency key.
+// StoredMetadata is the event store metadata of a command's last event. It is empty if none of the entity's recent
+// commands had an idempotency key.
 type StoredMetadata struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	IdempotencyKey string                 `protobuf:"bytes,1,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"` // of the command
-	// The keys of the last commands, including this one, so that a reader of one event knows them all. Each has its FNV-1a
-	// hash here, and the revision after its command at the same place in the other list.
+	// The FNV-1a hashes of the keys of recent commands, including this one, so that reading a single event is enough to
+	// know them all. key_revisions has the revision after each of these commands, at the same index.
 	KeyHashes     []uint64 `protobuf:"fixed64,2,rep,packed,name=key_hashes,json=keyHashes,proto3" json:"key_hashes,omitempty"`
 	KeyRevisions  []uint32 `protobuf:"varint,3,rep,packed,name=key_revisions,json=keyRevisions,proto3" json:"key_revisions,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -1,5 +1,5 @@
-// Package chiefpb has the messages of package chief, generated from the .proto files in this folder. A program
-// can also use its own code of the package chief_of_state.v1.
+// Package chiefpb contains the protobuf messages and gRPC services of package chief, generated from the .proto files in
+// this directory. It does not conflict with a program's own generated code for chief_of_state.v1.
 package chiefpb
 
 //go:generate go run -C ../../internal/tools ./protogen -grpc -src ../.. -out ../.. chief/chiefpb/chief.proto chief/chiefpb/history.proto chief/chiefpb/readside.proto chief/chiefpb/subscription.proto

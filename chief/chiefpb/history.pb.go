@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: chief/chiefpb/history.proto
 
-// What Chief of State does not have: earlier states of an entity.
+// Past states of an entity. Chief of State has no equivalent.
 
 package chiefpb
 
@@ -25,7 +25,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Revision is an event of an entity, with the state after it.
+// Revision is an event of an entity together with the resulting state.
 type Revision struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Event         *anypb.Any             `protobuf:"bytes,1,opt,name=event,proto3" json:"event,omitempty"`
@@ -169,7 +169,7 @@ type GetRevisionRequest_RevisionNumber struct {
 }
 
 type GetRevisionRequest_Time struct {
-	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3,oneof"` // the last revision that the entity had at this time
+	Time *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3,oneof"` // selects the revision that was current at this time
 }
 
 func (*GetRevisionRequest_RevisionNumber) isGetRevisionRequest_At() {}
@@ -223,8 +223,8 @@ func (x *GetRevisionResponse) GetRevision() *Revision {
 type ListRevisionsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	EntityId      string                 `protobuf:"bytes,1,opt,name=entity_id,json=entityId,proto3" json:"entity_id,omitempty"`
-	FromRevision  uint32                 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3" json:"from_revision,omitempty"` // 0 and 1 are the first one
-	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                                   // how many revisions to return at most. Default: 100
+	FromRevision  uint32                 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3" json:"from_revision,omitempty"` // 0 and 1 both mean the first revision
+	Limit         uint32                 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`                                   // the maximum number of revisions to return, up to 1000. Default: 100
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -282,7 +282,7 @@ func (x *ListRevisionsRequest) GetLimit() uint32 {
 
 type ListRevisionsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revisions     []*Revision            `protobuf:"bytes,1,rep,name=revisions,proto3" json:"revisions,omitempty"`                            // fewer than the limit if they are large
+	Revisions     []*Revision            `protobuf:"bytes,1,rep,name=revisions,proto3" json:"revisions,omitempty"`                            // can be fewer than the limit if they are large
 	NextRevision  uint32                 `protobuf:"varint,2,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"` // the from_revision of the next request, or 0 at the end
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

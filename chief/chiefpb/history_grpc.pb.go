@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: chief/chiefpb/history.proto
 
-// What Chief of State does not have: earlier states of an entity.
+// Past states of an entity. Chief of State has no equivalent.
 
 package chiefpb
 
@@ -29,7 +29,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type HistoryServiceClient interface {
-	// GetRevision returns one revision of an entity. The code is NOT_FOUND if there is none, or if it is deleted.
+	// GetRevision returns one revision of an entity. It fails with NOT_FOUND if the revision does not exist or has been
+	// deleted.
 	GetRevision(ctx context.Context, in *GetRevisionRequest, opts ...grpc.CallOption) (*GetRevisionResponse, error)
 	// ListRevisions returns consecutive revisions, oldest first.
 	ListRevisions(ctx context.Context, in *ListRevisionsRequest, opts ...grpc.CallOption) (*ListRevisionsResponse, error)
@@ -67,7 +68,8 @@ func (c *historyServiceClient) ListRevisions(ctx context.Context, in *ListRevisi
 // All implementations must embed UnimplementedHistoryServiceServer
 // for forward compatibility.
 type HistoryServiceServer interface {
-	// GetRevision returns one revision of an entity. The code is NOT_FOUND if there is none, or if it is deleted.
+	// GetRevision returns one revision of an entity. It fails with NOT_FOUND if the revision does not exist or has been
+	// deleted.
 	GetRevision(context.Context, *GetRevisionRequest) (*GetRevisionResponse, error)
 	// ListRevisions returns consecutive revisions, oldest first.
 	ListRevisions(context.Context, *ListRevisionsRequest) (*ListRevisionsResponse, error)

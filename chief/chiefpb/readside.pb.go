@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: chief/chiefpb/readside.proto
 
-// Read sides: the messages of Chief of State for them, with the same fields, and a service with what it does not have.
+// Read sides: messages with the same fields as those of Chief of State, and additional services.
 
 package chiefpb
 
@@ -29,11 +29,11 @@ type Shard_State int32
 
 const (
 	Shard_STATE_UNSPECIFIED Shard_State = 0
-	Shard_STATE_WAITING     Shard_State = 1 // no process works on it yet
+	Shard_STATE_WAITING     Shard_State = 1 // no process has picked up the shard yet
 	Shard_STATE_RUNNING     Shard_State = 2
-	Shard_STATE_RETRYING    Shard_State = 3 // the read handler fails, and gets the event again
-	Shard_STATE_PAUSED      Shard_State = 4 // by the manager, or because the read side does not start by itself
-	Shard_STATE_STOPPED     Shard_State = 5 // the failure policy has stopped it
+	Shard_STATE_RETRYING    Shard_State = 3 // the read handler failed, and the event is being retried
+	Shard_STATE_PAUSED      Shard_State = 4 // by the manager, or because the read side was configured to start paused
+	Shard_STATE_STOPPED     Shard_State = 5 // by the failure policy
 )
 
 // Enum value maps for Shard_State.
@@ -198,7 +198,7 @@ func (x *HandleReadSideResponse) GetSuccessful() bool {
 type ReadSideOffset struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	ClusterShardNumber uint64                 `protobuf:"varint,1,opt,name=cluster_shard_number,json=clusterShardNumber,proto3" json:"cluster_shard_number,omitempty"`
-	Offset             uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // the position in the log of EventStore up to which the events are handled, or 0
+	Offset             uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // the log position up to which events have been handled, or 0
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -575,7 +575,7 @@ func (x *ReadSideResponse) GetSuccessful() bool {
 
 type ListShardsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ReadSideId    string                 `protobuf:"bytes,1,opt,name=read_side_id,json=readSideId,proto3" json:"read_side_id,omitempty"` // empty: all
+	ReadSideId    string                 `protobuf:"bytes,1,opt,name=read_side_id,json=readSideId,proto3" json:"read_side_id,omitempty"` // empty for all read sides
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -666,13 +666,13 @@ type Shard struct {
 	ReadSideId string                 `protobuf:"bytes,1,opt,name=read_side_id,json=readSideId,proto3" json:"read_side_id,omitempty"`
 	Number     uint32                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
 	State      Shard_State            `protobuf:"varint,3,opt,name=state,proto3,enum=goeventstore.chief.v1.Shard_State" json:"state,omitempty"`
-	Process    string                 `protobuf:"bytes,4,opt,name=process,proto3" json:"process,omitempty"` // the one that works on it
+	Process    string                 `protobuf:"bytes,4,opt,name=process,proto3" json:"process,omitempty"` // the process that owns the shard
 	Offset     uint64                 `protobuf:"varint,5,opt,name=offset,proto3" json:"offset,omitempty"`  // as in ReadSideOffset
-	// The date of the oldest event that is not handled yet. It is missing if all events are handled, and while no process
-	// works on the shard.
+	// The timestamp of the oldest unhandled event. It is unset if all events are handled, if the read side has not
+	// started yet, or if the event is too far ahead of the slowest shard to be found quickly.
 	WaitingSince    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=waiting_since,json=waitingSince,proto3" json:"waiting_since,omitempty"`
 	LastError       string                 `protobuf:"bytes,7,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`                     // empty after a success
-	FailingEntityId string                 `protobuf:"bytes,8,opt,name=failing_entity_id,json=failingEntityId,proto3" json:"failing_entity_id,omitempty"` // the event that fails
+	FailingEntityId string                 `protobuf:"bytes,8,opt,name=failing_entity_id,json=failingEntityId,proto3" json:"failing_entity_id,omitempty"` // with failing_revision, identifies the failing event
 	FailingRevision uint32                 `protobuf:"varint,9,opt,name=failing_revision,json=failingRevision,proto3" json:"failing_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -854,7 +854,7 @@ func (*MoveToEndResponse) Descriptor() ([]byte, []int) {
 type ListSkippedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ReadSideId    string                 `protobuf:"bytes,1,opt,name=read_side_id,json=readSideId,proto3" json:"read_side_id,omitempty"`
-	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // how many events to return at most. Default: 100
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // the maximum number of events to return, up to 1000. Default: 100
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -951,8 +951,8 @@ type SkippedEvent struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	EntityId       string                 `protobuf:"bytes,1,opt,name=entity_id,json=entityId,proto3" json:"entity_id,omitempty"`
 	RevisionNumber uint32                 `protobuf:"varint,2,opt,name=revision_number,json=revisionNumber,proto3" json:"revision_number,omitempty"`
-	Attempts       uint32                 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"` // calls of the read handler
-	Error          string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`        // of the last call
+	Attempts       uint32                 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"` // the number of calls to the read handler
+	Error          string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`        // the error of the last call
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1062,7 +1062,7 @@ func (x *ReplaySkippedRequest) GetReadSideId() string {
 type ReplaySkippedResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Handled       uint32                 `protobuf:"varint,1,opt,name=handled,proto3" json:"handled,omitempty"`
-	Failed        uint32                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"` // and are kept
+	Failed        uint32                 `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"` // these events are kept
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -4,7 +4,7 @@
 // - protoc             (unknown)
 // source: chief/chiefpb/readside.proto
 
-// Read sides: the messages of Chief of State for them, with the same fields, and a service with what it does not have.
+// Read sides: messages with the same fields as those of Chief of State, and additional services.
 
 package chiefpb
 
@@ -31,15 +31,16 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ReadSideService has what the ReadSideManagerService of Chief of State does not have.
+// ReadSideService complements the ReadSideManagerService of Chief of State.
 type ReadSideServiceClient interface {
-	// ListShards returns the shards of all read sides, or of one, with what they do at the moment.
+	// ListShards returns the current status of the shards of one read side, or of all read sides.
 	ListShards(ctx context.Context, in *ListShardsRequest, opts ...grpc.CallOption) (*ListShardsResponse, error)
-	// MoveToEnd lets a read side continue with the events that are stored from now on. The read handler never gets the others.
+	// MoveToEnd moves a read side to the end of the log, so that its handler receives only events that are stored from
+	// now on.
 	MoveToEnd(ctx context.Context, in *MoveToEndRequest, opts ...grpc.CallOption) (*MoveToEndResponse, error)
 	// ListSkipped returns the events that a read side has skipped, oldest first.
 	ListSkipped(ctx context.Context, in *ListSkippedRequest, opts ...grpc.CallOption) (*ListSkippedResponse, error)
-	// ReplaySkipped sends the skipped events to the read handler again. Those that fail again are kept.
+	// ReplaySkipped redelivers the skipped events to the read handler. Those that fail again are kept.
 	ReplaySkipped(ctx context.Context, in *ReplaySkippedRequest, opts ...grpc.CallOption) (*ReplaySkippedResponse, error)
 }
 
@@ -95,15 +96,16 @@ func (c *readSideServiceClient) ReplaySkipped(ctx context.Context, in *ReplaySki
 // All implementations must embed UnimplementedReadSideServiceServer
 // for forward compatibility.
 //
-// ReadSideService has what the ReadSideManagerService of Chief of State does not have.
+// ReadSideService complements the ReadSideManagerService of Chief of State.
 type ReadSideServiceServer interface {
-	// ListShards returns the shards of all read sides, or of one, with what they do at the moment.
+	// ListShards returns the current status of the shards of one read side, or of all read sides.
 	ListShards(context.Context, *ListShardsRequest) (*ListShardsResponse, error)
-	// MoveToEnd lets a read side continue with the events that are stored from now on. The read handler never gets the others.
+	// MoveToEnd moves a read side to the end of the log, so that its handler receives only events that are stored from
+	// now on.
 	MoveToEnd(context.Context, *MoveToEndRequest) (*MoveToEndResponse, error)
 	// ListSkipped returns the events that a read side has skipped, oldest first.
 	ListSkipped(context.Context, *ListSkippedRequest) (*ListSkippedResponse, error)
-	// ReplaySkipped sends the skipped events to the read handler again. Those that fail again are kept.
+	// ReplaySkipped redelivers the skipped events to the read handler. Those that fail again are kept.
 	ReplaySkipped(context.Context, *ReplaySkippedRequest) (*ReplaySkippedResponse, error)
 	mustEmbedUnimplementedReadSideServiceServer()
 }
@@ -258,7 +260,8 @@ const (
 //
 // CompactionService controls what compaction waits for.
 type CompactionServiceClient interface {
-	// ForgetReadSide removes a read side that no process has any more, so that its events can be removed.
+	// ForgetReadSide removes a read side that is no longer configured in any process, so that compaction stops waiting
+	// for it.
 	ForgetReadSide(ctx context.Context, in *ForgetReadSideRequest, opts ...grpc.CallOption) (*ForgetReadSideResponse, error)
 }
 
@@ -286,7 +289,8 @@ func (c *compactionServiceClient) ForgetReadSide(ctx context.Context, in *Forget
 //
 // CompactionService controls what compaction waits for.
 type CompactionServiceServer interface {
-	// ForgetReadSide removes a read side that no process has any more, so that its events can be removed.
+	// ForgetReadSide removes a read side that is no longer configured in any process, so that compaction stops waiting
+	// for it.
 	ForgetReadSide(context.Context, *ForgetReadSideRequest) (*ForgetReadSideResponse, error)
 	mustEmbedUnimplementedCompactionServiceServer()
 }

@@ -4,8 +4,8 @@
 // 	protoc        (unknown)
 // source: chief/chiefpb/subscription.proto
 
-// Subscriptions that can begin at an earlier event, and continue after a lost connection. Those of Chief of State, in
-// the service ChiefOfStateService, send only new events.
+// Subscriptions that can start at a past event and resume after a lost connection. By contrast, the subscriptions of
+// ChiefOfStateService deliver only new events.
 
 package chiefpb
 
@@ -27,7 +27,7 @@ const (
 type SubscribeRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	EntityId string                 `protobuf:"bytes,1,opt,name=entity_id,json=entityId,proto3" json:"entity_id,omitempty"`
-	// The first revision to send. 0 and 1 are the first one of the entity. Without it, only new revisions are sent.
+	// The first revision to send. 0 and 1 both mean the entity's first revision. If unset, only new revisions are sent.
 	FromRevision  *uint32 `protobuf:"varint,2,opt,name=from_revision,json=fromRevision,proto3,oneof" json:"from_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -80,7 +80,7 @@ func (x *SubscribeRequest) GetFromRevision() uint32 {
 type SubscribeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      *Revision              `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	NextRevision  uint32                 `protobuf:"varint,2,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"` // the from_revision with which to continue
+	NextRevision  uint32                 `protobuf:"varint,2,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"` // pass this as from_revision to resume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,8 +131,8 @@ func (x *SubscribeResponse) GetNextRevision() uint32 {
 
 type SubscribeAllRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The checkpoint of the last response that the client has handled, or "start" for the first event. Without it, only
-	// new events are sent.
+	// The checkpoint of the last response that the client has handled, or "start" to begin at the first event. If empty,
+	// only new events are sent.
 	Checkpoint    string `protobuf:"bytes,1,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -178,7 +178,7 @@ func (x *SubscribeAllRequest) GetCheckpoint() string {
 type SubscribeAllResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      *Revision              `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	Checkpoint    string                 `protobuf:"bytes,2,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // the checkpoint with which to continue
+	Checkpoint    string                 `protobuf:"bytes,2,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // pass this as checkpoint to resume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -4,8 +4,8 @@
 // - protoc             (unknown)
 // source: chief/chiefpb/subscription.proto
 
-// Subscriptions that can begin at an earlier event, and continue after a lost connection. Those of Chief of State, in
-// the service ChiefOfStateService, send only new events.
+// Subscriptions that can start at a past event and resume after a lost connection. By contrast, the subscriptions of
+// ChiefOfStateService deliver only new events.
 
 package chiefpb
 
@@ -30,14 +30,15 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// A subscription ends when the client cancels the call. When the service stops, the code is UNAVAILABLE.
+// SubscriptionService streams the events of entities. A subscription ends when the client cancels the call, or with
+// UNAVAILABLE when the service shuts down.
 //
-// The first response has no revision. It says where the subscription has begun, and each other response says where to
-// continue after it. So a client that has lost the connection subscribes again from there, and gets each event once.
+// The first response has no revision and reports where the subscription started. Every later response reports where to
+// resume after it, so a client that resubscribes from there after a lost connection receives each event exactly once.
 type SubscriptionServiceClient interface {
-	// Subscribe sends the events of one entity, which need not exist yet.
+	// Subscribe streams the events of one entity, which does not have to exist yet.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
-	// SubscribeAll sends the events of all entities, in the order in which they were stored.
+	// SubscribeAll streams the events of all entities, in the order in which they were stored.
 	SubscribeAll(ctx context.Context, in *SubscribeAllRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeAllResponse], error)
 }
 
@@ -91,14 +92,15 @@ type SubscriptionService_SubscribeAllClient = grpc.ServerStreamingClient[Subscri
 // All implementations must embed UnimplementedSubscriptionServiceServer
 // for forward compatibility.
 //
-// A subscription ends when the client cancels the call. When the service stops, the code is UNAVAILABLE.
+// SubscriptionService streams the events of entities. A subscription ends when the client cancels the call, or with
+// UNAVAILABLE when the service shuts down.
 //
-// The first response has no revision. It says where the subscription has begun, and each other response says where to
-// continue after it. So a client that has lost the connection subscribes again from there, and gets each event once.
+// The first response has no revision and reports where the subscription started. Every later response reports where to
+// resume after it, so a client that resubscribes from there after a lost connection receives each event exactly once.
 type SubscriptionServiceServer interface {
-	// Subscribe sends the events of one entity, which need not exist yet.
+	// Subscribe streams the events of one entity, which does not have to exist yet.
 	Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
-	// SubscribeAll sends the events of all entities, in the order in which they were stored.
+	// SubscribeAll streams the events of all entities, in the order in which they were stored.
 	SubscribeAll(*SubscribeAllRequest, grpc.ServerStreamingServer[SubscribeAllResponse]) error
 	mustEmbedUnimplementedSubscriptionServiceServer()
 }

@@ -1,11 +1,11 @@
-// Package chieftest tests programs that use package chief.
+// Package chieftest helps you test write handlers and clients of package chief.
 //
-// Run starts the service in the test, with an embedded server for the events:
+// [Run] starts the service inside the test, on an embedded server:
 //
-//	accounts := chieftyped.NewClient[*bankpb.Account](chieftest.Run(t, chief.Config{Writer: rules}))
+//	accounts := chieftyped.NewClient[*bankpb.BankAccount](chieftest.Run(t, chief.Config{Writer: rules}))
 //
-// [For] tests the rules of a write handler without a service. [Fake] takes the place of the service in tests of
-// programs that send commands.
+// [For] tests business rules in given-when-then style without a service, and [Fake] stands in for the service when you
+// test a program that sends commands.
 package chieftest
 
 import (
@@ -23,17 +23,17 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 )
 
-// Run starts a service on an embedded server of its own, and returns a connection to the service. Everything ends with
-// the test. Config.Service is "test" by default.
+// Run starts a service on its own embedded server and returns a connection to it. Everything is shut down when the test
+// ends. Config.Service defaults to "test".
 //
-// Config.Writer can also be a write handler with generated code, see Serve.
+// To use a write handler that is a generated gRPC server, see [Serve].
 func Run(tb testing.TB, cfg chief.Config) *grpc.ClientConn {
 	tb.Helper()
 	return RunOn(tb, eventstoretest.Run(tb, eventstoretest.ForceEmbedded()).Client(tb), cfg)
 }
 
-// RunOn is Run with a client of another server. A test can start several services on one server, or cause faults
-// between them.
+// RunOn is like [Run], but stores events through client. Use it to run several services on one server, or to inject
+// faults between a service and its server.
 func RunOn(tb testing.TB, client *eventstore.Client, cfg chief.Config) *grpc.ClientConn {
 	tb.Helper()
 	if cfg.Service == "" {
@@ -47,8 +47,8 @@ func RunOn(tb testing.TB, client *eventstore.Client, cfg chief.Config) *grpc.Cli
 	return Serve(tb, func(server *grpc.Server) { service.Register(server) })
 }
 
-// Serve starts a gRPC server in memory with the services that register adds, and returns a connection to it. Both end
-// with the test. This runs a write handler with generated code:
+// Serve starts an in-memory gRPC server with the services that register adds, and returns a connection to it. Both are
+// shut down when the test ends. For example, to run a write handler that uses generated code:
 //
 //	handler := chieftest.Serve(t, func(s *grpc.Server) {
 //		cospb.RegisterWriteSideHandlerServiceServer(s, &bankHandler{})

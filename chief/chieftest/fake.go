@@ -14,8 +14,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Fake is a grpc.ClientConnInterface that takes the place of a connection to the service. A test sets the functions
-// that it needs, and gives the Fake to chieftyped.NewClient, or to the constructor of a client in generated code:
+// Fake is a [grpc.ClientConnInterface] that stands in for a connection to the service. Set the functions that your test
+// needs, and pass the Fake to chieftyped.NewClient or to the constructor of a generated client:
 //
 //	accounts := chieftyped.NewClient[*bankpb.BankAccount](&chieftest.Fake{
 //		GetState: func(context.Context, string) (proto.Message, *chiefpb.MetaData, error) {
@@ -23,19 +23,18 @@ import (
 //		},
 //	})
 //
-// The functions find the headers of a request with metadata.FromOutgoingContext. If the metadata that they return is
-// nil, the client gets the revision number 1. If they return an error, the client gets its code, message and details. A
-// method without a function fails with UNIMPLEMENTED.
+// The functions can read request headers with metadata.FromOutgoingContext. If they return nil metadata, the client
+// sees revision 1. If they return an error, the client receives its code, message and details. A method whose function
+// is not set fails with UNIMPLEMENTED.
 type Fake struct {
-	// ProcessCommand returns the state after a command. If it is nil, the client gets the response for a command that
-	// has no effect on a new entity.
+	// ProcessCommand returns the state after a command. A nil state simulates a command that has no effect on a new
+	// entity.
 	ProcessCommand func(ctx context.Context, id string, command proto.Message) (proto.Message, *chiefpb.MetaData, error)
-	// GetState returns the state of an entity. If it is nil, the client gets the error for an entity that does not
-	// exist.
+	// GetState returns the state of an entity. A nil state simulates an entity that does not exist.
 	GetState func(ctx context.Context, id string) (proto.Message, *chiefpb.MetaData, error)
 }
 
-// Invoke is called by the client.
+// Invoke implements [grpc.ClientConnInterface] by calling the function for method.
 func (f *Fake) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	err := ctx.Err()
 	if err == nil {
@@ -70,7 +69,7 @@ func (f *Fake) invoke(ctx context.Context, method string, args, reply any) error
 			err = status.Error(codes.NotFound, "the entity has no state")
 		}
 	default:
-		err = status.Errorf(codes.Unimplemented, "the chieftest.Fake of this test has no function for %s", method)
+		err = status.Errorf(codes.Unimplemented, "chieftest.Fake has no function set for %s", method)
 	}
 	if err != nil {
 		return err
@@ -95,7 +94,8 @@ func convert(from, to any) error {
 	return codec.Unmarshal(data, to)
 }
 
-// NewStream completes the interface. A Fake has no subscriptions, so the error has the code UNIMPLEMENTED.
+// NewStream implements [grpc.ClientConnInterface]. It always fails with UNIMPLEMENTED, because a Fake does not support
+// subscriptions.
 func (f *Fake) NewStream(_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
-	return nil, status.Errorf(codes.Unimplemented, "chieftest.Fake has no streams, so it cannot serve %s", method)
+	return nil, status.Errorf(codes.Unimplemented, "chieftest.Fake does not support streams, so it cannot serve %s", method)
 }

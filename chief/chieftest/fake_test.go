@@ -86,5 +86,5 @@ func TestFake(t *testing.T) {
 	require.Equal(t, codes.Canceled, status.Code(err))
 	_, _, err = chieftyped.NewClient[*bankpb.BankAccount](&chieftest.Fake{}).GetState(ctx, "7")
 	require.Equal(t, codes.Unimplemented, status.Code(err))
-	require.ErrorContains(t, err, "has no function for /chief_of_state.v1.ChiefOfStateService/GetState")
+	require.ErrorContains(t, err, "has no function set for /chief_of_state.v1.ChiefOfStateService/GetState")
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Test has an entity before a command. Given and GivenState return a new Test, so several tests can share their first
-// events.
+// Test holds the state of an entity before a command. [Test.Given] and [Test.GivenState] return a new Test, so several
+// cases can share a common setup.
 type Test struct {
 	tb     testing.TB
 	writer chief.Writer
@@ -33,8 +33,8 @@ type entity struct {
 	meta  *chiefpb.MetaData
 }
 
-// For returns a test of the rules of a writer, with an entity that has no events. It calls the writer as the service
-// does, but without a service:
+// For starts a test of a writer's rules, for an entity without events. It calls the writer the way the service would,
+// but needs no service:
 //
 //	account := chieftest.For(t, rules, "account-7").Given(&bankpb.AccountOpened{Balance: 500})
 //	account.When(&bankpb.DebitAccount{Amount: 100}).Then(&bankpb.AccountDebited{Amount: 100})
@@ -44,25 +44,25 @@ func For(tb testing.TB, writer chief.Writer, id string) Test {
 	return Test{tb, writer, entity{pack(tb, &emptypb.Empty{}), &chiefpb.MetaData{EntityId: id}}}
 }
 
-// Given returns a test whose entity has further events. The writer computes the state after them.
+// Given returns a Test in which the writer has applied these additional events to the entity.
 func (t Test) Given(events ...proto.Message) Test {
 	t.tb.Helper()
 	for _, event := range events {
 		next, err := t.entity.apply(t.tb.Context(), t.writer, pack(t.tb, event))
-		require.NoError(t.tb, err, "the writer refuses the earlier event %v", event)
+		require.NoError(t.tb, err, "the writer rejected the given event %v", event)
 		t.entity = next
 	}
 	return t
 }
 
-// GivenState returns a test whose entity has one more event, and this state after it.
+// GivenState returns a Test in which the entity has this state, as if after one more event.
 func (t Test) GivenState(state proto.Message) Test {
 	t.tb.Helper()
 	t.entity = entity{pack(t.tb, state), t.entity.next()}
 	return t
 }
 
-// When sends a command to the writer. Without a method of Result, the test checks nothing.
+// When sends a command to the writer. Call a method of the [Result] to check the outcome.
 func (t Test) When(command proto.Message) Result {
 	t.tb.Helper()
 	events, err := t.writer.HandleCommand(t.tb.Context(), pack(t.tb, command), t.entity.state, t.entity.meta)
@@ -96,7 +96,7 @@ func (e entity) apply(ctx context.Context, writer chief.Writer, event *anypb.Any
 // missing reports whether the service ignores a message.
 func missing(m *anypb.Any) bool { return m.GetTypeUrl() == "" && len(m.GetValue()) == 0 }
 
-// Result is what a command leads to.
+// Result is the outcome of a command.
 type Result struct {
 	tb     testing.TB
 	events []*anypb.Any
@@ -104,11 +104,11 @@ type Result struct {
 	err    error
 }
 
-// Then fails the test unless the command leads to these events, in this order.
+// Then fails the test unless the command produced exactly these events, in this order.
 func (r Result) Then(events ...proto.Message) Result {
 	r.tb.Helper()
-	require.NoError(r.tb, r.err, "the command leads to an error instead of events")
-	require.Equal(r.tb, text(packAll(r.tb, events)), text(r.events), "the command leads to other events")
+	require.NoError(r.tb, r.err, "expected events, but the command failed")
+	require.Equal(r.tb, text(packAll(r.tb, events)), text(r.events), "the command produced different events")
 	return r
 }
 
@@ -116,24 +116,24 @@ func (r Result) Then(events ...proto.Message) Result {
 // emptypb.Empty.
 func (r Result) ThenState(state proto.Message) Result {
 	r.tb.Helper()
-	require.NoError(r.tb, r.err, "the command leads to an error instead of a state")
-	require.Equal(r.tb, text([]*anypb.Any{pack(r.tb, state)}), text([]*anypb.Any{r.entity.state}), "the command leads to another state")
+	require.NoError(r.tb, r.err, "expected a state, but the command failed")
+	require.Equal(r.tb, text([]*anypb.Any{pack(r.tb, state)}), text([]*anypb.Any{r.entity.state}), "the command produced a different state")
 	return r
 }
 
-// ThenError fails the test unless the client gets an error with this code, whose message contains the text. If there
-// are details, the error must have the same ones in the same order.
+// ThenError fails the test unless the client would receive an error with this code and a message that contains message.
+// If details are given, the error must have the same details in the same order.
 func (r Result) ThenError(code codes.Code, message string, details ...proto.Message) {
 	r.tb.Helper()
-	require.Error(r.tb, r.err, "the command leads to these events instead of an error: %s", text(r.events))
+	require.Error(r.tb, r.err, "expected an error, but the command produced these events: %s", text(r.events))
 	got, ok := status.FromError(r.err)
 	if !ok {
 		got = status.New(codes.Internal, r.err.Error())
 	}
-	require.Equal(r.tb, code, got.Code(), "the command leads to another error: %v", r.err)
-	require.Contains(r.tb, got.Message(), message, "the command leads to another error")
+	require.Equal(r.tb, code, got.Code(), "the command failed with a different error: %v", r.err)
+	require.Contains(r.tb, got.Message(), message, "the command failed with a different error")
 	if len(details) > 0 {
-		require.Equal(r.tb, text(packAll(r.tb, details)), text(got.Proto().GetDetails()), "the error has other details")
+		require.Equal(r.tb, text(packAll(r.tb, details)), text(got.Proto().GetDetails()), "the error has different details")
 	}
 }
 

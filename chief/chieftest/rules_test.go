@@ -128,7 +128,7 @@ func TestWrongExpectationsFail(t *testing.T) {
 			func(account, _ chieftest.Test) {
 				account.When(debit).Then(&bankpb.AccountDebited{Amount: 101})
 			},
-			[]string{"the command leads to other events", "101", "AccountDebited"},
+			[]string{"the command produced different events", "101", "AccountDebited"},
 		},
 		"another type": {
 			func(account, _ chieftest.Test) {
@@ -144,43 +144,43 @@ func TestWrongExpectationsFail(t *testing.T) {
 			func(account, _ chieftest.Test) {
 				account.When(debit).ThenState(&bankpb.BankAccount{AccountBalance: 399})
 			},
-			[]string{"the command leads to another state", "399", "400"},
+			[]string{"the command produced a different state", "399", "400"},
 		},
 		"an error instead of events": {
 			func(account, _ chieftest.Test) { account.When(&bankpb.DebitAccount{Amount: 501}).Then() },
-			[]string{"the command leads to an error instead of events", "insufficient funds"},
+			[]string{"expected events, but the command failed", "insufficient funds"},
 		},
 		"an error instead of a state": {
 			func(account, _ chieftest.Test) {
 				account.When(&bankpb.DebitAccount{Amount: 501}).ThenState(&emptypb.Empty{})
 			},
-			[]string{"the command leads to an error instead of a state", "insufficient funds"},
+			[]string{"expected a state, but the command failed", "insufficient funds"},
 		},
 		"events instead of an error": {
 			func(account, _ chieftest.Test) { account.When(debit).ThenError(codes.Internal, "") },
-			[]string{"the command leads to these events instead of an error", "AccountDebited"},
+			[]string{"expected an error, but the command produced these events", "AccountDebited"},
 		},
 		"another code": {
 			func(_, refused chieftest.Test) {
 				refused.When(debit).ThenError(codes.Internal, "refused")
 			},
-			[]string{"the command leads to another error", "FailedPrecondition"},
+			[]string{"the command failed with a different error", "FailedPrecondition"},
 		},
 		"another message": {
 			func(_, refused chieftest.Test) {
 				refused.When(debit).ThenError(codes.FailedPrecondition, "insufficient")
 			},
-			[]string{"the command leads to another error", "insufficient", "refused"},
+			[]string{"the command failed with a different error", "insufficient", "refused"},
 		},
 		"other details": {
 			func(_, refused chieftest.Test) {
 				refused.When(debit).ThenError(codes.FailedPrecondition, "refused", &errdetails.ErrorInfo{Reason: "LARGE"})
 			},
-			[]string{"the error has other details", "LARGE", "SMALL"},
+			[]string{"the error has different details", "LARGE", "SMALL"},
 		},
 		"an earlier event that is refused": {
 			func(_, refused chieftest.Test) { refused.Given(&bankpb.AccountOpened{}) },
-			[]string{"the writer refuses the earlier event", "refused"},
+			[]string{"the writer rejected the given event", "refused"},
 		},
 		"a command that is nil": {
 			func(account, _ chieftest.Test) { account.When(nil) },

@@ -1,12 +1,14 @@
-// Package chieftyped lets Go programs use their own protobuf messages with package chief, instead of messages of the
-// type Any. It has a Client for the service, NewWriter for the rules of an application, and NewReadHandler for its read
-// sides:
+// Package chieftyped lets Go programs use package chief with their own protobuf message types instead of Any. [Client]
+// sends commands, [NewWriter] adapts your business rules, and [NewReadHandler] adapts a read handler.
 //
-//	accounts := chieftyped.NewClient[*bankpb.Account](conn)
-//	account, meta, err := accounts.ProcessCommand(ctx, "7", &bankpb.Credit{Cents: 500})
-//	fmt.Println(account.GetCents(), "cents after event", meta.GetRevisionNumber())
+//	accounts := chieftyped.NewClient[*bankpb.BankAccount](conn)
+//	account, meta, err := accounts.ProcessCommand(ctx, "7", &bankpb.CreditAccount{Amount: 500})
+//	if err != nil {
+//		return err
+//	}
+//	fmt.Println(account.GetAccountBalance(), "cents at revision", meta.GetRevisionNumber())
 //
-// The client also works with Chief of State. A program can use it together with its own generated code of the package
+// The client also works with Chief of State, and does not conflict with a program's own generated code for
 // chief_of_state.v1.
 package chieftyped
 
@@ -24,22 +26,23 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Client sends commands for entities whose state is an S. Its methods are safe for concurrent use.
+// Client sends commands to entities whose state has type S. Its methods are safe for concurrent use.
 type Client[S proto.Message] struct{ conn grpc.ClientConnInterface }
 
-// NewClient returns a client of the service at the other end of the connection. S is the type of a generated message, such
-// as *bankpb.Account.
+// NewClient returns a client that calls the service over conn. S is a generated message type, such as
+// *bankpb.BankAccount.
 func NewClient[S proto.Message](conn grpc.ClientConnInterface) *Client[S] { return &Client[S]{conn} }
 
 const service = "/chief_of_state.v1.ChiefOfStateService/"
 
-// ProcessCommand sends a command to an entity. It returns the state after the command, and the metadata of the last event.
-// If the command had no effect on a new entity, the state is an empty message, and the revision number is 0.
+// ProcessCommand sends a command to an entity, and returns the resulting state and the metadata of the last event. If
+// the entity is new and the command produced no events, the state is an empty message and the revision is 0.
 //
-// To send a command again after an error, give it an idempotency key, see chief.IdempotencyKeyHeader.
+// To make retries safe, give the command an idempotency key (see chief.IdempotencyKeyHeader).
 //
-// The error has the gRPC status of the service or of the write handler, with its details. If the state is not an S, the
-// error has the code INTERNAL. The events of the command are stored then, and the metadata is that of the last one.
+// An error carries the gRPC status from the service or the write handler, including its details. If the returned state
+// is not an S, the code is INTERNAL. In that case the command's events have been stored, and the metadata is still
+// returned.
 func (c *Client[S]) ProcessCommand(ctx context.Context, id string, command proto.Message, opts ...grpc.CallOption) (S, *chiefpb.MetaData, error) {
 	var none S
 	packed, err := pack(command)
@@ -54,8 +57,8 @@ func (c *Client[S]) ProcessCommand(ctx context.Context, id string, command proto
 	return state, response.GetMeta(), err
 }
 
-// GetState returns the state of an entity, and the metadata of its last event. If the entity does not exist, the state is
-// an empty message, and the revision number is 0. Errors are those of ProcessCommand.
+// GetState returns the state of an entity and the metadata of its last event. If the entity does not exist, the state
+// is an empty message and the revision is 0. Errors are reported as for [Client.ProcessCommand].
 func (c *Client[S]) GetState(ctx context.Context, id string, opts ...grpc.CallOption) (S, *chiefpb.MetaData, error) {
 	var response chiefpb.GetStateResponse
 	err := c.conn.Invoke(ctx, service+"GetState", &chiefpb.GetStateRequest{EntityId: id}, &response, opts...)

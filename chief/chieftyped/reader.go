@@ -8,11 +8,11 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// NewReadHandler returns a readside.Handler that decodes the messages for a function. The function gets an event and
-// the state after it. readside.Handler says what else applies to the function.
+// NewReadHandler returns a readside.Handler that decodes each event and the resulting state, and passes them to handle.
+// The requirements of readside.Handler apply to handle too.
 //
-// An event must have a type whose generated code is linked into the program. For others, the read
-// handler fails.
+// The generated code for each event type must be linked into the program. An event of any other type makes the handler
+// fail.
 func NewReadHandler[S proto.Message](
 	handle func(ctx context.Context, event proto.Message, state S, meta *chiefpb.MetaData) error,
 ) func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {

@@ -15,21 +15,21 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Revision is an event of an entity, with the state after it.
+// Revision is an event of an entity together with the resulting state.
 type Revision[S proto.Message] struct {
 	Event *anypb.Any
 	State S
 	Meta  *chiefpb.MetaData
 }
 
-// Subscribe returns the revisions of an entity, oldest first, and then waits for new ones until ctx ends. It begins at
-// the revision from. For new ones only, let from be the revision of the present state plus 1. The entity need not exist
-// yet.
+// Subscribe returns the revisions of an entity, oldest first and starting at revision from, and then waits for new ones
+// until ctx is done. The entity does not have to exist yet. To receive only new revisions, set from to the current
+// revision plus 1.
 //
-// When the code is UNAVAILABLE, as after a lost connection, Subscribe tries again until it succeeds, and continues
-// after the last revision. It does the same when the service has no memory for the subscription at the moment. Every
-// other error is the last element. The service must have chief.Config.Subscriptions, or the code is UNIMPLEMENTED.
-// Chief of State does not have this service.
+// After UNAVAILABLE, as caused by a lost connection, Subscribe retries with backoff and resumes after the last
+// revision. It does the same while the service is too short of memory for the subscription. Any other error ends the
+// sequence. Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not
+// support this method.
 func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts ...grpc.CallOption) iter.Seq2[Revision[S], error] {
 	return func(yield func(Revision[S], error) bool) {
 		ctx, cancel := context.WithCancel(ctx)

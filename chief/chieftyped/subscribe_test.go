@@ -3,7 +3,6 @@ package chieftyped_test
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"testing"
 
@@ -11,7 +10,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -19,32 +17,6 @@ import (
 	"github.com/goeventstore/eventstore/chief/chieftest"
 	"github.com/goeventstore/eventstore/chief/chieftyped"
 )
-
-// This prints the number in a new state whenever the entity changes.
-func ExampleClient_Subscribe() {
-	err := printChanges(context.Background(), "127.0.0.1:9000", "7")
-	fmt.Println(err)
-}
-
-func printChanges(ctx context.Context, addr, id string) error {
-	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	numbers := chieftyped.NewClient[*wrapperspb.Int64Value](conn)
-	_, now, err := numbers.GetState(ctx, id)
-	if err != nil {
-		return err
-	}
-	for r, err := range numbers.Subscribe(ctx, id, now.GetRevisionNumber()+1) {
-		if err != nil {
-			return err
-		}
-		fmt.Println(r.State.GetValue(), "at revision", r.Meta.GetRevisionNumber())
-	}
-	return nil
-}
 
 // unstable is a connection whose streams end after a number of messages. Each second call fails at once, because
 // the service has no memory for it.

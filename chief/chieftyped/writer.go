@@ -11,17 +11,18 @@ import (
 	"github.com/goeventstore/eventstore/chief/chiefpb"
 )
 
-// Writer is a chief.Writer for entities whose state is an S. See NewWriter.
+// Writer is a chief.Writer for entities whose state has type S. Create one with [NewWriter].
 type Writer[S proto.Message] struct {
 	command func(ctx context.Context, command proto.Message, state S, meta *chiefpb.MetaData) ([]proto.Message, error)
 	event   func(ctx context.Context, event proto.Message, state S, meta *chiefpb.MetaData) (S, error)
 }
 
-// NewWriter returns a chief.Writer that decodes the messages for two functions. The first one returns the events that follow
-// from a command. The second one returns the state after an event, and may change the state that it gets. Without events,
-// the state is an empty message. chief.Writer says what else applies to these functions.
+// NewWriter returns a chief.Writer that decodes messages and passes them to two functions. command returns the events
+// that result from a command. event returns the state after an event, and may modify the state that it receives. The
+// state of an entity without events is an empty message. The other requirements of chief.Writer apply to both
+// functions.
 //
-// A command must have a type whose generated code is linked into the program. Others get INVALID_ARGUMENT.
+// The generated code for each command type must be linked into the program. Other commands fail with INVALID_ARGUMENT.
 func NewWriter[S proto.Message](
 	command func(ctx context.Context, command proto.Message, state S, meta *chiefpb.MetaData) (events []proto.Message, err error),
 	event func(ctx context.Context, event proto.Message, state S, meta *chiefpb.MetaData) (next S, err error),
@@ -29,7 +30,7 @@ func NewWriter[S proto.Message](
 	return &Writer[S]{command, event}
 }
 
-// HandleCommand is a method of chief.Writer.
+// HandleCommand implements chief.Writer.
 func (w *Writer[S]) HandleCommand(ctx context.Context, command, state *anypb.Any, meta *chiefpb.MetaData) ([]*anypb.Any, error) {
 	decoded, before, err := decode[S]("command", command, state)
 	if err != nil {
@@ -48,7 +49,7 @@ func (w *Writer[S]) HandleCommand(ctx context.Context, command, state *anypb.Any
 	return packed, nil
 }
 
-// HandleEvent is a method of chief.Writer.
+// HandleEvent implements chief.Writer.
 func (w *Writer[S]) HandleEvent(ctx context.Context, event, state *anypb.Any, meta *chiefpb.MetaData) (*anypb.Any, error) {
 	decoded, before, err := decode[S]("event", event, state)
 	if err != nil {

@@ -1,5 +1,5 @@
-# Builds an image with the program chief, see docs/chief/deploy.md. The build context is the root folder of the
-# repository, because the module chief uses other modules from there:
+# Builds the chief image (see docs/chief/deploy.md). The build context must be the root of the repository, because the
+# chief module depends on other modules there:
 #
 #   docker build --file chief/deploy/Dockerfile --tag chief:1 .
 
@@ -13,7 +13,7 @@ FROM scratch
 # The certificates let the program trust write handlers and other servers with TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /chief /chief
-# For CHIEF_DB. A new volume at this path gets the owner of the folder.
+# For CHIEF_DB. A new volume at this path inherits the directory's owner.
 COPY --from=build --chown=65532:65532 /data /data
 USER 65532:65532
 EXPOSE 9000 9001 8558

@@ -1,3 +1,3 @@
-// Package deploy has the files that run the command chief in containers and in Kubernetes. It has no code. The tests of
-// the files are in tests/external/deploy.
+// Package deploy contains no code, only the files for running the chief command with Docker and Kubernetes. Their tests
+// are in tests/external/deploy.
 package deploy

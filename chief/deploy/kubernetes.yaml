@@ -14,7 +14,7 @@ spec:
         app: chief
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # the variables of a Service with the name cos would look like settings
+      enableServiceLinks: false # a Service named cos would inject variables that look like settings
       terminationGracePeriodSeconds: 30 # longer than preStop and COS_COMMAND_HANDLER_TIMEOUT together
       securityContext:
         runAsNonRoot: true
@@ -32,7 +32,7 @@ spec:
               value: bank
             - name: COS_COMMAND_HANDLER_TIMEOUT
               value: "5"
-            - name: GOMEMLIMIT # Go frees memory before it reaches the limit below
+            - name: GOMEMLIMIT # makes Go collect garbage before it reaches the memory limit below
               value: 400MiB
             - name: CHIEF_MANAGER_ADDRESS # only for kubectl exec and kubectl port-forward
               value: 127.0.0.1:9002
@@ -58,7 +58,7 @@ spec:
           lifecycle:
             preStop:
               sleep:
-                seconds: 5 # until all nodes know that this pod gets no new connections
+                seconds: 5 # time for all nodes to stop routing new connections to this pod
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

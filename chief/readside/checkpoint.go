@@ -242,7 +242,7 @@ func (c *checkpoints) tryAcquire(ctx context.Context, name string, dead *deadOwn
 		}
 		if isAlive || !isDead && round < dead.round {
 			if time.Since(dead.since) > usualHandover {
-				c.log.LogAttrs(ctx, slog.LevelWarn, "a read side waits for a lease that another process holds",
+				c.log.LogAttrs(ctx, slog.LevelWarn, "read side is waiting for a lease held by another process",
 					slog.String("lease", name), slog.String("process", r.Owner))
 			}
 			return nil, nil //nolint:nilnil // see above
@@ -278,9 +278,9 @@ func (l *lease) Renew(context.Context) error {
 	case l.life:
 		return nil
 	case 0:
-		return errors.New("the process has not said for some time that it is alive")
+		return errors.New("this process has not renewed its lease recently")
 	default:
-		return fmt.Errorf("%w: other processes may have seen this one as dead", listener.ErrFenced)
+		return fmt.Errorf("%w: other processes may have considered this one dead", listener.ErrFenced)
 	}
 }
 
@@ -327,7 +327,7 @@ func (l *lease) update(ctx context.Context, change func(*record)) error {
 			return err
 		}
 		if stored.Lease != l.last.Lease {
-			return fmt.Errorf("%w: %q has it", listener.ErrFenced, stored.Owner)
+			return fmt.Errorf("%w: held by %q", listener.ErrFenced, stored.Owner)
 		}
 		l.last = stored
 	}

@@ -86,7 +86,7 @@ func (c *control) read(ctx context.Context) (*agreement, error) {
 		return nil, err
 	}
 	if a.Format != layout.ControlFormat {
-		return nil, fmt.Errorf("decode %d@%s: it has the format %d, and this program knows only %d", a.version, c.stream, a.Format, layout.ControlFormat)
+		return nil, fmt.Errorf("decode %d@%s: it has format version %d, but this program supports only %d", a.version, c.stream, a.Format, layout.ControlFormat)
 	}
 	return a, nil
 }

@@ -77,11 +77,11 @@ func (c *coordinator) logHalted(ctx context.Context, a *agreement) {
 			}
 		}
 		if len(paused) > 0 {
-			log.LogAttrs(ctx, slog.LevelWarn, "shards of a read side are paused, continue them with: chief readside resume",
+			log.LogAttrs(ctx, slog.LevelWarn, "read side has paused shards; resume them with: chief readside resume",
 				slog.String("read_side", id), slog.Any("shards", paused))
 		}
 		if len(stopped) > 0 {
-			log.LogAttrs(ctx, slog.LevelWarn, "shards of a read side are stopped after a failure, continue them with: chief readside resume",
+			log.LogAttrs(ctx, slog.LevelWarn, "read side has shards that stopped after a failure; resume them with: chief readside resume",
 				slog.String("read_side", id), slog.Any("shards", stopped))
 		}
 	}
@@ -109,7 +109,7 @@ func (c *coordinator) join(ctx context.Context) (*agreement, error) {
 	a, err := c.control.update(ctx, func(a *agreement) (isChanged bool, _ error) {
 		mustWait = nil
 		if other := c.processes.withShards(a.Shards); a.Shards != 0 && a.Shards != c.cfg.Shards && other != "" {
-			mustWait = fmt.Errorf("the process %q has %d shards, and this one has %d: the read sides wait until that process has ended", other, a.Shards, c.cfg.Shards)
+			mustWait = fmt.Errorf("process %q has %d shards, but this one has %d: the read sides wait until that process exits", other, a.Shards, c.cfg.Shards)
 		} else if a.Shards != c.cfg.Shards {
 			if a.Shards != 0 {
 				if err := c.leaveGeneration(ctx, a); err != nil {
@@ -134,9 +134,9 @@ func (c *coordinator) join(ctx context.Context) (*agreement, error) {
 // notStarted returns the error for a read side for which hasStarted is false.
 func (r *ReadSides) notStarted(a *agreement, id string) error {
 	if other := r.processes.withShards(a.Shards); a.Shards != r.cfg.Shards && other != "" {
-		return fmt.Errorf("%w: %q waits until the process %q has ended, which has %d shards and not %d", errNotStarted, id, other, a.Shards, r.cfg.Shards)
+		return fmt.Errorf("%w: %q is waiting for process %q to exit, which has %d shards instead of %d", errNotStarted, id, other, a.Shards, r.cfg.Shards)
 	}
-	return fmt.Errorf("%w: %q. Try again in a moment", errNotStarted, id)
+	return fmt.Errorf("%w: %q; retry in a moment", errNotStarted, id)
 }
 
 // leaveGeneration makes all read sides begin where their slowest shard is. The new shards are paused if one of the old
@@ -203,7 +203,7 @@ func (c *coordinator) stop() {
 // report logs a problem, at most once a minute.
 func (c *coordinator) report(ctx context.Context, err error) {
 	if c.logLimit.Allow("sharing") {
-		c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "the read sides cannot share the work with other processes, and try again",
+		c.client.Logger().LogAttrs(ctx, slog.LevelWarn, "read sides cannot coordinate with other processes, retrying",
 			slog.Any("err", err))
 	}
 }

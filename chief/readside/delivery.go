@@ -91,7 +91,7 @@ func (w *worker) call(ctx context.Context, e eventstore.ResolvedEvent) error {
 // ends before another process can get the lease.
 func (r *ReadSides) callHandler(ctx context.Context, side *Side, e eventstore.ResolvedEvent) error {
 	if e.Event == nil {
-		return errors.New("the event is deleted")
+		return errors.New("the event has been deleted")
 	}
 	revision, err := chief.ParseEvent(e.Event)
 	if err != nil {
@@ -172,17 +172,17 @@ func (w *worker) note(ctx context.Context, e eventstore.ResolvedEvent, err error
 		w.attempts++
 	}
 	if panicked := new(eventstore.PanicError); w.attempts == 1 && errors.As(err, &panicked) {
-		w.log(ctx, slog.LevelError, "a read handler has panicked", f, slog.String("stack", string(panicked.Stack)))
+		w.log(ctx, slog.LevelError, "read handler panicked", f, slog.String("stack", string(panicked.Stack)))
 	}
 	policy := w.settings.OnFailure
 	switch {
 	case policy == Skip && w.attempts > 0, policy == ReplaySkip && w.attempts > replays:
-		w.log(ctx, slog.LevelWarn, "a read side skips an event", f)
+		w.log(ctx, slog.LevelWarn, "read side skipped an event", f)
 		w.noteSuccess(ctx)
 	case policy == Retry && w.attempts == 1, w.isReported && !isNew:
 	default:
 		if !w.isReported {
-			w.log(ctx, slog.LevelWarn, "a read handler fails, and gets the event again", f)
+			w.log(ctx, slog.LevelWarn, "read handler failed, retrying the event", f)
 		}
 		w.isReported = w.agree(ctx, func(about *shardAgreement) { about.Failure = f }) == nil
 	}

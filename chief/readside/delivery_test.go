@@ -241,7 +241,7 @@ func TestAPolicyAppliesOnlyToARefusal(t *testing.T) {
 		}
 		p.stop()
 		require.NoError(t, client.Close())
-		require.NotContains(t, log.String(), "a listener", "the worker has logged it")
+		require.NotContains(t, log.String(), "listener ", "the worker has logged it")
 	})
 }
 
@@ -314,8 +314,8 @@ func TestTheStartNamesPausedAndStoppedShards(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		p.stop()
 		require.NoError(t, client.Close())
-		require.Equal(t, 1, strings.Count(log.String(), `are paused, continue them with: chief readside resume" read_side=accounts shards="[3 5]"`), &log)
-		require.Equal(t, 1, strings.Count(log.String(), `after a failure, continue them with: chief readside resume" read_side=accounts shards=[1]`), &log)
+		require.Equal(t, 1, strings.Count(log.String(), `has paused shards; resume them with: chief readside resume" read_side=accounts shards="[3 5]"`), &log)
+		require.Equal(t, 1, strings.Count(log.String(), `after a failure; resume them with: chief readside resume" read_side=accounts shards=[1]`), &log)
 	})
 }
 

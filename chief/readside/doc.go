@@ -1,65 +1,41 @@
-// Package readside sends the events of all entities of a chief service to read handlers, for example to fill the tables of a
-// database. It does what the read sides of Chief of State do, and read handlers for it need no change.
+// Package readside delivers the events of all entities of a chief service to read handlers, typically to keep the
+// tables of a database up to date. It implements the read sides of Chief of State, so existing read handlers work
+// unchanged.
 //
-//	client, err := eventstore.Connect(ctx, "kurrentdb://admin:changeit@host:2113")
-//	...
 //	sides, err := readside.New(client, readside.Config{
 //		Service: "bank", // as in chief.Config
-//		Sides: []readside.Side{{ID: "accounts", Handler: func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
-//			event, err := r.GetEvent().UnmarshalNew()
-//			...
-//		}}},
+//		Sides:   []readside.Side{{ID: "accounts", Handler: updateAccounts}},
 //	})
-//	...
-//	sides.Register(grpcServer) // for the commands chief readside ...
+//	if err != nil {
+//		return err
+//	}
+//	sides.Register(grpcServer) // optional: lets "chief readside" manage them
 //	return sides.Run(ctx)
 //
-// RemoteHandler calls a read handler over gRPC, and chief.HTTPReader over HTTP. NewReadHandler of package chieftyped returns one
-// that gets the types of the application.
+// A [Handler] is a Go function. [RemoteHandler] and [chief.HTTPReader] return one that calls another program over gRPC
+// or HTTP, and chieftyped.NewReadHandler returns one that decodes events and states into your own message types.
 //
-// A read handler gets each event at least once, with the state after it. The events of an entity come in order. After a
-// crash, the handler gets some events again.
+// A handler receives every event at least once, along with the resulting state. The events of each entity arrive in
+// order, but some are redelivered after a crash. A new read side starts at the first event. [Policy] decides what
+// happens when a handler rejects an event, and [ReadSides] has methods to pause, resume and restart read sides.
+//
+// Read sides follow $all, so the client needs permission to read it, which only administrators have by default.
 //
 // # Shards
 //
-// The entities are split into shards by their ids. Each shard of a read side handles one event after the other, and has its
-// own checkpoint. Start any number of processes with the same configuration: they share the shards of each read side. When
-// a process stops, the others continue its shards at once. When it crashes, they do so after Config.LeaseTTL.
-// A process that is certain to be the only one need not wait: see Config.Exclusive.
+// Entities are divided into shards by ID (see [ShardOf]). Each shard of a read side handles one event at a time and has
+// its own checkpoint. You can run any number of processes with the same configuration, and they divide the shards among
+// themselves. When a process shuts down, the others take over its shards immediately. After a crash they first wait for
+// Config.LeaseTTL, unless Config.Exclusive says that there is only one process.
 //
-// The shards of a process share one subscription for new events, and the last 32 MiB of stored events that they have read. A
-// shard that is further behind reads its events itself, so that it holds up no other.
+// The shards of a process share one subscription for live events, and a cache of the last 32 MiB of stored events that
+// they have read. A shard that is further behind reads its events separately, so that it does not slow down the others.
 //
-// A new read side begins with the first event. If Config.Shards changes, the new shards begin where the slowest old one
-// was, so that handlers get some events again. This happens as soon as no process with the old number is left.
-//
-// # States of a shard
-//
-//	waiting   no process works on it: the processes have just started, or one of them was lost
-//	running   a process sends the events to the handler
-//	retrying  the handler fails, and gets the same event again after a wait
-//	paused    Pause was called, or the read side is new and has Side.StartPaused
-//	stopped   the handler has refused an event as often as Side.OnFailure allows
-//
-//	waiting            -> running   a process has the lease of the shard
-//	running            -> retrying  the handler has failed
-//	retrying           -> running   the handler has succeeded, or the event is skipped
-//	running, retrying  -> waiting   the process has stopped, or has lost the lease
-//	retrying           -> stopped   see Side.OnFailure
-//	retrying           -> waiting   Resume, so that the handler gets the event again at once
-//	all                -> paused    Pause
-//	paused, stopped    -> waiting   Resume, and Skip if the shard is stopped
-//	all but paused     -> waiting   Restart
-//
-// All processes read the same list of paused and stopped shards every second. It is the last event of the stream
-// <service>~readsides. The other streams that the package writes begin with <service>~readside as well.
+// A change of Config.Shards takes effect once no process with the old number is left. The new shards start where the
+// slowest old shard was, so some events are redelivered.
 //
 // # Compaction
 //
-// A read side is in that list from its first Run until Forget. For this time, chief.Config.KeepEvents removes no event that the read
-// side has not handled, whether or not a process runs it.
-//
-// # Rights
-//
-// The client needs the right to read $all. By default, only administrators have it.
+// From a read side's first [ReadSides.Run] until [ReadSides.Forget], the compaction of chief.Config.KeepEvents removes
+// no event that the read side has not handled, whether or not a process is running it.
 package readside

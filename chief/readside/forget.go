@@ -12,24 +12,25 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ErrInUse says that Forget was called for a read side that a process still has.
+// ErrInUse is returned by [ReadSides.Forget] if a process still has the read side configured.
 var ErrInUse = errors.New("the read side is in use")
 
-// Forget removes a read side from the store, with its checkpoints, pauses and skipped events. Until then, compaction keeps the events
-// that it has not handled: see chief.Config.KeepEvents. If it is added again, it is a new read side.
+// Forget removes a read side from the store, including its checkpoints, its paused state and its list of skipped
+// events. Until then, compaction (see chief.Config.KeepEvents) keeps every event that the read side has not handled. If
+// you add the same ID again later, it starts as a new read side.
 //
-// The error is ErrInUse while a process has the read side in its configuration. If one may have crashed, Forget waits for up to
-// Config.LeaseTTL. It does not need Run, and Config.Sides may be empty.
+// Forget returns [ErrInUse] while any process has the read side in its configuration. If such a process may have
+// crashed, Forget waits for up to Config.LeaseTTL. It works without Run, and Config.Sides may be empty.
 func (r *ReadSides) Forget(ctx context.Context, id string) error {
 	if r.sides[id] != nil {
-		return fmt.Errorf("%w: remove %q from the configuration of this process first", ErrInUse, id)
+		return fmt.Errorf("%w: remove %q from this process's configuration first", ErrInUse, id)
 	}
 	var a *agreement
 	if err := limited(ctx, func(ctx context.Context) (err error) { a, err = r.control.read(ctx); return err }); err != nil {
 		return err
 	}
 	if a.Sides[id] == nil {
-		return fmt.Errorf("%w: %q. The store has %q", ErrUnknownReadSide, id, slices.Sorted(maps.Keys(a.Sides)))
+		return fmt.Errorf("%w: %q; the store has %q", ErrUnknownReadSide, id, slices.Sorted(maps.Keys(a.Sides)))
 	}
 	if err := r.waitUntilUnused(ctx, id); err != nil {
 		return err
@@ -76,7 +77,7 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 			case isFirst:
 				users[p.Name] = e.Event.Created
 			default:
-				return fmt.Errorf("%w: remove %q from the configuration of the process %q first", ErrInUse, id, p.Name)
+				return fmt.Errorf("%w: remove %q from the configuration of process %q first", ErrInUse, id, p.Name)
 			}
 		}
 		maps.DeleteFunc(users, func(_ string, said time.Time) bool { return newest.Sub(said) > r.cfg.LeaseTTL })
@@ -84,7 +85,7 @@ func (r *ReadSides) waitUntilUnused(ctx context.Context, id string) error {
 			return nil
 		}
 		if err := sleep(ctx, min(poll, r.cfg.LeaseTTL/10)); err != nil {
-			return fmt.Errorf("wait until no process has the read side %q: %w", id, err)
+			return fmt.Errorf("wait until no process is running the read side %q: %w", id, err)
 		}
 	}
 }

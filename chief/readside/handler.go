@@ -13,16 +13,17 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// Handler handles one event. After an error it gets the same event again, as Side.OnFailure says. It must accept an event
-// that it has handled before. It must not change the request. A panic and runtime.Goexit count as errors.
+// Handler handles one event. If it returns an error, Side.OnFailure decides whether the event is retried. A panic or
+// runtime.Goexit counts as an error. A Handler must be idempotent, because events can be redelivered, and must not
+// modify the request.
 type Handler func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error
 
 // errNotSuccessful is the failure of a read handler that does not say more.
-var errNotSuccessful = errors.New("the read handler has replied successful=false")
+var errNotSuccessful = errors.New("the read handler returned successful=false")
 
-// RemoteHandler returns a Handler that calls the ReadSideHandlerService of an application. The calls have the headers
-// x-cos-entity-id and x-cos-event-tag, which is the number of the shard. x-cos-entity-id has "?" for each character that a header
-// cannot have. The request has the real id.
+// RemoteHandler returns a [Handler] that calls an application's ReadSideHandlerService over conn. Each call has the
+// headers x-cos-event-tag, with the shard number, and x-cos-entity-id, in which "?" replaces any character that a
+// header cannot contain. The exact ID is in the request.
 func RemoteHandler(conn grpc.ClientConnInterface) Handler {
 	return func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {
 		var response chiefpb.HandleReadSideResponse
@@ -38,8 +39,8 @@ func RemoteHandler(conn grpc.ClientConnInterface) Handler {
 	}
 }
 
-// WithBreaker returns a Handler that does not call h for some time after several failures. Meanwhile the events wait: they are
-// not skipped, and no shard stops, whatever Side.OnFailure says.
+// WithBreaker wraps h in a circuit breaker, which stops calling it for a while after repeated failures. While the
+// breaker is open, events wait: none is skipped and no shard stops, regardless of Side.OnFailure.
 func WithBreaker(h Handler, cfg chief.BreakerConfig) Handler {
 	breaker := chief.NewBreaker(cfg)
 	return func(ctx context.Context, r *chiefpb.HandleReadSideRequest) error {

@@ -11,17 +11,18 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ImportedShard says how a shard continues the work of another system.
+// ImportedShard is the progress that a shard takes over from another system.
 type ImportedShard struct {
-	From   eventstore.Checkpoint // in eventstore.AllStreams. The handler never gets the events before it
+	From   eventstore.Checkpoint // in $all; the handler never receives earlier events
 	Paused bool
 }
 
-// Import sets the checkpoints and the pauses of read sides that another system has run so far. The command chief import uses
-// it. It reads only Service and Shards of cfg. sides has all shards of each read side, by its id.
+// Import sets the checkpoints and paused states of read sides that another system has been running, as "chief import"
+// does. sides maps the ID of each read side to all of its shards. Only the Service and Shards fields of cfg are used.
 //
-// Until the read sides of the service have run with events, each call replaces what the call before it has set. After that, Import
-// only adds read sides that are new, and only if the number of shards is the same. It returns the ids of the others.
+// Each call overwrites the result of the previous one, until the service's read sides have run on a store with events.
+// From then on, Import only adds new read sides, and only if the number of shards is unchanged. It returns the IDs of
+// the read sides that it left unchanged.
 func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides map[string][]ImportedShard) (unchanged []string, err error) {
 	r, err := New(client, Config{Service: cfg.Service, Shards: cfg.Shards})
 	if err != nil {
@@ -29,7 +30,7 @@ func Import(ctx context.Context, client *eventstore.Client, cfg Config, sides ma
 	}
 	for id, shards := range sides {
 		if !validID.MatchString(id) || len(shards) != r.cfg.Shards {
-			return nil, fmt.Errorf("%w: readside: the read side %q needs a valid id and %d shards, got %d", eventstore.ErrArgument, id, r.cfg.Shards, len(shards))
+			return nil, fmt.Errorf("%w: readside: the read side %q needs a valid ID and %d shards, got %d", eventstore.ErrArgument, id, r.cfg.Shards, len(shards))
 		}
 	}
 	hasRun, err := r.hasRun(ctx)
@@ -106,7 +107,7 @@ func (r *ReadSides) importSide(ctx context.Context, before *agreement, id string
 	}
 	_, err := r.control.update(ctx, func(a *agreement) (bool, error) {
 		if a.Generation != before.Generation {
-			return false, fmt.Errorf("a process has changed the number of shards to %d during the import of the read side %q: stop it, and import again", a.Shards, id)
+			return false, fmt.Errorf("a process changed the number of shards to %d during the import of read side %q: stop it and rerun the import", a.Shards, id)
 		}
 		a.Sides[id] = new(sideAgreement)
 		for number, s := range shards {

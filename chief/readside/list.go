@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// List returns what the shards of all read sides do, or only those of one. The offsets and the dates are those of the saved
-// checkpoints, which are up to a second old.
+// List returns the status of each shard of the read side id, or of all read sides if id is empty. Offsets and
+// timestamps are based on the saved checkpoints, which can be up to a second old.
 func (r *ReadSides) List(ctx context.Context, id string) (list []*chiefpb.Shard, err error) {
 	err = limited(ctx, func(ctx context.Context) error {
 		list, err = r.list(ctx, id)

@@ -15,14 +15,15 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// AllShards stands for all shards of a read side.
+// AllShards can be passed instead of a shard number to select all shards of a read side.
 const AllShards = -1
 
-// Errors of the methods that manage read sides. These methods need a process in which Run is running.
+// Errors returned by the methods that manage read sides. These methods require that [ReadSides.Run] is running in some
+// process.
 var (
-	ErrUnknownReadSide = errors.New("there is no such read side")
-	ErrUnknownShard    = errors.New("there is no such shard")
-	// ErrNothingFails says that Skip has no event to skip.
+	ErrUnknownReadSide = errors.New("no such read side")
+	ErrUnknownShard    = errors.New("no such shard")
+	// ErrNothingFails is returned by [ReadSides.Skip] if there is no failing event to skip.
 	ErrNothingFails = errors.New("the read handler does not fail for any event")
 
 	errNotStarted = errors.New("the read side has not started yet")
@@ -35,7 +36,7 @@ func (r *ReadSides) shards(id string, number int) ([]shard, error) {
 	}
 	if number != AllShards {
 		if number < 0 || number >= r.cfg.Shards {
-			return nil, fmt.Errorf("%w: the read side %q has the shards 0 to %d, got %d", ErrUnknownShard, id, r.cfg.Shards-1, number)
+			return nil, fmt.Errorf("%w: the read side %q has shards 0 to %d, got %d", ErrUnknownShard, id, r.cfg.Shards-1, number)
 		}
 		return []shard{{id, number}}, nil
 	}
@@ -62,8 +63,8 @@ func (r *ReadSides) change(ctx context.Context, shards []shard, change func(*sid
 	})
 }
 
-// Pause stops a shard of a read side, or all with AllShards, in all processes. It returns when no event is being handled any
-// more. The shard stays paused until Resume is called, also after a restart of the processes.
+// Pause pauses one shard of a read side, or [AllShards], in whichever process owns it. It returns once no event is
+// being handled. The shard stays paused until [ReadSides.Resume] is called, even across restarts.
 func (r *ReadSides) Pause(ctx context.Context, id string, number int) error {
 	shards, err := r.shards(id, number)
 	if err != nil {
@@ -83,8 +84,8 @@ func (r *ReadSides) Pause(ctx context.Context, id string, number int) error {
 	return nil
 }
 
-// Resume continues a shard that is paused or stopped, or all with AllShards. If the handler fails, it gets the event again at
-// once.
+// Resume resumes one paused or stopped shard, or [AllShards]. A failing event is retried immediately instead of after
+// its backoff.
 func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 	shards, err := r.shards(id, number)
 	if err != nil {
@@ -97,9 +98,9 @@ func (r *ReadSides) Resume(ctx context.Context, id string, number int) error {
 	return err
 }
 
-// Restart lets a shard begin again with its first event, or all with AllShards. It returns when that is certain. A paused shard
-// stays paused. With AllShards, the events that the read side has skipped are forgotten, because they come again.
-// Events that compaction has removed do not come again.
+// Restart moves one shard, or [AllShards], back to its oldest event that compaction has not removed, and returns once
+// that has taken effect. A paused shard stays paused. With AllShards, the list of skipped events is cleared, because
+// they will be redelivered.
 func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 	if r.sides[id] != nil && number == AllShards {
 		if err := r.dropSkipped(ctx, id); err != nil {
@@ -112,8 +113,8 @@ func (r *ReadSides) Restart(ctx context.Context, id string, number int) error {
 	})
 }
 
-// MoveToEnd lets a shard continue with the events that are stored from now on, or all with AllShards. The handler never gets
-// the others. Use it for a read model that has them already. A paused shard stays paused.
+// MoveToEnd moves one shard, or [AllShards], to the end of the log, so that the handler receives only events that are
+// stored from now on. Use it for a read model that already has the earlier ones. A paused shard stays paused.
 func (r *ReadSides) MoveToEnd(ctx context.Context, id string, number int) error {
 	return r.move(ctx, id, number, func(_ *sideAgreement, about *shardAgreement) { about.Restart, about.End = false, true })
 }
@@ -129,9 +130,9 @@ func (r *ReadSides) move(ctx context.Context, id string, number int, change func
 	return r.waitUntil(ctx, shards, func(about shardAgreement) bool { return !about.Restart && !about.End })
 }
 
-// Skip skips the event for which the handler fails, in one shard or in all with AllShards. It returns when that is done, or
-// ErrNothingFails if there is no such event. It only moves the checkpoint and does not call the handler. A paused shard stays
-// paused. The event is kept, see Replay.
+// Skip moves one shard, or [AllShards], past its failing event without calling the handler, and returns once that has
+// taken effect. It returns [ErrNothingFails] if no event is failing. A paused shard stays paused. The event is kept for
+// [ReadSides.Replay].
 func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 	shards, err := r.shards(id, number)
 	if err != nil {
@@ -162,7 +163,7 @@ func (r *ReadSides) Skip(ctx context.Context, id string, number int) error {
 // replyLimit is how long the manager waits for a reply of EventStore.
 const replyLimit = 5 * time.Second
 
-var errNoReply = errors.New("EventStore does not reply")
+var errNoReply = errors.New("the event store did not respond")
 
 // limited calls do with a limited time.
 func limited(ctx context.Context, do func(context.Context) error) error {
@@ -195,12 +196,13 @@ func (r *ReadSides) waitUntil(ctx context.Context, shards []shard, isDone func(s
 			return nil
 		}
 		if err := sleep(ctx, 100*time.Millisecond); err != nil {
-			return fmt.Errorf("the processes will do it, but have not yet: %w", err)
+			return fmt.Errorf("the change is stored but has not taken effect yet: %w", err)
 		}
 	}
 }
 
-// Skipped returns the events that a read side has skipped, oldest first, and at most limit. 0 is no limit.
+// Skipped returns up to limit of the events that a read side has skipped, oldest first. A limit of 0 returns all of
+// them.
 func (r *ReadSides) Skipped(ctx context.Context, id string, limit int) ([]*chiefpb.SkippedEvent, error) {
 	if r.sides[id] == nil {
 		return nil, fmt.Errorf("%w: %q", ErrUnknownReadSide, id)
@@ -220,8 +222,8 @@ func (r *ReadSides) Skipped(ctx context.Context, id string, limit int) ([]*chief
 	return skipped, nil
 }
 
-// Replay sends the skipped events of a read side to the handler again, and returns how many of them it has handled. Those for
-// which it has failed again are kept.
+// Replay redelivers the skipped events of a read side, and returns how many were handled and how many failed again.
+// Those that failed are kept.
 func (r *ReadSides) Replay(ctx context.Context, id string) (handled, failed int, err error) {
 	side := r.sides[id]
 	if side == nil {

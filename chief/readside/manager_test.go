@@ -209,8 +209,8 @@ func TestResumeAndRestartAfterARepair(t *testing.T) {
 		require.NoError(t, err)
 		require.Empty(t, skipped)
 		p.stop()
-		require.Contains(t, log.String(), `msg="a read side skips an event" read_side=skips shard=1 entity=ann revision=2 err="the database refuses the event"`)
-		require.Contains(t, log.String(), `msg="a read handler fails, and gets the event again" read_side=accounts`)
+		require.Contains(t, log.String(), `msg="read side skipped an event" read_side=skips shard=1 entity=ann revision=2 err="the database refuses the event"`)
+		require.Contains(t, log.String(), `msg="read handler failed, retrying the event" read_side=accounts`)
 		require.NotContains(t, log.String(), "listener")
 	})
 }
@@ -226,7 +226,7 @@ func TestManagerWithoutEventStore(t *testing.T) {
 		srv.Cut()
 		defer srv.Accept()
 		_, err := p.List(t.Context(), "")
-		require.ErrorContains(t, err, "EventStore does not reply within 5s")
+		require.ErrorContains(t, err, "the event store did not respond within 5s")
 		require.NoError(t, t.Context().Err())
 	})
 }

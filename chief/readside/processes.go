@@ -84,9 +84,9 @@ func (p *processes) logWaits(ctx context.Context) {
 	for _, other := range others {
 		about := []slog.Attr{slog.String("process", other.Name), slog.String("lease_ends_in", time.Until(other.heard.Add(p.ttl)).Round(p.ttl/100).String())}
 		if other.isLogged {
-			log.LogAttrs(ctx, slog.LevelWarn, "a process has not renewed its lease: its shards of the read sides wait until the lease ends", about...)
+			log.LogAttrs(ctx, slog.LevelWarn, "a process has not renewed its lease; its read side shards wait until the lease expires", about...)
 		} else {
-			log.LogAttrs(ctx, slog.LevelInfo, "another process has a lease for the read sides: if it has crashed, its shards wait until the lease ends", about...)
+			log.LogAttrs(ctx, slog.LevelInfo, "another process holds a read side lease; if it has crashed, its shards wait until the lease expires", about...)
 		}
 	}
 }
@@ -160,7 +160,7 @@ func (p *processes) say(ctx context.Context, ended bool) error {
 	if err == nil && int64(written.Last) < p.next {
 		p.next = int64(written.Last)
 		p.client.Logger().LogAttrs(ctx, slog.LevelWarn,
-			"EventStore has lost events, as after the restore of a backup: the read models may have results of them", slog.String("stream", p.stream))
+			"the event store has lost events, for example through a restored backup; read models may still reflect them", slog.String("stream", p.stream))
 	}
 	if err == nil && (p.said.IsZero() || written.Last%keptValues == 0) {
 		bookkeeping.Limit(ctx, p.client, p.stream, 1000)

@@ -123,7 +123,7 @@ func TestAnotherNumberOfShards(t *testing.T) {
 		waiting := start(t, srv.Client(t), cfg)
 		require.Eventually(t, func() bool {
 			err := waiting.Pause(t.Context(), "accounts", 0)
-			return err != nil && strings.Contains(err.Error(), `until the process "old" has ended`)
+			return err != nil && strings.Contains(err.Error(), `waiting for process "old" to exit`)
 		}, patience, 10*time.Millisecond)
 		events(t, client, 1, all...)
 		for _, id := range all {
@@ -241,10 +241,10 @@ func TestAStartAfterACrash(t *testing.T) {
 				return
 			}
 			require.Greater(t, time.Since(began), 10*time.Second)
-			require.Contains(t, log.String(), `if it has crashed, its shards wait until the lease ends" process=crashed lease_ends_in=1`)
-			require.Contains(t, log.String(), `msg="a read side waits for a lease that another process holds" lease=accounts~0~1 process=crashed`)
+			require.Contains(t, log.String(), `if it has crashed, its shards wait until the lease expires" process=crashed lease_ends_in=1`)
+			require.Contains(t, log.String(), `msg="read side is waiting for a lease held by another process" lease=accounts~0~1 process=crashed`)
 			require.Equal(t, 1, strings.Count(log.String(), "a process has not renewed its lease"))
-			require.NotContains(t, log.String(), "a listener")
+			require.NotContains(t, log.String(), "listener ")
 		})
 	}
 }

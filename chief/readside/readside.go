@@ -23,63 +23,90 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-// Config has the settings of read sides. Service is required. All processes of a service need the same ones.
+// Config configures the read sides of a service. Service is required. All processes of a service need the same
+// configuration, apart from Process.
 type Config struct {
 	// Service is the name of the service that stores the events, as in chief.Config.
 	Service string
-	// Sides are the read sides.
+	// Sides lists the read sides to run.
 	Sides []Side
-	// Shards is how many events of a read side can be handled at the same time, at most 10000. Default: 16.
+	// Shards is the number of shards, and thus of events that each read side can handle concurrently, at most 10000.
+	// Default: 16.
 	Shards int
-	// Process is the name of this process that others see. No two running processes may have the same. Default: host, process
-	// and a random part.
+	// Process identifies this process to the others, and must be unique among running processes. Default: the host
+	// name, the process ID and a random suffix.
 	Process string
-	// LeaseTTL is how long the other processes wait before they take over the shards of one that has crashed. Default: 15 s.
+	// LeaseTTL is how long the other processes wait before they take over the shards of a crashed one. Default: 15 s.
 	LeaseTTL time.Duration
-	// Exclusive says that no other process can run read sides of the service at the same time, for example because this one
-	// holds the only connection to an embedded server. After a crash, it then takes over all shards at once, without waiting
-	// for LeaseTTL. If another process does run, both send events to the handlers, which get them twice and out of order.
+	// Exclusive promises that no other process can run the service's read sides at the same time, for example because
+	// this one has the only connection to an embedded server. After a crash, the process then takes over all shards
+	// without waiting for LeaseTTL. If another process does run, handlers receive events twice and out of order.
 	Exclusive bool
 }
 
-// Side is a read side. ID and Handler are required.
+// Side defines one read side. ID and Handler are required.
 type Side struct {
-	// ID has letters, digits, "-" and "_", and begins and ends with a letter or digit. The progress is stored under it.
+	// ID is the name under which progress is stored. It consists of letters, digits, "-" and "_", and must begin and
+	// end with a letter or digit.
 	ID      string
 	Handler Handler
-	// Timeout is how long a call of the handler may take. Default: 30 s.
+	// Timeout limits the duration of a call to the handler. Default: 30 s.
 	Timeout time.Duration
-	// OnFailure says what happens when the handler refuses an event. Default: Retry.
+	// OnFailure decides what happens when the handler rejects an event. Default: [Retry].
 	OnFailure Policy
-	// StartPaused makes a new read side wait until Resume is called. It has no effect later.
+	// StartPaused makes a new read side wait for [ReadSides.Resume]. It has no effect on an existing one.
 	StartPaused bool
 }
 
-// Policy says what a shard does with an event that the handler has refused. After each other failure the handler gets the event
-// again, whatever the policy is. These failures are:
+// Policy decides what a shard does with an event that the handler has rejected. Any error or panic is a rejection,
+// except for the following failures, after which the event is retried regardless of the policy:
 //
-//   - a call that takes longer than Side.Timeout, and the errors of a context
-//   - the gRPC codes that a proxy or gRPC itself can cause: UNAVAILABLE, DEADLINE_EXCEEDED, CANCELLED, RESOURCE_EXHAUSTED,
-//     UNIMPLEMENTED, UNAUTHENTICATED and PERMISSION_DENIED. RemoteHandler and chief.HTTPReader return UNAVAILABLE for a reply that
-//     is not one of a read handler
-//   - a stored event that this program cannot decode
+//   - A call that exceeds Side.Timeout, or any other context error.
+//   - A gRPC code that a proxy or gRPC itself can cause: UNAVAILABLE, DEADLINE_EXCEEDED, CANCELLED, RESOURCE_EXHAUSTED,
+//     UNIMPLEMENTED, UNAUTHENTICATED or PERMISSION_DENIED. [RemoteHandler] and chief.HTTPReader return UNAVAILABLE for
+//     a response that did not come from a read handler.
+//   - A stored event that this program cannot decode.
 type Policy int
 
 const (
-	// Retry sends the event again until the handler succeeds, after waits that grow up to 30 s. The events after it in the
-	// same shard wait. It is the zero value.
+	// Retry retries the event until the handler succeeds, with a backoff of up to 30 s. Later events in the same shard
+	// wait. It is the zero value.
 	Retry Policy = iota
-	// Stop stops the shard at the first refusal. Resume starts it again with the same event.
+	// Stop stops the shard at the first rejection. [ReadSides.Resume] continues with the same event.
 	Stop
-	// Skip goes on with the next event. Skipped events are kept: see ReadSides.Skipped and ReadSides.Replay.
+	// Skip continues with the next event. Skipped events are kept for [ReadSides.Skipped] and [ReadSides.Replay].
 	Skip
-	// ReplayStop sends the event again 5 times, after 5 s each, and then does what Stop does.
+	// ReplayStop retries the event 5 times, 5 s apart, and then behaves like Stop.
 	ReplayStop
-	// ReplaySkip sends the event again 5 times, after 5 s each, and then does what Skip does.
+	// ReplaySkip retries the event 5 times, 5 s apart, and then behaves like Skip.
 	ReplaySkip
 )
 
-// ReadSides are the read sides of one process. The methods are safe for concurrent use.
+// ReadSides runs and manages the read sides of one process. Its methods are safe for concurrent use.
+//
+// Each shard is in one of these states, which [ReadSides.List] reports:
+//
+//	waiting   no process owns it, because the processes have just started or one was lost
+//	running   a process is delivering its events
+//	retrying  the handler failed, and the event is retried after a backoff
+//	paused    Pause was called, or the read side is new and has Side.StartPaused
+//	stopped   the handler rejected an event as often as Side.OnFailure allows
+//
+// The transitions are:
+//
+//	waiting            -> running   a process acquires the shard's lease
+//	running            -> retrying  the handler fails
+//	retrying           -> running   the handler succeeds, or the event is skipped
+//	running, retrying  -> waiting   the process stops or loses the lease
+//	retrying           -> stopped   see Side.OnFailure
+//	retrying           -> waiting   Resume, so that the event is retried immediately
+//	any                -> paused    Pause
+//	paused, stopped    -> waiting   Resume, or Skip for a stopped shard
+//	any but paused     -> waiting   Restart
+//
+// The list of read sides with their paused and stopped shards is the last event of the stream <service>~readsides,
+// which every process polls once a second. All other streams that the package writes also start with
+// <service>~readside.
 type ReadSides struct {
 	client  *eventstore.Client
 	cfg     Config
@@ -107,7 +134,7 @@ type shard struct {
 
 var validID = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?$`)
 
-// New returns the read sides of this process. It sends no request. Run starts them.
+// New returns the read sides of this process without making any request. Call [ReadSides.Run] to start them.
 func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 	invalid := func(format string, args ...any) (*ReadSides, error) {
 		return nil, fmt.Errorf("%w: readside: %s", eventstore.ErrArgument, fmt.Sprintf(format, args...))
@@ -150,9 +177,9 @@ func New(client *eventstore.Client, cfg Config) (*ReadSides, error) {
 		side.Timeout = cmp.Or(side.Timeout, 30*time.Second)
 		switch {
 		case !validID.MatchString(side.ID):
-			return invalid(`the id of a read side must have letters, digits, "-" and "_", and begin and end with a letter or digit, got %q`, side.ID)
+			return invalid(`a read side ID must consist of letters, digits, "-" and "_", and begin and end with a letter or digit, got %q`, side.ID)
 		case r.sides[side.ID] != nil:
-			return invalid("two read sides have the id %q", side.ID)
+			return invalid("two read sides have the ID %q", side.ID)
 		case side.Handler == nil:
 			return invalid("the read side %q has no handler", side.ID)
 		case side.Timeout < 0:
@@ -179,8 +206,8 @@ func (r *ReadSides) skippedStream(id string) string { return layout.SkippedStrea
 // poll is how often each process looks for changes by others.
 const poll = time.Second
 
-// Run works on the shards of this process until ctx ends, and then returns nil. It returns an error if the client is closed.
-// After other errors of EventStore it tries again. The client's logger gets these problems.
+// Run delivers the events of this process's shards until ctx is done, and then returns nil. It returns an error if the
+// client is closed. Other event store errors are logged to the client's logger and retried.
 func (r *ReadSides) Run(ctx context.Context) error {
 	r.mu.Lock()
 	if r.running {

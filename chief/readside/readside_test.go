@@ -156,7 +156,7 @@ func TestDeletedStreamsGetTheirLimitsBack(t *testing.T) {
 
 func TestAPanicOfAReadHandlerIsLogged(t *testing.T) {
 	for policy, says := range map[readside.Policy]string{
-		readside.Retry: "a read handler fails", readside.Skip: "a read side skips an event", readside.Stop: "a shard of a read side has stopped",
+		readside.Retry: "read handler failed", readside.Skip: "read side skipped an event", readside.Stop: "read side shard stopped",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log bytes.Buffer
@@ -170,7 +170,7 @@ func TestAPanicOfAReadHandlerIsLogged(t *testing.T) {
 			require.NoError(t, client.Close())
 			require.Contains(t, log.String(), says)
 			require.Contains(t, log.String(), "the handler panicked: a mistake")
-			require.NotContains(t, log.String(), "a listener", "the worker has logged it")
+			require.NotContains(t, log.String(), "listener ", "the worker has logged it")
 		})
 	}
 }

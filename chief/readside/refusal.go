@@ -32,9 +32,11 @@ func isRefusal(err error) bool {
 }
 
 // noRefusalError is a failure that is not a reply of the handler.
-type noRefusalError struct{ error }
+type noRefusalError struct{ err error }
 
-func (e noRefusalError) Unwrap() error { return e.error }
+func (e noRefusalError) Error() string { return e.err.Error() }
+
+func (e noRefusalError) Unwrap() error { return e.err }
 
 // grpcTexts are the beginnings of the errors that grpc-go makes when a reply breaks off or cannot be decoded.
 var grpcTexts = []string{

@@ -15,8 +15,9 @@ import (
 
 const managerName = "chief_of_state.v1.ReadSideManagerService"
 
-// Register adds the ReadSideManagerService of Chief of State to a gRPC server, and the ReadSideService and the
-// CompactionService of package chiefpb. Any process can manage the shards of all. Everybody who can reach the server can call them.
+// Register registers the ReadSideManagerService of Chief of State with a gRPC server, along with the ReadSideService
+// and CompactionService of package chiefpb. Any process can manage the shards of all processes. The services do no
+// authentication, so anyone who can reach the server can call them.
 func (r *ReadSides) Register(server grpc.ServiceRegistrar) {
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: managerName, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
 		method("GetLatestOffset", func(ctx context.Context, q *chiefpb.GetLatestOffsetRequest) (*chiefpb.GetLatestOffsetResponse, error) {

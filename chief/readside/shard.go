@@ -8,8 +8,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// ShardOf returns the shard of an entity, which is from 0 to shards-1. It is the one that Chief of State computes from the
-// hash of a Java string.
+// ShardOf returns the shard of an entity, from 0 to shards-1. It uses Java's string hash, so the result is the same as
+// in Chief of State.
 func ShardOf(entityID string, shards int) int { return layout.ShardOf(entityID, shards) }
 
 // numberOf returns the shard of an event, and -1 for system events: links and the ends of deleted streams.

@@ -122,7 +122,7 @@ func (w *worker) run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		w.log(ctx, slog.LevelWarn, "a shard of a read side cannot continue, and tries again", &failure{Error: err.Error()})
+		w.log(ctx, slog.LevelWarn, "read side shard cannot continue, retrying", &failure{Error: err.Error()})
 		w.isReported = w.agree(ctx, func(about *shardAgreement) { about.Failure = &failure{Error: errorText(err)} }) == nil
 		if sleep(ctx, waits.NextBackOff()) != nil {
 			return
@@ -201,7 +201,7 @@ func (w *worker) follow(ctx context.Context) error {
 	}
 	err = l.Run(ctx)
 	if errors.As(err, new(*listener.HandlerError)) {
-		w.log(ctx, slog.LevelError, "a shard of a read side has stopped, continue it with: chief readside resume", w.failing)
+		w.log(ctx, slog.LevelError, "read side shard stopped; resume it with: chief readside resume", w.failing)
 		return w.agree(ctx, func(about *shardAgreement) { about.Stopped, about.Failure = true, w.failing })
 	}
 	return err

@@ -49,7 +49,7 @@ func (s *scavenger) start(ctx context.Context) (stop func()) {
 			}
 			wait = scavengeCheck
 			if err := s.scavengeIfDue(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, eventstore.ErrScavengeInProgress) {
-				s.log.LogAttrs(ctx, slog.LevelWarn, "the automatic scavenge has failed, and is tried again later", slog.Any("err", err))
+				s.log.LogAttrs(ctx, slog.LevelWarn, "automatic scavenge failed, retrying later", slog.Any("err", err))
 				wait = scavengeRetry
 			}
 		}

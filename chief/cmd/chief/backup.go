@@ -25,7 +25,7 @@ import (
 // requests are empty. Backup replies with a stream of BytesValue, and Scavenge with the removed bytes in an Int64Value.
 const folderService = "goeventstore.chief.v1.FolderService"
 
-const noFolderService = "This needs a chief serve with --db and CHIEF_MANAGER_ADDRESS, and that address in --address"
+const noFolderService = "Start chief serve with --db and CHIEF_MANAGER_ADDRESS, and pass that address with --address"
 
 func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventstore.Client, log *slog.Logger) {
 	scavenge := func(ctx context.Context, _ *emptypb.Empty) (*wrapperspb.Int64Value, error) {
@@ -33,7 +33,7 @@ func registerFolder(s grpc.ServiceRegistrar, own *server.Server, client *eventst
 		if err != nil {
 			return nil, status.Error(codes.FailedPrecondition, err.Error())
 		}
-		log.LogAttrs(ctx, slog.LevelInfo, "folder scavenged", slog.Int64("removed_bytes", result.Saved))
+		log.LogAttrs(ctx, slog.LevelInfo, "database scavenged", slog.Int64("removed_bytes", result.Saved))
 		return wrapperspb.Int64(result.Saved), nil
 	}
 	backup := func(_ any, stream grpc.ServerStream) error {
@@ -69,7 +69,7 @@ func (s backupSender) Write(p []byte) (n int, err error) {
 // backupCommand is the command backup.
 type backupCommand struct {
 	managerFlags
-	File string `arg:"" help:"File to write the backup to. It must not exist. With - the backup goes to the standard output."`
+	File string `arg:"" help:"File to write the backup to, which must not exist yet, or - for standard output."`
 }
 
 // Run writes a backup to a file. The file gets its name when it is complete and on disk.

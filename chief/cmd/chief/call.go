@@ -17,12 +17,12 @@ import (
 
 // managerFlags say how a command reaches the manager of a running chief serve.
 type managerFlags struct {
-	Address       string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS,CHIEF_MANAGER_ADDRESS" placeholder:"HOST:PORT" help:"Where the manager of chief serve runs (default: ${default})."`
-	TLS           bool   `name:"tls" help:"Connect with TLS. Each of the other flags for TLS implies it."`
-	TLSCA         string `name:"tls-ca" placeholder:"FILE" help:"PEM file with the authorities to trust, instead of those of the system."`
+	Address       string `default:"127.0.0.1:9000" env:"CHIEF_ADDRESS,CHIEF_MANAGER_ADDRESS" placeholder:"HOST:PORT" help:"Address of the manager port of chief serve (default: ${default})."`
+	TLS           bool   `name:"tls" help:"Connect with TLS. Implied by the other TLS flags."`
+	TLSCA         string `name:"tls-ca" placeholder:"FILE" help:"PEM file with the CA certificates to trust instead of the system's."`
 	TLSCert       string `name:"tls-cert" placeholder:"FILE" help:"PEM file with the client certificate."`
 	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"PEM file with the private key of the client certificate."`
-	TLSServerName string `name:"tls-server-name" placeholder:"HOST" help:"Name in the certificate of chief serve, if it is not the host of --address."`
+	TLSServerName string `name:"tls-server-name" placeholder:"HOST" help:"Name in the server's certificate, if it differs from the host in --address."`
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
@@ -71,11 +71,11 @@ func (f *managerFlags) use(ctx context.Context, missing string, do func(*grpc.Cl
 	case ctx.Err() != nil:
 		return errors.New("interrupted")
 	case failure.Code() == codes.Unavailable:
-		hint := "A port with TLS needs --tls or --tls-ca"
+		hint := "If it uses TLS, pass --tls or --tls-ca"
 		if f.usesTLS() {
-			hint = "A port that checks its clients needs --tls-cert and --tls-key, with a certificate that it trusts"
+			hint = "If it requires client certificates, pass one that it trusts with --tls-cert and --tls-key"
 		}
-		return fmt.Errorf("%s: %s. Does chief serve run there? --address sets another address. %s", f.Address, text, hint)
+		return fmt.Errorf("%s: %s. Check that chief serve is running there, or set --address. %s", f.Address, text, hint)
 	case failure.Code() == codes.Unimplemented:
 		return fmt.Errorf("%s: %s. %s", f.Address, text, missing)
 	}

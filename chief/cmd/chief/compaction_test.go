@@ -22,13 +22,13 @@ func TestForgetAReadSideOfTheProgram(t *testing.T) {
 	_, err := n.process(t.Context(), "7", "first")
 	require.NoError(t, err)
 	<-h.got
-	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "a", "--address", n.addresses[0]), "from the configuration")
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "a", "--address", n.addresses[0]), "from this process's configuration")
 	n.end()
 
 	n = start(t, environ, "--db", folder)
 	_, err = n.process(t.Context(), "7", "second")
 	require.NoError(t, err)
-	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "b", "--address", n.addresses[0]), `The store has ["a"]`)
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "b", "--address", n.addresses[0]), `the store has ["a"]`)
 	require.Empty(t, succeed(t, "readside", "forget", "--id", "a", "--address", n.addresses[0]))
 	require.Contains(t, fail(t, exitFailed, nil, "readside", "forget", "--id", "a", "--address", n.addresses[0]), "no such read side")
 

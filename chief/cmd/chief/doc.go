@@ -1,5 +1,6 @@
-// Command chief processes the commands of applications over gRPC, and keeps the state of their entities in EventStore. It
-// takes the place of Chief of State: clients, write handlers and environment variables of an application need no change.
+// Command chief is an event sourcing server for applications in any language. It processes their commands over gRPC and
+// stores the events and states of their entities in EventStoreDB, KurrentDB or an embedded server. It is a replacement
+// for Chief of State, so existing clients, write handlers and environment variables keep working.
 //
 //	$ COS_WRITE_SIDE_HOST=127.0.0.1 COS_WRITE_SIDE_PORT=50051 COS_ADDRESS=127.0.0.1 chief serve
 //	127.0.0.1:9000
@@ -7,41 +8,42 @@
 //
 // # serve
 //
-//	chief serve [--connect TARGET | --db DIR | --memory] [--health ADDR]
+//	chief serve [--connect CONNECTION | --db DIR | --memory] [--health ADDR]
 //
-// serve prints the addresses of all its ports when it accepts requests: for gRPC, of the HTTP API, of the manager, and last
-// the one for /ready and /alive. With --connect the events are in a real server or cluster. Without it, the program runs a
-// server of its own, which has no port. That server keeps its events in memory, or with --db in a folder. The variables
-// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY do the same as the flags.
+// With --connect, events are stored on the server or cluster in that connection string. Otherwise chief runs an
+// embedded server without a port, which keeps them in memory or, with --db, in a directory. The variables
+// CHIEF_CONNECT, CHIEF_DB and CHIEF_MEMORY are equivalent to these flags, and docs/chief/README.md in the repository
+// lists all other variables. "chief run" is an alias for compose files that were written for Chief of State.
 //
-// chief run is the same command, for the compose files of Chief of State.
+// Once it is ready, serve prints the addresses of its ports in this order: gRPC, HTTP API, manager, and health checks
+// (/ready and /alive).
 //
-// The page docs/chief/README.md of the repository lists the environment variables.
+// On an interrupt or SIGTERM, it finishes the requests in progress and exits with status 0. A second signal terminates
+// it immediately.
 //
 // # readside
 //
 //	chief readside [--address HOST:PORT] list | offset | pause | resume | skip | restart | to-end | skipped | replay | forget
 //
-// readside shows and controls the read sides of a running chief serve. The variable CHIEF_ADDRESS can have the address. The
-// page docs/chief/read-sides.md explains the commands.
+// readside inspects and controls the read sides of a running "chief serve". The address can also be set in
+// CHIEF_ADDRESS. See docs/chief/read-sides.md.
 //
 // # backup and scavenge
 //
 //	chief backup FILE [--address HOST:PORT]
 //	chief scavenge [--address HOST:PORT]
 //
-// Both are for the folder of a running chief serve --db, which must have the variable CHIEF_MANAGER_ADDRESS. The page
-// docs/how-to/restore.md explains them. Like readside, they have flags for TLS.
+// These commands maintain the database of a running "chief serve --db", which must have been started with
+// CHIEF_MANAGER_ADDRESS. They take the same TLS flags as readside. See docs/how-to/restore.md.
 //
 // # import
 //
-//	chief import [--connect TARGET | --db DIR] [--journal URL] [--dry-run] [--skip ENTITY]...
+//	chief import [--connect CONNECTION | --db DIR] [--journal URL] [--dry-run] [--skip ENTITY]...
 //
-// import copies the entities of Chief of State from its database. The page docs/chief/migration.md explains it.
+// import copies entities from the PostgreSQL database of Chief of State. See docs/chief/migration.md.
 //
-// # End of serve
+// # Exit status
 //
-// After an interrupt or SIGTERM, the program completes the requests in progress and ends with the exit code 0. A second
-// signal ends it at once. The exit code is 2 for a wrong command line, and 1 when the program cannot start or fails. A line
-// on the standard error gives the reason. The log is there too, without commands, events, states and passwords.
+// The exit status is 2 for an invalid command line, and 1 if chief cannot start or fails. The reason is printed to
+// standard error. The log goes there too, and never contains commands, events, states or passwords.
 package main

@@ -78,9 +78,9 @@ func unclear(value string) string {
 	case inQuotes.MatchString(value):
 		return ""
 	case comment.MatchString(value):
-		return `has a comment that begins with "#": move it to a line of its own. If "#" belongs to the value, put quotes around the value`
+		return `contains a comment that starts with "#": move it to its own line, or quote the value if "#" is part of it`
 	case outerQuote.MatchString(value) && !strings.Contains(value, ","): // each word of a list can have quotes
-		return `has a quote that is not one of a pair of " or ' around the value: remove it`
+		return `has a stray quote: remove it, or enclose the value in a pair of " or '`
 	}
 	return ""
 }
@@ -113,12 +113,12 @@ func (e *environment) invalid(name, allowed string) {
 	}
 	value, ok := e.values[name]
 	if !ok {
-		e.errs = append(e.errs, fmt.Errorf("%s is not set, it must be %s", name, allowed))
+		e.errs = append(e.errs, fmt.Errorf("%s is not set: it must be %s", name, allowed))
 		return
 	}
 	hint := ""
 	if strings.HasPrefix(value, "tcp://") && strings.HasSuffix(name, "_PORT") {
-		hint = ". Kubernetes sets it like this for a service that is called cos, unless the pod sets it"
+		hint = "; Kubernetes injects this value for a Service named cos unless the pod overrides it"
 	}
 	e.errs = append(e.errs, fmt.Errorf("%s must be %s, got %q%s", name, allowed, secure.HidePassword(value), hint))
 }
@@ -178,7 +178,7 @@ var thousands = regexp.MustCompile(`^[1-9]\d{0,2}(\.\d{3})+\s*(ms|milli[a-z]*)?$
 func (e *environment) duration(name string, fallback, unit, least, most time.Duration) time.Duration {
 	value := strings.ToLower(e.get(name, fallback.String()))
 	if thousands.MatchString(value) {
-		e.invalid(name, "a duration without a separator between the thousands, such as 60000 or 60s")
+		e.invalid(name, "a duration without a thousands separator, such as 60000 or 60s")
 		return fallback
 	}
 	d, err := time.ParseDuration(strings.ReplaceAll(value, " ", ""))
@@ -192,7 +192,7 @@ func (e *environment) duration(name string, fallback, unit, least, most time.Dur
 		d = time.Duration(min(n*float64(given), float64(most)+1))
 	}
 	if err != nil || d < least || d > most {
-		e.invalid(name, fmt.Sprintf("a duration from %v to %v, such as 5s. Without a unit it is in %s", least, most,
+		e.invalid(name, fmt.Sprintf("a duration from %v to %v, such as 5s (the default unit is %s)", least, most,
 			map[time.Duration]string{time.Second: "seconds", time.Millisecond: "milliseconds"}[unit]))
 	}
 	return d
@@ -234,7 +234,7 @@ func (e *environment) types(name string) []string {
 	for i, word := range names {
 		names[i] = word[strings.LastIndex(word, "/")+1:]
 		if !protoreflect.FullName(names[i]).IsValid() {
-			e.invalid(name, "full names of messages, such as bank.v1.Account, with commas between them")
+			e.invalid(name, "a comma-separated list of fully qualified message names, such as bank.v1.Account")
 			break
 		}
 	}
@@ -246,7 +246,7 @@ var headerName = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 func (e *environment) headers(name string) []string {
 	names := e.list(name)
 	if slices.ContainsFunc(names, func(word string) bool { return !headerName.MatchString(word) }) {
-		e.invalid(name, "names of headers, such as x-user-id, with commas between them")
+		e.invalid(name, "a comma-separated list of header names, such as x-user-id")
 	}
 	return names
 }

@@ -170,7 +170,7 @@ func TestTheLimitsOfBytes(t *testing.T) {
 
 	n = start(t, environ)
 	_, err = n.process(t.Context(), "7", strings.Repeat("a", importMaxStateBytes))
-	require.ErrorContains(t, err, "the limit is "+strconv.Itoa(importMaxStateBytes), "chief import must know the default")
+	require.ErrorContains(t, err, "the limit of "+strconv.Itoa(importMaxStateBytes), "chief import must know the default")
 
 	// gRPC passes a command of more than 4 MiB on to the service only if states may be that large.
 	large := strings.Repeat("a", maxCommand)

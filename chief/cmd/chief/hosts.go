@@ -28,7 +28,7 @@ func (e *environment) hosts(name string) (h hosts) {
 		h = append(h, strings.TrimSuffix(strings.ToLower(word), "."))
 	}
 	if slices.ContainsFunc(h, func(word string) bool { return !hostPattern.MatchString(word) }) {
-		e.invalid(name, "host names without ports, such as chief.example.com or .example.com, with commas between them, or *")
+		e.invalid(name, "a comma-separated list of host names without ports, such as chief.example.com or .example.com, or *")
 	}
 	return h
 }

@@ -38,5 +38,5 @@ func TestHosts(t *testing.T) {
 	require.True(t, e.hosts("ALL").allow("page.example"))
 	require.NoError(t, e.err())
 	e.hosts("URL")
-	require.ErrorContains(t, e.err(), "URL must be host names without ports")
+	require.ErrorContains(t, e.err(), "URL must be a comma-separated list of host names without ports")
 }

@@ -22,25 +22,25 @@ import (
 
 // importCommand is the command import.
 type importCommand struct {
-	Connect string   `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"Server or cluster that gets the events, as for chief serve."`
-	DB      string   `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder that gets the events, for chief serve --db. No other process may use it now."`
-	Journal string   `placeholder:"URL" help:"PostgreSQL database of Chief of State, such as postgres://user@host/database?search_path=schema. Without it, the variables COS_DB_HOST, COS_DB_PORT, COS_DB_USER, COS_DB_PASSWORD, COS_DB_NAME and COS_DB_SCHEMA say where it is."`
-	DryRun  bool     `help:"Check all events, and store nothing."`
-	Skip    []string `sep:"none" placeholder:"ENTITY" help:"Leave out the entity with this id. Can be repeated."`
+	Connect string   `env:"CHIEF_CONNECT" placeholder:"CONNECTION" help:"Connection string of the server or cluster to import into, as for chief serve."`
+	DB      string   `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Directory to import into, for chief serve --db. It must not be in use by another process."`
+	Journal string   `placeholder:"URL" help:"PostgreSQL database of Chief of State, such as postgres://user@host/database?search_path=schema. Without it, the variables COS_DB_HOST, COS_DB_PORT, COS_DB_USER, COS_DB_PASSWORD, COS_DB_NAME and COS_DB_SCHEMA are used."`
+	DryRun  bool     `help:"Check all events without storing anything."`
+	Skip    []string `sep:"none" placeholder:"ENTITY" help:"Exclude the entity with this ID. Can be repeated."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*importCommand) Help() string {
-	return "The entities then have the same states and revisions in the streams of COS_SERVICE_NAME, and the read sides continue after their offsets. " +
-		"Each application needs its own COS_SERVICE_NAME. The old database is only read. " +
-		"If the command is interrupted, run it again: it continues. Do not start chief serve before it has ended without an error. " +
-		"The page docs/chief/migration.md explains the steps."
+	return "Entities keep their states and revisions, and read sides resume from their offsets. " +
+		"Stream names start with COS_SERVICE_NAME, so each application needs its own. The old database is not modified. " +
+		"If the import is interrupted, run it again to resume. Do not start chief serve until it has succeeded. " +
+		"See docs/chief/migration.md for the steps."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
 func (c *importCommand) Validate() error {
 	if c.Connect == "" && c.DB == "" && !c.DryRun {
-		return errors.New("say where to store the events, with --connect or --db, or use --dry-run")
+		return errors.New("choose a store with --connect or --db, or use --dry-run")
 	}
 	return (&serve{Connect: c.Connect, DB: c.DB}).Validate()
 }
@@ -105,7 +105,7 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 	log := s.logger(p.err)
 	defer func() {
 		if err != nil && ctx.Err() != nil {
-			err = errors.New("the import was interrupted: run the same command again, it continues")
+			err = errors.New("the import was interrupted: run the same command again to resume")
 		}
 	}()
 	old, err := openJournal(ctx, source, c.Skip)
@@ -135,7 +135,7 @@ func (c *importCommand) Run(ctx context.Context, p process) (err error) {
 		return err
 	}
 	return old.largeEntities(ctx, maxState, func(id string, size int64) error {
-		_, err := fmt.Fprintf(p.out, "entity %q: a state with its event has %d bytes, and CHIEF_MAX_STATE_BYTES is %d\n", id, size, maxState)
+		_, err := fmt.Fprintf(p.out, "entity %q: a state with its event is %d bytes, but CHIEF_MAX_STATE_BYTES is %d\n", id, size, maxState)
 		return err
 	})
 }
@@ -167,15 +167,15 @@ func (c *importCommand) store(ctx context.Context, log *slog.Logger, old *journa
 		return total, err
 	}
 	if stored.newer > 0 {
-		log.LogAttrs(ctx, slog.LevelWarn, "chief has stored events that the journal does not have, and they stay: if they are from a trial, "+
-			"import into another server or with another COS_SERVICE_NAME", slog.Int64("events", stored.newer))
+		log.LogAttrs(ctx, slog.LevelWarn, "keeping events that chief stored and the journal does not have; if they are from a trial run, "+
+			"import into a different server or under a different COS_SERVICE_NAME", slog.Int64("events", stored.newer))
 	}
 	if err := i.store(ctx, log, start, total); err != nil || stored.byStream {
 		return total, err
 	}
 	// The read sides need the positions of the new events. This also finds an import of another journal at the same time.
 	if err := stored.run(ctx, total.left); len(stored.problems) > 0 {
-		return total, errors.Join(err, errors.New("another program has stored events during the import: "+otherEventsAdvice))
+		return total, errors.Join(err, errors.New("another program stored events during the import: "+otherEventsAdvice))
 	} else if err != nil {
 		return total, err
 	}
@@ -229,7 +229,7 @@ func check(ctx context.Context, log *slog.Logger, old *journal, start int64) (t 
 		}
 	}
 	if len(problems) > 0 {
-		return t, errors.Join(append(problems, errors.New("nothing was stored: repair these events, or leave their entities out with --skip ID"))...)
+		return t, errors.Join(append(problems, errors.New("nothing was stored: repair these events, or exclude their entities with --skip ID"))...)
 	}
 	return t, nil
 }

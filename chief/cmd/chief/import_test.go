@@ -219,7 +219,7 @@ func testImportedEntities(t *testing.T, pg *postgres.Server) {
 	require.Zero(t, code, log)
 	require.Equal(t, "entities: 4\nevents: 10\ndeleted events: 0\n", out)
 	require.Contains(t, log, `msg=import step="store events" done=0 total=0`, "it continues after the last event")
-	require.Regexp(t, `level=WARN msg="chief has stored events that the journal does not have.* events=3\n`, log)
+	require.Regexp(t, `level=WARN msg="keeping events that chief stored and the journal does not have.* events=3\n`, log)
 	require.Equal(t, all, stored(t, srv), "a second import stores nothing")
 	require.Equal(t, before, j.contents(), "the old database is not changed")
 }
@@ -364,7 +364,7 @@ func testInterruptedImports(t *testing.T, pg *postgres.Server) {
 	code, _, log := runImport(ctx, []string{"LOG_LEVEL=off"}, args...)
 	remove()
 	require.Equal(t, exitFailed, code)
-	require.Equal(t, "chief: the import was interrupted: run the same command again, it continues\n", log)
+	require.Equal(t, "chief: the import was interrupted: run the same command again to resume\n", log)
 
 	sub, err := subscription.Open(t.Context(), srv.Client(t), subscription.Config{Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("chiefofstate-")})
 	require.NoError(t, err)
@@ -446,8 +446,8 @@ func testDamagedEvents(t *testing.T, pg *postgres.Server) {
 			`chief: entity "bytes", revision 2: decode chief_of_state.v1.EventWrapper: `,
 			`chief: entity "a,b", revision 2: the state is missing`,
 			`chief: entity "manifest", revision 1: serializer 5001 and manifest "other" are not those of Chief of State`,
-			`chief: entity "revision", revision 2: the metadata has the revision 1`,
-			"chief: nothing was stored: repair these events, or leave their entities out with --skip ID\n",
+			`chief: entity "revision", revision 2: the metadata has revision 1`,
+			"chief: nothing was stored: repair these events, or exclude their entities with --skip ID\n",
 		} {
 			require.Contains(t, log, want)
 		}
@@ -499,7 +499,7 @@ func testOtherEvents(t *testing.T, pg *postgres.Server) {
 		}
 		code, _, log := runImport(t.Context(), nil, "--journal", j.url, "--connect", srv.URL())
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, log, fmt.Sprintf(`the stream "chiefofstate-%s" has other events than the journal`, c.id))
+		require.Contains(t, log, fmt.Sprintf(`the stream "chiefofstate-%s" has events that differ from the journal`, c.id))
 		require.Equal(t, all, stored(t, srv))
 	}
 	_, err = srv.Client(t).Delete(t.Context(), "chiefofstate-new", eventstore.Any)
@@ -574,7 +574,7 @@ func testOtherDatabases(t *testing.T, pg *postgres.Server) {
 }
 
 func TestImportNeedsAPlaceForTheEvents(t *testing.T) {
-	require.Contains(t, fail(t, exitUsage, nil, "import"), "say where to store the events, with --connect or --db, or use --dry-run")
+	require.Contains(t, fail(t, exitUsage, nil, "import"), "choose a store with --connect or --db, or use --dry-run")
 	require.Equal(t, "chief: COS_DB_PORT must be a number from 1 to 65535, got \"x\"\n", fail(t, exitFailed, []string{"COS_DB_PORT=x"}, "import", "--dry-run"))
 }
 

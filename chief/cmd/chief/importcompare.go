@@ -38,9 +38,9 @@ func newComparison(ctx context.Context, log *slog.Logger, i *importer, sides *si
 		return c, err
 	}
 	if len(sides.sides) > 0 {
-		return nil, fmt.Errorf("import the read sides: connect as a user who may read $all: %w", err)
+		return nil, fmt.Errorf("import the read sides: connect as a user with permission to read $all: %w", err)
 	}
-	log.LogAttrs(ctx, slog.LevelWarn, "the user may not read $all, so the import cannot find stored entities that the journal does not have")
+	log.LogAttrs(ctx, slog.LevelWarn, "no permission to read $all, so the import cannot detect entities that exist only in the store")
 	return c, nil
 }
 
@@ -124,13 +124,13 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 	case !isImported && old.revision > old.last:
 		c.newer++
 	case !isImported:
-		reason = fmt.Sprintf("chief or another program has stored the revision %d", old.revision)
+		reason = fmt.Sprintf("revision %d was written by chief or another program", old.revision)
 	case old.last == 0:
-		reason = "an import has stored the entity, and this journal does not have it"
+		reason = "the entity was imported before but is not in this journal"
 	case old.revision > old.last:
-		reason = fmt.Sprintf("an import has stored the revision %d, and this journal ends with %d", old.revision, old.last)
+		reason = fmt.Sprintf("revision %d was imported before, but this journal ends at %d", old.revision, old.last)
 	case !old.matches(stored):
-		reason = fmt.Sprintf("the revision %d differs", old.revision)
+		reason = fmt.Sprintf("revision %d differs", old.revision)
 	}
 	if reason != "" {
 		c.refused[old.id] = true
@@ -140,11 +140,11 @@ func (c *comparison) compare(e *eventstore.Event, old *counterpart) {
 
 // otherEvents is the beginning of the error for an entity that differs. $all has the events of a deleted stream until a scavenge.
 func otherEvents(stream string) string {
-	return fmt.Sprintf("the stream %q has other events than the journal, or had them before it was deleted", stream)
+	return fmt.Sprintf("the stream %q has events that differ from the journal, or had them before it was deleted", stream)
 }
 
 // otherEventsAdvice is the end of this error.
-const otherEventsAdvice = "use another server or another COS_SERVICE_NAME for each application and each trial, or leave entities out with --skip ID"
+const otherEventsAdvice = "use a separate server or COS_SERVICE_NAME for each application and trial run, or exclude entities with --skip ID"
 
 // counterpart is what a journal has for one revision of an entity.
 type counterpart struct {

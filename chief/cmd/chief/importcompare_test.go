@@ -44,18 +44,18 @@ func testOtherJournals(t *testing.T, pg *postgres.Server) {
 		id, want string
 		change   func()
 	}{
-		{"ann", "the revision 3 differs", func() { j.change("ann", 3, "ann.3", "other"); j.event("ann", 4) }},
-		{"ann", "the revision 2 differs", func() { j.change("ann", 2, "other", "ann.2") }},
-		{"ann", "the revision 2 differs", func() { j.change("ann", 2, "other", "other"); j.snapshot("ann", 3, 2) }},
-		{"ann", "the revision 3 differs", func() {
+		{"ann", "revision 3 differs", func() { j.change("ann", 3, "ann.3", "other"); j.event("ann", 4) }},
+		{"ann", "revision 2 differs", func() { j.change("ann", 2, "other", "ann.2") }},
+		{"ann", "revision 2 differs", func() { j.change("ann", 2, "other", "other"); j.snapshot("ann", 3, 2) }},
+		{"ann", "revision 3 differs", func() {
 			j.snapshot("ann", 3, 4)
 			j.exec(`UPDATE state_snapshot SET snapshot_payload = replace(encode(snapshot_payload, 'escape'), 'ann.3', 'other')::bytea`)
 		}},
-		{"hole", "the revision 2 differs", func() { j.event("hole", 2) }},
-		{"ann", "an import has stored the revision 3, and this journal ends with 2", func() {
+		{"hole", "revision 2 differs", func() { j.event("hole", 2) }},
+		{"ann", "revision 3 was imported before, but this journal ends at 2", func() {
 			j.exec(`DELETE FROM event_journal WHERE persistence_id = 'ann' AND sequence_number = 3`)
 		}},
-		{"ann", "an import has stored the entity, and this journal does not have it", func() {
+		{"ann", "the entity was imported before but is not in this journal", func() {
 			j.exec(`DELETE FROM event_journal WHERE persistence_id = 'ann'`)
 		}},
 	} {
@@ -88,13 +88,13 @@ func testImportWithoutAdministrator(t *testing.T, pg *postgres.Server) {
 	}
 	j.event("7", 1)
 	j.event("7", 2)
-	expect(0, "the user may not read $all")
+	expect(0, "no permission to read $all")
 	j.event("1", 1)
 	j.change("7", 1, "other", "other")
-	expect(exitFailed, "the revision 1 differs")
+	expect(exitFailed, "revision 1 differs")
 	j.exec(sideTables)
 	j.offset("mailer", "0", 1)
-	expect(exitFailed, "import the read sides: connect as a user who may read $all")
+	expect(exitFailed, "import the read sides: connect as a user with permission to read $all")
 }
 
 // A state that is larger than the limit of chief serve is stored, and the command names its entity.
@@ -106,7 +106,7 @@ func testLargeStates(t *testing.T, pg *postgres.Server) {
 	for _, args := range [][]string{{"--dry-run"}, {"--connect", srv.URL()}} {
 		code, out, log := runImport(t.Context(), []string{"CHIEF_MAX_STATE_BYTES=2000"}, append(args, "--journal", j.url)...)
 		require.Zero(t, code, log)
-		require.Regexp(t, `deleted events: 0\nentity "large": a state with its event has 2\d\d\d bytes, and CHIEF_MAX_STATE_BYTES is 2000\n$`, out)
+		require.Regexp(t, `deleted events: 0\nentity "large": a state with its event is 2\d\d\d bytes, but CHIEF_MAX_STATE_BYTES is 2000\n$`, out)
 	}
 	require.Equal(t, []string{"small.1@small:1", "grown@large:1"}, stored(t, srv))
 }

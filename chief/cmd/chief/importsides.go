@@ -97,10 +97,10 @@ func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStore
 		fmt.Fprintf(&b, "read side %q: events behind: %d", side.id, side.behind)
 		switch {
 		case !readSideID.MatchString(side.id):
-			fmt.Fprintf(&b, ", not imported: an id must be %s", allowedIDs)
+			fmt.Fprintf(&b, ", not imported: an ID must be %s", allowedIDs)
 		case side.kept:
-			b.WriteString(", not imported: chief has run its read sides already. This one keeps its position and its pauses in chief, " +
-				"and can get events that Chief of State has handled")
+			b.WriteString(", not imported: chief has already run its read sides. This one keeps its checkpoints and paused state in chief, " +
+				"and may receive events that it already handled in Chief of State")
 		case isStored:
 			var paused []string
 			for number, shard := range side.shards {
@@ -113,13 +113,13 @@ func (s *sideImport) print(out io.Writer, configured []readSideSettings, isStore
 			} else if len(paused) == 0 {
 				paused = []string{"none"}
 			}
-			fmt.Fprintf(&b, ", handled events that come again: %d, paused shards: %s", side.again, strings.Join(paused, " "))
+			fmt.Fprintf(&b, ", handled events to be redelivered: %d, paused shards: %s", side.again, strings.Join(paused, " "))
 		}
 		b.WriteString("\n")
 	}
 	for _, c := range configured {
 		if !slices.ContainsFunc(s.sides, func(side *importedSide) bool { return side.id == c.id }) {
-			fmt.Fprintf(&b, "read side %q: the database has no offset for it, so it gets all events\n", c.id)
+			fmt.Fprintf(&b, "read side %q: the database has no offset for it, so it will receive all events\n", c.id)
 		}
 	}
 	_, err := io.WriteString(out, b.String())

@@ -118,7 +118,7 @@ func requireDelivered(t *testing.T, srv *eventstoretest.Server, id string, shard
 }
 
 func sideLine(id string, behind, again int, paused string) string {
-	return fmt.Sprintf("read side %q: events behind: %d, handled events that come again: %d, paused shards: %s", id, behind, again, paused)
+	return fmt.Sprintf("read side %q: events behind: %d, handled events to be redelivered: %d, paused shards: %s", id, behind, again, paused)
 }
 
 // A read side gets the events after its old offsets. Only a shard with entities of several old shards can get others again.
@@ -244,7 +244,7 @@ func testImportAfterReadSidesHaveRun(t *testing.T, pg *postgres.Server) {
 	j.offset("new", "0", 6)
 	j.offset("new", "1", 7)
 	j.exec(`INSERT INTO read_sides VALUES ('mailer', '0', true)`)
-	const kept = "not imported: chief has run its read sides already"
+	const kept = "not imported: chief has already run its read sides"
 	require.Contains(t, j.withShards(srv, 4)[1], kept, "the number of shards differs")
 	lines := j.withShards(srv, 2)
 	require.Contains(t, lines[0], kept)
@@ -266,9 +266,9 @@ func testUnusualReadSides(t *testing.T, pg *postgres.Server) {
 	j.offset("a\nb", "0", 8)
 	j.exec(`DELETE FROM event_tag WHERE event_id = 8`) // Chief of State has sent this event to nobody
 	require.Equal(t, []string{
-		`read side "a\nb": events behind: 5, not imported: an id must be ` + allowedIDs,
+		`read side "a\nb": events behind: 5, not imported: an ID must be ` + allowedIDs,
 		sideLine("mailer", 1, 0, "none"),
-		`read side "audit": the database has no offset for it, so it gets all events`,
+		`read side "audit": the database has no offset for it, so it will receive all events`,
 	}, j.withShards(srv, 2, "COS_READ_SIDE_ENABLED=true", "COS_READ_SIDE_CONFIG__HOST__audit=127.0.0.1", "COS_READ_SIDE_CONFIG__PORT__audit=1"))
 	requireDelivered(t, srv, "mailer", 2, "d.2")
 	requireDelivered(t, srv, "audit", 2, "a.1 a.2 b.1 b.2 c.1 c.2 d.1 d.2")

@@ -24,7 +24,7 @@ type journal struct {
 const oldestSchema = 5
 
 // updateTables is the advice for older tables. Later versions of Chief of State cannot update them.
-const updateTables = "make a backup and start version 0.8.2 of namely/chief-of-state once, which updates old tables"
+const updateTables = "make a backup and start version 0.8.2 of namely/chief-of-state once, which upgrades the schema"
 
 func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j *journal, err error) {
 	// A pooler such as PgBouncer refuses connections that ask for a schema.
@@ -66,7 +66,7 @@ func openJournal(ctx context.Context, config *pgx.ConnConfig, skip []string) (j 
 		return nil, fmt.Errorf("find the tables of Chief of State in the database %q, schema %q: %w", config.Database, schema, err)
 	}
 	if version < oldestSchema {
-		return nil, fmt.Errorf("the tables have the version %d, and this program reads %d and later: %s", version, oldestSchema, updateTables)
+		return nil, fmt.Errorf("the schema has version %d, but the import needs %d or later: %s", version, oldestSchema, updateTables)
 	}
 	return j, nil
 }
@@ -107,7 +107,7 @@ func (r *row) decode() (*chiefpb.StoredEvent, error) {
 		return problem("the state is missing")
 	}
 	if n := int64(e.GetMeta().GetRevisionNumber()); n != r.revision {
-		return problem("the metadata has the revision %d", n)
+		return problem("the metadata has revision %d", n)
 	}
 	e.Format = 1
 	return e, nil

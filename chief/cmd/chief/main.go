@@ -23,13 +23,13 @@ const (
 
 // commandLine has the commands of the program.
 type commandLine struct {
-	Serve      serve              `cmd:"" aliases:"run" help:"Process commands over gRPC until an interrupt or SIGTERM."`
-	Readside   readSideCommands   `cmd:"" help:"Show and control the read sides of a running chief serve."`
-	Import     importCommand      `cmd:"" help:"Copy the entities of Chief of State from its database."`
-	Backup     backupCommand      `cmd:"" help:"Write a backup of the folder of a running chief serve --db."`
-	Scavenge   scavengeCommand    `cmd:"" help:"Free the room of removed events in the folder of a running chief serve --db."`
-	Version    versionCommand     `cmd:"" help:"Print the version of this program."`
-	Completion program.Completion `cmd:"" help:"Print the script that completes commands in bash, zsh or fish."`
+	Serve      serve              `cmd:"" aliases:"run" help:"Run the server, which processes commands until it is interrupted or receives SIGTERM."`
+	Readside   readSideCommands   `cmd:"" help:"Inspect and control the read sides of a running chief serve."`
+	Import     importCommand      `cmd:"" help:"Import entities from a Chief of State database."`
+	Backup     backupCommand      `cmd:"" help:"Back up the database of a running chief serve --db."`
+	Scavenge   scavengeCommand    `cmd:"" help:"Reclaim the disk space of removed events in a running chief serve --db."`
+	Version    versionCommand     `cmd:"" help:"Print the version."`
+	Completion program.Completion `cmd:"" help:"Print a shell completion script for bash, zsh or fish."`
 }
 
 type versionCommand struct{}
@@ -47,7 +47,7 @@ type process struct {
 	out, err io.Writer
 }
 
-const description = `Processes the commands of applications, and keeps the state of their entities in EventStore.
+const description = `An event sourcing server that processes commands over gRPC, compatible with Chief of State.
 
 Start it with the address of your write handler:
 
@@ -91,7 +91,7 @@ func run(ctx context.Context, args []string, p process) int {
 	}
 	stderr, passwords := p.err, program.FindPasswords(parsed, args, p.environ)
 	if program.IsMisplacedTarget(err) {
-		err = errors.New("a target must follow --connect, as in --connect kurrentdb://user:password@host:2113")
+		err = errors.New("pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113")
 	}
 	if err := program.CheckCommandLine(parsed, err); err != nil {
 		printError(stderr, passwords.Hide(err))

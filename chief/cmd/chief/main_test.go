@@ -202,7 +202,7 @@ func fail(t *testing.T, want int, environ []string, args ...string) string {
 func TestWrongCommandLines(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                               `expected one of "serve", "readside"`,
-		"serve tcp://admin:s3cret@node":  "chief: a target must follow --connect, as in --connect kurrentdb://user:password@host:2113\n",
+		"serve tcp://admin:s3cret@node":  "chief: pass a connection string with --connect, as in --connect kurrentdb://user:password@host:2113\n",
 		"serve --connect http://a:s3c@b": "--connect: ",
 		"serve --db d --connect tcp://n": "--connect and --db cannot be used together",
 		"serve --db d --memory":          "--memory (CHIEF_MEMORY) cannot be used together",
@@ -232,7 +232,7 @@ func TestVersionAndCompletion(t *testing.T) {
 }
 
 func TestHelp(t *testing.T) {
-	for args, want := range map[string]string{"--help": "COS_WRITE_SIDE_HOST=127.0.0.1", "serve --help": "--connect=TARGET"} {
+	for args, want := range map[string]string{"--help": "COS_WRITE_SIDE_HOST=127.0.0.1", "serve --help": "--connect=CONNECTION"} {
 		var out, stderr bytes.Buffer
 		require.Zero(t, run(t.Context(), strings.Fields(args), process{nil, &out, &stderr}))
 		require.Contains(t, out.String(), want)

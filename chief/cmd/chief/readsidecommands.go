@@ -29,26 +29,26 @@ type readSideCommands struct {
 	managerFlags
 	JSON bool `name:"json" help:"Print JSON instead of tables."`
 
-	List    listReadSides  `cmd:"" help:"Show what each shard does, how old the events are that it has not handled yet, and what fails."`
-	Offset  readSideOffset `cmd:"" help:"Show up to which position in the log of EventStore the events are handled."`
-	Pause   changeReadSide `cmd:"" help:"Send no events to the read handler until resume, also after a restart of chief serve."`
-	Resume  changeReadSide `cmd:"" help:"Continue after pause, or after the failure policy has stopped a shard."`
-	Skip    changeReadSide `cmd:"" help:"Move the offset past the event that fails, in each shard or in the one of --shard. The read handler is not called."`
-	Restart changeReadSide `cmd:"" help:"Send all events to the read handler again, from the first one that CHIEF_KEEP_EVENTS has not removed."`
-	ToEnd   moveToEnd      `cmd:"" help:"Continue with the events that are stored from now on. The read handler never gets the others."`
-	Skipped skippedEvents  `cmd:"" help:"Show the events that were skipped, oldest first."`
-	Replay  replaySkipped  `cmd:"" help:"Send the skipped events to the read handler again."`
-	Forget  forgetReadSide `cmd:"" help:"Remove the progress of a read side that no process has any more, so that CHIEF_KEEP_EVENTS does not wait for it."`
+	List    listReadSides  `cmd:"" help:"Show the state, lag and last error of each shard."`
+	Offset  readSideOffset `cmd:"" help:"Show the log position up to which events have been handled."`
+	Pause   changeReadSide `cmd:"" help:"Stop delivering events until you run resume, even across restarts of chief serve."`
+	Resume  changeReadSide `cmd:"" help:"Resume shards that are paused or were stopped by the failure policy."`
+	Skip    changeReadSide `cmd:"" help:"Move each failing shard past its failing event, without calling the read handler."`
+	Restart changeReadSide `cmd:"" help:"Redeliver all events, starting at the oldest one that compaction (CHIEF_KEEP_EVENTS) has not removed."`
+	ToEnd   moveToEnd      `cmd:"" help:"Jump to the end of the log, so that the read handler receives only events stored from now on."`
+	Skipped skippedEvents  `cmd:"" help:"List the skipped events, oldest first."`
+	Replay  replaySkipped  `cmd:"" help:"Redeliver the skipped events to the read handler."`
+	Forget  forgetReadSide `cmd:"" help:"Delete the progress of a read side that is no longer configured, so that compaction (CHIEF_KEEP_EVENTS) stops waiting for it."`
 }
 
 // chosenShards are the shards that a command is for.
 type chosenShards struct {
-	ID    string  `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
-	Shard *uint64 `placeholder:"NUMBER" help:"Only this shard. Without it, the command is for all shards."`
+	ID    string  `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
+	Shard *uint64 `placeholder:"NUMBER" help:"Apply to this shard only (default: all shards)."`
 }
 
 type listReadSides struct {
-	ID string `name:"id" placeholder:"ID" help:"Only this read side."`
+	ID string `name:"id" placeholder:"ID" help:"Show only this read side."`
 }
 
 // Run prints the shards of all read sides, or of one.
@@ -123,13 +123,13 @@ func (r *changeReadSide) Run(ctx context.Context, p process, c *readSideCommands
 		return err
 	}
 	if !response.GetSuccessful() {
-		return fmt.Errorf("%s: chief serve could not do it for the read side %q, its log has the reason", command, r.ID)
+		return fmt.Errorf("%s: the request for read side %q was not successful: see the log of chief serve", command, r.ID)
 	}
 	return c.print(p.out, &response, nil)
 }
 
 type moveToEnd struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
+	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run lets a read side continue at the end.
@@ -142,7 +142,7 @@ func (m *moveToEnd) Run(ctx context.Context, p process, c *readSideCommands) err
 }
 
 type forgetReadSide struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
+	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run removes a read side from the store.
@@ -155,8 +155,8 @@ func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands
 }
 
 type skippedEvents struct {
-	ID    string `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
-	Limit uint32 `default:"100" help:"How many events to show at most (default: ${default})."`
+	ID    string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
+	Limit uint32 `default:"100" help:"Maximum number of events to show, up to 1000 (default: ${default})."`
 }
 
 // Run prints the events that a read side has skipped.
@@ -176,7 +176,7 @@ func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands)
 }
 
 type replaySkipped struct {
-	ID string `name:"id" required:"" placeholder:"ID" help:"Id of the read side."`
+	ID string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
 }
 
 // Run sends the skipped events again, and prints how many are handled now.
@@ -187,7 +187,7 @@ func (r *replaySkipped) Run(ctx context.Context, p process, c *readSideCommands)
 		return err
 	}
 	if response.GetFailed() > 0 {
-		err = fmt.Errorf("%d of %d events have failed again and are kept, see chief readside skipped",
+		err = fmt.Errorf("%d of %d events failed again and were kept: see chief readside skipped",
 			response.GetFailed(), response.GetHandled()+response.GetFailed())
 	}
 	return errors.Join(c.print(p.out, &response, [][]string{
@@ -209,7 +209,7 @@ func (c *readSideCommands) call(ctx context.Context, method string, request, res
 	if method == chiefpb.ReadSideService_ReplaySkipped_FullMethodName {
 		limited = ctx
 	}
-	const missing = "Read sides need COS_READ_SIDE_ENABLED=true where chief serve runs. If it has CHIEF_MANAGER_ADDRESS, use that address"
+	const missing = "Start chief serve with COS_READ_SIDE_ENABLED=true, and if it has CHIEF_MANAGER_ADDRESS, pass that address with --address"
 	return c.use(ctx, missing, func(conn *grpc.ClientConn) error { return conn.Invoke(limited, method, request, response) })
 }
 

@@ -212,7 +212,7 @@ func TestChangeReadSides(t *testing.T) {
 		code, out, stderr = runReadside(t, address, command+" --id broken")
 		require.Equal(t, exitFailed, code)
 		require.Empty(t, out)
-		require.Equal(t, "chief: "+command+`: chief serve could not do it for the read side "broken", its log has the reason`+"\n", stderr)
+		require.Equal(t, "chief: "+command+`: the request for read side "broken" was not successful: see the log of chief serve`+"\n", stderr)
 
 		code, _, stderr = runReadside(t, address, command+" --id bank-db --shard 16")
 		require.Equal(t, exitFailed, code)
@@ -244,7 +244,7 @@ a          12        1         -
 	code, out, stderr = runReadside(t, address, "replay --id bank-db --json")
 	require.Equal(t, exitFailed, code)
 	require.Equal(t, `{"handled":2,"failed":1}`+"\n", out)
-	require.Contains(t, stderr, "1 of 3 events have failed again and are kept, see chief readside skipped")
+	require.Contains(t, stderr, "1 of 3 events failed again and were kept: see chief readside skipped")
 }
 
 func TestReadSideCommandsWithoutAnAnswer(t *testing.T) {
@@ -256,11 +256,11 @@ func TestReadSideCommandsWithoutAnAnswer(t *testing.T) {
 	code, _, stderr := runReadside(t, closed, "list")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stderr, closed)
-	require.Contains(t, stderr, "Does chief serve run there? --address sets another address")
+	require.Contains(t, stderr, "Check that chief serve is running there, or set --address")
 
 	code, _, stderr = runReadside(t, serveManager(t, func(*grpc.Server) {}), "pause --id a")
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, "Read sides need COS_READ_SIDE_ENABLED=true where chief serve runs")
+	require.Contains(t, stderr, "Start chief serve with COS_READ_SIDE_ENABLED=true")
 
 	for command, want := range map[string]string{
 		"list --address nowhere": `--address: "nowhere" is not HOST:PORT`,

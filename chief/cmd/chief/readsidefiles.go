@@ -51,7 +51,7 @@ func (s *readSidesSettings) readFiles(e *environment, path string) (found []foun
 	}
 	if n := len(skipped); n > 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
-			log.LogAttrs(ctx, slog.LevelWarn, "files are not read, because they have no readSideId or are copies of YAML files",
+			log.LogAttrs(ctx, slog.LevelWarn, "ignoring files that have no readSideId or are backup copies",
 				slog.Any("files", skipped[:min(n, 10)]), slog.Int("number", n))
 		})
 	}
@@ -137,7 +137,7 @@ func readLimited(path string) ([]byte, error) {
 	defer func() { _ = file.Close() }()
 	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
 	if err == nil && len(data) > maxFile {
-		err = fmt.Errorf("%s: a file with read sides cannot be larger than %d MiB", path, maxFile>>20)
+		err = fmt.Errorf("%s: a read side configuration file cannot be larger than %d MiB", path, maxFile>>20)
 	}
 	return data, err
 }
@@ -190,11 +190,11 @@ func (s *readSidesSettings) readDocument(path string, document *yaml.Node) (f fo
 	errs = append(errs, e.errs...)
 	if len(unknown) > 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
-			log.LogAttrs(ctx, slog.LevelWarn, "settings of a read side have no effect, because the program does not know them",
+			log.LogAttrs(ctx, slog.LevelWarn, "ignoring unknown read side settings",
 				slog.String("file", path), slog.String("read_side", id), slog.Any("settings", unknown))
 		})
 		if len(errs) > 0 { // then there is no log
-			errs = append(errs, fmt.Errorf("the program does not know the settings %q", unknown))
+			errs = append(errs, fmt.Errorf("unknown settings %q", unknown))
 		}
 	}
 	for i, err := range errs {

@@ -56,7 +56,7 @@ func readReadSides(e *environment) (s readSidesSettings) {
 	}
 	if len(found) == 0 && len(e.errs) == 0 {
 		s.notes = append(s.notes, func(ctx context.Context, log *slog.Logger) {
-			log.LogAttrs(ctx, slog.LevelWarn, "read sides are enabled, but there are none: set COS_READ_SIDE_CONFIG to a YAML file or a folder with such files")
+			log.LogAttrs(ctx, slog.LevelWarn, "read sides are enabled, but none is configured: set COS_READ_SIDE_CONFIG to a YAML file or a directory of them")
 		})
 	}
 	places := make(map[string]string)
@@ -67,7 +67,7 @@ func readReadSides(e *environment) (s readSidesSettings) {
 				log.LogAttrs(ctx, slog.LevelInfo, "read side is disabled", slog.String("read_side", f.id))
 			})
 		case again:
-			e.errs = append(e.errs, fmt.Errorf("two read sides have the id %q, in %s and in %s: choose another id for one of them", f.id, first, f.place))
+			e.errs = append(e.errs, fmt.Errorf("two read sides have the ID %q, in %s and in %s: rename one of them", f.id, first, f.place))
 		default:
 			places[f.id] = f.place
 			s.sides = append(s.sides, f.readSideSettings)
@@ -125,10 +125,10 @@ func readVariables(e *environment) (found []foundReadSide) {
 		setting, id, _ := strings.Cut(rest, "__")
 		switch {
 		case readSideKeys[setting] == "":
-			e.errs = append(e.errs, fmt.Errorf("%s: there is no setting %q for read sides, the name must be %s<SETTING>__<ID> with one of the settings %s",
+			e.errs = append(e.errs, fmt.Errorf("%s: unknown read side setting %q: the name must be %s<SETTING>__<ID> with one of the settings %s",
 				name, setting, start, strings.Join(slices.Sorted(maps.Keys(readSideKeys)), ", ")))
 		case !readSideID.MatchString(id):
-			e.errs = append(e.errs, fmt.Errorf("%s: the id of the read side is %q, it must be %s", name, id, allowedIDs))
+			e.errs = append(e.errs, fmt.Errorf("%s: the read side ID is %q, but must be %s", name, id, allowedIDs))
 		default:
 			ids[id] = true
 		}

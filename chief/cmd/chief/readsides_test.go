@@ -135,7 +135,7 @@ func TestReadSidesOfAFolder(t *testing.T) {
 	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+folder)
 	require.NoError(t, err)
 	require.Equal(t, []string{"a", "b", "c", "d", "e", "f"}, idsOf(s))
-	require.Contains(t, log, "files are not read, because they have no readSideId or are copies of YAML files")
+	require.Contains(t, log, "ignoring files that have no readSideId or are backup copies")
 	require.Contains(t, log, "README.md")
 	require.Contains(t, log, "old.yaml~")
 	require.Contains(t, log, "number=2\n")
@@ -188,7 +188,7 @@ func TestNoReadSides(t *testing.T) {
 		s, log, err := readSidesOf(t, variable)
 		require.NoError(t, err)
 		require.Empty(t, s.sides)
-		require.Contains(t, log, "read sides are enabled, but there are none", variable)
+		require.Contains(t, log, "read sides are enabled, but none is configured", variable)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestUnknownSettingsOfAReadSide(t *testing.T) {
 	s, log, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": readSideFile("a") + "timeuot: 5\nlabels: {a: [b]}\n"}))
 	require.NoError(t, err)
 	require.Equal(t, []string{"a"}, idsOf(s))
-	require.Regexp(t, `settings of a read side have no effect.* file=\S+a.yaml read_side=a settings="\[timeuot labels\]"`, log)
+	require.Regexp(t, `ignoring unknown read side settings.* file=\S+a.yaml read_side=a settings="\[timeuot labels\]"`, log)
 }
 
 // The messages name the place, the read side, the setting, the value and what is allowed.
@@ -223,16 +223,16 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"port":                  {"readSideId: a\nhost: h\nport: some-port\n", `a.yaml, line 1: read side "a": port must be a number from 1 to 65535, got "some-port"`},
 		"second document":       {readSideFile("b") + "---\n# a\nreadSideId: a\nhost: h\nport: 0\n", `a.yaml, line 6: read side "a": port must be a number from 1 to 65535, got "0"`},
-		"no port":               {"readSideId: a\nhost: h\n", `read side "a": port is not set, it must be a number`},
-		"no host":               {"readSideId: a\nport: 1\n", `read side "a": host is not set, it must be a host name`},
-		"no id":                 {"host: h\nport: 1\n", `read side "": readSideId is not set, it must be letters and digits, with "-" and "_" between them`},
+		"no port":               {"readSideId: a\nhost: h\n", `read side "a": port is not set: it must be a number`},
+		"no host":               {"readSideId: a\nport: 1\n", `read side "a": host is not set: it must be a host name`},
+		"no id":                 {"host: h\nport: 1\n", `read side "": readSideId is not set: it must be letters and digits, with "-" and "_" between them`},
 		"no ids":                {"host: h\nport: 1\n---\nhost: h\nport: 1\n", `a.yaml, line 4: read side "": readSideId is not set`},
 		"id":                    {readSideFile("a;"), `readSideId must be letters and digits, with "-" and "_" between them, got "a;"`},
 		"policy":                {readSideFile("a") + "failurePolicy: REPLAY-STOP\n", `failurePolicy must be stop, skip, replay_stop, replay_skip, got "REPLAY-STOP"`},
 		"protocol":              {readSideFile("a") + "protocol: tcp\n", `protocol must be grpc, http, got "tcp"`},
 		"boolean":               {readSideFile("a") + "enabled: maybe\n", `enabled must be true or false, got "maybe"`},
 		"timeout":               {readSideFile("a") + "timeout: -1\n", `timeout must be a duration from 1ms to 8760h0m0s`},
-		"a misspelled key":      {"readSideId: a\nhots: h\nport: 1\n", `the program does not know the settings ["hots"]`},
+		"a misspelled key":      {"readSideId: a\nhots: h\nport: 1\n", `unknown settings ["hots"]`},
 		"twice":                 {readSideFile("a") + "Port: 2\n", `read side "a": port is set twice`},
 		"a list for a host":     {"readSideId: a\nhost: [h]\nport: 1\n", `host must be a single value`},
 		"a list":                {"- readSideId: a\n", `a.yaml, line 1: a read side must have lines such as "host: localhost", and a line "---" before the next read side`},
@@ -240,7 +240,7 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 		"syntax":                {"readSideId: a\n  host: h\n", `a.yaml, line 2 is not valid YAML: mapping values are not allowed in this context`},
 		"Latin-1":               {"# f\xfcr\n" + readSideFile("a"), `a.yaml: invalid leading UTF-8 octet (value: 252): save the file as UTF-8`},
 		"UTF-16 without a mark": {"p\x00:\x00 \x001\x00", `control characters are not allowed (value: 0): save the file as UTF-8`},
-		"too large":             {strings.Repeat("#", maxFile+1), "a.yaml: a file with read sides cannot be larger than 1 MiB"},
+		"too large":             {strings.Repeat("#", maxFile+1), "a.yaml: a read side configuration file cannot be larger than 1 MiB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"a.yaml": c.text}))
@@ -252,7 +252,7 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 		})
 	}
 	_, _, err := readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"1.yaml": readSideFile("a"), "2.yaml": readSideFile("a")}))
-	require.Regexp(t, `two read sides have the id "a", in \S+1.yaml, line 1 and in \S+2.yaml, line 1: choose another id for one of them`, err)
+	require.Regexp(t, `two read sides have the ID "a", in \S+1.yaml, line 1 and in \S+2.yaml, line 1: rename one of them`, err)
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG="+writeFiles(t, map[string]string{"sides": "readSideId: a\n"}))
 	require.ErrorContains(t, err, "host is not set")
 	_, _, err = readSidesOf(t, "COS_READ_SIDE_CONFIG=some-path")
@@ -264,12 +264,12 @@ func TestFilesOfReadSidesThatAreNotValid(t *testing.T) {
 func TestVariablesOfReadSidesThatAreNotValid(t *testing.T) {
 	valid := []string{"COS_READ_SIDE_CONFIG__HOST__RS1=host1", "COS_READ_SIDE_CONFIG__PORT__RS1=1"}
 	for variable, want := range map[string]string{
-		"COS_READ_SIDE_CONFIG__HOST__=x":                 `COS_READ_SIDE_CONFIG__HOST__: the id of the read side is "", it must be letters and digits`,
-		"COS_READ_SIDE_CONFIG__HOST=x":                   `COS_READ_SIDE_CONFIG__HOST: the id of the read side is ""`,
-		"COS_READ_SIDE_CONFIG____RS1=x":                  `COS_READ_SIDE_CONFIG____RS1: there is no setting ""`,
+		"COS_READ_SIDE_CONFIG__HOST__=x":                 `COS_READ_SIDE_CONFIG__HOST__: the read side ID is "", but must be letters and digits`,
+		"COS_READ_SIDE_CONFIG__HOST=x":                   `COS_READ_SIDE_CONFIG__HOST: the read side ID is ""`,
+		"COS_READ_SIDE_CONFIG____RS1=x":                  `COS_READ_SIDE_CONFIG____RS1: unknown read side setting ""`,
 		"COS_READ_SIDE_CONFIG__GRPC_SOME_SETTING__RS1=x": "the name must be COS_READ_SIDE_CONFIG__<SETTING>__<ID> with one of the settings AUTO_START, ENABLED,",
-		"COS_READ_SIDE_CONFIG__PORT__RS2=2":              "COS_READ_SIDE_CONFIG__HOST__RS2 is not set, it must be a host name",
-		"COS_READ_SIDE_CONFIG__HOST__RS2=host2":          "COS_READ_SIDE_CONFIG__PORT__RS2 is not set, it must be a number",
+		"COS_READ_SIDE_CONFIG__PORT__RS2=2":              "COS_READ_SIDE_CONFIG__HOST__RS2 is not set: it must be a host name",
+		"COS_READ_SIDE_CONFIG__HOST__RS2=host2":          "COS_READ_SIDE_CONFIG__PORT__RS2 is not set: it must be a number",
 		"COS_READ_SIDE_CONFIG__AUTO_START__RS1=maybe":    `COS_READ_SIDE_CONFIG__AUTO_START__RS1 must be true or false, got "maybe"`,
 		"COS_READ_SIDE_CONFIG__FAILURE_POLICY__RS1=x":    "COS_READ_SIDE_CONFIG__FAILURE_POLICY__RS1 must be stop, skip, replay_stop, replay_skip",
 		"COS_NUM_SHARDS=0":                               "COS_NUM_SHARDS must be a number from 1 to 10000",

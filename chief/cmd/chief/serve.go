@@ -21,24 +21,24 @@ import (
 
 // serve is the command serve.
 type serve struct {
-	Connect string `env:"CHIEF_CONNECT" placeholder:"TARGET" help:"Server or cluster for the events, such as kurrentdb://user:password@host:2113 or tcp://user:password@host:1113. Without it, the program runs a server of its own."`
-	DB      string `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Folder in which the program's own server stores the events. Without it they are in memory only, and are lost at the end."`
-	Memory  bool   `env:"CHIEF_MEMORY" help:"Keep the events in memory, although variables such as COS_DB_HOST name a database."`
-	Health  string `placeholder:"ADDR" help:"Address for the HTTP requests /ready and /alive, or off (default: port 8558 at COS_ADDRESS)."`
+	Connect string `env:"CHIEF_CONNECT" placeholder:"CONNECTION" help:"Connection string of the server or cluster that stores the events, such as kurrentdb://user:password@host:2113 or tcp://user:password@host:1113. Without it, chief runs an embedded server."`
+	DB      string `name:"db" env:"CHIEF_DB" placeholder:"DIR" help:"Directory in which the embedded server stores the events. Without it, they are kept in memory and lost on exit."`
+	Memory  bool   `env:"CHIEF_MEMORY" help:"Keep the events in memory even if variables such as COS_DB_HOST name a database."`
+	Health  string `placeholder:"ADDR" help:"Listen address for the /ready and /alive health checks, or off (default: port 8558 on COS_ADDRESS)."`
 }
 
 // Help is called by kong. It is the text below the summary.
 func (*serve) Help() string {
-	return "All other settings are environment variables with the names that they have in Chief of State. COS_WRITE_SIDE_HOST " +
-		"and COS_WRITE_SIDE_PORT are required: they say where your write handler is. The page docs/chief/README.md lists the variables. " +
-		"CHIEF_KEEP_EVENTS=100 removes all but the last 100 events of each entity, as soon as all read sides have handled them. " +
-		"The program prints its addresses when it accepts requests."
+	return "All other settings are environment variables with the same names as in Chief of State. COS_WRITE_SIDE_HOST " +
+		"and COS_WRITE_SIDE_PORT are required and give the address of your write handler. See docs/chief/README.md for the full list. " +
+		"CHIEF_KEEP_EVENTS=100 removes all but the last 100 events of each entity once all read sides have handled them. " +
+		"When it is ready, chief prints the addresses that it listens on."
 }
 
 // Validate is called by kong. An error says that the command line is wrong.
 func (s *serve) Validate() error {
 	if s.Connect != "" && s.DB != "" {
-		return errors.New("--connect and --db cannot be used together: --db is for the program's own server. CHIEF_CONNECT and CHIEF_DB set them too")
+		return errors.New("--connect and --db cannot be used together: --db is for the embedded server (also check CHIEF_CONNECT and CHIEF_DB)")
 	}
 	if s.Memory && s.Connect+s.DB != "" {
 		return errors.New("--memory (CHIEF_MEMORY) cannot be used together with --connect (CHIEF_CONNECT) or --db (CHIEF_DB)")
@@ -63,7 +63,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	}
 	log := cfg.logger(p.err)
 	env.logIgnored(func(reason string, names []string) {
-		log.LogAttrs(ctx, slog.LevelWarn, "variables have no effect", slog.Any("variables", names), slog.String("reason", reason))
+		log.LogAttrs(ctx, slog.LevelWarn, "ignoring variables", slog.Any("variables", names), slog.String("reason", reason))
 	})
 
 	for _, write := range cfg.readSides.notes {
@@ -144,7 +144,7 @@ func (s *serve) Run(ctx context.Context, p process) (err error) {
 	case <-ended: // closeStore returns the reason
 	case err = <-failed:
 	}
-	log.LogAttrs(ctx, slog.LevelInfo, "service stops")
+	log.LogAttrs(ctx, slog.LevelInfo, "service stopping")
 	return err
 }
 

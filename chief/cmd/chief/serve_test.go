@@ -188,7 +188,7 @@ func TestBreaker(t *testing.T) {
 	require.Equal(t, codes.DeadlineExceeded, status.Code(err), err)
 	_, err = n.process(t.Context(), "7", "refused at once")
 	require.Equal(t, codes.Unavailable, status.Code(err), err)
-	require.ErrorContains(t, err, "no call is made")
+	require.ErrorContains(t, err, "the circuit breaker is open")
 	for len(handler.commands) > 0 { // the first call can end before it reaches the handler
 		require.Equal(t, "slow", <-handler.commands)
 	}

@@ -155,7 +155,7 @@ func (e *environment) category(name, fallback string) string {
 	service := e.get(name, fallback)
 	if utf8.RuneCountInString(service) > 64 || !utf8.ValidString(service) || strings.HasPrefix(service, "$") ||
 		strings.Contains(service, "~") || strings.ContainsFunc(service, unicode.IsControl) {
-		e.invalid(name, `1 to 64 characters, without "~" and without "$" at the beginning`)
+		e.invalid(name, `1 to 64 characters, without "~" or a leading "$"`)
 	}
 	return strings.ReplaceAll(service, "-", "~")
 }
@@ -186,26 +186,26 @@ var ignored = []struct {
 	reason string
 	names  []string
 }{
-	{"events are in EventStore, see --connect. Only chief import reads a database", []string{"COS_DB_", "COS_MIGRATIONS_", "COS_READ_SIDE_OFFSET_"}},
-	{"each event is stored with the state after it, so there are no snapshots. CHIEF_KEEP_EVENTS removes old events", []string{
+	{"events are stored in the event store (see --connect), and only chief import uses PostgreSQL", []string{"COS_DB_", "COS_MIGRATIONS_", "COS_READ_SIDE_OFFSET_"}},
+	{"each event is stored with its state, so there are no snapshots; use CHIEF_KEEP_EVENTS to remove old events", []string{
 		"COS_SNAPSHOT_FREQUENCY", "COS_NUM_SNAPSHOTS_TO_RETAIN", "COS_DISABLE_SNAPSHOT", "COS_EVENTS_BATCH_THRESHOLD",
 	}},
 	{"all events are kept, unless CHIEF_KEEP_EVENTS is set", []string{"COS_JOURNAL_LOGICAL_DELETION"}},
 	{"CHIEF_KEEP_EVENTS is not set", []string{"CHIEF_AUTO_SCAVENGE"}},
-	{"processes do not form a cluster, each one can serve all entities", []string{
+	{"processes do not form a cluster, because each can serve all entities", []string{
 		"COS_REPLICA_COUNT", "COS_DEPLOYMENT_MODE", "COS_KUBERNETES_APP_LABEL",
 	}},
 	{"COS_WRITE_SIDE_PROTO_VALIDATION is not true", []string{"COS_WRITE_SIDE_EVENT_PROTOS", "COS_WRITE_SIDE_STATE_PROTOS"}},
 	{"COS_GRPC_KEEPALIVE_ENABLED is not true", []string{"COS_GRPC_KEEPALIVE_"}},
 	{"COS_WRITE_SIDE_BREAKER_ENABLED is not true", []string{"COS_WRITE_SIDE_BREAKER_"}},
-	{"COS_READ_SIDE_CONFIG has the path of the settings, or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG__"}},
+	{"COS_READ_SIDE_CONFIG takes precedence, or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG__"}},
 	{"COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_CONFIG", "COS_READ_SIDE_BREAKER_ENABLED", "COS_NUM_SHARDS"}},
 	{"COS_READ_SIDE_BREAKER_ENABLED or COS_READ_SIDE_ENABLED is not true", []string{"COS_READ_SIDE_BREAKER_"}},
 	{"COS_SERVER_PROTOCOL is grpc", []string{"COS_HTTP_", "CHIEF_HTTP_HOSTS"}},
-	{"telemetry has the variables of OpenTelemetry", []string{"COS_TELEMETRY_", "COS_TRACE_", "COS_JAEGER_", "COS_PROMETHEUS_"}},
-	{"the program uses tracecontext and baggage", []string{"OTEL_PROPAGATORS"}},
-	{"Kubernetes sets it for a service that is called cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_PORT_"}},
-	{"the program does not know it", []string{"COS_", "CHIEF_MAX_", "CHIEF_KEEP_", "CHIEF_AUTO_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
+	{"telemetry is configured with the OpenTelemetry variables", []string{"COS_TELEMETRY_", "COS_TRACE_", "COS_JAEGER_", "COS_PROMETHEUS_"}},
+	{"chief always uses tracecontext and baggage", []string{"OTEL_PROPAGATORS"}},
+	{"Kubernetes injects it for a Service named cos", []string{"COS_SERVICE_HOST", "COS_SERVICE_PORT", "COS_PORT_"}},
+	{"unknown variable", []string{"COS_", "CHIEF_MAX_", "CHIEF_KEEP_", "CHIEF_AUTO_", "CHIEF_MANAGER_", "CHIEF_HTTP_"}},
 }
 
 // logIgnored names the variables that are set and have no effect. It does not log their values, which can be passwords.

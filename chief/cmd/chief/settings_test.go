@@ -49,7 +49,7 @@ func TestVariablesOfTheProcess(t *testing.T) {
 	_, set := os.LookupEnv("CHIEF_MEMORY")
 	require.False(t, set)
 	t.Setenv("CHIEF_DB", "/data # prod")
-	require.ErrorContains(t, cleanProcessVariables(), "CHIEF_DB has a comment")
+	require.ErrorContains(t, cleanProcessVariables(), "CHIEF_DB contains a comment")
 
 	e := newEnvironment([]string{"\ufeffCOS_SERVICE_NAME =bank", `COS_DB_PASSWORD="a #b`})
 	require.Equal(t, "bank", e.get("COS_SERVICE_NAME", ""))
@@ -116,33 +116,33 @@ func TestValuesThatAreNotValid(t *testing.T) {
 	for variable, want := range map[string]string{
 		"COS_PORT=http":                              `COS_PORT must be a number from 0 to 65535, got "http"`,
 		"COS_PORT=65536":                             "from 0 to 65535",
-		"COS_PORT=tcp://10.0.0.1:9000":               "Kubernetes sets it like this for a service that is called cos",
+		"COS_PORT=tcp://10.0.0.1:9000":               "Kubernetes injects this value for a Service named cos",
 		"COS_ADDRESS=0.0.0.0:9000":                   "COS_ADDRESS must be a host name or an IP address, without a port",
 		"COS_WRITE_SIDE_HOST=http://a:s3cret@b":      `COS_WRITE_SIDE_HOST must be a host name`,
-		"COS_WRITE_SIDE_HOST=":                       "COS_WRITE_SIDE_HOST is not set, it must be a host name",
-		"COS_WRITE_SIDE_PORT=":                       "COS_WRITE_SIDE_PORT is not set, it must be a number from 1 to 65535",
+		"COS_WRITE_SIDE_HOST=":                       "COS_WRITE_SIDE_HOST is not set: it must be a host name",
+		"COS_WRITE_SIDE_PORT=":                       "COS_WRITE_SIDE_PORT is not set: it must be a number from 1 to 65535",
 		"COS_WRITE_SIDE_USE_TLS=maybe":               `COS_WRITE_SIDE_USE_TLS must be true or false, got "maybe"`,
-		"COS_COMMAND_HANDLER_TIMEOUT=5000":           `must be a duration from 1s to 5m0s, such as 5s. Without a unit it is in seconds, got "5000"`,
+		"COS_COMMAND_HANDLER_TIMEOUT=5000":           `must be a duration from 1s to 5m0s, such as 5s (the default unit is seconds), got "5000"`,
 		"COS_COMMAND_HANDLER_TIMEOUT=5 lightyears":   "COS_COMMAND_HANDLER_TIMEOUT must be",
 		"COS_COMMAND_HANDLER_TIMEOUT=-5s":            "COS_COMMAND_HANDLER_TIMEOUT must be",
-		"COS_GRPC_CALLS_TIMEOUT=0":                   "Without a unit it is in milliseconds",
+		"COS_GRPC_CALLS_TIMEOUT=0":                   "the default unit is milliseconds",
 		"COS_GRPC_CALLS_TIMEOUT=" + manyDigits:       "COS_GRPC_CALLS_TIMEOUT must be",
 		"COS_GRPC_CLIENT_POOL_SIZE=0":                "from 1 to 10000",
-		"COS_GRPC_CALLS_TIMEOUT=60.000":              `without a separator between the thousands, such as 60000 or 60s, got "60.000"`,
-		"COS_GRPC_CALLS_TIMEOUT=60.000 ms":           "without a separator between the thousands",
-		"COS_SERVICE_NAME=bank # prod":               "COS_SERVICE_NAME has a comment",
-		`COS_SERVICE_NAME="bank" # "prod"`:           "COS_SERVICE_NAME has a comment",
-		"COS_SERVICE_NAME= # bank":                   "COS_SERVICE_NAME has a comment",
-		"COS_PORT=0\t# any":                          "COS_PORT has a comment",
-		`COS_SERVICE_NAME="bank`:                     "COS_SERVICE_NAME has a quote",
-		"COS_SERVICE_NAME=“bank”":                    "COS_SERVICE_NAME has a quote",
+		"COS_GRPC_CALLS_TIMEOUT=60.000":              `without a thousands separator, such as 60000 or 60s, got "60.000"`,
+		"COS_GRPC_CALLS_TIMEOUT=60.000 ms":           "without a thousands separator",
+		"COS_SERVICE_NAME=bank # prod":               "COS_SERVICE_NAME contains a comment",
+		`COS_SERVICE_NAME="bank" # "prod"`:           "COS_SERVICE_NAME contains a comment",
+		"COS_SERVICE_NAME= # bank":                   "COS_SERVICE_NAME contains a comment",
+		"COS_PORT=0\t# any":                          "COS_PORT contains a comment",
+		`COS_SERVICE_NAME="bank`:                     "COS_SERVICE_NAME has a stray quote",
+		"COS_SERVICE_NAME=“bank”":                    "COS_SERVICE_NAME has a stray quote",
 		"CHIEF_MAX_STATE_BYTES=8MB":                  "CHIEF_MAX_STATE_BYTES must be a number from 0 to 67108864",
 		"CHIEF_MANAGER_ADDRESS=9002":                 "CHIEF_MANAGER_ADDRESS must be HOST:PORT",
 		"COS_SERVICE_NAME=a~b":                       `without "~"`,
-		"COS_SERVICE_NAME=$ce":                       `without "$" at the beginning`,
+		"COS_SERVICE_NAME=$ce":                       `or a leading "$"`,
 		"COS_SERVICE_NAME=" + manyDigits:             "1 to 64 characters",
-		"COS_WRITE_SIDE_EVENT_PROTOS=bank.v1 Opened": "COS_WRITE_SIDE_EVENT_PROTOS must be full names of messages",
-		"COS_WRITE_SIDE_PROPAGATED_HEADERS=x user":   "COS_WRITE_SIDE_PROPAGATED_HEADERS must be names of headers",
+		"COS_WRITE_SIDE_EVENT_PROTOS=bank.v1 Opened": "COS_WRITE_SIDE_EVENT_PROTOS must be a comma-separated list of fully qualified message names",
+		"COS_WRITE_SIDE_PROPAGATED_HEADERS=x user":   "COS_WRITE_SIDE_PROPAGATED_HEADERS must be a comma-separated list of header names",
 		"COS_SERVER_PROTOCOL=tcp":                    `COS_SERVER_PROTOCOL must be grpc, http, both, got "tcp"`,
 		"COS_WRITE_SIDE_PROTOCOL=both":               `COS_WRITE_SIDE_PROTOCOL must be grpc, http, got "both"`,
 		"LOG_LEVEL=loud":                             "LOG_LEVEL must be trace, debug, info, warn, warning, error, off",
@@ -163,18 +163,18 @@ var manyDigits = strings.Repeat("9", 400)
 func TestIgnoredVariables(t *testing.T) {
 	log := start(t, append(serveHandler(t, &texts{}), "COS_DB_PASSWORD=s3cret", "COS_DB_HOST=db", "COS_NUM_SHARDS=16", "COS_READ_SIDE_BREAKER_RESET_TIMEOUT=1s", "COS_GRPC_KEEPALIVE_TIME=1", "COS_WRITE_SIDE_BREAKER_MAX_FAILURES=1", "COS_PORT_9000_TCP=x", "COS_WRITE_SIDE_HOTS=x", "COS_HTTP_PORT=9001", "PATH=/bin"), "--memory").end()
 	for _, want := range []string{
-		`"variables":["COS_DB_HOST","COS_DB_PASSWORD"],"reason":"events are in EventStore, see --connect. Only chief import reads a database"`,
+		`"variables":["COS_DB_HOST","COS_DB_PASSWORD"],"reason":"events are stored in the event store (see --connect), and only chief import uses PostgreSQL"`,
 		`"variables":["COS_NUM_SHARDS"],"reason":"COS_READ_SIDE_ENABLED is not true"`,
 		`"variables":["COS_READ_SIDE_BREAKER_RESET_TIMEOUT"],"reason":"COS_READ_SIDE_BREAKER_ENABLED or COS_READ_SIDE_ENABLED is not true"`,
 		`"variables":["COS_WRITE_SIDE_BREAKER_MAX_FAILURES"],"reason":"COS_WRITE_SIDE_BREAKER_ENABLED is not true"`,
 		`"variables":["COS_GRPC_KEEPALIVE_TIME"],"reason":"COS_GRPC_KEEPALIVE_ENABLED is not true"`,
 		`"variables":["COS_HTTP_PORT"],"reason":"COS_SERVER_PROTOCOL is grpc"`,
 		`"variables":["COS_PORT_9000_TCP"],"reason":"Kubernetes`,
-		`"variables":["COS_WRITE_SIDE_HOTS"],"reason":"the program does not know it"`,
+		`"variables":["COS_WRITE_SIDE_HOTS"],"reason":"unknown variable"`,
 	} {
 		require.Contains(t, log, want)
 	}
-	require.Equal(t, 8, strings.Count(log, "variables have no effect"), log)
+	require.Equal(t, 8, strings.Count(log, "ignoring variables"), log)
 	require.NotContains(t, log, "s3cret")
 }
 

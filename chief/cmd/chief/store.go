@@ -25,9 +25,9 @@ func (s *serve) checkStore(e *environment) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.values)) {
 		if strings.HasPrefix(name, "COS_DB_") {
-			return fmt.Errorf("%s is set, but chief does not store events in PostgreSQL. Say where to store them: "+
-				"in a folder with CHIEF_DB or --db, on an EventStore server with CHIEF_CONNECT or --connect, "+
-				"or only in memory with CHIEF_MEMORY=true or --memory. chief import copies the entities from PostgreSQL", name)
+			return fmt.Errorf("%s is set, but chief does not store events in PostgreSQL. Choose a store: "+
+				"a directory with CHIEF_DB or --db, a server with CHIEF_CONNECT or --connect, "+
+				"or memory with CHIEF_MEMORY=true or --memory. Use chief import to copy the entities from PostgreSQL", name)
 		}
 	}
 	return nil
@@ -45,7 +45,7 @@ func (s *serve) open(ctx context.Context, log *slog.Logger, options []eventstore
 	target, closeServer := s.Connect, func() error { return nil }
 	if target == "" {
 		if s.DB == "" {
-			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost at the end: use --connect or --db to keep them")
+			log.LogAttrs(ctx, slog.LevelWarn, "events are in memory and will be lost on exit: use --connect or --db to keep them")
 		}
 		// It has no projections. Nothing reads their links, and a scavenge would leave those to removed events.
 		pipe := bufconn.Listen(pipeSize)

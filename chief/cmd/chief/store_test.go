@@ -93,7 +93,7 @@ func TestBackupAndRestore(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want, textOf(state.GetState()))
 	}
-	require.Contains(t, fail(t, exitFailed, nil, "backup", "-", "--address", start(t, environ).addresses[1]), "needs a chief serve with --db")
+	require.Contains(t, fail(t, exitFailed, nil, "backup", "-", "--address", start(t, environ).addresses[1]), "Start chief serve with --db")
 }
 
 func TestScavenge(t *testing.T) {

@@ -33,7 +33,7 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 	clientCA, managerCA := file("CHIEF_TLS_CLIENT_CA"), file("CHIEF_TLS_MANAGER_CLIENT_CA")
 	for _, name := range slices.Sorted(maps.Keys(e.values)) {
 		if strings.HasPrefix(name, "CHIEF_TLS_") && !e.read[name] { // a wrong name must not leave a port open
-			e.errs = append(e.errs, fmt.Errorf("the program does not know %s: the variables for TLS are %s, %s, %s and %s",
+			e.errs = append(e.errs, fmt.Errorf("unknown variable %s: the TLS variables are %s, %s, %s and %s",
 				name, cert.setting, key.setting, clientCA.setting, managerCA.setting))
 		}
 	}
@@ -41,7 +41,7 @@ func readTLS(e *environment, ownPort bool) (s tlsSettings) {
 		return s
 	}
 	if managerCA.path != "" && !ownPort {
-		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.setting+" is for a port that only the manager has")
+		e.invalid("CHIEF_MANAGER_ADDRESS", "HOST:PORT, because "+managerCA.setting+" applies to a separate manager port")
 	}
 	var err error
 	s.pair, err = secure.NewRenewable(func(read secure.ReadFunc) (*tls.Certificate, error) { return keyPair(read, cert, key) })
@@ -126,10 +126,10 @@ func (f pemFile) errorf(format string, args ...any) error {
 // and package pem does not accept: a byte-order mark, UTF-16, indentation and blank lines.
 func (f pemFile) text(read secure.ReadFunc, kind string) ([]byte, error) {
 	if f.path == "" {
-		return nil, fmt.Errorf("%s is not set, it must be a PEM file with the %s", f.setting, strings.ToLower(kind))
+		return nil, fmt.Errorf("%s is not set: it must be a PEM file with the %s", f.setting, strings.ToLower(kind))
 	}
 	if strings.Contains(f.path, "-----BEGIN") { // an error of the file system would print the key
-		return nil, fmt.Errorf("%s must be the path of a file, and not its content", f.setting)
+		return nil, fmt.Errorf("%s must be the path of a file, not its content", f.setting)
 	}
 	data, err := read(f.path)
 	if err == nil {
@@ -154,7 +154,7 @@ func (f pemFile) text(read secure.ReadFunc, kind string) ([]byte, error) {
 		blocks++
 	}
 	if blocks != bytes.Count(text, []byte("-----BEGIN")) { // package pem skips a damaged block
-		return nil, f.errorf("is damaged or not complete: copy it again")
+		return nil, f.errorf("is corrupt or incomplete: copy it again")
 	}
 	return text, nil
 }
@@ -183,7 +183,7 @@ func keyPair(read secure.ReadFunc, cert, key pemFile) (*tls.Certificate, error) 
 		return nil, err
 	}
 	if bytes.Contains(keyText, []byte("BEGIN ENCRYPTED")) || bytes.Contains(keyText, []byte("4,ENCRYPTED")) {
-		return nil, key.errorf("has a key with a password: remove the password, for example with openssl pkey")
+		return nil, key.errorf("has a password-protected key: remove the password, for example with openssl pkey")
 	}
 	pair, err := tls.X509KeyPair(certText, keyText)
 	if err != nil {

@@ -87,7 +87,7 @@ func TestTLS(t *testing.T) {
 	require.Equal(t, [2]bool{}, n.accepts(nil))
 	require.Equal(t, http.StatusOK, n.get("/ready"))
 	require.Contains(t, succeed(t, "readside", "list", "--address", n.addresses[0], "--tls-ca", server.cert), "bank")
-	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[0]), "A port with TLS needs --tls")
+	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[0]), "If it uses TLS, pass --tls")
 	require.Contains(t, fail(t, exitFailed, nil, "readside", "list", "--address", n.addresses[0], "--tls-ca", renewed.cert), "unknown authority")
 
 	require.NoError(t, os.Rename(renewed.cert, server.cert))
@@ -147,11 +147,11 @@ func TestClientCertificates(t *testing.T) {
 	require.Equal(t, [2]bool{}, n.accepts(server.trusting(operator.pair)))
 	require.Equal(t, http.StatusOK, n.get("/ready"))
 	require.Contains(t, succeed(t, list(n, client)...), "bank")
-	require.Contains(t, fail(t, exitFailed, nil, list(n, identity{})...), "needs --tls-cert and --tls-key")
+	require.Contains(t, fail(t, exitFailed, nil, list(n, identity{})...), "with --tls-cert and --tls-key")
 
 	n = start(t, append(environ, "CHIEF_TLS_MANAGER_CLIENT_CA="+operator.cert))
 	require.Contains(t, succeed(t, list(n, operator)...), "bank")
-	require.Contains(t, fail(t, exitFailed, nil, list(n, client)...), "with a certificate that it trusts")
+	require.Contains(t, fail(t, exitFailed, nil, list(n, client)...), "pass one that it trusts")
 }
 
 // Each of the two ports has only its own services.
@@ -202,17 +202,17 @@ func TestPEMFilesAsPeopleSaveThem(t *testing.T) {
 func TestTLSSettingsThatAreNotValid(t *testing.T) {
 	id := newIdentity(t, "server")
 	for variable, want := range map[string]string{
-		"CHIEF_TLS_KEY=":                                                    "CHIEF_TLS_KEY is not set, it must be a PEM file with the private key",
+		"CHIEF_TLS_KEY=":                                                    "CHIEF_TLS_KEY is not set: it must be a PEM file with the private key",
 		"CHIEF_TLS_CERT=":                                                   "CHIEF_TLS_CERT is not set",
 		"CHIEF_TLS_KEY=" + id.cert:                                          "has no private key in PEM format",
 		"CHIEF_TLS_KEY=" + id.keyText:                                       "CHIEF_TLS_KEY must be the path of a file",
 		"CHIEF_TLS_KEY=" + newIdentity(t, "other").key:                      "private key does not match",
 		"CHIEF_TLS_CERT=" + fileWith(t, string(id.pair.Leaf.Raw)):           "has no certificate in PEM format",
 		"CHIEF_TLS_CLIENT_CA=" + id.cert + ".missing":                       "CHIEF_TLS_CLIENT_CA: open ",
-		"CHIEF_TLS_CLIENT_CA=" + fileWith(t, id.certText+id.certText[:100]): "is damaged or not complete",
-		"CHIEF_TLS_CA=" + id.cert:                                           "the program does not know CHIEF_TLS_CA",
+		"CHIEF_TLS_CLIENT_CA=" + fileWith(t, id.certText+id.certText[:100]): "is corrupt or incomplete",
+		"CHIEF_TLS_CA=" + id.cert:                                           "unknown variable CHIEF_TLS_CA",
 		"CHIEF_TLS_MANAGER_CLIENT_CA=" + id.cert:                            "CHIEF_MANAGER_ADDRESS is not set",
-		"CHIEF_TLS_KEY=" + fileWith(t, strings.ReplaceAll(id.keyText, "PRIVATE", "ENCRYPTED PRIVATE")): "has a key with a password",
+		"CHIEF_TLS_KEY=" + fileWith(t, strings.ReplaceAll(id.keyText, "PRIVATE", "ENCRYPTED PRIVATE")): "has a password-protected key",
 	} {
 		e := newEnvironment([]string{"CHIEF_TLS_CERT=" + id.cert, "CHIEF_TLS_KEY=" + id.key, variable})
 		readTLS(e, false)

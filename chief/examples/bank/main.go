@@ -1,10 +1,10 @@
-// Command bank keeps accounts with package chief. It starts everything that it needs, opens an account, and prints what
-// happens:
+// Command bank demonstrates package chief with bank accounts. It starts an embedded server and the service, opens an
+// account, and prints the result of each command:
 //
 //	go run ./chief/examples/bank
 //
-// The rules are in the folder rules. The folder node has the same rules in JavaScript. To use them, start
-// "node handler.js 50051" there, and then:
+// The business rules are in the directory rules, and the directory node has the same rules in JavaScript. To use those,
+// run "node handler.js 50051" there, and then:
 //
 //	go run ./chief/examples/bank -handler 127.0.0.1:50051
 package main

@@ -1,8 +1,8 @@
-// Command readside fills two tables in PostgreSQL with the accounts of a bank and their bookings:
+// Command readside builds a read model of bank accounts and their bookings in two PostgreSQL tables:
 //
 //	DATABASE_URL=postgres://postgres:secret@127.0.0.1/postgres go run ./chief/examples/readside
 //
-// If you have no database, start this one in another terminal. Ctrl-C removes it:
+// If you have no database, start a temporary one in another terminal:
 //
 //	docker run --rm -p 127.0.0.1:5432:5432 -e POSTGRES_PASSWORD=secret postgres
 //
@@ -16,7 +16,7 @@
 //	88dfdd34-fe28-414c-9372-ccabc0385864 2 250
 //	88dfdd34-fe28-414c-9372-ccabc0385864 3 -100
 //
-// The read handler is in tables.go. An event can come more than once, and the tables are still right.
+// The read handler is in tables.go. It is idempotent, so the tables stay correct when an event is redelivered.
 package main
 
 import (
@@ -42,7 +42,7 @@ import (
 func main() {
 	url := os.Getenv("DATABASE_URL")
 	if url == "" {
-		log.Fatal("set DATABASE_URL to a database of PostgreSQL, such as postgres://postgres:secret@127.0.0.1/postgres")
+		log.Fatal("set DATABASE_URL to a PostgreSQL connection string, such as postgres://postgres:secret@127.0.0.1/postgres")
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()

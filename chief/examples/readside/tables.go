@@ -41,7 +41,7 @@ ON CONFLICT (account, revision) DO NOTHING`
 // tables is the read handler.
 type tables struct{ db *pgxpool.Pool }
 
-// handle stores an event of an account. The same event can come again, also after newer ones. It changes nothing then.
+// handle stores an event of an account. A redelivered event has no effect, even if it arrives after newer ones.
 func (t tables) handle(ctx context.Context, event proto.Message, account *bankpb.BankAccount, meta *chiefpb.MetaData) error {
 	var amount int64
 	switch e := event.(type) {

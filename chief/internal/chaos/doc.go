@@ -1,2 +1,2 @@
-// Package chaos kills processes with package chief while clients use them. It has only tests.
+// Package chaos tests package chief by killing its processes while clients are using them.
 package chaos

@@ -1,10 +1,12 @@
-// Package compaction removes the old events of the entities of a service, but none that a read side still needs.
+// Package compaction removes the old events of a service's entities, except for those that a read side still needs.
 //
-// A Compactor follows $all. It passes an event when the stored checkpoint of its shard, in each read side that the store knows,
-// is after it. It then truncates the stream of the entity, so that the last events up to this one stay, and all from the first
-// one that a read side has skipped. It waits at the first event that it cannot pass.
+// A Compactor follows $all. It moves past an event once every read side in the store has saved a later checkpoint for
+// the event's shard, and waits at the first event for which that is not so. It then truncates the entity's stream,
+// keeping the configured number of events up to that one, and everything from the first event that a read side has
+// skipped.
 //
-// Truncations only move forward, so any number of processes can compact at the same time, and can repeat work after a crash.
+// Truncation only moves forward, so any number of processes can compact concurrently, and it is safe to repeat work
+// after a crash.
 package compaction
 
 import (
@@ -63,7 +65,7 @@ func New(client *eventstore.Client, service string, keep int64, existing bool) *
 	}
 }
 
-// Run compacts until ctx ends or the client is closed. It logs errors, and tries again.
+// Run compacts until ctx is done or the client is closed. It logs errors and retries.
 func (c *Compactor) Run(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, interval) == nil {
@@ -71,7 +73,7 @@ func (c *Compactor) Run(ctx context.Context) {
 		case errors.Is(err, eventstore.ErrClosed), ctx.Err() != nil:
 			return
 		case err != nil && !errors.Is(err, errOutdated) && c.logLimit.Allow("failure"):
-			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction has failed, and tries again", slog.Any("err", err))
+			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction failed, retrying", slog.Any("err", err))
 		}
 	}
 }
@@ -181,12 +183,13 @@ func (c *Compactor) replaceLimits(ctx context.Context) (more bool, err error) {
 		return c.limits.hasMore, nil
 	}
 	if n := c.replaced.Swap(0); n > 0 {
-		c.log().LogAttrs(ctx, slog.LevelInfo, "compaction has replaced the $maxCount of entities, which does not wait for read sides", slog.Int64("entities", n))
+		c.log().LogAttrs(ctx, slog.LevelInfo, "compaction replaced $maxCount on entity streams because it ignores read sides", slog.Int64("entities", n))
 	}
 	return c.limits.hasMore, c.save(ctx)
 }
 
-// Stored notes an event that this process has stored. connection is that of the client before the command.
+// Stored records an event that this process has stored. connection identifies the client's connection before the
+// command.
 func (c *Compactor) Stored(stream string, number, connection int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -203,7 +206,7 @@ func (c *Compactor) compactStored(ctx context.Context, stored map[string]int64, 
 		return err
 	}
 	if len(now.Sides) > 0 {
-		return fmt.Errorf("the service has read sides, so connect as a user who may read $all: %w", denied)
+		return fmt.Errorf("the service has read sides, so connect as a user with permission to read $all: %w", denied)
 	}
 	c.beginAgain(now)
 	return c.truncateAll(ctx, stored)

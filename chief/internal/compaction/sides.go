@@ -38,7 +38,7 @@ func (c *Compactor) readAgreement(ctx context.Context) (*agreement, error) {
 		return nil, fmt.Errorf("read the list of read sides: %w", err)
 	}
 	if a.Format != layout.ControlFormat || len(a.Sides) > 0 && a.Shards < 1 {
-		return nil, fmt.Errorf("decode %q: it has the format %d and %d shards, and this program knows only the format %d", stream, a.Format, a.Shards, layout.ControlFormat)
+		return nil, fmt.Errorf("decode %q: it has format version %d and %d shards, but this program supports only version %d", stream, a.Format, a.Shards, layout.ControlFormat)
 	}
 	return a, nil
 }
@@ -115,12 +115,12 @@ func (c *Compactor) logWait(ctx context.Context, a *agreement, id string, shard 
 	case time.Since(next.created) < patience:
 		return
 	case a.Sides[id].Restarting:
-		reason = "a restart was interrupted: repeat it"
+		reason = "a restart was interrupted: run it again"
 	default:
-		reason = "the shard fails or lags, or no process runs the read side"
+		reason = "the shard is failing or lagging, or no process is running the read side"
 	}
 	if c.logLimit.Allow("read side " + id) {
-		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction waits for a read side. If that is no longer used, remove it with: chief readside forget",
+		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction is waiting for a read side; if it is no longer used, remove it with: chief readside forget",
 			slog.String("read_side", id), slog.Int("shard", shard), slog.String("reason", reason), slog.Time("oldest_event", next.created))
 	}
 }
@@ -161,7 +161,7 @@ func (c *Compactor) readSkipped(ctx context.Context) error {
 		}
 	}
 	if s.count > 0 && c.logLimit.Allow("skipped") {
-		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction keeps skipped events and the later ones of their entities, until: chief readside replay",
+		c.log().LogAttrs(ctx, slog.LevelWarn, "compaction is keeping skipped events and later events of their entities until you run: chief readside replay",
 			slog.Int("entities", len(s.numbers)))
 	}
 	return nil

@@ -52,7 +52,7 @@ func (c *Compactor) truncate(ctx context.Context, stream string, handled int64) 
 		case errors.Is(err, eventstore.ErrStreamDeleted), before.SoftDeleted():
 			return nil
 		case errors.Is(err, eventstore.ErrMetadata):
-			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction leaves out an entity until its metadata is repaired", slog.Any("err", err))
+			c.log().LogAttrs(ctx, slog.LevelWarn, "compaction is skipping an entity until its metadata is repaired", slog.Any("err", err))
 			return nil
 		case err != nil:
 			return err
@@ -125,8 +125,8 @@ func withLimit(custom map[string]json.RawMessage, keep int64) map[string]json.Ra
 	return next
 }
 
-// AddLimit adds the limit to the metadata of a new entity, and returns false if they have one. It leaves the work to the server
-// only if the service is known to have no read sides.
+// AddLimit adds the limit to the metadata of a new entity, or returns false if the metadata already has one. It lets
+// the server enforce the limit only if the service is known to have no read sides.
 func (c *Compactor) AddLimit(ctx context.Context, m *eventstore.StreamMetadata) bool {
 	if _, hasKey := m.Custom[limitKey]; hasKey || m.MaxCount > 0 {
 		return false

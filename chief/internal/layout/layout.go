@@ -1,5 +1,5 @@
-// Package layout says where the read sides of a service keep their state, and which shard has an entity. Package readside
-// writes these streams, and package compaction reads them.
+// Package layout defines the streams in which a service's read sides keep their state, and the mapping from entities to
+// shards. Package readside writes these streams, and package compaction reads them.
 package layout
 
 import (
@@ -19,7 +19,7 @@ const ControlFormat = 1
 // ControlStream returns the stream whose last event lists the read sides.
 func ControlStream(service string) string { return service + "~readsides" }
 
-// CheckpointPrefix returns the text before the CheckpointName in the name of a stream.
+// CheckpointPrefix returns the part of a stream name that precedes the CheckpointName.
 func CheckpointPrefix(service string) string { return service + "~readside~" }
 
 // CheckpointName returns the name of the checkpoint and the lease of a shard.
@@ -30,7 +30,7 @@ func CheckpointName(side string, generation, shard int) string {
 // SkippedStream returns the stream with links to the events that a read side has skipped.
 func SkippedStream(service, side string) string { return service + "~readside~skipped~" + side }
 
-// EntityOf returns the entity of a stream. The name of the service has no "-".
+// EntityOf returns the entity ID in a stream name. It relies on service names not containing "-".
 func EntityOf(stream string) string {
 	_, id, _ := strings.Cut(stream, "-")
 	return id
@@ -48,8 +48,8 @@ func ShardOf(entityID string, shards int) int {
 	return int(uint32(hash) % uint32(shards))
 }
 
-// LastStored reads the value in the last event of a stream from the leader, because a follower can have an old one. Without the
-// stream, it returns NoStream and leaves value as it is.
+// LastStored decodes the last event of a stream into value. It reads from the leader, because a follower can lag. If
+// the stream does not exist, it returns NoStream and leaves value unchanged.
 func LastStored(ctx context.Context, c *eventstore.Client, stream string, value any) (eventstore.ExpectedVersion, error) {
 	e, err := c.ReadEvent(ctx, stream, eventstore.End, eventstore.RawLinks(), eventstore.RequireLeader(true))
 	if errors.Is(err, eventstore.ErrStreamNotFound) {

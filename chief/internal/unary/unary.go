@@ -1,5 +1,5 @@
-// Package unary describes gRPC methods without generated code. That of chief_of_state.v1 would register its names, which a
-// program may have registered already.
+// Package unary describes gRPC methods without generated code, because generated code for chief_of_state.v1 would
+// register names that the program may already have registered.
 package unary
 
 import (

@@ -1,4 +1,4 @@
-// Package rules has the rules of the bank.
+// Package rules implements the bank's business rules.
 package rules
 
 import (
@@ -17,7 +17,7 @@ import (
 // Writer is the write handler in Go.
 var Writer = chieftyped.NewWriter(handleCommand, handleEvent)
 
-// handleCommand returns the events that follow from a command, or the reason why the bank refuses it.
+// handleCommand returns the events that result from a command, or an error to reject it.
 func handleCommand(_ context.Context, command proto.Message, account *bankpb.BankAccount, meta *chiefpb.MetaData) ([]proto.Message, error) {
 	exists := meta.GetRevisionNumber() > 0
 	switch c := command.(type) {
