@@ -99,7 +99,7 @@ func TestOtherBytesCloseTheConnection(t *testing.T) {
 		trusted[prefixSize+1], cut[prefixSize+1] = 2, flagCredentials
 		for want, b := range map[string][]byte{
 			"sends HTTP requests":   []byte("GET / HTTP/1.1\r\n\r\n"),
-			"a frame of 1 bytes":    {1, 0, 0, 0, 1},
+			"the frame has 1 bytes": {1, 0, 0, 0, 1},
 			"trusted write":         trusted,
 			"ends inside the login": cut,
 		} {
