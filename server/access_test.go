@@ -43,75 +43,13 @@ var (
 	adminsOf = []string{"admin"} // only administrators have the right
 )
 
-func TestDefaultRights(t *testing.T) {
+// TestTheACLOfAll checks that the ACL of $all controls who may read the log, and that no ACL allows writing to it.
+func TestTheACLOfAll(t *testing.T) {
 	n := run(t)
-	for r := range rightCount {
-		require.Equal(t, public, n.who("s", r), r)
-		require.Equal(t, adminsOf, n.who("$s", r), r)
-	}
-	for name, want := range map[string][rightCount][]string{
-		"$$s":    {public, public, nil, public, public},
-		"$$$s":   {adminsOf, adminsOf, nil, adminsOf, adminsOf},
-		"$$$$s":  {},
-		"$$$$$s": {},
-		"$$":     {public, public, nil, public, public},
-		"$all":   {adminsOf, nil, nil, adminsOf, adminsOf},
-		"$$$all": {adminsOf, adminsOf, nil, adminsOf, adminsOf},
-	} {
-		for _, r := range []access.Right{access.Read, access.Write, access.Delete} {
-			require.Equal(t, want[r], n.who(name, r), "%s %d", name, r)
-		}
-	}
-}
-
-// TestStreamRights checks that each key of $acl controls its own right, and which roles it lets in.
-func TestStreamRights(t *testing.T) {
-	n := run(t)
-	p := n.adminPeer(t)
-	for key, r := range map[string]access.Right{"$r": access.Read, "$w": access.Write, "$d": access.Delete, "$mr": access.MetaRead, "$mw": access.MetaWrite} {
-		p.metadata("s", `{"$acl":{"`+key+`":"u"}}`)
-		for other := range rightCount {
-			want := public
-			if other == r {
-				want = []string{"u", "admin"}
-			}
-			require.Equal(t, want, n.who("s", other), "%s %d", key, other)
-		}
-	}
-	p.metadata("s", `{"$acl":{"$mr":"u","$mw":"ops"}}`)
-	require.Equal(t, []string{"u", "admin"}, n.who("$$s", access.Read), "by $mr")
-	require.Equal(t, []string{"ops", "admin"}, n.who("$$s", access.Write), "by $mw")
-	for list, want := range map[string][]string{
-		`"u"`:               {"u", "admin"},
-		`"U"`:               {"u", "admin"},
-		`["G"]`:             {"u", "admin"},
-		`["x","$Ops"]`:      {"ops", "admin"},
-		`[]`:                adminsOf,
-		`""`:                adminsOf,
-		`"nobody"`:          adminsOf,
-		`["nobody","$all"]`: public,
-		`"$ALL"`:            adminsOf,
-		`["u",null]`:        public, // an invalid list makes all metadata void
-		`5`:                 public,
-		`"u","$x":"u"`:      public,
-		`"u","$x":[]`:       public,
-	} {
-		p.metadata("s", `{"$acl":{"$r":`+list+`}}`)
-		require.Equal(t, want, n.who("s", access.Read), list)
-	}
-	p.metadata("$s", `{"$acl":{"$r":"$all"}}`)
-	require.Equal(t, public, n.who("$s", access.Read))
-	require.Equal(t, adminsOf, n.who("$s", access.Write))
-	// The list of $all says who may read the log. No list allows writing to it.
-	p.metadata("$all", `{"$acl":{"$r":"ops","$w":"$all","$d":"$all"}}`)
+	n.adminPeer(t).metadata("$all", `{"$acl":{"$r":"ops","$w":"$all","$d":"$all"}}`)
 	require.Equal(t, []string{"ops", "admin"}, n.who("$all", access.Read))
 	require.Empty(t, n.who("$all", access.Write))
 	require.Empty(t, n.who("$all", access.Delete))
-	// A hard-deleted stream keeps its list.
-	p.appended("gone", core.ExpectAny, "a")
-	p.metadata("gone", `{"$acl":{"$r":"u"}}`)
-	p.delete("gone", core.ExpectAny, true)
-	require.Equal(t, []string{"u", "admin"}, n.who("gone", access.Read))
 }
 
 // TestSettings checks that the lists in $settings apply between those of a stream and the built-in ones, as soon as

@@ -1,60 +1,14 @@
 package server
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/server/internal/core"
 	"github.com/goeventstore/eventstore/server/internal/users"
 )
-
-func TestPackageCredentials(t *testing.T) {
-	p := run(t).peer(t)
-	p.appended("s", core.ExpectNoStream, "a")
-	read := &messages.EventRead{Stream: "s"}
-	long := strings.Repeat("l", 255)
-	for _, wrong := range [][]string{
-		{"admin", "wrong"},
-		{"nobody", "x"},
-		{"", "x"},
-		{"", ""},
-		{"Admin", "changeit"},
-		{"admin", "Changeit"},
-		{"admin", ""},
-		{"admin", "changeit "},
-		{long, long},
-		{"üser", "pä"},
-	} {
-		a := p.call(read, wrong...)
-		require.Equal(t, messages.NotAuthenticated, a.command, wrong)
-		require.Equal(t, "Not Authenticated", string(a.body))
-	}
-	// Wrong credentials are reported before any other error. Heartbeats and IdentifyClient do not check them.
-	for command, want := range map[messages.Command]messages.Command{
-		messages.Ping:                 messages.NotAuthenticated,
-		messages.ReadEvent:            messages.NotAuthenticated,
-		0x7F:                          messages.NotAuthenticated,
-		messages.WriteEventsCompleted: messages.NotAuthenticated,
-		messages.HeartbeatRequest:     messages.HeartbeatResponse,
-		messages.IdentifyClient:       messages.ClientIdentified,
-	} {
-		body := []byte{0xFF, 0xFF}
-		if command == messages.IdentifyClient {
-			body = []byte{8, 1}
-		}
-		require.Equal(t, want, p.call(messages.Raw(command, body), "admin", "no").command, command)
-	}
-	for _, good := range [][]string{nil, {"admin", "changeit"}, {"ops", "changeit"}} {
-		require.Equal(t, messages.ReadEventCompleted, p.call(read, good...).command)
-	}
-	// Valid credentials of an earlier package do not help wrong ones.
-	require.Equal(t, messages.ReadEventCompleted, p.call(read, "admin", "changeit").command)
-	require.Equal(t, messages.NotAuthenticated, p.call(read, "admin", "changeiT").command)
-}
 
 // TestUsersThatChange checks that a session does not use remembered credentials after a user has changed. The user of a
 // successful Authenticate stays for the whole connection, as on a real server.

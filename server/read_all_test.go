@@ -17,13 +17,12 @@ import (
 
 // allPage is a page of all streams in a form for tables.
 type allPage struct {
-	result     messages.ReadAllResult
-	events     []string // number@stream
-	begin      store.Position
-	next       store.Position
-	text       string
-	prepares   []int64
-	lastCommit int64
+	result   messages.ReadAllResult
+	events   []string // number@stream
+	begin    store.Position
+	next     store.Position
+	text     string
+	prepares []int64
 }
 
 func decodedAllPage(tb testing.TB, body []byte) allPage {
@@ -38,7 +37,6 @@ func decodedAllPage(tb testing.TB, body []byte) allPage {
 		require.True(tb, e.HasPosition)
 		out.events = append(out.events, fmt.Sprintf("%d@%s", e.Event.Number, e.Event.Stream))
 		out.prepares = append(out.prepares, e.Prepare)
-		out.lastCommit = e.Commit
 		return true
 	}))
 	return out
@@ -59,12 +57,7 @@ func withoutUsers(events []string) []string {
 // all reads a page as the administrator.
 func (p *peer) all(m messages.AllRead) allPage {
 	p.t.Helper()
-	return p.allAs(m, "admin", "changeit")
-}
-
-func (p *peer) allAs(m messages.AllRead, credentials ...string) allPage {
-	p.t.Helper()
-	a := p.call(&m, credentials...)
+	a := p.call(&m, "admin", "changeit")
 	want := messages.ReadAllEventsForwardCompleted
 	if m.Backward {
 		want = messages.ReadAllEventsBackwardCompleted
@@ -79,62 +72,34 @@ func (p *peer) tail(from int64) allPage {
 	return p.all(messages.AllRead{Commit: from, Prepare: from, Count: maxReadCount})
 }
 
-// TestReadAll reads the log in both directions, with pages of each size.
-func TestReadAll(t *testing.T) {
+// TestReadAllToBothEnds pages through the whole log, which begins with the built-in users and which, unlike that of a
+// real server, nobody else writes to.
+func TestReadAllToBothEnds(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)
-	begin := n.core.Store.Tip().End
-	require.Equal(t, allPage{begin: store.Position{Commit: begin, Prepare: begin}, next: store.Position{Commit: begin, Prepare: begin}}, p.tail(begin))
 	p.appended("a", core.ExpectAny, "ab")
-	p.appended("empty", core.ExpectAny, "") // a write without events
-	p.appended("b", core.ExpectAny, "c")
-	p.metadata("a", `{"$maxCount":1}`) // it hides no event from this read
-	p.delete("a", core.ExpectAny, false)
-	p.appended("a", core.ExpectAny, "d")
-	p.delete("a", core.ExpectAny, true)
-	p.appended("last", core.ExpectAny, "")
-	want := []string{"0@a", "1@a", "0@b", "0@$$a", "1@$$a", "2@a", "2@$$a", "9223372036854775807@a"}
-	all := p.tail(begin)
-	require.Equal(t, want, all.events)
-	require.True(t, slices.IsSorted(all.prepares))
-	end := n.core.Store.Tip().End
-	for count := range int32(len(want) + 2) {
-		m := messages.AllRead{Count: count + 1, Commit: begin}
-		var forward []string
-		for {
+	p.appended("last", core.ExpectAny, "") // the log ends with a record that is not an event
+	want, end := append(slices.Clone(ofUsers), "0@a", "1@a"), n.core.Store.Tip().End
+	require.Equal(t, store.Position{Commit: end, Prepare: end}, p.all(messages.AllRead{Commit: -1, Prepare: -1, Count: 1, Backward: true}).begin)
+	for count := range int32(len(want) + 1) {
+		for _, m := range []messages.AllRead{{Count: count + 1}, {Count: count + 1, Commit: -1, Prepare: -1, Backward: true}} {
+			var events []string
 			page := p.all(m)
-			require.Equal(t, store.Position{Commit: m.Commit, Prepare: m.Prepare}, page.begin)
-			if len(page.events) == 0 {
-				require.Equal(t, page.begin, page.next)
-				break
+			for ; len(page.events) > 0; page = p.all(m) {
+				events = append(events, page.events...)
+				m.Commit, m.Prepare = page.next.Commit, page.next.Prepare
 			}
-			require.Zero(t, page.next.Prepare)
-			require.Greater(t, page.next.Commit, page.lastCommit)
-			forward = append(forward, page.events...)
-			m.Commit, m.Prepare = page.next.Commit, page.next.Prepare
-		}
-		require.Equal(t, want, forward)
-
-		m = messages.AllRead{Count: count + 1, Commit: -1, Prepare: -1, Backward: true}
-		first := p.all(m)
-		require.Equal(t, store.Position{Commit: end, Prepare: end}, first.begin, "the end is told")
-		var backward []string
-		for {
-			page := p.all(m)
-			if len(page.events) == 0 {
-				require.Equal(t, page.begin, page.next)
-				break
+			require.Equal(t, page.begin, page.next)
+			if m.Backward {
+				slices.Reverse(events)
 			}
-			require.Equal(t, store.Position{Commit: page.lastCommit, Prepare: page.prepares[len(page.prepares)-1]}, page.next)
-			backward = append(backward, page.events...)
-			m.Commit, m.Prepare = page.next.Commit, page.next.Prepare
+			require.Equal(t, want, events)
 		}
-		slices.Reverse(backward)
-		require.Equal(t, append(slices.Clone(ofUsers), want...), backward)
 	}
 }
 
-// TestReadAllPositions checks reads from different positions.
+// TestReadAllPositions checks reads from the ends of the log, and the embedded server's own error texts for positions
+// without a record.
 func TestReadAllPositions(t *testing.T) {
 	n := run(t)
 	p := n.peer(t)
@@ -164,11 +129,6 @@ func TestReadAllPositions(t *testing.T) {
 		{0, math.MaxInt64, want{[]string{e0, e1, e2}, ""}, want{}},
 		{at[0], at[0], want{[]string{e0, e1, e2}, ""}, want{}},
 		{at[0], 0, want{[]string{e0, e1, e2}, ""}, want{}},
-		{at[1], at[1], want{[]string{e1, e2}, ""}, want{[]string{e0}, ""}},
-		{at[1], 0, want{[]string{e1, e2}, ""}, want{}}, // backward, the event that ends here is not on the page
-		{at[1], at[1] - 1, want{[]string{e1, e2}, ""}, want{}},
-		{at[1], at[1] + 1, want{[]string{e2}, ""}, want{[]string{e0}, ""}},
-		{at[1], math.MaxInt64, want{[]string{e2}, ""}, want{[]string{e0}, ""}},
 		{at[1] + 1, at[1] + 1, want{nil, begins(at[1] + 1)}, want{nil, ends(at[1] + 1)}},
 		{at[1] + 1, at[1], want{nil, begins(at[1] + 1)}, want{nil, ends(at[1] + 1)}},
 		{at[1] - 1, at[1] - 1, want{nil, begins(at[1] - 1)}, want{nil, ends(at[1] - 1)}},
@@ -183,11 +143,6 @@ func TestReadAllPositions(t *testing.T) {
 		{7, 7, want{nil, begins(7)}, want{}},
 		{8, 8, want{nil, begins(8)}, want{nil, ends(8)}},
 		{begin - 1, begin - 1, want{nil, begins(begin - 1)}, want{nil, ends(begin - 1)}},
-		{-1, 0, want{nil, textInvalidPosition}, want{nil, textInvalidPosition}},
-		{0, -1, want{nil, textInvalidPosition}, want{nil, textInvalidPosition}},
-		{-2, -2, want{nil, textInvalidPosition}, want{nil, textInvalidPosition}},
-		{-1, -2, want{nil, textInvalidPosition}, want{nil, textInvalidPosition}},
-		{math.MinInt64, math.MaxInt64, want{nil, textInvalidPosition}, want{nil, textInvalidPosition}},
 	} {
 		for _, backward := range []bool{false, true} {
 			want := test.forward
@@ -213,53 +168,6 @@ func TestReadAllPositions(t *testing.T) {
 	} {
 		require.Equal(t, body, string(p.call(&m, "admin", "changeit").body))
 	}
-}
-
-func TestReadAllParameters(t *testing.T) {
-	n := run(t)
-	p := n.peer(t)
-	p.appended("s", core.ExpectAny, "abc")
-	end := n.core.Store.Tip().End
-	at := func(position int64) store.Position { return store.Position{Commit: position, Prepare: position} }
-	for _, backward := range []bool{false, true} {
-		for _, count := range []int32{0, -1, math.MinInt32} { // for any position
-			for _, place := range []int64{0, 5, end, end + 5} {
-				got := p.all(messages.AllRead{Commit: place, Prepare: place, Count: count, Backward: backward})
-				require.Equal(t, allPage{begin: at(place), next: at(place)}, got)
-			}
-		}
-		for _, count := range []int32{maxReadCount + 1, math.MaxInt32} { // checked before the rights and the position
-			got := p.allAs(messages.AllRead{Commit: -1, Prepare: -1, Count: count, Backward: backward})
-			require.Equal(t, allPage{result: messages.ReadAllError, begin: at(-1), next: at(-1), text: textReadTooBig}, got)
-		}
-		for _, who := range [][]string{nil, {"ops", "changeit"}} {
-			got := p.allAs(messages.AllRead{Commit: 5, Prepare: 5, Count: 1, Backward: backward}, who...)
-			require.Equal(t, allPage{result: messages.ReadAllAccessDenied, begin: at(5), next: at(-1)}, got)
-			got = p.allAs(messages.AllRead{Commit: -1, Prepare: -1, Count: 1, Backward: backward}, who...)
-			require.Equal(t, allPage{result: messages.ReadAllAccessDenied, begin: at(end), next: at(-1)}, got, "it tells the end")
-			got = p.allAs(messages.AllRead{Commit: -2, Prepare: 0, Count: 1, Backward: backward}, who...)
-			require.Equal(t, textInvalidPosition, got.text, "the place is checked before the rights")
-		}
-	}
-	require.Equal(t, allPage{begin: at(end), next: at(end)}, p.all(messages.AllRead{Commit: -1, Prepare: -1, Count: 1}))
-	for _, command := range []messages.Command{messages.ReadAllEventsForward, messages.ReadAllEventsBackward} {
-		a := p.call(messages.Raw(command, []byte("\x08\xff")))
-		require.Equal(t, messages.BadRequest, a.command)
-		a = p.call(messages.Raw(command, []byte("\x20\x02"))) // a boolean with the value 2
-		require.Equal(t, messages.BadRequest, a.command)
-		a = p.call(messages.Raw(command, nil), "admin", "changeit") // all fields are missing
-		require.Equal(t, "\x08\x00\x10\x00\x20\x00\x28\x00", string(a.body))
-	}
-}
-
-// TestReadAllNumbers checks that a client with 32-bit numbers gets the number of a tombstone in this size.
-func TestReadAllNumbers(t *testing.T) {
-	n := run(t)
-	p, old := n.peer(t), n.raw(t)
-	p.appended("s", core.ExpectNoStream, "a")
-	p.delete("s", core.ExpectAny, true)
-	require.Equal(t, []string{"9223372036854775807@s"}, p.all(messages.AllRead{Commit: -1, Prepare: -1, Count: 1, Backward: true}).events)
-	require.Equal(t, []string{"0@s", "2147483647@s"}, withoutUsers(old.all(messages.AllRead{Count: 9}).events))
 }
 
 // TestReadAllOverAFrame checks that a page that is too large for a frame is sent too, and ends with the first event

@@ -7,11 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"github.com/goeventstore/eventstore/internal/protocol/access"
 	"github.com/goeventstore/eventstore/messages"
-	"github.com/goeventstore/eventstore/messages/pb"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
@@ -64,142 +63,12 @@ func wrong(current int64) outcome {
 	return outcome{result: messages.WrongExpectedVersion, current: current}
 }
 
-var gone = outcome{result: messages.StreamDeleted, current: -1}
-
-// TestDecisionProcedure checks writes after different events. Letters stand for event ids. In before, "abc" is a write
-// with any expected version, "-" a soft delete, "!" a hard delete, "m" a write of metadata, "2:ab" a write to another
-// stream, and "0=ab" a write with an exact version.
-func TestDecisionProcedure(t *testing.T) {
-	tests := []struct {
-		what     string
-		before   []string
-		expected int64
-		letters  string
-		want     outcome
-		last     int64 // of the stream in the store, after the write
-	}{
-		{"1: hard-deleted, any", []string{"a", "!"}, -2, "b", gone, 0},
-		{"1: hard-deleted, none", []string{"a", "!"}, -1, "b", gone, 0},
-		{"1: hard-deleted, exists", []string{"a", "!"}, -4, "b", gone, 0},
-		{"1: hard-deleted, exact", []string{"a", "!"}, 0, "b", gone, 0},
-		{"1: hard-deleted, the old id", []string{"a", "!"}, -1, "a", gone, 0},
-		{"1: hard-deleted, nothing to write", []string{"a", "!"}, -2, "", gone, 0},
-		{"1: hard-deleted before it was written", []string{"!"}, -1, "a", gone, -1},
-
-		{"2: exists, there", []string{"a"}, -4, "b", stored(1, 1), 1},
-		{"2: exists, not there", nil, -4, "a", wrong(-1), -1},
-		{"2: exists, soft-deleted", []string{"a", "-"}, -4, "b", gone, 0},
-		{"2: exists, metadata only", []string{"m"}, -4, "a", stored(0, 0), 0},
-		{"2: exists, after an empty write", []string{""}, -4, "a", wrong(-1), -1},
-
-		{"3: any, new stream", nil, -2, "ab", stored(0, 1), 1},
-		{"3: any, the same batch", []string{"ab"}, -2, "ab", again(0, 1), 1},
-		{"3: exists, the same batch", []string{"ab"}, -4, "ab", again(0, 1), 1},
-		{"3: any, the batch of an exact write", []string{"-1=ab"}, -2, "ab", again(0, 1), 1},
-		{"3: any, part of it", []string{"ab"}, -2, "b", again(1, 1), 1},
-		{"3: any, old then new", []string{"ab"}, -2, "ax", wrong(1), 1},
-		{"3: any, new then old", []string{"ab"}, -2, "xa", stored(2, 3), 3},
-		{"3: any, one id twice", nil, -2, "xx", stored(0, 1), 1},
-		{"3: any, one id twice, again", []string{"xx"}, -2, "xx", again(0, 0), 1},
-		{"3: any, not adjacent", []string{"abd"}, -2, "ad", again(0, 2), 2},
-		{"3: any, old ids in descending order", []string{"abd"}, -2, "da", wrong(2), 2},
-		{"3: any, used in another stream", []string{"2:a"}, -2, "a", stored(0, 0), 0},
-		{"3: any, used in another stream, again", []string{"2:a", "a"}, -2, "a", stored(1, 1), 1},
-		{"3: any, soft-deleted, the old id", []string{"a", "-"}, -2, "a", again(0, 0), 0},
-		{"3: any, soft-deleted, a new id", []string{"ab", "-"}, -2, "c", stored(2, 2), 2},
-		{"3: any, soft-deleted before it was written", []string{"-"}, -2, "a", stored(0, 0), 0},
-
-		{"4: none, the same batch", []string{"-1=ab"}, -1, "ab", again(0, 1), 1},
-		{"4: none, the batch of any", []string{"a"}, -1, "a", again(0, 0), 0},
-		{"4: none, later events behind", []string{"-1=ab", "c"}, -1, "ab", again(0, 1), 2},
-		{"4: none, its first event", []string{"-1=ab"}, -1, "a", again(0, 0), 1},
-		{"4: none, its second event", []string{"-1=ab"}, -1, "b", wrong(1), 1},
-		{"4: exact, its second event", []string{"-1=ab"}, 0, "b", again(1, 1), 1},
-		{"4: none, swapped", []string{"-1=ab"}, -1, "ba", wrong(1), 1},
-		{"4: none, one more", []string{"-1=ab"}, -1, "abx", wrong(1), 1},
-		{"4: none, other second", []string{"-1=ab"}, -1, "ax", wrong(1), 1},
-		{"4: none, other ids", []string{"-1=a"}, -1, "x", wrong(0), 0},
-		{"4: exact, other ids", []string{"-1=ab"}, 0, "x", wrong(1), 1},
-		{"4: none, the stored id counts when the memory has another", []string{"2:a", "a"}, -1, "a", again(0, 0), 0},
-		{"4: none, soft-deleted, the old id", []string{"a", "-"}, -1, "a", again(0, 0), 0},
-		{"4: none, soft-deleted, a new id", []string{"ab", "-"}, -1, "c", stored(2, 2), 2},
-		{"4: none, soft-deleted, old then new", []string{"ab", "-"}, -1, "ax", wrong(1), 1},
-		{"4: exact, soft-deleted, behind", []string{"abc", "-"}, 1, "x", wrong(2), 2},
-		{"4: none, no events", []string{"a"}, -1, "", wrong(0), 0},
-
-		{"5: exact, not there", nil, 0, "a", wrong(-1), -1},
-		{"5: exact, beyond the end", []string{"ab"}, 7, "x", wrong(1), 1},
-		{"5: exact, the largest number", nil, messages.DeletedNumber, "a", wrong(-1), -1},
-		{"5: exact, over 32 bits", []string{"a"}, 1<<31 + 5, "x", wrong(0), 0},
-		{"5: exact, soft-deleted, beyond", []string{"abc", "-"}, 3, "x", wrong(2), 2},
-		{"5: exact, the first write beyond, its id known", []string{"a"}, 5, "a", wrong(0), 0},
-
-		{"6: none, new stream", nil, -1, "abc", stored(0, 2), 2},
-		{"6: exact, current", []string{"ab"}, 1, "c", stored(2, 2), 2},
-		{"6: exact, current, the same ids again", []string{"-1=ab"}, 1, "ab", stored(2, 3), 3},
-		{"6: exact, soft-deleted, the old last", []string{"abc", "-"}, 2, "x", stored(3, 3), 3},
-		{"6: none, soft-deleted before it was written", []string{"-"}, -1, "a", stored(0, 0), 0},
-
-		{"empty: any, no stream", nil, -2, "", stored(0, -1), -1},
-		{"empty: none, no stream", nil, -1, "", stored(0, -1), -1},
-		{"empty: exists, no stream", nil, -4, "", wrong(-1), -1},
-		{"empty: exact, no stream", nil, 0, "", wrong(-1), -1},
-		{"empty: any", []string{"abc"}, -2, "", stored(3, 2), 2},
-		{"empty: exists", []string{"abc"}, -4, "", stored(3, 2), 2},
-		{"empty: exact", []string{"abc"}, 2, "", stored(3, 2), 2},
-		{"empty: behind", []string{"abc"}, 0, "", wrong(2), 2},
-		{"empty: none", []string{"abc"}, -1, "", wrong(2), 2},
-		{"empty: beyond", []string{"abc"}, 3, "", wrong(2), 2},
-		{"empty: soft-deleted", []string{"abc", "-"}, -2, "", stored(3, 2), 2},
-	}
-	for _, test := range tests {
-		t.Run(test.what, func(t *testing.T) {
-			n := run(t)
-			p := n.peer(t)
-			for _, step := range test.before {
-				p.prepare("s", step)
-			}
-			require.Equal(t, test.want, p.outcome("s", test.expected, test.letters))
-			head, err := n.core.Store.Head("s", n.core.Store.Tip().Commit)
-			require.NoError(t, err)
-			require.Equal(t, test.last, head.Last)
-		})
-	}
-}
-
-// prepare does a step of this table.
-func (p *peer) prepare(stream, step string) {
-	p.t.Helper()
-	other, letters, elsewhere := strings.Cut(step, ":")
-	version, exact, isExact := strings.Cut(step, "=")
-	switch {
-	case step == "-":
-		require.Equal(p.t, pb.OperationResult_Success, p.delete(stream, core.ExpectAny, false).GetResult())
-	case step == "!":
-		require.Equal(p.t, pb.OperationResult_Success, p.delete(stream, core.ExpectAny, true).GetResult())
-	case step == "m":
-		require.Equal(p.t, messages.Success, p.metadata(stream, `{"a":1}`).Result)
-	case elsewhere:
-		p.appended(other, core.ExpectAny, letters)
-	case isExact:
-		require.Equal(p.t, "-1", version)
-		p.appended(stream, core.ExpectNoStream, exact)
-	default:
-		p.appended(stream, core.ExpectAny, step)
-	}
-}
-
-// TestIdempotentWritesAreNotCompared checks that only the ids of the events matter, not their data.
-func TestIdempotentWritesAreNotCompared(t *testing.T) {
+// A real server never replies to this write.
+func TestKnownIDsInDescendingOrder(t *testing.T) {
 	p := run(t).peer(t)
-	p.appended("s", core.ExpectNoStream, "a")
-	a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectNoStream, Events: []messages.NewEvent{
-		{ID: eventID("a"), Type: "other", Data: []byte("other")},
-	}})
-	var m messages.AppendCompleted
-	require.NoError(t, m.Decode(a.body))
-	require.Equal(t, messages.AppendCompleted{HasPosition: true, Prepare: -1, Commit: -1, HasCurrent: true}, m)
-	require.Equal(t, "t", p.readEvent("s", 0).Event.Event.Type)
+	p.appended("s", core.ExpectAny, "abd")
+	require.Equal(t, wrong(2), p.outcome("s", core.ExpectAny, "da"))
+	require.EqualValues(t, 2, p.forward("s", 0, 9).last)
 }
 
 // TestForgottenIDs checks that a repeated write with any expected version is recognised only while its ids are
@@ -232,96 +101,32 @@ func TestPositionsGrowByTheRecord(t *testing.T) {
 	require.EqualValues(t, 407, p.appended("next", core.ExpectAny, "").Commit-long)
 }
 
-func TestWriteContents(t *testing.T) {
+// A real server reads its clock for each event.
+func TestTheEventsOfAWriteHaveOneTimestamp(t *testing.T) {
 	p := run(t).peer(t)
-	a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectNoStream, Events: []messages.NewEvent{
-		{ID: eventID("a"), Type: "t", ContentType: 1, MetadataType: 0, Data: []byte("not json"), Metadata: []byte("m")},
-		{ID: eventID("b"), Type: "t", ContentType: 2, MetadataType: 1, Data: []byte("x")},
-		{ID: eventID("c"), Type: "Größe ✓ x", Data: nil},
-	}})
-	require.Equal(t, messages.WriteEventsCompleted, a.command)
-	var got []messages.EventRecord
-	for n := range int64(3) {
-		got = append(got, p.readEvent("s", n).Event.Event)
-	}
-	require.EqualValues(t, 1, got[0].ContentType)
-	require.EqualValues(t, 1, got[0].MetadataType, "it repeats the data's")
-	require.Equal(t, "not json", string(got[0].Data), "JSON is not checked")
-	require.Equal(t, "m", string(got[0].Metadata))
-	require.EqualValues(t, 0, got[1].ContentType)
-	require.EqualValues(t, 0, got[1].MetadataType)
-	require.NotNil(t, got[1].Metadata, "missing metadata come as empty")
-	require.Empty(t, got[1].Metadata)
-	require.Equal(t, "Größe ✓ x", got[2].Type)
-	for _, e := range got {
-		require.Equal(t, got[0].Created, e.Created)
-		require.Equal(t, e.CreatedEpoch, e.CreatedTime().UnixMilli())
-	}
+	p.appended("s", core.ExpectNoStream, "abc")
+	require.Equal(t, p.readEvent("s", 0).Event.Event.Created, p.readEvent("s", 2).Event.Event.Created)
 }
 
-func TestRefusedWrites(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		event := messages.NewEvent{ID: eventID("a"), Type: "t", Data: []byte("x")}
-		with := func(change func(*messages.NewEvent)) []messages.NewEvent {
-			e := event
-			change(&e)
-			return []messages.NewEvent{e}
-		}
-		tests := map[string]messages.Append{
-			"no stream":            {Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
-			"the stream $$":        {Stream: "$$", Expected: core.ExpectAny, Events: []messages.NewEvent{event}},
-			"expected -3":          {Stream: "s", Expected: -3, Events: []messages.NewEvent{event}},
-			"expected -5":          {Stream: "s", Expected: -5, Events: []messages.NewEvent{event}},
-			"no type":              {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Type = "" })},
-			"no id":                {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.ID = uuid.UUID{} })},
-			"an event too large":   {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-1) })},
-			"its metadata counted": {Stream: "s", Expected: core.ExpectAny, Events: with(func(e *messages.NewEvent) { e.Metadata = make([]byte, maxEventSize-2) })},
-			"the second of two":    {Stream: "s", Expected: core.ExpectAny, Events: append(events("b"), with(func(e *messages.NewEvent) { e.Type = "" })...)},
-		}
-		p := run(t).peer(t)
-		for name, request := range tests {
-			a := p.call(&request)
-			require.Equal(t, messages.BadRequest, a.command, name)
-			require.Equal(t, "Could not unwrap network package for command WriteEvents.\n", string(a.body), name)
-		}
-		require.Equal(t, messages.ReadStreamNoStream, p.forward("s", 0, 1).result)
-		largest := with(func(e *messages.NewEvent) { e.Data = make([]byte, maxEventSize-2) })
-		a := p.call(&messages.Append{Stream: "s", Expected: core.ExpectAny, Events: largest})
-		require.Equal(t, messages.WriteEventsCompleted, a.command)
-	})
-}
-
-// TestNamesAloneDeny checks writes that no access list can allow, and those that the built-in lists do not allow.
-func TestNamesAloneDeny(t *testing.T) {
-	p := run(t).peer(t)
-	for name, test := range map[string]struct {
-		stream string
-		admin  bool
-		denied bool
-	}{
-		"all, anonymous":                  {"$all", false, true},
-		"all, admin":                      {"$all", true, true},
-		"a system stream, anonymous":      {"$x", false, true},
-		"a system stream, admin":          {"$x", true, false},
-		"metadata, anonymous":             {"$$x", false, false},
-		"metadata of a system stream":     {"$$$x", false, true},
-		"metadata of a metastream":        {"$$$$x", false, true},
-		"metadata of a metastream, admin": {"$$$$x", true, true},
-		"metadata of all":                 {"$$$all", false, true},
-		"metadata of all, admin":          {"$$$all", true, false},
-	} {
-		credentials := []string{}
-		if test.admin {
-			credentials = []string{"admin", "changeit"}
-		}
-		a := p.call(&messages.Append{Stream: test.stream, Expected: core.ExpectAny, Events: events("a")}, credentials...)
-		var m messages.AppendCompleted
-		require.NoError(t, m.Decode(a.body), name)
-		require.Equal(t, test.denied, m.Result == messages.AccessDenied, name)
-		if test.denied {
-			require.Equal(t, core.RefusedWrite(messages.AccessDenied, -1), m, name)
-		}
+// The name $$ is a metadata stream without a stream. Writing to it makes a real server exit.
+func TestTheMetastreamOfNoStream(t *testing.T) {
+	n := run(t)
+	p := n.peer(t)
+	a := p.call(&messages.Append{Stream: "$$", Expected: core.ExpectAny, Events: events("a")})
+	require.Equal(t, messages.BadRequest, a.command)
+	require.Equal(t, "Could not unwrap network package for command WriteEvents.\n", string(a.body))
+	for _, hard := range []bool{false, true} {
+		require.Equal(t, messages.AccessDenied, p.delete("$$", core.ExpectAny, hard, admin...).GetResult())
 	}
+	require.Equal(t, public, n.who("$$", access.Read))
+	require.Equal(t, public, n.who("$$", access.Write))
+	require.Empty(t, n.who("$$", access.Delete))
+
+	p.link("link", "0@$$")
+	var m messages.EventReadCompleted
+	require.NoError(t, m.Decode(p.call(&messages.EventRead{Stream: "link", ResolveLinks: true}).body, nil))
+	require.True(t, m.Event.HasLink)
+	require.False(t, m.Event.HasEvent)
 }
 
 // TestTheSameWriteTwiceInOneSegment checks that the second write is not decided before the first is committed. It times

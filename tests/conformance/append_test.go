@@ -252,6 +252,9 @@ func TestRefusedAppends(t *testing.T) {
 	p.refused(p.call(nameless), "WriteEvents") // a bridge refuses it without asking the server
 	p.refused(p.call(event(func(e *messages.NewEvent) { e.Type = "" })), "WriteEvents")
 	p.refused(p.call(event(func(e *messages.NewEvent) { e.ID = uuid.Nil })), "WriteEvents")
+	second := event(func(e *messages.NewEvent) { e.Type = "" })
+	second.Events = append(p.named("valid"), second.Events...)
+	p.refused(p.call(second), "WriteEvents")
 	for _, size := range []int{0, 15, 17} {
 		body := protowire.AppendTag(nil, 1, protowire.BytesType)
 		body = protowire.AppendString(body, stream)

@@ -149,6 +149,9 @@ func TestRefusedDeletes(t *testing.T) {
 		for _, expected := range []int64{-3, -5} {
 			p.refused(p.call(deleteOf(stream, expected, hard)), "DeleteStream")
 		}
+		if !since(t, "21.10") && !p.bridged { // newer servers accept StreamExists
+			p.refused(p.call(deleteOf(stream, -4, hard)), "DeleteStream")
+		}
 		p.refused(p.call(deleteOf("", -2, hard)), "DeleteStream")
 		for _, metastream := range []string{"$$" + stream} {
 			m := p.delete(metastream, -2, hard)
@@ -156,9 +159,15 @@ func TestRefusedDeletes(t *testing.T) {
 			require.Equal(t, []int64{-1, -1}, []int64{m.GetPreparePosition(), m.GetCommitPosition()})
 		}
 	}
-	m := p.delete(p.in(hardDeleted), -2, true)
-	require.Equal(t, messages.StreamDeleted, m.GetResult())
-	require.Equal(t, "Stream is deleted.", m.GetMessage())
+	soft, gone := p.in(softDeleted), p.in(hardDeleted)
+	for _, expected := range []int64{0, 1, 3} {
+		require.Equal(t, messages.WrongExpectedVersion, p.delete(soft, expected, true).GetResult(), expected)
+	}
+	for _, expected := range []int64{-2, messages.DeletedNumber} {
+		m := p.delete(gone, expected, true)
+		require.Equal(t, messages.StreamDeleted, m.GetResult(), expected)
+		require.Equal(t, "Stream is deleted.", m.GetMessage())
+	}
 }
 
 // A soft delete replaces the whole metadata, also when it is repeated.
@@ -253,6 +262,7 @@ func TestTombstone(t *testing.T) {
 	require.Equal(t, messages.DeletedNumber, e.GetEvent().GetEventNumber())
 	require.Equal(t, "$streamDeleted", e.GetEvent().GetEventType())
 	require.Empty(t, e.GetEvent().GetData())
+	require.Zero(t, e.GetEvent().GetDataContentType())
 	require.Equal(t, m.GetCommitPosition(), e.GetCommitPosition())
 
 	deleted := page{result: messages.ReadStreamStreamDeleted, next: -1, last: messages.DeletedNumber, end: true}
@@ -337,8 +347,10 @@ func TestDeniedDeletes(t *testing.T) {
 		}
 	}
 	for _, stream := range []string{"$$" + p.in(existing), "$all"} {
-		var m pb.DeleteStreamCompleted
-		p.call(deleteOf(stream, -2, true), p.admin()...).into(t, messages.DeleteStreamCompleted, &m)
-		require.Equal(t, messages.AccessDenied, m.GetResult(), stream)
+		for _, hard := range []bool{false, true} {
+			var m pb.DeleteStreamCompleted
+			p.call(deleteOf(stream, -2, hard), p.admin()...).into(t, messages.DeleteStreamCompleted, &m)
+			require.Equal(t, messages.AccessDenied, m.GetResult(), stream)
+		}
 	}
 }

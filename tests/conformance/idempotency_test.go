@@ -131,6 +131,13 @@ func TestIdempotency(t *testing.T) {
 			}
 		})
 	}
+	t.Run("another type", func(t *testing.T) {
+		p, stream := dialPeer(t, srv), newStream("idempotent")
+		requireWritten(t, p.append(stream, -1, "a"), 0, 0)
+		requireRecognized(t, p.appendEvents(stream, -1, messages.NewEvent{ID: p.of("a"), Type: "other", Data: []byte("other")}), 0, 0)
+		e := p.readEvent(stream, 0).GetEvent().GetEvent()
+		require.Equal(t, []string{"t", "a"}, []string{e.GetEventType(), string(e.GetData())})
+	})
 }
 
 // The server must recognize events that were stored before a soft delete, and the stream must stay deleted.
@@ -142,7 +149,11 @@ func TestIdempotencyOfADeletedStream(t *testing.T) {
 	require.Equal(t, messages.Success, p.delete(stream, 0, false).GetResult())
 	requireHidden(t, p.append(stream, -1, "a"), 0, 0)
 	requireHidden(t, p.append(stream, -2, "a"), 0, 0)
+	requireWrongVersion(t, p.append(stream, -1, "a", "new"), 0)
 	require.Equal(t, page{result: messages.ReadStreamNoStream, next: -1, last: 0, end: true}, p.forward(stream, 0, 10))
+	// After a hard delete, the server no longer looks at the IDs.
+	require.Equal(t, messages.Success, p.delete(stream, -2, true).GetResult())
+	requireFailed(t, p.append(stream, -1, "a"), "Stream is deleted.", -1)
 }
 
 // Two writes with the same events arrive together. The server cannot decide the second one, and replies

@@ -124,6 +124,8 @@ func TestLinksOverASubscription(t *testing.T) {
 	p.append(target, -1, "a", "b")
 	p.append(hidden, -1, "a", "b", "c")
 	p.metadata(hidden, `{"$tb":2}`)
+	secret := "$" + newStream("secret")
+	p.written(secret, "{}", p.admin()...)
 	plain, _ := p.subscribe(links)
 	id, _ := p.subscribeBy(resolving(links))
 	for i, link := range []struct{ data, want string }{
@@ -136,6 +138,7 @@ func TestLinksOverASubscription(t *testing.T) {
 		{"0@" + hard, ""},
 		{"1@" + hidden, ""},
 		{"2@" + hidden, "2@" + hidden},
+		{"0@" + secret, "0@" + secret}, // the subscriber needs no permission to read the target
 		{"0@" + newStream("missing"), ""},
 		{"0@", ""},
 		{"nonsense", ""},
@@ -222,5 +225,6 @@ func TestMetastreamOfADeletedStream(t *testing.T) {
 	require.Equal(t, messages.DeletedNumber, confirmation.GetLastEventNumber())
 	require.Equal(t, messages.Success, p.metadata(stream, `{"k":2}`).GetResult())
 	require.EqualValues(t, 1, p.event(before).GetEvent().GetEventNumber())
+	requireWrongVersion(t, p.append("$$"+stream, -1, "x"), 1)
 	p.unsubscribe(after) // no event has come
 }

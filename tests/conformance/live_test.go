@@ -257,6 +257,17 @@ func TestRawSubscription(t *testing.T) {
 		require.NotNil(t, confirmation.LastCommitPosition, s)
 	}
 
+	// A client that has not announced 64-bit event numbers gets a smaller number for a deleted stream.
+	old, narrow := dialRaw(t, srv), messages.DeletedNumber32
+	if since(t, "22.6") {
+		narrow = messages.DeletedNumber
+	}
+	gone := p.in(hardDeleted)
+	for _, name := range []string{gone, "$$" + gone} {
+		_, confirmation := old.subscribe(name)
+		require.Equal(t, narrow, confirmation.GetLastEventNumber(), name)
+	}
+
 	stream := newStream("raw")
 	id, _ := p.subscribe(stream)
 	m := w.append(stream, -1, "a", "b")
@@ -284,7 +295,9 @@ func TestRawSubscription(t *testing.T) {
 	require.EqualValues(t, 2, p.event(id).GetEvent().GetEventNumber(), "the subscription must also deliver events that the same connection has written")
 	require.Equal(t, messages.WriteEventsCompleted, p.reply(own).command)
 
+	oldID, _ := old.subscribe(stream)
 	require.Equal(t, messages.Success, w.delete(stream, 2, true).GetResult())
+	require.Equal(t, narrow, old.event(oldID).GetEvent().GetEventNumber())
 	e := p.event(id)
 	require.Equal(t, messages.DeletedNumber, e.GetEvent().GetEventNumber())
 	require.Equal(t, "$streamDeleted", e.GetEvent().GetEventType())

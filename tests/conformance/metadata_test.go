@@ -240,7 +240,10 @@ func TestMetadataUndelete(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)
 	for _, c := range []struct{ json, want string }{
+		{`{}`, `{"$tb":3}`},
 		{`{"a":1}`, `{"a":1,"$tb":3}`},
+		{`{"a":1,"a":"<"}`, `{"a":"<","$tb":3}`},
+		{`{"$tb":9223372036854775807}`, `{"$tb":3}`},
 		{`{"$tb":1,"a":1,"$maxCount":7}`, `{"$tb":3,"a":1,"$maxCount":7}`},
 		{` { "a" : [ 1.10 , 1e5 , { } ] , b : 'x\u00e9\/' , } `, `{"a":[1.1,100000.0,{}],"b":"xé/","$tb":3}`},
 	} {
@@ -256,15 +259,17 @@ func TestMetadataUndelete(t *testing.T) {
 		require.Equal(t, []int64{3}, p.forward(stream, 0, 10).numbers)
 	}
 	// If the metadata are not a single JSON object, the server does not change them, and they hide no events.
-	stream := p.in(softDeleted)
-	require.EqualValues(t, 1, p.setMetadata(stream, `{"a":1} behind it`))
-	p.waitUntilUndeleted(stream)
-	require.Equal(t, []int64{0, 1, 2}, p.forward(stream, 0, 10).numbers)
-	_, version := p.metadataOf(stream)
-	require.EqualValues(t, 1, version)
+	for _, invalid := range []string{`{"a":1} behind it`, "no json"} {
+		stream := p.in(softDeleted)
+		require.EqualValues(t, 1, p.setMetadata(stream, invalid))
+		p.waitUntilUndeleted(stream)
+		require.Equal(t, []int64{0, 1, 2}, p.forward(stream, 0, 10).numbers)
+		_, version := p.metadataOf(stream)
+		require.EqualValues(t, 1, version)
+	}
 
 	// The highest value of $tb means a soft delete, whoever writes it.
-	stream = p.in(existing)
+	stream := p.in(existing)
 	largest := messages.DeletedNumber
 	if p.before40() {
 		largest = messages.DeletedNumber32

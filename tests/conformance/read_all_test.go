@@ -308,6 +308,7 @@ func TestReadAllIsDenied(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)
 	for _, backward := range []bool{false, true} {
+		require.Equal(t, messages.ReadAllAccessDenied, p.allAs(messages.AllRead{Count: 1, Backward: backward}, "ops", "changeit").GetResult())
 		page := p.allAs(messages.AllRead{Commit: 5, Prepare: 7, Count: 1, Backward: backward})
 		require.Equal(t, messages.ReadAllAccessDenied, page.GetResult())
 		if since(t, "20.10") { // the refusal is the same for all positions

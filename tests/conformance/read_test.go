@@ -96,6 +96,7 @@ var ten = []struct {
 	beyondCall bool // the client cannot send this request
 }{
 	{false, 0, 4, []int64{0, 1, 2, 3}, 4, false, false},
+	{false, 0, 1, []int64{0}, 1, false, false},
 	{false, 4, 4, []int64{4, 5, 6, 7}, 8, false, false},
 	{false, 8, 2, []int64{8, 9}, 10, true, false},
 	{false, 8, 4, []int64{8, 9}, 10, true, false},
@@ -110,6 +111,9 @@ var ten = []struct {
 	{true, 2, 4, []int64{2, 1, 0}, -1, true, false},
 	{true, 9, 10, []int64{9, 8, 7, 6, 5, 4, 3, 2, 1, 0}, -1, true, false},
 	{true, 9, 9, []int64{9, 8, 7, 6, 5, 4, 3, 2, 1}, 0, false, false},
+	{true, 3, 4, []int64{3, 2, 1, 0}, -1, true, false},
+	{true, 3, 3, []int64{3, 2, 1}, 0, false, false},
+	{true, -1, 4096, []int64{9, 8, 7, 6, 5, 4, 3, 2, 1, 0}, -1, true, false},
 	{true, 0, 1, []int64{0}, -1, true, false},
 	{true, 0, 5, []int64{0}, -1, true, false},
 	{true, 12, 5, []int64{9, 8}, 7, false, false},
@@ -171,11 +175,19 @@ func TestTruncatedPages(t *testing.T) {
 	good := func(next int64, end bool, numbers ...int64) page {
 		return page{result: messages.ReadStreamSuccess, numbers: numbers, next: next, last: 9, end: end}
 	}
+	require.Equal(t, good(4, false), p.forward(stream, 0, 3))
 	require.Equal(t, good(4, false), p.forward(stream, 0, 4))
+	require.Equal(t, good(4, false), p.forward(stream, 3, 1))
+	require.Equal(t, good(5, false, 4), p.forward(stream, 4, 1))
 	require.Equal(t, good(5, false, 4), p.forward(stream, 0, 5))
 	require.Equal(t, good(10, true, 4, 5, 6, 7, 8, 9), p.forward(stream, 0, 100))
 	require.Equal(t, good(-1, true), p.backward(stream, 3, 4))
 	require.Equal(t, good(-1, true, 5, 4), p.backward(stream, 5, 4))
+	require.Equal(t, good(-1, true, 5, 4), p.backward(stream, 5, 2))
+	require.Equal(t, good(4, false, 5), p.backward(stream, 5, 1))
+	require.Equal(t, good(-1, true, 4), p.backward(stream, 4, 1))
+	require.Equal(t, good(-1, true, 9, 8, 7, 6, 5, 4), p.backward(stream, -1, 20))
+	require.Equal(t, good(9, false), p.backward(stream, 10, 1))
 	var read []int64
 	for e, err := range client.ReadStream(ctx, stream, eventstore.Start, eventstore.PageSize(2)) {
 		require.NoError(t, err)
@@ -185,9 +197,22 @@ func TestTruncatedPages(t *testing.T) {
 	_, err = client.ReadEvent(ctx, stream, eventstore.At(3))
 	require.ErrorIs(t, err, eventstore.ErrEventNotFound)
 
+	require.Equal(t, messages.Success, p.metadata(stream, `{"$tb":10}`).GetResult())
+	require.Equal(t, good(10, false), p.forward(stream, 0, 5))
+	require.Equal(t, good(10, true), p.forward(stream, 10, 5))
+	require.Equal(t, good(-1, true), p.backward(stream, -1, 5))
+
 	require.Equal(t, messages.Success, p.metadata(stream, `{"$tb":50}`).GetResult())
 	require.Equal(t, good(50, false), p.forward(stream, 0, 5))
+	require.Equal(t, good(50, false), p.forward(stream, 49, 1))
 	require.Equal(t, good(10, true), p.forward(stream, 50, 5))
+	require.Equal(t, good(10, true), p.forward(stream, 0, 100))
+	require.Equal(t, good(-1, true), p.backward(stream, -1, 5))
+	require.Equal(t, good(-1, true), p.backward(stream, 49, 5))
+	require.Equal(t, good(9, false), p.backward(stream, 60, 5))
+	for _, number := range []int64{-1, 9, 50} {
+		require.Equal(t, messages.ReadEventNotFound, p.readEvent(stream, number).GetResult(), number)
+	}
 	for e, err := range client.ReadStream(ctx, stream, eventstore.Start, eventstore.PageSize(2)) {
 		require.NoError(t, err)
 		require.Fail(t, "got a truncated event", "%d", e.Event.Number)
@@ -227,7 +252,7 @@ func TestPagesOfMissingStreams(t *testing.T) {
 func TestInvalidPageSizes(t *testing.T) {
 	srv := serve(t)
 	p := dialPeer(t, srv)
-	for _, stream := range []string{p.in(existing), p.in(missing)} {
+	for _, stream := range []string{p.in(existing), p.in(missing), p.in(softDeleted), p.in(hardDeleted)} {
 		for _, backward := range []bool{false, true} {
 			for count, text := range map[int32]string{
 				4097: "Read size too big, should be less than 4096 items", 1<<31 - 1: "Read size too big, should be less than 4096 items",
@@ -239,15 +264,18 @@ func TestInvalidPageSizes(t *testing.T) {
 				require.Equal(t, page{result: messages.ReadStreamError, next: -1, last: -1, end: true}, got)
 			}
 		}
-		got := p.forward(stream, -1, 3)
-		require.Contains(t, got.text, "fromEventNumber should be non negative")
-		require.Equal(t, messages.ReadStreamError, got.result)
+		for _, count := range []int32{3, 0} { // the start is checked first
+			got := p.forward(stream, -1, count)
+			require.Contains(t, got.text, "fromEventNumber should be non negative")
+			require.Equal(t, messages.ReadStreamError, got.result)
+		}
 		for _, from := range []int64{-2, -1 << 63} {
 			p.refused(p.call(&messages.StreamRead{Stream: stream, From: from, Count: 3}), "ReadStreamEventsForward")
 			p.refused(p.call(&messages.StreamRead{Stream: stream, From: from, Count: 3, Backward: true}), "ReadStreamEventsBackward")
 		}
 	}
 	p.refused(p.call(&messages.StreamRead{Stream: "", From: 0, Count: 3}), "ReadStreamEventsForward")
+	p.refused(p.call(&messages.StreamRead{Stream: "", From: -1, Count: 3, Backward: true}), "ReadStreamEventsBackward")
 }
 
 // The client must return the same events for all page sizes.

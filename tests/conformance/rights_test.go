@@ -269,6 +269,7 @@ func TestRoles(t *testing.T) {
 		`5`:                     everybody,
 		`["nobody",null]`:       everybody,
 		`"nobody","$x":"y"`:     everybody,
+		`"nobody","$x":[]`:      everybody,
 		`"nobody"},"$tb":"1",{`: everybody,
 	} {
 		otherCase := []string{quoted(strings.ToUpper(l.name)), quoted("x", strings.ToLower(somebodysGroup)), quoted("$OPS")}

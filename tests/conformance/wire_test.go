@@ -241,6 +241,14 @@ func TestBadCredentials(t *testing.T) {
 		require.Equal(t, "Not Authenticated", string(a.body))
 		p.alive()
 	}
+	login, password := p.admin()[0], p.admin()[1]
+	for _, wrong := range [][]string{{"nobody", "x"}, {strings.ToUpper(login), password}, {login, password + " "}} {
+		require.Equal(t, messages.Pong, p.call(ping(""), login, password).command)
+		p.notAuthenticated(p.call(ping(""), wrong...), "Not Authenticated")
+	}
+	// The server does not check the credentials of these commands.
+	require.Equal(t, messages.HeartbeatResponse, p.call(messages.Raw(messages.HeartbeatRequest, nil), login, "no").command)
+	require.Equal(t, messages.ClientIdentified, p.call(messages.Raw(messages.IdentifyClient, []byte{8, 1}), login, "no").command)
 }
 
 // Data that are not a frame must end this connection, but no other one. The last frame of the server is often lost.
