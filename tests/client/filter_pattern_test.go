@@ -176,7 +176,7 @@ func TestAPatternThatTheServerCannotCompileIsNotRetried(t *testing.T) {
 		_, subscribed := subscribedTypes(t, c, allWhere(invalid), 1)
 		for _, err := range []error{read, subscribed, listenerWhere(t, c, invalid).Run(t.Context())} {
 			require.ErrorIs(t, err, eventstore.ErrArgument)
-			require.ErrorContains(t, err, "as a .NET regular expression")
+			require.ErrorContains(t, err, map[string]string{"tcp": "as a .NET regular expression", "grpc": "in the syntax of .NET"}[kind])
 		}
 	})
 }

@@ -249,6 +249,6 @@ func TestTheProgramRunsInThePods(t *testing.T) {
 	require.NoError(t, program.Process.Signal(syscall.SIGTERM))
 	require.NoError(t, program.Wait(), log.String())
 	require.Contains(t, log.String(), `"msg":"service started"`)
-	require.NotContains(t, log.String(), "no effect", "the program does not know all variables")
+	require.NotContains(t, log.String(), "ignoring variables", "the program does not know all variables")
 	require.NotContains(t, log.String(), "in memory", "the program does not use the server in CHIEF_CONNECT")
 }
