@@ -200,5 +200,5 @@ func ExampleParseTarget() {
 	// kurrentdb+discover://admin:xxxxx@nodes.example:2113?preference=follower
 	// gossip://admin:xxxxx@node1:2113,node2:2114?preference=follower
 	// discover://nodes.example:2113?timeout=2s&tls=true
-	// invalid argument: target: unknown key "maxAttempt", did you mean "maxAttempts"? (docs/reference/settings.md lists all keys)
+	// invalid argument: connection string: unknown key "maxAttempt", did you mean "maxAttempts"? (docs/reference/settings.md lists all keys)
 }
