@@ -83,7 +83,7 @@ type deleteStream struct {
 	singleStream `embed:""`
 	confirmation `embed:""`
 
-	Hard bool `help:"Delete the stream permanently, so that its name can never be used again."`
+	Hard bool `help:"Hard-delete the stream, so that its name can never be used again."`
 }
 
 // Run deletes the stream. It fails if the stream gets more events while the user is asked.
@@ -104,7 +104,7 @@ func (d *deleteStream) Run(ctx context.Context, std streams) error {
 		}
 		remove, how := c.Delete, "and its metadata"
 		if d.Hard {
-			remove, how = c.HardDelete, "permanently, so that its name can never be used again"
+			remove, how = c.HardDelete, "and block its name, so that it can never be used again"
 		}
 		if err := d.confirm(ctx, std, "delete the stream %q with %s %s", d.Stream, counted(x.Events(), "event"), how); err != nil {
 			return err

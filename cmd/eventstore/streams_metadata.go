@@ -201,7 +201,7 @@ type streamACL struct {
 	Delete    *string `placeholder:"ROLES" help:"Users and groups that may delete the stream."`
 	MetaRead  *string `placeholder:"ROLES" help:"Users and groups that may read the metadata."`
 	MetaWrite *string `placeholder:"ROLES" help:"Users and groups that may change the metadata."`
-	Reset     bool    `help:"Reset all permissions that no other flag sets to the server's defaults."`
+	Reset     bool    `help:"Restore the server's defaults for every permission that no other flag sets."`
 }
 
 // Validate is called by kong.
