@@ -41,7 +41,7 @@ func TestBackupAndRestore(t *testing.T) {
 	require.Contains(t, stdout, `"bytes":`)
 	code, _, stderr = runProgram(t, args...)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, stderr, file+" exists")
+	require.Contains(t, stderr, file+" already exists")
 	again, err := os.Stat(file)
 	require.NoError(t, err)
 	require.Equal(t, info, again)
