@@ -38,5 +38,5 @@ const ConnectionArgument = "connection"
 // IsConnectionFlag reports whether a flag takes a connection string, which its placeholder indicates. Password redaction
 // and shell completion depend on this. flag may be nil.
 func IsConnectionFlag(flag *kong.Flag) bool {
-	return flag != nil && (flag.PlaceHolder == "CONNECTION" || flag.PlaceHolder == "TARGET")
+	return flag != nil && flag.PlaceHolder == "CONNECTION"
 }
