@@ -57,13 +57,13 @@ func TestGateway(t *testing.T) {
 // It only checks the flags, so that a mistake in the check opens no port.
 func TestFlagsOfTheGateway(t *testing.T) {
 	for want, change := range map[string]func(*gatewayCommand){
-		"allow it with --insecure":    func(c *gatewayCommand) { c.Listen = ":1113" },
-		"is not HOST:PORT":            func(c *gatewayCommand) { c.Listen = "1113" },
-		"--gossip: \"2113\" is not":   func(c *gatewayCommand) { c.Gossip = "2113" },
-		"require --gossip":            func(c *gatewayCommand) { c.AdvertiseTCP = 1 },
-		"is not a host name":          func(c *gatewayCommand) { c.Gossip, c.Advertise = "127.0.0.1:0", "host:1" },
-		"must be used together":       func(c *gatewayCommand) { c.TLSCert = "c" },
-		"must be at least 1":          func(c *gatewayCommand) { c.MaxConnections = 0 },
+		"allow it with --insecure":          func(c *gatewayCommand) { c.Listen = ":1113" },
+		"is not HOST:PORT":                  func(c *gatewayCommand) { c.Listen = "1113" },
+		"--gossip: \"2113\" is not":         func(c *gatewayCommand) { c.Gossip = "2113" },
+		"require --gossip":                  func(c *gatewayCommand) { c.AdvertiseTCP = 1 },
+		"is not a host name":                func(c *gatewayCommand) { c.Gossip, c.Advertise = "127.0.0.1:0", "host:1" },
+		"must be used together":             func(c *gatewayCommand) { c.TLSCert = "c" },
+		"must be at least 1":                func(c *gatewayCommand) { c.MaxConnections = 0 },
 		"--connect: remove the credentials": func(c *gatewayCommand) { c.Connect = "kurrentdb://admin:changeit@127.0.0.1" },
 	} {
 		c := gatewayCommand{Listen: "127.0.0.1:1113", Connect: "kurrentdb://127.0.0.1", MaxConnections: 1, MaxSubscriptions: 1}
