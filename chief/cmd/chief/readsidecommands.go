@@ -154,6 +154,9 @@ func (f *forgetReadSide) Run(ctx context.Context, p process, c *readSideCommands
 	return c.print(p.out, &response, nil)
 }
 
+// maxSkipped is the most events that ListSkipped returns, whatever the limit of the request.
+const maxSkipped = 1000
+
 type skippedEvents struct {
 	ID    string `name:"id" required:"" placeholder:"ID" help:"ID of the read side."`
 	Limit uint32 `default:"100" help:"Maximum number of events to show, up to 1000 (default: ${default})."`
@@ -169,7 +172,10 @@ func (s *skippedEvents) Run(ctx context.Context, p process, c *readSideCommands)
 	for _, e := range response.GetEvents() {
 		rows = append(rows, []string{e.GetEntityId(), strconv.Itoa(int(e.GetRevisionNumber())), strconv.Itoa(int(e.GetAttempts())), e.GetError()})
 	}
-	if n := len(response.GetEvents()); n > 0 && n == int(s.Limit) {
+	switch n := len(response.GetEvents()); {
+	case n == maxSkipped:
+		_, _ = fmt.Fprintf(p.err, "chief: there may be more than these %d events, which is the most that one request returns\n", n)
+	case n > 0 && n == int(s.Limit):
 		_, _ = fmt.Fprintf(p.err, "chief: there may be more than these %d events, see --limit\n", n)
 	}
 	return c.print(p.out, &response, rows)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -101,6 +102,9 @@ func (f *fakeManager) ListShards(ctx context.Context, r *chiefpb.ListShardsReque
 
 func (f *fakeManager) ListSkipped(_ context.Context, r *chiefpb.ListSkippedRequest) (*chiefpb.ListSkippedResponse, error) {
 	f.got = fmt.Sprint(r.GetReadSideId(), r.GetLimit())
+	if r.GetReadSideId() == "many" {
+		return &chiefpb.ListSkippedResponse{Events: slices.Repeat([]*chiefpb.SkippedEvent{{EntityId: "a"}}, 1000)}, nil
+	}
 	return &chiefpb.ListSkippedResponse{Events: []*chiefpb.SkippedEvent{
 		{EntityId: "account-7", RevisionNumber: 3, Attempts: 6, Error: "no such\ntable"}, {EntityId: "a", RevisionNumber: 12, Attempts: 1},
 	}}, nil
@@ -235,6 +239,9 @@ a          12        1         -
 	code, _, stderr = runReadside(t, address, "skipped --id bank-db --limit 2")
 	require.Zero(t, code)
 	require.Equal(t, "chief: there may be more than these 2 events, see --limit\n", stderr)
+	code, _, stderr = runReadside(t, address, "skipped --id many --limit 5000")
+	require.Zero(t, code)
+	require.Contains(t, stderr, "there may be more than these 1000 events")
 
 	code, out, stderr = runReadside(t, address, "replay --id bank-db")
 	require.Zero(t, code, stderr)
