@@ -10,15 +10,16 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
-// CachedKeys returns keys that are kept in memory for a time after they were read, to decrypt events. Without it, each
-// event with personal data needs a read of its key.
+// CachedKeys wraps keys in a cache that holds each key for the duration keep after it was read. Without a cache,
+// decrypting an event with personal data requires a read from the key store.
 //
-// An Erase of the result takes effect in this process at once. Other processes can read the data until their time is
-// over. Packages eventsrc and atomicstore keep a value that was computed from personal data as long as its keys are kept.
+// Calling Erase on the cache takes effect in this process immediately, but other processes can read the data until
+// their cached key expires. Packages eventsrc and atomicstore cache state that was built from personal data only as
+// long as its keys are cached.
 //
-// While a key is kept, the cache also remembers hashes of the values that it has decrypted. If another process has erased the
-// key, packages eventsrc and atomicstore refuse an equal value for the same person with ErrErased, and so does a context of
-// TrackKeys. The cache then forgets the person.
+// The cache also remembers hashes of the values that each cached key has decrypted, in order to detect copies of erased
+// data. If another process has erased the key, then eventsrc, atomicstore and writes with a context from [TrackKeys]
+// reject an equal value for the same person with [ErrErased], and the cache drops that person's key.
 func CachedKeys(keys Keys, keep time.Duration) Keys {
 	return &cachedKeys{Keys: keys, keep: keep, known: make(map[keyID]cachedKey), origins: make(map[uint64]keyID)}
 }

@@ -8,9 +8,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
-// Checksum returns a short text that changes with the names of the event types, their Go types, and the exported fields and
-// tags of these. It also changes with Skip, Keep and Personal. Store it with a value that was computed from events, to notice
-// that the same events would now give another value. It does not cover the code of methods, nor the arguments of Formerly.
+// Checksum returns a short string that changes whenever the event type names, their Go types, or the exported fields
+// and tags of those types change. It also reflects [Registry.Skip], [Registry.Keep] and [Registry.Personal]. Store it
+// with state that was built from events, so that you can detect when the same events would now produce a different
+// state. It does not cover the code of methods or the arguments of [Formerly].
 func (r *Registry[E]) Checksum() string {
 	sum := fnv.New64a()
 	_, _ = fmt.Fprintln(sum, r.other, r.keys != nil)
@@ -21,7 +22,8 @@ func (r *Registry[E]) Checksum() string {
 	return fmt.Sprintf("%016x", sum.Sum64())
 }
 
-// IsPersonal reports whether events can have personal data: the registry has keys, or a type with the tag personal.
+// IsPersonal reports whether events can contain personal data, which is the case if the registry has a key store or one
+// of its types has a field tagged "personal".
 func (r *Registry[E]) IsPersonal() bool {
 	for t := range r.byType {
 		if strings.Contains(jsonshape.Describe(t), personalTag+`:"`) {

@@ -12,21 +12,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/causation"
 )
 
-// MetadataFromContext returns a copy of the registry whose EncodeContext takes metadata from its context. Packages
-// eventsrc and atomicstore encode new events in this way. The events get, in this order:
+// MetadataFromContext returns a copy of the registry whose [Registry.EncodeContext] takes metadata from the context.
+// Packages eventsrc and atomicstore encode all new events with that method. The metadata comes from these sources, and
+// a later one overrides an earlier one that sets the same key:
 //
-//   - $causationId and $correlationId as with NewEvents.CausedBy, if the context is that of a handler of listener.New,
-//     listener.NewTx or a persistent subscription, or comes from WithCause,
-//   - the values of WithMetadata,
-//   - what the functions in add put there, such as the method Inject of the plugin for OpenTelemetry. They must return
-//     the same events in the same order, and change only the metadata.
+//   - $causationId and $correlationId, as with [NewEvents.CausedBy], if the context comes from [WithCause] or was
+//     passed to a handler by [listener.New], [listener.NewTx] or a persistent subscription.
+//   - The values set by [WithMetadata].
+//   - The functions in add, such as the OpenTelemetry plugin's Inject method. They must return the same events in the
+//     same order, and may change only the metadata.
 //
-// A later value replaces an earlier one with the same key. Call MetadataFromContext when the program starts: the contexts of
-// handlers have their event only after the first call in the process. From then on, that costs two allocations for each call of
-// a handler.
+// Call MetadataFromContext at startup, because handler contexts carry their event only after the first call in the
+// process. From then on, each handler call costs two more allocations.
 func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventstore.EventData) []eventstore.EventData) *Registry[E] {
 	if slices.ContainsFunc(add, func(f addMetadata) bool { return f == nil }) {
-		panic("typed: a function of MetadataFromContext is nil")
+		panic("typed: a function passed to MetadataFromContext is nil")
 	}
 	causation.Enable()
 	changed := *r
@@ -36,26 +36,27 @@ func (r *Registry[E]) MetadataFromContext(add ...func(context.Context, []eventst
 
 type addMetadata = func(context.Context, []eventstore.EventData) []eventstore.EventData
 
-// WithMetadata returns a context with a value for the metadata of new events, see Registry.MetadataFromContext. It encodes
-// the value as JSON at once. If that fails, or if the value has personal fields, the append of the events returns an error.
+// WithMetadata returns a context that adds a value to the metadata of new events; see [Registry.MetadataFromContext].
+// The value is encoded as JSON immediately. If that fails, or if the value has personal fields, the error is reported
+// when the events are appended.
 //
-// The keys atomicStoreRequest and eventsrcRequest hold the ids of requests. The append also fails if WithMetadata or a function
-// of MetadataFromContext sets one of them.
+// The keys atomicStoreRequest and eventsrcRequest are reserved for request IDs. The append also fails if WithMetadata
+// or a function passed to MetadataFromContext sets one of them.
 func WithMetadata(ctx context.Context, key string, value any) context.Context {
 	old, _ := ctx.Value(valuesKey{}).(contextValues)
 	values := contextValues{byKey: make(map[string]json.RawMessage, len(old.byKey)+1), err: old.err}
 	maps.Copy(values.byKey, old.byKey)
 	var err error
 	if values.byKey[key], err = encodeMetadata(value); err != nil {
-		values.err = fmt.Errorf("encode %q of the metadata as JSON: %w", key, err)
+		values.err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
 	} else if err = checkNoRequestKey(key); err != nil {
 		values.err = err
 	}
 	return context.WithValue(ctx, valuesKey{}, values)
 }
 
-// WithCause returns a context that names e as the cause of new events, see Registry.MetadataFromContext. It is for code
-// that is not called for one event, such as a handler of batches or a loop over a subscription.
+// WithCause returns a context that records e as the cause of new events; see [Registry.MetadataFromContext]. Use it in
+// code that is not called once per event, such as a batch handler or a loop over a subscription.
 func WithCause(ctx context.Context, e eventstore.ResolvedEvent) context.Context {
 	return causation.With(ctx, e)
 }
@@ -72,7 +73,7 @@ type contextValues struct {
 // json ignores the case of keys.
 func checkNoRequestKey(key string) error {
 	if strings.EqualFold(key, "atomicStoreRequest") || strings.EqualFold(key, "eventsrcRequest") {
-		return fmt.Errorf("%w: the key %q of the metadata is for the ids of requests: use another key, or the option RequestID", eventstore.ErrArgument, key)
+		return fmt.Errorf("%w: metadata key %q is reserved for request IDs: use another key, or the RequestID option", eventstore.ErrArgument, key)
 	}
 	return nil
 }

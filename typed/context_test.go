@@ -36,13 +36,13 @@ func TestMetadataFromContext(t *testing.T) {
 	require.JSONEq(t, `{"user":"ann","trace":"mine"}`, string(r.EncodeContext(outer, opened{}).With("trace", "mine")[0].Metadata))
 	require.Empty(t, accountEvents.EncodeContext(ctx, opened{})[0].Metadata, "this registry does not have the setting")
 	require.Empty(t, accountEvents.MetadataFromContext().EncodeContext(t.Context(), opened{})[0].Metadata)
-	require.ErrorContains(t, r.EncodeContext(typed.WithMetadata(ctx, "f", t.Log), opened{})[0].Err(), `encode "f"`)
+	require.ErrorContains(t, r.EncodeContext(typed.WithMetadata(ctx, "f", t.Log), opened{})[0].Err(), `encode metadata value "f"`)
 }
 
 func TestTheContextCannotSetPersonalData(t *testing.T) {
 	ctx := typed.WithMetadata(typed.WithMetadata(t.Context(), "cards", []any{card}), "user", "7")
 	e := accountEvents.MetadataFromContext().EncodeContext(ctx, opened{})[0]
-	require.ErrorContains(t, e.Err(), "the field Card.Holder has personal data")
+	require.ErrorContains(t, e.Err(), "field Card.Holder contains personal data")
 	require.Empty(t, e.Metadata)
 }
 

@@ -1,6 +1,8 @@
-// Package typed turns events into Go values and back.
+// Package typed converts between Go values and stored events. It also upcasts old versions of events, manages their
+// metadata, and can encrypt personal data.
 //
-// A Registry has the Go types of the events of a program, and the name of the event type for each:
+// A [Registry] maps each Go type to the event type name under which it is stored, and [Registry.Encode] turns values
+// into events for an append:
 //
 //	var accountEvents = typed.NewRegistry[AccountEvent](
 //		typed.JSON[Opened]("account-opened"),
@@ -9,30 +11,30 @@
 //
 //	_, err := client.Append(ctx, "account-7", eventstore.NoStream, accountEvents.Encode(Opened{Owner: "Ann"}))
 //
-// Events decodes the events of a read, a subscription or a fan-out consumer. Handler, BatchHandler and TxHandler make
-// handlers for package listener, and Handler also for RunEvents of package persistent. All of them give the program an
-// Event with its Value.
+// [Events] decodes the events of a read, a subscription or a fan-out consumer. To receive decoded events in a listener,
+// wrap your handler in [Handler], [BatchHandler] or [TxHandler]. Handler also works with RunEvents in package
+// persistent. In each case you get an [Event], whose Value field holds the Go value.
 //
-// # Types that change
+// # Versioning and upcasting
 //
-// The name of the event type is stored with each event, and is its version. A field that is added later is zero in old
-// events. For any other change, give the type a new name, and convert the old events with Formerly. The stored events
-// do not change.
+// The type name that is stored with each event also serves as its version. Adding a field needs no new version, because
+// the field is zero in old events. For any other change, register the type under a new name and use [Formerly] to
+// convert old events as they are read. Stored events are never modified.
 //
-// # Events that cannot be decoded
+// # Decoding errors
 //
-// An event of an unknown type, or with data that are not valid, gives an error. Registry.Skip skips such events
-// instead, and Registry.Keep returns them without a value. Links to deleted events are always skipped. So are events
-// whose types begin with $, such as those of the server, unless the type is registered.
+// An event with an unknown type or invalid data produces a [*DecodeError]. Use [Registry.Skip] to skip such events
+// instead, or [Registry.Keep] to receive them without a value. Links to deleted events are always skipped. So are
+// events whose type starts with $, such as the server's own, unless you register that type.
 //
 // # Metadata
 //
-// NewEvents.With adds a value to the metadata, and Metadata reads it. NewEvents.CausedBy stores which event was the
-// cause, with the keys $causationId and $correlationId. With Registry.MetadataFromContext, new events get their cause, the
-// trace and your own values from the context.
+// [NewEvents.With] adds a value to the metadata of new events, and [Metadata] reads it back. [NewEvents.CausedBy]
+// records which event caused them, as $causationId and $correlationId. With [Registry.MetadataFromContext], new events
+// take their cause, the trace context and your own values from the context.
 //
 // # Personal data
 //
-// Registry.Personal encrypts fields with the tag personal, with a key for each person. When the key is erased, the data
-// are gone from all events.
+// [Registry.Personal] enables crypto-shredding: fields tagged "personal" are encrypted with a separate key for each
+// person, so that erasing the key makes that person's data unreadable in all events. See docs/how-to/personal-data.md.
 package typed

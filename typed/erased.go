@@ -8,20 +8,22 @@ import (
 	"github.com/goeventstore/eventstore/listener"
 )
 
-// ErrErased says that an event with personal data was not encoded, because it was made from data that have been erased since they
-// were read. Nothing was stored. Read again, and make the event from the new values. If a handler returns the error, a listener
-// calls it again without the data, whatever its policy is. See TrackKeys.
+// ErrErased means that an event with personal data was not encoded, because it was derived from data that has been
+// erased since it was read. Nothing was stored, so read again and build the event from the new values. If a handler
+// returns this error, a listener calls it again without the erased data, regardless of its failure policy. See
+// [TrackKeys].
 var ErrErased = erasure.ErrErased
 
-// TrackKeys returns a context that remembers the keys of the personal data that are read with it. If one of them is erased,
-// encoding an event with personal data with this context fails with ErrErased. Otherwise a copy of the erased data would be
-// stored under a new key, and be readable again.
+// TrackKeys returns a context that records the keys of all personal data that is read with it. If one of those keys is
+// then erased, encoding an event with personal data using this context fails with [ErrErased]. Without that check, a
+// copy of the erased data would be stored under a new key and become readable again.
 //
-// Use it for one piece of work that reads and then writes, such as an HTTP request. Reads are those of Registry.WithContext and
-// of packages eventsrc and atomicstore. Handler, BatchHandler, TxHandler and View.Update track their keys by themselves.
+// Use it for one unit of work that reads and then writes, such as an HTTP request. It tracks reads through
+// [Registry.WithContext] and through packages eventsrc and atomicstore. [Handler], [BatchHandler], [TxHandler] and
+// eventsrc's View.Update track their keys automatically.
 //
-// The keys of the persons that the new events name are always checked. Those of other persons are checked if at most 32 keys
-// were read. Each check is a call of Keys.Find.
+// The keys of the people whom the new events name are always checked. Other people's keys are checked only if at most
+// 32 keys were read. Each check is one call to the Find method of [Keys].
 func TrackKeys(ctx context.Context) context.Context {
 	ctx, _ = erasure.Begin(ctx)
 	return ctx
@@ -36,9 +38,11 @@ func (r *Registry[E]) tracked(ctx context.Context) context.Context {
 }
 
 // erasedError also tells a listener that the event has not failed.
-type erasedError struct{ error }
+type erasedError struct{ cause error }
 
-func (e erasedError) Unwrap() []error { return []error{e.error, listener.ErrStoreUnavailable} }
+func (e erasedError) Error() string { return e.cause.Error() }
+
+func (e erasedError) Unwrap() []error { return []error{e.cause, listener.ErrStoreUnavailable} }
 
 // encryption implements encrypter for one call of Encode. It asks once for the key of each person.
 type encryption struct {

@@ -7,15 +7,15 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// ErrUnknownType says that an event type or a Go type is not in the registry.
+// ErrUnknownType means that an event type or a Go type is not in the registry.
 var ErrUnknownType = errors.New("unknown event type")
 
-// ErrKeyMissing says that the key of personal data is not in StreamKeys, and was not erased there either. It is the cause
-// in a *KeysError.
+// ErrKeyMissing means that [StreamKeys] has neither the key for some personal data nor a record of its erasure. It is
+// wrapped in a [*KeysError].
 var ErrKeyMissing = errors.New("the key is missing and was not erased")
 
 // errNoTarget says that there is only a link, and no event to decode.
-var errNoTarget = errors.New("the event that the link points to does not exist any more")
+var errNoTarget = errors.New("the link's target event no longer exists")
 
 // invalid makes an error of encoding match eventstore.ErrArgument, unless the value is not its cause.
 func invalid(err error) error {
@@ -26,25 +26,27 @@ func invalid(err error) error {
 }
 
 // valueError matches eventstore.ErrArgument, and has the text of its cause.
-type valueError struct{ error }
+type valueError struct{ cause error }
 
-func (e valueError) Unwrap() error { return e.error }
+func (e valueError) Error() string { return e.cause.Error() }
+
+func (e valueError) Unwrap() error { return e.cause }
 
 func (valueError) Is(target error) bool { return target == eventstore.ErrArgument }
 
-// DecodeError says which event could not be decoded, and why.
+// DecodeError reports which event could not be decoded, and why.
 type DecodeError struct {
 	Event *eventstore.Event
 	Err   error
 }
 
-// Error returns the type and the place of the event, and what to do.
+// Error returns the event's number, stream and type, followed by the cause.
 func (e *DecodeError) Error() string {
 	advice := ""
 	if errors.Is(e.Err, ErrUnknownType) {
-		advice = ": add the type to the registry, or use its method Skip or Keep"
+		advice = ": add the type to the registry, or use Registry.Skip or Registry.Keep"
 	}
-	return fmt.Sprintf("decode the event %d@%s of type %q: %v%s", e.Event.Number, e.Event.Stream, e.Event.Type, e.Err, advice)
+	return fmt.Sprintf("decode event %d@%s of type %q: %v%s", e.Event.Number, e.Event.Stream, e.Event.Type, e.Err, advice)
 }
 
 // Unwrap returns the cause.

@@ -9,22 +9,22 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Event is an event with its data as a Go value.
+// Event is a stored event together with its decoded Go value.
 type Event[E any] struct {
 	eventstore.ResolvedEvent
 	Value E
-	// Erased says that personal data are missing in Value, because the key of the person was erased.
+	// Erased reports that personal fields of Value are zero because the person's key was erased.
 	Erased bool
-	// Err says why the event has no Value. It is nil, except for events of a registry with Keep.
+	// Err is the reason why the event has no Value. It is always nil unless the registry comes from [Registry.Keep].
 	Err error
 }
 
-// Events decodes the events of a read, a subscription or a fan-out consumer. It ends after the first error.
+// Events decodes the events of a read, a subscription or a fan-out consumer. The sequence ends after the first error.
 //
 //	for e, err := range typed.Events(accountEvents, client.ReadStream(ctx, "account-7", eventstore.Start)) { ... }
 //
-// It skips links whose event was deleted. It also skips events whose types begin with $, such as those of the server,
-// unless the type is registered.
+// Events skips links to deleted events. It also skips events whose type starts with $, such as the server's own, unless
+// that type is registered.
 func Events[E any](r *Registry[E], events iter.Seq2[eventstore.ResolvedEvent, error]) iter.Seq2[Event[E], error] {
 	return func(yield func(Event[E], error) bool) {
 		for e, err := range events {
@@ -40,9 +40,10 @@ func Events[E any](r *Registry[E], events iter.Seq2[eventstore.ResolvedEvent, er
 	}
 }
 
-// Handler returns a handler for listener.New or for RunEvents of a persistent subscription. It skips the same events as
-// Events. If an event cannot be decoded, the handler fails. Then the policy of the listener decides, or the group
-// delivers the message again. If the registry has keys, the context of handle is one of TrackKeys.
+// Handler adapts handle for [listener.New], or for RunEvents of a persistent subscription. It skips the same events as
+// [Events]. If an event cannot be decoded, the handler returns the error, so that the listener applies its failure
+// policy or the group redelivers the message. If the registry has a key store, handle receives a context from
+// [TrackKeys].
 func Handler[E any](r *Registry[E], handle func(ctx context.Context, e Event[E]) error) func(context.Context, eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, e eventstore.ResolvedEvent) error {
 		ctx = r.tracked(ctx)
@@ -54,7 +55,8 @@ func Handler[E any](r *Registry[E], handle func(ctx context.Context, e Event[E])
 	}
 }
 
-// BatchHandler is Handler for listener.NewBatch. It does not call handle for a batch whose events are all skipped.
+// BatchHandler is like [Handler], but for [listener.NewBatch]. It does not call handle if every event of a batch is
+// skipped.
 func BatchHandler[E any](r *Registry[E], handle func(ctx context.Context, batch []Event[E]) error) func(context.Context, []eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, batch []eventstore.ResolvedEvent) error {
 		ctx = r.tracked(ctx)
@@ -75,7 +77,7 @@ func BatchHandler[E any](r *Registry[E], handle func(ctx context.Context, batch 
 	}
 }
 
-// TxHandler is Handler for listener.NewTx. Tx is the transaction of the store.
+// TxHandler is like [Handler], but for [listener.NewTx]. Tx is the checkpoint store's transaction type.
 func TxHandler[Tx, E any](r *Registry[E], handle func(ctx context.Context, tx Tx, e Event[E]) error) func(context.Context, Tx, eventstore.ResolvedEvent) error {
 	return func(ctx context.Context, tx Tx, e eventstore.ResolvedEvent) error {
 		ctx = r.tracked(ctx)
@@ -96,16 +98,16 @@ const (
 	keep
 )
 
-// Skip returns a copy of the registry that skips the events that it cannot decode. It calls notice for each of them.
-// notice may be nil.
+// Skip returns a copy of the registry that skips events that it cannot decode. If notice is not nil, it is called for
+// each skipped event.
 func (r *Registry[E]) Skip(notice func(e eventstore.ResolvedEvent, err error)) *Registry[E] {
 	changed := *r
 	changed.other, changed.notice = skip, notice
 	return &changed
 }
 
-// Keep returns a copy of the registry that also returns the events that it cannot decode. These have no Value, and
-// Event.Err says why.
+// Keep returns a copy of the registry that also delivers events that it cannot decode. Such an event has no Value, and
+// its Err field holds the reason.
 func (r *Registry[E]) Keep() *Registry[E] {
 	changed := *r
 	changed.other = keep

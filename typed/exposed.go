@@ -166,8 +166,8 @@ func checkKeys(v any, fields []personalField, all map[string]json.RawMessage) er
 	if sameOtherKeys(event.Interface(), fields, all) || sameOtherKeys(event.Addr().Interface(), fields, all) {
 		return nil
 	}
-	return fmt.Errorf("the personal data of %s would be in clear text under another key of the JSON: give an embedded field a name, "+
-		"and let MarshalJSON write each personal field only under the key of its tag json, also when it is zero", strings.Join(names, " or "))
+	return fmt.Errorf("the personal data of %s would be stored in plaintext under another JSON key: name the embedded field, "+
+		"and make MarshalJSON write each personal field only under its own JSON key, even when it is zero", strings.Join(names, " or "))
 }
 
 // without returns a copy of v in which a field is zero.
@@ -208,7 +208,7 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 			case runtime.Error:
 				panic(v)
 			default:
-				panic(fmt.Sprintf("typed: a panic with a %T, %s", v, leftOut))
+				panic(fmt.Sprintf("typed: panic with a value of type %T, %s", v, leftOut))
 			}
 		}()
 		out, err := f(in)
@@ -219,7 +219,7 @@ func discreet[In, Out any](f func(In) (Out, error)) func(In) (Out, error) {
 	}
 }
 
-const leftOut = "whose text is left out because it may have personal data"
+const leftOut = "whose message is omitted because it may contain personal data"
 
 // discreetError hides the text of an error. It has no method Unwrap, because some loggers print all causes.
 type discreetError struct{ cause error }
@@ -233,13 +233,13 @@ func (e discreetError) Error() string {
 	case errors.As(e.cause, &loss):
 		return loss.Error()
 	case errors.As(e.cause, &wrong):
-		return fmt.Sprintf("a value in the JSON does not fit the Go type %v: errors.As gives the %T, %s", wrong.Type, wrong, leftOut)
+		return fmt.Sprintf("a JSON value does not fit the Go type %v: use errors.As to get the %T, %s", wrong.Type, wrong, leftOut)
 	}
 	cause := e.cause
 	for errors.Unwrap(cause) != nil {
 		cause = errors.Unwrap(cause)
 	}
-	return fmt.Sprintf("an error of the type %T, %s: errors.As gives it", cause, leftOut)
+	return fmt.Sprintf("error of type %T, %s: use errors.As to get it", cause, leftOut)
 }
 
 func (e discreetError) Is(target error) bool { return errors.Is(e.cause, target) }

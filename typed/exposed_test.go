@@ -50,7 +50,7 @@ func TestPersonalDataThatCannotBeEncryptedAreRefused(t *testing.T) {
 	binary := typed.NewRegistry[any](typed.Encoded("e",
 		func(v with[any]) ([]byte, error) { return fmt.Append(nil, v), nil },
 		func([]byte) (v with[any], err error) { return v, nil }))
-	const inside, otherKey = "the field Card.Holder has personal data", "would be in clear text under another key"
+	const inside, otherKey = "field Card.Holder contains personal data", "would be stored in plaintext under another JSON key"
 	for _, c := range []struct {
 		err  error
 		want string
@@ -110,7 +110,7 @@ func TestATagThatNamesTwoPersonsIsRefused(t *testing.T) {
 		ID string `json:"order"`
 		customer
 	}
-	require.ErrorContains(t, encodeError(ordered{"12", customer{"7", "Ann"}}), "two fields with different persons")
+	require.ErrorContains(t, encodeError(ordered{"12", customer{"7", "Ann"}}), "two fields that identify different people")
 	roundTrip(t, ordered{"7", customer{"7", "Ann"}})
 	roundTrip(t, ordered{"7", customer{"", "Ann"}})
 }
@@ -144,7 +144,7 @@ func TestErrorsHaveNoPersonalData(t *testing.T) {
 			require.NotContains(t, err.Error(), shapes.Secret)
 		}
 	}
-	require.PanicsWithValue(t, "typed: a panic with a string, whose text is left out because it may have personal data", func() {
+	require.PanicsWithValue(t, "typed: panic with a value of type string, whose message is omitted because it may contain personal data", func() {
 		_ = decodeError(typed.JSON("new", typed.Formerly("e", func(old shapes.Card) (int, error) { panic(old.Holder) })))
 	})
 }

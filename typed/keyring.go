@@ -24,7 +24,7 @@ type encrypter interface {
 const keysTime = 10 * time.Second
 
 // errNoKeys says that a registry needs keys.
-var errNoKeys = errors.New("it has personal data, and the registry has no keys: use the result of Registry.Personal")
+var errNoKeys = errors.New("the event contains personal data, but the registry has no key store: use the registry that Registry.Personal returns")
 
 // lookup implements keyring.
 type lookup struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Key encrypts the personal data of one person. Its first 8 bytes say which key it is, and the others are secret.
+// Key is the encryption key for one person's data. Its first 8 bytes identify the key, and the rest is secret.
 type Key [keyIDSize + secretSize]byte
 
 const (
@@ -18,25 +18,25 @@ const (
 	secretSize = 32 // AES-256
 )
 
-// NewKey returns a random key, for implementations of Keys.
+// NewKey returns a random key. It is meant for implementations of [Keys].
 func NewKey() Key {
 	var k Key
 	_, _ = rand.Read(k[:]) // it never fails
 	return k
 }
 
-// Keys stores a key for each person. Implementations are safe for concurrent use.
+// Keys is a key store, which holds one key for each person. Implementations must be safe for concurrent use.
 //
-// An error counts as an outage, see KeysError. If a store can never have a key for a person, for example because it cannot
-// store that text, its error wraps eventstore.ErrArgument. Then only the event fails.
+// An error is treated as a temporary outage; see [KeysError]. If a store can never hold a key for a person, for example
+// because it cannot store that ID, its error must wrap [eventstore.ErrArgument], so that only the event fails.
 type Keys interface {
-	// Key returns the key of a person. If the person has no key, or it was erased, Key stores a new one. Callers in several
-	// processes that ask at the same time get the same key.
+	// Key returns the person's key, and creates one if the person has none or it was erased. Concurrent callers get the
+	// same key, even in different processes.
 	Key(ctx context.Context, person string) (Key, error)
-	// Find returns the key of a person. It returns false if there is none, or not any more.
+	// Find returns the person's key. It reports false if the key never existed or was erased.
 	Find(ctx context.Context, person string) (k Key, found bool, err error)
-	// Erase deletes the key of a person, so that nobody can read the personal data any more. It returns nil only
-	// if the store has no key of the person afterwards.
+	// Erase deletes the person's key, which makes their personal data unreadable. It returns nil only if the store no
+	// longer has a key for the person.
 	Erase(ctx context.Context, person string) error
 }
 
@@ -56,12 +56,12 @@ func findStored(ctx context.Context, keys Keys, person string, id keyID) (k Key,
 // keysError returns the error of a call of Keys as a *KeysError, unless the person is at fault.
 func keysError(person string, err error) error {
 	if errors.Is(err, eventstore.ErrArgument) {
-		return fmt.Errorf("the person %q cannot have a key: %w", person, err)
+		return fmt.Errorf("person %q cannot have a key: %w", person, err)
 	}
 	return &KeysError{person, err}
 }
 
-// MemoryKeys returns keys in memory, for tests.
+// MemoryKeys returns an in-memory key store, for tests.
 func MemoryKeys() Keys { return &memoryKeys{keys: make(map[string]Key)} }
 
 type memoryKeys struct {
@@ -94,15 +94,16 @@ func (m *memoryKeys) Erase(_ context.Context, person string) error {
 	return nil
 }
 
-// StreamKeys returns keys in streams: the key of the person 7 is the last event of the stream prefix-7. Everybody may
-// read these streams by default, and with them the personal data. If the prefix begins with $, only administrators may.
+// StreamKeys returns a key store that keeps each key in a stream: the key of person 7 is the last event of <prefix>-7.
+// By default, every user can read these streams and can therefore decrypt the data. Use a prefix that starts with $ to
+// restrict them to administrators.
 //
-// In a cluster all calls go to the leader, whatever the client prefers, because a follower may not know yet of a key or of
-// its erasure.
+// In a cluster, all calls go to the leader regardless of the client's node preference, because a follower may not have
+// seen a key or its erasure yet.
 //
-// Erase appends an event and truncates the stream before it. So the stream shows that there was a key, and data whose key
-// was never there give ErrKeyMissing. The key stays in $all and on the disk until a scavenge removes it.
-// docs/reference/typed.md says when each version of the server does so.
+// Erase appends an event and truncates the stream before it. Because the stream still shows that there was a key, data
+// whose key never existed can be told apart, and produces [ErrKeyMissing]. An erased key remains in $all and on disk
+// until a scavenge removes it; see docs/how-to/personal-data.md, "Remove erased keys from disk".
 func StreamKeys(c *eventstore.Client, prefix string) Keys { return &streamKeys{c, prefix} }
 
 type streamKeys struct {
@@ -134,7 +135,7 @@ func (s *streamKeys) last(ctx context.Context, person string) (last *eventstore.
 	case err != nil:
 		return nil, false, err
 	case e.Event.Type != typeErased && (e.Event.Type != typeKey || len(e.Event.Data) != len(Key{})):
-		return nil, false, fmt.Errorf("the last event of the stream %q is not a key: use a prefix that no other stream has", s.stream(person))
+		return nil, false, fmt.Errorf("the last event of stream %q is not a key: choose a prefix that no other streams use", s.stream(person))
 	}
 	return e.Event, true, nil
 }
@@ -188,7 +189,7 @@ func (s *streamKeys) findID(ctx context.Context, person string, id keyID) (k Key
 		k = Key(e.Data)
 	}
 	if !exists || found && e.Number == 0 && k.id() != id {
-		return Key{}, false, fmt.Errorf("%w: the stream %q never had it: use the prefix that the writer has used, or copy the streams of the keys to this server",
+		return Key{}, false, fmt.Errorf("%w: stream %q never contained it: use the same prefix as the writer, or copy the key streams to this server",
 			ErrKeyMissing, s.stream(person))
 	}
 	return k, found, nil

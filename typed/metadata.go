@@ -7,22 +7,23 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Names of values in the metadata that the server and other programs know. They have nothing to do with the type Key.
-// The projection $by_correlation_id collects the events with the same KeyCorrelation.
+// Well-known metadata keys, which the server and other clients also use. They are unrelated to the type [Key]. The
+// $by_correlation_id projection groups events that have the same value for KeyCorrelation.
 const (
 	KeyCorrelation = "$correlationId"
 	KeyCausation   = "$causationId"
 )
 
-// NewEvents are events for an append.
+// NewEvents is a list of encoded events that can be passed to an append.
 type NewEvents []eventstore.EventData
 
-// With returns the events with a value in their metadata, which are a JSON object. It replaces an earlier value with
-// the same key. Metadata are not encrypted, so a value with personal fields is refused.
+// With returns a copy of the events with a value added to their metadata, which is a JSON object. It replaces any
+// earlier value with the same key. Because metadata is not encrypted, the append fails if the value has personal
+// fields.
 func (events NewEvents) With(key string, value any) NewEvents {
 	raw, err := encodeMetadata(value)
 	if err != nil {
-		err = fmt.Errorf("encode %q of the metadata as JSON: %w", key, err)
+		err = fmt.Errorf("encode metadata value %q as JSON: %w", key, err)
 	}
 	changed := make(NewEvents, len(events))
 	for i, e := range events {
@@ -33,7 +34,7 @@ func (events NewEvents) With(key string, value any) NewEvents {
 
 func encodeMetadata(value any) ([]byte, error) {
 	if field := exposedField(value, nil, true); field != "" {
-		return nil, fmt.Errorf("the field %s has personal data, and metadata are not encrypted: put it into the event", field)
+		return nil, fmt.Errorf("field %s contains personal data, but metadata is not encrypted: move it into the event", field)
 	}
 	return json.Marshal(value)
 }
@@ -50,8 +51,8 @@ func withMetadata(e eventstore.EventData, key string, value json.RawMessage, err
 	return e.WithMetadata(metadata)
 }
 
-// CausedBy returns the events with the id of the event that has caused them as $causationId. Their $correlationId is
-// that of the cause. If the cause has no $correlationId, its id begins a new chain of events.
+// CausedBy returns a copy of the events with the ID of cause as their $causationId, and with its $correlationId. If
+// cause has no correlation ID, its own ID is used, which starts a new chain of events.
 func (events NewEvents) CausedBy(cause eventstore.ResolvedEvent) NewEvents {
 	id, correlation := idsOfCause(cause)
 	return events.With(KeyCausation, id).With(KeyCorrelation, correlation)
@@ -71,7 +72,8 @@ func idsOfCause(cause eventstore.ResolvedEvent) (id, correlation string) {
 	return id, correlation
 }
 
-// Metadata decodes a value of the metadata of an event. It returns false if the event has no such key.
+// Metadata decodes the metadata value with the given key and stores it in the value that into points to. It reports
+// false if the event has no such key.
 func Metadata(e eventstore.ResolvedEvent, key string, into any) (found bool, err error) {
 	if e.Event == nil {
 		return false, nil
@@ -85,7 +87,7 @@ func Metadata(e eventstore.ResolvedEvent, key string, into any) (found bool, err
 		return false, nil
 	}
 	if err := json.Unmarshal(value, into); err != nil {
-		return true, &DecodeError{Event: e.Event, Err: fmt.Errorf("%q of the metadata: %w", key, err)}
+		return true, &DecodeError{Event: e.Event, Err: fmt.Errorf("metadata value %q: %w", key, err)}
 	}
 	return true, nil
 }
@@ -96,7 +98,7 @@ func metadataOf(data []byte) (map[string]json.RawMessage, error) {
 		return metadata, nil
 	}
 	if err := json.Unmarshal(data, &metadata); err != nil {
-		return nil, fmt.Errorf("the metadata are not a JSON object: %w", err)
+		return nil, fmt.Errorf("the metadata is not a JSON object: %w", err)
 	}
 	if metadata == nil { // null
 		metadata = make(map[string]json.RawMessage)

@@ -18,8 +18,9 @@ type decoded[E any] struct {
 	panicked any
 }
 
-// EventsOfPage is Events for a page of events. Several goroutines decode a large page. If a function of the
-// program panics for an event, the panic happens in the goroutine of the caller, after the events before it.
+// EventsOfPage is like [Events], but takes a slice of events, and decodes a large one in parallel. If one of your
+// functions panics on an event, the panic is raised in the caller's goroutine after the preceding events have been
+// yielded.
 func EventsOfPage[E any](r *Registry[E], page []eventstore.ResolvedEvent) iter.Seq2[Event[E], error] {
 	parts := min(runtime.GOMAXPROCS(0), len(page)/minPart)
 	if parts < 2 || r.keys != nil { // one goroutine reads each key only once

@@ -55,7 +55,7 @@ func personalFields(t reflect.Type) (fields []personalField) {
 		return nil
 	}
 	wrong := func(f reflect.StructField, problem string) {
-		panic(fmt.Sprintf("typed: the tag %s of the field %s in %v %s", personalTag, f.Name, t, problem))
+		panic(fmt.Sprintf("typed: the %s tag on field %s of %v %s", personalTag, f.Name, t, problem))
 	}
 	seen := make(map[reflect.Type]bool)
 	var visit func(in reflect.Type, index []int, nested bool)
@@ -69,10 +69,10 @@ func personalFields(t reflect.Type) (fields []personalField) {
 			if of, tagged := f.Tag.Lookup(personalTag); tagged {
 				person, exists := t.FieldByName(of)
 				if nested {
-					wrong(f, "is inside of another field: tag the outer field instead")
+					wrong(f, "is nested in another field: tag the outer field instead")
 				}
 				if !exists || of == f.Name || jsonKey(f) == "" || jsonKey(person) == "" {
-					wrong(f, fmt.Sprintf("is %q: it must name another field that is in the JSON and says whose data these are", of))
+					wrong(f, fmt.Sprintf("is %q: it must name another field that appears in the JSON and identifies the person", of))
 				}
 				next, _ := in.FieldByName(of)
 				fields = append(fields, personalField{f.Name, jsonKey(f), jsonKey(person), jsonKey(next), index, f.Anonymous})
@@ -84,7 +84,7 @@ func personalFields(t reflect.Type) (fields []personalField) {
 	visit(t, nil, !isStruct(outer))
 	for _, f := range fields {
 		if slices.ContainsFunc(fields, func(other personalField) bool { return other.key == f.person }) {
-			wrong(t.FieldByIndex(f.index), "names a field that has the tag too: the field that says whose data these are stays in clear text")
+			wrong(t.FieldByIndex(f.index), "names a field that is also tagged: the field that identifies the person must stay in plaintext")
 		}
 	}
 	return fields
@@ -118,9 +118,9 @@ func jsonKey(f reflect.StructField) string {
 	return name
 }
 
-// KeysError says that the keys could not be read or stored. The event itself may be fine, so Skip and Keep do not
-// apply. A listener tries again until it works, whatever its policy is. The group of a persistent subscription
-// parks the message after the last retry.
+// KeysError reports that a key could not be read or stored. Because the event itself may be fine, [Registry.Skip] and
+// [Registry.Keep] do not apply, and a listener retries until it succeeds, regardless of its failure policy. A
+// persistent subscription parks the message when its retry limit is reached.
 type KeysError struct {
 	Person string
 	Err    error
@@ -128,16 +128,16 @@ type KeysError struct {
 
 // Error returns the person and the cause.
 func (e *KeysError) Error() string {
-	return fmt.Sprintf("the key for the personal data of %q: %v", e.Person, e.Err)
+	return fmt.Sprintf("encryption key of person %q: %v", e.Person, e.Err)
 }
 
-// Unwrap returns the cause, and the error that tells a listener that the event has not failed.
+// Unwrap returns the cause and [listener.ErrStoreUnavailable], which tells a listener that the event is not at fault.
 func (e *KeysError) Unwrap() []error { return []error{e.Err, listener.ErrStoreUnavailable} }
 
 // dataOf returns the data that are stored for a value.
 func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	if field := exposedField(v, t.personal, t.isJSON); field != "" {
-		return nil, fmt.Errorf("the field %s has personal data and is inside of another field, where it is not encrypted: "+
+		return nil, fmt.Errorf("field %s contains personal data but is nested in another field, where it would not be encrypted: "+
 			"tag the outer field of an event that is registered with typed.JSON", field)
 	}
 	encode := t.encode
@@ -151,7 +151,7 @@ func (t *Type) dataOf(keys encrypter, v any) ([]byte, error) {
 	var all map[string]json.RawMessage
 	if json.Unmarshal(data, &all) != nil {
 		if len(t.personal) > 0 {
-			return nil, errors.New("the type has personal fields, and its JSON is not an object: give its embedded fields names, or change its method MarshalJSON")
+			return nil, errors.New("the type has personal fields, but its JSON is not an object: name its embedded fields, or change its MarshalJSON method")
 		}
 		return data, nil
 	}
@@ -179,11 +179,11 @@ func protect(keys encrypter, fields []personalField, all map[string]json.RawMess
 		}
 		person := personIn(all[f.person])
 		if person == "" {
-			return nil, fmt.Errorf("the field %s has personal data, and the field that says whose is empty", f.name)
+			return nil, fmt.Errorf("field %s contains personal data, but the field that identifies the person is empty", f.name)
 		}
 		if f.ownPerson != "" && f.ownPerson != f.person && cmp.Or(personIn(all[f.ownPerson]), person) != person {
-			return nil, fmt.Errorf("the tag of the field %s names two fields with different persons, one of them in an embedded struct: "+
-				"rename one, and keep its key with the tag json", f.name)
+			return nil, fmt.Errorf("the tag on field %s matches two fields that identify different people, one of them in an embedded struct: "+
+				"rename one, and use a json tag to keep its key", f.name)
 		}
 		k, err := keys.key(person, value)
 		if err != nil {

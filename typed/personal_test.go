@@ -165,7 +165,7 @@ func TestAnOutageOfTheKeysLosesNoEvent(t *testing.T) {
 		keys.set(errDown)
 		_, err = c.Append(t.Context(), "s", eventstore.Any, events.Encode(registered{Customer: 7, Name: "Ann"}))
 		require.ErrorIs(t, err, errDown)
-		require.ErrorContains(t, err, `the key for the personal data of "7": the database is down`)
+		require.ErrorContains(t, err, `encryption key of person "7": the database is down`)
 		for _, err := range typed.Events(events, c.ReadStream(t.Context(), "s", eventstore.Start)) {
 			require.ErrorIs(t, err, errDown)
 		}
@@ -250,12 +250,12 @@ func TestPersonalDataNeedKeysAndAPerson(t *testing.T) {
 	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
 	ann := registered{Customer: 7, Name: "Ann"}
 	_, err := c.Append(t.Context(), "s", eventstore.Any, customerEvents.Encode(ann))
-	require.ErrorContains(t, err, "it has personal data, and the registry has no keys: use the result of Registry.Personal")
+	require.ErrorContains(t, err, "the event contains personal data, but the registry has no key store: use the registry that Registry.Personal returns")
 	events := customerEvents.Personal(typed.MemoryKeys())
 	_, err = c.Append(t.Context(), "s", eventstore.Any, events.Encode(ann))
 	require.NoError(t, err)
 	for _, err := range typed.Events(customerEvents, c.ReadStream(t.Context(), "s", eventstore.Start)) {
-		require.ErrorContains(t, err, "the registry has no keys")
+		require.ErrorContains(t, err, "the registry has no key store")
 	}
 
 	type note struct {
@@ -264,7 +264,7 @@ func TestPersonalDataNeedKeysAndAPerson(t *testing.T) {
 	}
 	notes := typed.NewRegistry[any](typed.JSON[note]("note")).Personal(typed.MemoryKeys())
 	_, err = c.Append(t.Context(), "s", eventstore.Any, notes.Encode(note{Text: "anonymous"}))
-	require.ErrorContains(t, err, "the field Text has personal data, and the field that says whose is empty")
+	require.ErrorContains(t, err, "field Text contains personal data, but the field that identifies the person is empty")
 
 	// An event from before the field was marked has clear text.
 	_, err = c.Append(t.Context(), "notes", eventstore.Any, []eventstore.EventData{eventstore.JSONEvent("note", note{"Ann", "old"})})
@@ -285,9 +285,9 @@ func TestMistakesInPersonalTagsPanic(t *testing.T) {
 		Lines    []missing
 	}
 	for want, register := range map[string]func(){
-		`typed: the tag personal of the field Name in typed_test.missing is "Customer": it must name another field that is in the JSON and says whose data these are`: func() { typed.JSON[missing]("t") },
-		`typed: the tag personal of the field Name in typed_test.hidden is "Customer": it must name another field that is in the JSON and says whose data these are`:  func() { typed.JSON[*hidden]("t") },
-		`typed: the tag personal of the field Name in typed_test.inner is inside of another field: tag the outer field instead`:                                       func() { typed.JSON[inner]("t") },
+		`typed: the personal tag on field Name of typed_test.missing is "Customer": it must name another field that appears in the JSON and identifies the person`: func() { typed.JSON[missing]("t") },
+		`typed: the personal tag on field Name of typed_test.hidden is "Customer": it must name another field that appears in the JSON and identifies the person`:  func() { typed.JSON[*hidden]("t") },
+		`typed: the personal tag on field Name of typed_test.inner is nested in another field: tag the outer field instead`:                                        func() { typed.JSON[inner]("t") },
 		`typed: typed_test.registered has personal fields, which only typed.JSON encrypts`: func() {
 			typed.Encoded("t", func(registered) ([]byte, error) { return nil, nil }, func([]byte) (r registered, err error) { return r, nil })
 		},

@@ -2,15 +2,15 @@ package typed
 
 import "github.com/goeventstore/eventstore"
 
-// Raw is an event of any type, with its data as they are stored.
+// Raw is an event of any type, with its data exactly as stored.
 type Raw struct {
-	Type string // of the event
-	JSON bool   // says that Data is JSON
+	Type string // the event type
+	JSON bool   // whether Data is JSON
 	Data []byte
 }
 
-// NewRawRegistry returns a registry for events of all types. It is for programs that pass events on and do not need
-// their values.
+// NewRawRegistry returns a registry that accepts events of every type without decoding them. It is meant for programs
+// that only forward events.
 func NewRawRegistry() *Registry[Raw] {
 	return &Registry[Raw]{
 		toRaw:   func(v Raw) Raw { return v },

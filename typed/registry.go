@@ -12,8 +12,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Registry knows the Go types of the events of a program and the names of their event types. E is an interface that all
-// of them implement, or any. A Registry does not change after NewRegistry, and is safe for concurrent use.
+// Registry maps Go types to event type names. E is an interface that all the types implement, or any. A Registry is
+// immutable and safe for concurrent use.
 type Registry[E any] struct {
 	byName map[string]*Type
 	byType map[reflect.Type]*Type
@@ -30,8 +30,8 @@ type Registry[E any] struct {
 	fromRaw func(e *eventstore.Event) E
 }
 
-// NewRegistry returns a registry with these types. It panics if a type does not implement E, or if a type or a name is
-// used twice, because these are mistakes in the program.
+// NewRegistry returns a registry of the given types. It panics if a type does not implement E, or if a type or a name
+// is registered twice.
 func NewRegistry[E any](types ...Type) *Registry[E] {
 	r := &Registry[E]{byName: make(map[string]*Type), byType: make(map[reflect.Type]*Type)}
 	wanted := reflect.TypeFor[E]()
@@ -42,7 +42,7 @@ func NewRegistry[E any](types ...Type) *Registry[E] {
 			if reflect.PointerTo(t.goType).AssignableTo(wanted) {
 				hint = ": register the type *" + t.goType.String()
 			}
-			panic(fmt.Sprintf("typed: the event type %q: %v does not implement %v%s", t.name, t.goType, wanted, hint))
+			panic(fmt.Sprintf("typed: event type %q: %v does not implement %v%s", t.name, t.goType, wanted, hint))
 		}
 		if other := r.byType[t.goType]; other != nil {
 			panic(fmt.Sprintf("typed: %v is registered twice, as %q and %q", t.goType, other.name, t.name))
@@ -58,35 +58,36 @@ func NewRegistry[E any](types ...Type) *Registry[E] {
 
 func (r *Registry[E]) addName(name string, t *Type) {
 	if name == "" {
-		panic(fmt.Sprintf("typed: %v is registered without the name of an event type", t.goType))
+		panic(fmt.Sprintf("typed: %v is registered with an empty event type name", t.goType))
 	}
 	if other := r.byName[name]; other != nil {
-		panic(fmt.Sprintf("typed: the event type %q is registered twice, for %v and %v", name, other.goType, t.goType))
+		panic(fmt.Sprintf("typed: event type %q is registered twice, for %v and %v", name, other.goType, t.goType))
 	}
 	r.byName[name] = t
 }
 
-// Names returns the names of all event types that the registry can decode, with their former names, in alphabetical order.
+// Names returns the sorted names of all event types that the registry can decode, including former names.
 func (r *Registry[E]) Names() []string { return slices.Sorted(maps.Keys(r.byName)) }
 
-// Personal returns a copy of the registry that encrypts personal data. A tag marks the fields with such data, and names
-// the field that says whose they are:
+// Personal returns a copy of the registry that encrypts personal data with keys from the given store. Tag each personal
+// field with the name of the field that identifies the person:
 //
 //	type Registered struct {
 //		Customer string
 //		Name     string `personal:"Customer"`
 //	}
 //
-// When the key of a person is erased, these fields are zero in all events, and Event.Erased is true. The types must be
-// registered with JSON.
+// Once a person's key is erased, the tagged fields are zero in all of that person's events, and [Event.Erased] is true.
+// Only types registered with [JSON] can have personal fields.
 func (r *Registry[E]) Personal(keys Keys) *Registry[E] {
 	changed := *r
 	changed.keys = keys
 	return &changed
 }
 
-// WithContext returns a registry for one call, which waits for the keys of personal data only until ctx ends. Give it to
-// Events and EventsOfPage, which have no context. If ctx comes from TrackKeys, it remembers the keys.
+// WithContext returns a registry that uses ctx when it looks up encryption keys. Pass the result to [Events] or
+// [EventsOfPage], which take no context of their own, and use it for one call only. If ctx comes from [TrackKeys], it
+// records the keys that are read.
 func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 	if r.keys == nil {
 		return r
@@ -96,13 +97,13 @@ func (r *Registry[E]) WithContext(ctx context.Context) *Registry[E] {
 	return &changed
 }
 
-// Encode returns new events for an append, each with a new id. If a value cannot be encoded, or if its type is not
-// registered, the append stores nothing, and returns an error that matches eventstore.ErrArgument. A *KeysError and ErrErased
-// do not match it.
+// Encode converts values to events for an append, and gives each a new ID. If a value cannot be encoded or its type is
+// not registered, the error is deferred: the append stores nothing and returns an error that matches
+// [eventstore.ErrArgument]. [*KeysError] and [ErrErased] are deferred in the same way, but do not match ErrArgument.
 func (r *Registry[E]) Encode(values ...E) NewEvents { return r.encodeAll(r.keyring(), values) }
 
-// EncodeContext is Encode with a context for the keys of personal data, for TrackKeys and for MetadataFromContext. Encode and
-// EncodeContext wait at most 10 s for each key.
+// EncodeContext is like [Registry.Encode], but uses ctx to look up encryption keys, and for [TrackKeys] and
+// [Registry.MetadataFromContext]. Both methods wait at most 10 seconds for each key.
 func (r *Registry[E]) EncodeContext(ctx context.Context, values ...E) NewEvents {
 	events := r.encodeAll(r.keyringFor(ctx), values)
 	if r.usesContext {
@@ -135,7 +136,7 @@ func (r *Registry[E]) encode(keys encrypter, v E) eventstore.EventData {
 	e.Type, e.JSON = t.name, t.isJSON
 	e.Data, err = t.dataOf(keys, v)
 	if err != nil {
-		return e.WithError(invalid(fmt.Errorf("encode the event %q: %w", t.name, err)))
+		return e.WithError(invalid(fmt.Errorf("encode event %q: %w", t.name, err)))
 	}
 	return e
 }
@@ -143,15 +144,15 @@ func (r *Registry[E]) encode(keys encrypter, v E) eventstore.EventData {
 func (r *Registry[E]) notRegistered(v any) error {
 	cure := "add it to the arguments of NewRegistry"
 	if t := reflect.TypeOf(v); t != nil && t.Kind() == reflect.Pointer && r.byType[t.Elem()] != nil {
-		cure = "pass the value and not a pointer to it"
+		cure = "pass the value instead of a pointer to it"
 	} else if t != nil && r.byType[reflect.PointerTo(t)] != nil {
 		cure = "pass a pointer to it"
 	}
 	return fmt.Errorf("%w: %T is not in the registry: %s", ErrUnknownType, v, cure)
 }
 
-// Decode returns the event with its Go value. Skip and Keep do not matter here. The error is a *DecodeError, or a
-// *KeysError if the key of personal data could not be read. Decode waits at most 10 s for each key.
+// Decode decodes a single event. It ignores [Registry.Skip] and [Registry.Keep]. The error is a [*DecodeError], or a
+// [*KeysError] if an encryption key could not be read. Decode waits at most 10 seconds for each key.
 func (r *Registry[E]) Decode(e eventstore.ResolvedEvent) (Event[E], error) {
 	return r.decode(r.keyring(), e)
 }

@@ -101,7 +101,7 @@ func TestOtherEncodings(t *testing.T) {
 
 	// An append of a value that cannot be encoded stores nothing.
 	_, err = c.Append(t.Context(), "s", eventstore.Any, r.Encode(note("fine"), note("")))
-	require.EqualError(t, err, `append "s": events[1]: encode the event "note": an empty note`)
+	require.EqualError(t, err, `append "s": events[1]: encode event "note": an empty note`)
 	_, err = c.Append(t.Context(), "s", eventstore.Any, r.Encode(7))
 	require.ErrorIs(t, err, typed.ErrUnknownType)
 	require.ErrorContains(t, err, "int is not in the registry: add it to the arguments of NewRegistry")
@@ -121,9 +121,9 @@ func TestEventsThatCannotBeDecoded(t *testing.T) {
 	})
 	require.NoError(t, err)
 	texts := []string{
-		`decode the event 1@s of type "unknown": unknown event type: add the type to the registry, or use its method Skip or Keep`,
-		`decode the event 2@s of type "money-withdrawn": unexpected end of JSON input`,
-		`decode the event 4@s of type "money-deposited": a deposit below 0`,
+		`decode event 1@s of type "unknown": unknown event type: add the type to the registry, or use Registry.Skip or Registry.Keep`,
+		`decode event 2@s of type "money-withdrawn": unexpected end of JSON input`,
+		`decode event 4@s of type "money-deposited": a deposit below 0`,
 	}
 
 	var values []accountEvent
@@ -172,22 +172,22 @@ func TestEventsThatCannotBeDecoded(t *testing.T) {
 
 func TestMistakesInARegistryPanic(t *testing.T) {
 	for want, register := range map[string]func(){
-		`typed: the event type "closed": typed_test.closed does not implement typed_test.accountEvent: register the type *typed_test.closed`: func() {
+		`typed: event type "closed": typed_test.closed does not implement typed_test.accountEvent: register the type *typed_test.closed`: func() {
 			typed.NewRegistry[accountEvent](typed.JSON[closed]("closed"))
 		},
-		`typed: the event type "text": string does not implement typed_test.accountEvent`: func() {
+		`typed: event type "text": string does not implement typed_test.accountEvent`: func() {
 			typed.NewRegistry[accountEvent](typed.JSON[string]("text"))
 		},
-		`typed: the event type "same" is registered twice, for typed_test.opened and typed_test.deposited`: func() {
+		`typed: event type "same" is registered twice, for typed_test.opened and typed_test.deposited`: func() {
 			typed.NewRegistry[accountEvent](typed.JSON[opened]("same"), typed.JSON[deposited]("other", typed.FormerName[deposited]("same")))
 		},
 		`typed: typed_test.opened is registered twice, as "one" and "two"`: func() {
 			typed.NewRegistry[accountEvent](typed.JSON[opened]("one"), typed.JSON[opened]("two"))
 		},
-		`typed: typed_test.opened is registered without the name of an event type`: func() {
+		`typed: typed_test.opened is registered with an empty event type name`: func() {
 			typed.NewRegistry[accountEvent](typed.JSON[opened](""))
 		},
-		`typed: the former name "b" is given twice for "a"`: func() {
+		`typed: former name "b" is given twice for "a"`: func() {
 			typed.JSON[opened]("a", typed.FormerName[opened]("b"), typed.FormerName[opened]("b"))
 		},
 	} {
@@ -320,7 +320,7 @@ func TestLinksToDeletedEventsAreSkipped(t *testing.T) {
 	gone, err := c.ReadEvent(t.Context(), "links", eventstore.At(1))
 	require.NoError(t, err)
 	_, err = accountEvents.Decode(gone)
-	require.ErrorContains(t, err, "the event that the link points to does not exist any more")
+	require.ErrorContains(t, err, "the link's target event no longer exists")
 }
 
 func TestMetadata(t *testing.T) {
@@ -343,7 +343,7 @@ func TestMetadata(t *testing.T) {
 	require.Empty(t, text(first, typed.KeyCorrelation))
 	var wrong []string
 	_, err := typed.Metadata(first, "user", &wrong)
-	require.ErrorContains(t, err, `decode the event 0@s of type "account-opened": "user" of the metadata: json: cannot unmarshal string`)
+	require.ErrorContains(t, err, `decode event 0@s of type "account-opened": metadata value "user": json: cannot unmarshal string`)
 
 	// The first event begins a chain. The second one has another key already.
 	second := write(accountEvents.Encode(deposited{1}).With("user", "ann").CausedBy(first))
@@ -360,9 +360,9 @@ func TestMetadata(t *testing.T) {
 		require.Equal(t, cause.Event.ID.String(), text(write(accountEvents.Encode(deposited{4}).CausedBy(cause)), typed.KeyCorrelation))
 	}
 	_, err = c.Append(t.Context(), "s", eventstore.Any, accountEvents.Encode(opened{}).With("f", func() {}))
-	require.ErrorContains(t, err, `encode "f" of the metadata as JSON`)
+	require.ErrorContains(t, err, `encode metadata value "f" as JSON`)
 	_, err = c.Append(t.Context(), "s", eventstore.Any, typed.NewEvents{{Type: "t", Metadata: []byte("[]")}}.With("k", 1))
-	require.ErrorContains(t, err, "the metadata are not a JSON object")
+	require.ErrorContains(t, err, "the metadata is not a JSON object")
 }
 
 // An event decodes almost as fast as with json.Unmarshal alone: go test -bench Decode ./typed

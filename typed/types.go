@@ -10,7 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/quickjson"
 )
 
-// Type is a Go type of events, with the name of its event type and its encoding. JSON, Proto and Encoded return one.
+// Type associates a Go type with an event type name and an encoding. Create one with [JSON], [Proto] or [Encoded], and
+// pass it to [NewRegistry].
 type Type struct {
 	name   string
 	goType reflect.Type
@@ -26,21 +27,22 @@ type Type struct {
 // decoder returns a value of the Go type.
 type decoder func(data []byte) (any, error)
 
-// JSON registers the type T, whose data are JSON.
+// JSON registers T under the given event type name, and encodes its values as JSON.
 //
-// An event whose content would not be read back, such as that of an unexported field, is refused. The tag json:"-" says
-// that a field need not be stored. Fields with the tag personal are encrypted; see Registry.Personal.
+// An event is rejected if encoding would lose data, such as the value of an unexported field. Tag a field with json:"-"
+// if it does not need to be stored. Fields tagged "personal" are encrypted; see [Registry.Personal].
 //
-// The name is stored with each event. It also is the version of the type. If a new version of the program cannot read
-// the old data, or needs another name, choose a new name and pass Formerly for the old one. New fields do not need
-// that: they are zero in old events.
+// The name is stored with each event and also serves as its version. If T changes so that it can no longer decode the
+// old data, choose a new name and pass [Formerly] for the old one. Adding a field needs no new name, because the field
+// is zero in old events.
 func JSON[T any](name string, former ...Former[T]) Type {
 	decode := quickjson.For[T]()
 	readBack := untyped(decode)
 	return newType(name, true, func(v T) ([]byte, error) { return jsonshape.Encode(v, readBack) }, decode, former)
 }
 
-// Proto registers a message of Protocol Buffers in its binary form. T is the pointer type, such as *pb.Deposited.
+// Proto registers a Protocol Buffers message, which is stored in the binary format. T is the pointer type, such as
+// *pb.Deposited.
 func Proto[T proto.Message](name string, former ...Former[T]) Type {
 	return newType(name, false, func(v T) ([]byte, error) { return proto.Marshal(v) }, decodeProto[T], former)
 }
@@ -50,21 +52,21 @@ func decodeProto[T proto.Message](data []byte) (v T, err error) {
 	return v, proto.Unmarshal(data, v)
 }
 
-// Encoded registers a type with an encoding of its own. Several goroutines may call decode at the same time. It may
-// keep data if the events are not read with the option eventstore.Borrowed.
+// Encoded registers a type with a custom encoding. The decode function must be safe for concurrent use. It may retain
+// data, unless the events are read with the [eventstore.Borrowed] option.
 func Encoded[T any](name string, encode func(T) ([]byte, error), decode func(data []byte) (T, error), former ...Former[T]) Type {
 	return newType(name, false, encode, decode, former)
 }
 
-// Former is a former name of an event type, and how its data become a T.
+// Former is an earlier name of an event type, together with the conversion of its data to a T.
 type Former[T any] struct {
 	name   string
 	decode func(data []byte) (T, error)
 	isJSON bool
 }
 
-// Formerly reads events that an earlier version of the program has stored under another name. convert gets their data,
-// which are JSON. If the data are the same, and only the name has changed, use FormerName.
+// Formerly returns an upcaster for JSON events that were stored under an earlier name. Their data is decoded into an
+// Old and passed to convert. If only the name has changed, use [FormerName].
 func Formerly[Old, T any](name string, convert func(old Old) (T, error)) Former[T] {
 	decode := quickjson.For[Old]()
 	return Former[T]{name: name, isJSON: true, decode: func(data []byte) (v T, err error) {
@@ -76,10 +78,10 @@ func Formerly[Old, T any](name string, convert func(old Old) (T, error)) Former[
 	}}
 }
 
-// FormerName reads events with a former name, whose data are like those of today.
+// FormerName declares an earlier name of an event type whose data format has not changed.
 func FormerName[T any](name string) Former[T] { return Former[T]{name: name} }
 
-// FormerlyEncoded is Formerly for data that are not JSON.
+// FormerlyEncoded is like [Formerly], but for data that is not JSON.
 func FormerlyEncoded[T any](name string, decode func(data []byte) (T, error)) Former[T] {
 	return Former[T]{name: name, decode: decode}
 }
@@ -101,7 +103,7 @@ func newType[T any](name string, isJSON bool, encode func(T) ([]byte, error), de
 			f.decode = decode
 		}
 		if t.former[f.name] != nil {
-			panic(fmt.Sprintf("typed: the former name %q is given twice for %q", f.name, name))
+			panic(fmt.Sprintf("typed: former name %q is given twice for %q", f.name, name))
 		}
 		t.former[f.name], t.formerJSON[f.name] = untyped(f.decode), f.isJSON
 	}

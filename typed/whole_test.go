@@ -135,7 +135,7 @@ func TestAnEventThatWouldLoseContentIsRefused(t *testing.T) {
 		err  error
 		want string
 	}{
-		{refusal(money{5}), `encode the event "e": the field F.cents` + lost + `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-"`},
+		{refusal(money{5}), `encode event "e": the field F.cents` + lost + `export it, give its struct the methods MarshalJSON and UnmarshalJSON, or tag it json:"-"`},
 		{refusal(map[string][]*money{"a": {{}, {5}}}), "F[][].cents" + lost},
 		{refusal(struct{ agreed *bool }{new(bool)}), "F.agreed" + lost},
 		{refusal[any]([]any{money{5}}), "F[].cents" + lost},
@@ -215,6 +215,6 @@ func TestMethodsOfPointersAreCalled(t *testing.T) {
 }
 
 func TestThePointerOrTheValueIsRegistered(t *testing.T) {
-	require.ErrorContains(t, registryOf[money]().Encode(&money{})[0].Err(), "pass the value and not a pointer to it")
+	require.ErrorContains(t, registryOf[money]().Encode(&money{})[0].Err(), "pass the value instead of a pointer to it")
 	require.ErrorContains(t, registryOf[*money]().Encode(money{})[0].Err(), "pass a pointer to it")
 }

@@ -1,23 +1,27 @@
-// Package sqlkeys stores the keys of personal data in a table of PostgreSQL or SQLite, for Registry.Personal of package
-// typed. It uses database/sql, and you choose the driver.
+// Package sqlkeys stores the encryption keys for [typed.Registry.Personal] in a PostgreSQL or SQLite table. It uses
+// database/sql with a driver of your choice.
 //
 //	keys, err := sqlkeys.New(ctx, db, sqlstore.Postgres, "person_keys")
 //	events := customerEvents.Personal(typed.CachedKeys(keys, time.Minute))
 //
-// An erased key is still in old backups, so delete these. Do not keep copies of the events in the same database,
-// because its backups would then have both the data and the keys.
+// Behind a connection pooler such as PgBouncer, use the settings that package [sqlstore] describes.
 //
-// Erase deletes a row. The database may overwrite it on the disk only later: PostgreSQL after a VACUUM, and SQLite when
-// it needs the space, or at once with PRAGMA secure_delete = ON. The write-ahead log of PostgreSQL and its archives can
-// have the key too.
+// # Erasure
 //
-// The table cannot tell an erased key from one that was never there. With a wrong table or database, all personal data look
-// erased.
+// Erase deletes a row, but the database may not overwrite it on disk until later. PostgreSQL does so after a VACUUM,
+// and the key can also remain in its write-ahead log and WAL archives. SQLite does so when it reuses the space, or
+// immediately with PRAGMA secure_delete = ON.
 //
-// PostgreSQL refuses a person with a zero byte, with invalid UTF-8, or with more than about 2,700 bytes. The error wraps
-// eventstore.ErrArgument.
+// Old backups still contain an erased key, so delete them too. Do not keep copies of the events in the same database,
+// because its backups would then hold both the data and the keys.
 //
-// Behind a pooler such as PgBouncer, use the settings that package sqlstore names.
+// # Limitations
+//
+// The table cannot distinguish an erased key from one that never existed, so with the wrong table or database all
+// personal data looks erased.
+//
+// PostgreSQL rejects a person ID that contains a NUL byte or invalid UTF-8, or is longer than about 2,700 bytes. The
+// error wraps [eventstore.ErrArgument].
 package sqlkeys
 
 import (
@@ -42,8 +46,8 @@ type keys struct {
 
 var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}$`)
 
-// New returns keys in a table. It creates the table if no schema of the search path has it. The name of the table has up
-// to 63 letters, digits and underscores, and does not begin with a digit.
+// New returns a key store that uses the given table, and creates the table unless a schema in the search path already
+// has it. The table name consists of up to 63 letters, digits and underscores, and must not begin with a digit.
 func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, table string) (typed.Keys, error) {
 	var bytes, first string
 	switch d {
@@ -71,7 +75,7 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, table string) (typ
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sqlkeys: create table %s; the dialect is %v, check whether the database is too: %w", table, d, err)
+		return nil, fmt.Errorf("sqlkeys: create table %s (check that the database matches the dialect %v): %w", table, d, err)
 	}
 	return k, nil
 }
@@ -123,7 +127,7 @@ func (k *keys) exec(ctx context.Context, statement, person string, more ...any) 
 func (k *keys) inTx(ctx context.Context, person string, f func(tx *sql.Tx) error) error {
 	err := k.db.Do(ctx, sqltx.IdleLimit, f)
 	if refuses(err, person) {
-		return fmt.Errorf("sqlkeys: %w: PostgreSQL refuses the id of the person: use a short text in UTF-8 without zero bytes: %w", eventstore.ErrArgument, err)
+		return fmt.Errorf("sqlkeys: %w: PostgreSQL rejected the person ID: use a short UTF-8 string without NUL bytes: %w", eventstore.ErrArgument, err)
 	}
 	return err
 }
