@@ -84,7 +84,7 @@ func TestAnEventThatCannotBeReadBackIsNotStored(t *testing.T) {
 				func([]byte) (b BidPlaced, err error) { return b, errors.New("no data") }))
 		})
 		_, err := s.StoreIfValid(t.Context(), "1", BidPlaced{1}, accept)
-		require.ErrorContains(t, err, "the new event cannot be read back, correct its encoding")
+		require.ErrorContains(t, err, "the new event cannot be decoded again (fix its encoding)")
 		requireBids(t, s, "1")
 	})
 }

@@ -147,7 +147,7 @@ func TestAFullQueue(t *testing.T) {
 		}
 		_, err := s.StoreIfValid(t.Context(), "1", BidPlaced{2}, accept)
 		require.ErrorIs(t, err, atomicstore.ErrQueueFull)
-		require.EqualError(t, err, `store in "lot-1": too many requests for the scope: 3 wait already: try again later, or raise Config.Queue`)
+		require.EqualError(t, err, `store in "lot-1": too many requests for the scope: 3 already waiting: retry later, or raise Config.Queue`)
 		require.True(t, eventstore.Retryable(err))
 		place(t, s, "2", 2) // another scope has its own queue
 		require.Equal(t, []error{nil, nil, nil, nil}, all.wait())

@@ -15,26 +15,30 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// Lister is a Storage that can list its streams. All storages of this repository can. For the result of On or
-// Memory, write storage.(eventsrc.Lister). On a server, the user needs the right to read $all.
+// Lister is a [Storage] that can list its streams. Every storage in this repository implements it, but the results of
+// [On] and [Memory] need a type assertion: storage.(eventsrc.Lister). On a server, listing requires permission to read
+// $all.
 type Lister interface {
 	Storage
-	// Streams returns the names of the streams that begin with prefix, each once.
+	// Streams yields the name of each stream that begins with prefix, once.
 	Streams(ctx context.Context, prefix string) iter.Seq2[string, error]
 }
 
-// CopyStreams copies the streams of a category from an old storage to a new one, while programs use Join with both. It
-// returns the name of each stream when the stream is copied, or with the error if it cannot be copied. Then it goes on with
-// the next one. An error with an empty name is the last: the streams cannot be listed, or a server has failed.
+// CopyStreams copies the streams of a category from an old storage to a new one, while your programs use both through
+// [Join]. It yields the name of each stream once that stream is copied, or with an error if it cannot be, and then
+// continues with the next. An error with an empty name ends the sequence, and means that the streams could not be
+// listed or that a server failed.
 //
-// It copies events and metadata as Join does. Before that it compares all events of a stream that both storages have.
+// Events and metadata are copied as described for Join. If a stream already has events in both storages, CopyStreams
+// first compares all of them.
 //
-// Between two storages of On it works like the command "eventstore copy", and returns the names at the end. It then also
-// copies streams that are truncated or deleted. Hidden events of the type $filler take the numbers of the missing events.
-// A stream whose events the new storage has already is not deleted or truncated there. The default access lists of a server
-// are not copied: set them first.
+// If both storages come from [On], CopyStreams works like the "eventstore copy" command and yields all names at the
+// end. In that case it also copies truncated and deleted streams, using hidden $filler events in place of the missing
+// ones. It does not delete or truncate a stream whose events the new storage already has. A server's default ACLs are
+// not copied, so set them first.
 //
-// Repeat it after an interruption: it copies only what is missing. Afterwards, the programs can use the new storage alone.
+// It is safe to run CopyStreams again after an interruption, because it copies only what is missing. When it has
+// finished, your programs can switch to the new storage alone.
 func CopyStreams(ctx context.Context, to Storage, from Lister, category string) iter.Seq2[string, error] {
 	j := joined{to, from}
 	return func(yield func(string, error) bool) {
@@ -108,7 +112,7 @@ func (j joined) checkAndCopy(ctx context.Context, stream string) error {
 	return j.copyMetadata(ctx, stream) // copy does not look at it if no event is missing
 }
 
-// Streams reads the log of the server to find the first event of each stream. The user needs the right to read $all.
+// Streams finds the streams by reading $all, which requires permission to do so.
 func (s clientStorage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return s.names(ctx, eventstore.StreamPrefix(prefix), "")
 }

@@ -17,7 +17,7 @@ import (
 func (j joined) copyMetadata(ctx context.Context, stream string) error {
 	old, err := metadataOf(ctx, j.from, stream)
 	if err != nil {
-		return fmt.Errorf("find the access list and the retention in the old storage: %w", err)
+		return fmt.Errorf("read the ACL and retention settings from the old storage: %w", err)
 	}
 	hasRules := old.ACL != nil || old.MaxAge > 0 || old.MaxCount > 0
 	if !hasRules && old.CacheControl == 0 && len(old.Custom) == 0 {
@@ -35,7 +35,7 @@ func (j joined) copyMetadata(ctx context.Context, stream string) error {
 		return joined{to.to, j.from}.copyMetadata(ctx, stream)
 	default:
 		if hasRules {
-			return fmt.Errorf("%w: the new storage (%T) cannot keep the access list, MaxAge or MaxCount of the stream: "+
+			return fmt.Errorf("%w: the new storage (%T) cannot keep the stream's ACL, MaxAge or MaxCount: "+
 				"remove them from its metadata, or move it to a server", errors.ErrUnsupported, to)
 		}
 	}

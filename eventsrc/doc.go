@@ -1,16 +1,17 @@
-// Package eventsrc computes values from the events of streams, and stores events that depend on these values.
+// Package eventsrc implements event-sourced aggregates. It builds state from the events of a stream, and appends new
+// events that depend on that state.
 //
-// A Stream value stands for the streams of a category, such as bank accounts: one EventStore stream for each account. The
-// account has a key. A View computes a value from its events, such as the balance. Other libraries call it an aggregate:
+// Each aggregate is identified by a key and has its own stream. A [Stream] represents all streams of one category, such
+// as bank accounts, and a [View] defines how to build state from their events:
 //
-//	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents) // the account 7 is in the stream account-7
+//	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents) // account 7 is stored in account-7
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
 //		Evolve: func(a Account, e typed.Event[AccountEvent]) Account { ... },
 //	})
 //
 //	account, err := accounts.Get(ctx, "7")
 //
-// View.Update decides with this value which events to store. No other event can come between the value and the new events:
+// [View.Update] passes the current state to your function, and appends the events that it returns:
 //
 //	account, err := accounts.Update(ctx, "7", func(a Account) ([]AccountEvent, error) {
 //		if a.Cents < cents {
@@ -19,25 +20,27 @@
 //		return []AccountEvent{Withdrawn{Cents: cents}}, nil
 //	})
 //
-// Any number of processes can do this at the same time, without locks. If the stream has newer events, Update calls the
-// function again with the new value.
+// Update uses optimistic concurrency instead of locks, so any number of processes can update the same aggregate. If
+// another writer appends first, Update calls the function again with the new state. Pass a [RequestID] to make the call
+// idempotent.
 //
-// Transact makes one such decision about several keys, such as a transfer between two accounts.
+// [Transact] makes one atomic decision about several aggregates, such as a transfer between two accounts. If you only
+// need to insert, update and delete values, [Values] saves you from defining events. Package eventsrctest tests
+// decisions without a server.
 //
-// Values is for streams that hold one value, which programs insert, update and delete.
+// # Reading state
 //
-// # Event numbers
+// [View.Get] returns the current [State]. [View.At], [View.AtTime] and [View.History] return past states, and
+// [View.Follow] waits for new ones. The events of a stream are numbered from 0, and a state's sequence is the number of
+// the last event that it includes, or -1 if there are none. A [Token] passes that information to another process, or to
+// [WaitFor], which waits until a read model has caught up.
 //
-// The events of a stream are numbered from 0. The sequence of a state is the number of the last event in it. Without
-// events, it is -1.
+// # Storage
 //
-// # Where the events are
+// [On] stores events on a server or cluster, over TCP or gRPC, and [Memory] keeps them in the process. Subpackages
+// provide other backends: boltstorage for a bbolt file, sqlstorage for PostgreSQL and SQLite, dynamostorage for Amazon
+// DynamoDB, and redissnapshots for snapshots in Redis. Implement [Storage] to add your own.
 //
-// On stores events in a server or cluster, over TCP or gRPC. Memory keeps them in the process. Packages below this one
-// have other storages: boltstorage for a file of bbolt, sqlstorage for PostgreSQL and SQLite, and dynamostorage for Amazon
-// DynamoDB. Package redissnapshots stores snapshots in Redis. A type of your own that implements Storage can store events
-// elsewhere.
-//
-// Packages subscription, listener, persistent and feed read from an EventStore server. They never see the events of another
-// storage. View.Follow works with each storage, for one key.
+// Packages subscription, listener, persistent and feed read from a server, so they never see events in any other
+// storage. [View.Follow] works with every storage, but follows only one key.
 package eventsrc

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// OtherViews names views that use the same events, but were not made from this Stream value, such as those of other
-// programs. View.Epoch deletes events only if these views have epochs too.
+// OtherViews lists views that read the same events but were not created from this [Stream] value, such as views in
+// other programs. [View.Epoch] deletes events only if these views have epochs too.
 func OtherViews(names ...string) StreamOption {
 	return func(o *streamOptions) { o.otherViews = append(o.otherViews, names...) }
 }
@@ -23,25 +23,25 @@ type viewOfStream interface {
 	epochs(ctx context.Context, key string) iter.Seq2[Snapshot, error]
 }
 
-// Epoch deletes old events that no view needs any more. First it stores the current values of a stream as an epoch, which
-// later snapshots do not replace. Then it deletes the events before the oldest epoch among those of all views. It returns
-// the number of the first event that the views still need. If a view has no epoch, Epoch deletes nothing and returns 0.
-// Views without Snapshots never have one.
+// Epoch deletes old events that no view needs anymore. It first saves the stream's current state as an epoch, a
+// permanent snapshot that later snapshots do not replace. It then finds the latest epoch of each view, and deletes the
+// events before the oldest of these. The result is the number of the first event that is still needed. If any view has
+// no epoch, which is always true of a view without Snapshots, Epoch deletes nothing and returns 0.
 //
-// Epoch knows only the views that NewView has made from the same Stream value, and those of the option OtherViews. It
-// deletes the events that other views need. So make one Stream value for each category of a program, and make all views
-// when the program starts.
+// Epoch only knows the views that were created from the same [Stream] value and those listed in [OtherViews], and will
+// delete events that any other view still needs. So create one Stream value per category, and create all views at
+// startup.
 //
-// After Epoch, View.At, View.AtTime and View.History return ErrTruncated for deleted events. If you change Version or the
-// type of the value later, set ViewConfig.ConvertEpoch. Otherwise the view returns ErrTruncated too. Call Epoch only when
-// all processes run the new version of the program. Epoch returns an error if the value was computed from personal data,
-// or if JSON does not give it back exactly.
+// Afterward, [View.At], [View.AtTime] and [View.History] return [ErrTruncated] for the deleted events. If you later
+// change Version or the state type, you must set [ViewConfig.ConvertEpoch], or every read returns ErrTruncated. During
+// a deployment, wait until all processes run the new version before you call Epoch. It returns an error if the state
+// was built from personal data or does not survive a JSON round trip unchanged.
 //
-// Update and Save no longer recognize a RequestID whose events were deleted, so call Epoch only when no request for the key can
-// still be repeated.
+// Update and Save no longer recognize a [RequestID] whose events were deleted, so call Epoch only when no request for
+// the key can still be retried.
 func (v *View[E, A]) Epoch(ctx context.Context, streamKey string) (first int64, err error) {
 	fail := func(err error) (int64, error) {
-		return 0, fmt.Errorf("store an epoch of the view %q of %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
+		return 0, fmt.Errorf("store an epoch of view %q for %.200q: %w", v.cfg.Name, v.stream.name(streamKey), err)
 	}
 	if err := checkKey(streamKey); err != nil {
 		return fail(err)

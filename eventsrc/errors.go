@@ -8,18 +8,18 @@ import (
 )
 
 var (
-	// ErrTooManyConflicts says that each attempt to store events has found newer events in the stream. Nothing was stored. It
-	// also matches eventstore.ErrWrongExpectedVersion. See WithBackoff.
+	// ErrTooManyConflicts means that the retry limit was reached, because every attempt to append found newer events in
+	// the stream. Nothing was stored. The error also matches [eventstore.ErrWrongExpectedVersion]. See [WithBackoff].
 	ErrTooManyConflicts = engine.ErrTooManyConflicts
-	// ErrTruncated says that a view needs events that were deleted. See View.Epoch and ViewConfig.AllowTruncated.
+	// ErrTruncated means that a view needs events that were deleted. See [View.Epoch] and [ViewConfig.AllowTruncated].
 	ErrTruncated = engine.ErrTruncated
 )
 
-// RejectedError says that a condition of Stream.Save or Values.Save was not met. Nothing was stored.
+// RejectedError reports that a condition of [Stream.Save] or [Values.Save] was not met. Nothing was stored.
 type RejectedError struct {
 	Stream   string
 	Sequence int64   // the number of the last event in the stream, or -1
-	Reasons  []error // one for each condition that was not met: a *SequenceError, or the error of your function
+	Reasons  []error // one for each failed condition: a *SequenceError, or your function's error
 }
 
 // Error returns the stream and all reasons.
@@ -34,21 +34,21 @@ func (e *RejectedError) Error() string {
 // Unwrap returns the reasons, for errors.Is and errors.As.
 func (e *RejectedError) Unwrap() []error { return e.Reasons }
 
-// SequenceError says that the last event of a stream has another number than expected.
+// SequenceError reports that the last event of a stream does not have the expected number.
 type SequenceError struct {
-	Expected, Actual int64 // -1 is a stream without events
-	// New is how many events Actual includes that the same Save would have stored before.
+	Expected, Actual int64 // -1 means a stream without events
+	// New is the number of unstored events from earlier operations of the same Save that Actual includes.
 	New int
-	// AtLeast says that a higher number than Expected is fine too.
+	// AtLeast reports that a number higher than Expected would also have been accepted.
 	AtLeast bool
 }
 
 // Error returns both numbers.
 func (e *SequenceError) Error() string {
-	expected := fmt.Sprintf("expected the last event %d", e.Expected)
+	expected := fmt.Sprintf("expected the last event to be %d", e.Expected)
 	switch {
 	case e.AtLeast:
-		expected = fmt.Sprintf("expected at least the event %d", e.Expected)
+		expected = fmt.Sprintf("expected the last event to be at least %d", e.Expected)
 	case e.Expected < 0:
 		expected = "expected a stream without events"
 	}

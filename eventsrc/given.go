@@ -7,9 +7,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Given is for tests, see package eventsrctest. It returns the events that UpdateState would store if the key had only some
-// past events. It does not use the storage of the view: the past events and the new ones are encoded, stored in memory, and
-// decoded.
+// Given supports package eventsrctest. It returns the events that [View.UpdateState] would store if past were the only
+// events of the key. Both the past and the new events are encoded, stored in memory and decoded again, so the view's
+// own storage is not used.
 func (v *View[E, A]) Given(ctx context.Context, key string, past []E, decide func(State[A]) ([]E, error)) ([]E, error) {
 	stream := NewStream(Memory(), v.stream.category, v.stream.events)
 	cfg := v.cfg

@@ -10,20 +10,21 @@ import (
 	"github.com/goeventstore/eventstore/internal/move/transfer"
 )
 
-// Join returns a storage for moving streams from an old storage to a new one while programs run. Reads return the events of
-// both. New events are stored only in the new storage. Before Join stores the first new event of a stream, it copies the
-// old events of this stream to the new storage, with their ids and numbers. The old storage does not change.
+// Join returns a storage that moves streams from an old storage to a new one while your programs keep running. Reads
+// return the events of both, and new events go only to the new storage. Before it stores the first new event of a
+// stream, it copies that stream's old events with their IDs and numbers. Copied events are timestamped with the time of
+// the copy, and the old storage is never modified.
 //
-// Stop the programs that write to the old storage alone before you start the first one with Join. Otherwise an event can get
-// the same number as another one in the new storage. Each read and each write compares the last event that both storages
-// have, and returns an error if it differs. A copied event has the time at which it was copied.
+// Stop all programs that write only to the old storage before you start the first one that uses Join, or two different
+// events could get the same number. To detect this, every read and write compares the last event that both storages
+// have, and fails if it differs.
 //
-// Between two storages of On, the metadata of a stream is copied before its events, so it keeps its access list and its
-// retention. Values that the new stream has already stay. Other storages have no metadata. Join does not move a stream with
-// an access list, MaxAge or MaxCount to them: the error matches errors.ErrUnsupported.
+// If both storages come from [On], a stream's metadata is copied before its events, so that it keeps its ACL and
+// retention settings. Values that the new stream already has are kept. Because other storages have no metadata, moving
+// a stream with an ACL, MaxAge or MaxCount to one of them fails with an error that matches [errors.ErrUnsupported].
 //
-// Join cannot write to a stream whose first events were deleted in the old storage: that gives ErrTruncated. Between two
-// servers, it can after CopyStreams has copied the stream.
+// Writing to a stream that was truncated in the old storage fails with [ErrTruncated]. Between two servers, it succeeds
+// once [CopyStreams] has copied the stream.
 func Join(to, from Storage) Storage {
 	if to == nil || from == nil {
 		panic("eventsrc: Join needs two storages, got nil")
@@ -102,7 +103,7 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 	case to != nil && from != nil:
 		return checkSame(to, from)
 	case older.Last > newer.Last:
-		return fmt.Errorf("%w: the old storage has further events of %q, but the event %d before them cannot be compared", ErrTruncated, stream, number)
+		return fmt.Errorf("%w: the old storage has more events in %q, but event %d, which precedes them, cannot be compared", ErrTruncated, stream, number)
 	}
 	return nil // the stream was moved, and truncated afterwards
 }
@@ -110,7 +111,7 @@ func (j joined) checkLast(ctx context.Context, stream string, newer, older event
 // checkSame compares two events with the same number.
 func checkSame(to, from *eventstore.Event) error {
 	if to.ID != from.ID {
-		return fmt.Errorf("the event %d of %q differs in both storages: a program still writes to the old one only: stop it", from.Number, from.Stream)
+		return fmt.Errorf("event %d of %q differs between the two storages: stop the program that still writes only to the old one", from.Number, from.Stream)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func TestJoinFindsAProgramThatWritesToTheOldStorage(t *testing.T) {
 	deposit(t, after, 1)
 	deposit(t, before, 1)
 	_, err := after.Update(t.Context(), "7", store(Deposited{1}))
-	require.ErrorContains(t, err, "a program still writes to the old one only")
+	require.ErrorContains(t, err, "stop the program that still writes only to the old one")
 }
 
 // copyAccounts copies the category account, and returns all errors.
@@ -71,12 +71,12 @@ func TestStreamsWithOtherEventsAreNotJoined(t *testing.T) {
 		joined := eventsrc.Join(next, old)
 		for from := range int64(6) {
 			_, err := joined.ReadPage(t.Context(), "account-7", from, 1)
-			require.ErrorContains(t, err, "differs in both storages")
+			require.ErrorContains(t, err, "differs between the two storages")
 		}
 		_, err := joined.Append(t.Context(), "account-7", eventstore.Any, newEvents(1))
-		require.ErrorContains(t, err, "differs in both storages")
-		require.ErrorContains(t, joined.TruncateBefore(t.Context(), "account-7", 1), "differs in both storages")
-		require.ErrorContains(t, copyAccounts(t, next, old), "differs in both storages")
+		require.ErrorContains(t, err, "differs between the two storages")
+		require.ErrorContains(t, joined.TruncateBefore(t.Context(), "account-7", 1), "differs between the two storages")
+		require.ErrorContains(t, copyAccounts(t, next, old), "differs between the two storages")
 		require.Len(t, readPages(t, next, 0, 10), 3)
 	}
 }
@@ -85,7 +85,7 @@ func TestCopyStreamsComparesAllEvents(t *testing.T) {
 	events := newEvents(3)
 	old := storageWith(t, events)
 	events[1] = newEvents(1)[0]
-	require.ErrorContains(t, copyAccounts(t, storageWith(t, events), old), `the event 1 of "account-7" differs`)
+	require.ErrorContains(t, copyAccounts(t, storageWith(t, events), old), `event 1 of "account-7" differs`)
 }
 
 func TestJoinDoesNotContinueAfterAnEventThatItCannotCompare(t *testing.T) {
@@ -100,7 +100,7 @@ func TestFollowOfJoinDoesNotContinueWithOtherEvents(t *testing.T) {
 	next := eventsrc.Memory()
 	for e, err := range eventsrc.Join(next, storageWith(t, newEvents(1))).Follow(t.Context(), "account-7", 0) {
 		if err != nil {
-			require.ErrorContains(t, err, "differs in both storages")
+			require.ErrorContains(t, err, "differs between the two storages")
 			return
 		}
 		require.Zero(t, e.Event.Number)

@@ -8,22 +8,24 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Reader returns the states of keys. *View is a Reader, and Map returns one.
+// Reader is the read-only part of a view. It is implemented by [*View] and by the result of [Map].
 type Reader[A any] interface {
-	// Get returns the state of a key after the last event of its stream. The options accept older states.
+	// Get returns the current state of a key. With options, it can return an older state.
 	Get(ctx context.Context, key string, opts ...GetOption) (State[A], error)
-	// At returns the state of a key after the event with a number. If the stream has fewer events, it returns the last state.
+	// At returns the state of a key after the event with the given number, or the latest state if the stream is
+	// shorter.
 	At(ctx context.Context, key string, sequence int64) (State[A], error)
-	// AtTime returns the state of a key after the last event that was stored at t or before it.
+	// AtTime returns the state of a key after the last event that was stored at or before t.
 	AtTime(ctx context.Context, key string, t time.Time) (State[A], error)
-	// History returns the state of a key after each event from a checkpoint on.
+	// History yields the state of a key after each event, starting at from.
 	History(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error]
-	// Follow returns the same states as History, and then waits for new events. When ctx ends, the last pair has its error.
+	// Follow yields the same states as History and then waits for new events. When ctx is done, it yields the context's
+	// error.
 	Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error]
 }
 
-// Map returns a reader whose values are computed from those of another one, such as a view that shows only a part of them.
-// It panics if one of them is nil.
+// Map returns a reader that applies change to every value that r returns, for example to hide some fields. It panics if
+// either argument is nil.
 func Map[A, B any](r Reader[A], change func(A) B) Reader[B] {
 	if r == nil || change == nil {
 		panic("eventsrc: Map needs a reader and a function, got nil")

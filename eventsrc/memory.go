@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Memory returns a storage in the memory of the process, for tests and examples.
+// Memory returns an in-memory storage, for tests and examples.
 func Memory() Storage { return &memory{streams: make(map[string]*memoryStream)} }
 
 type memory struct {

@@ -10,27 +10,27 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/jsonshape"
 )
 
-// ValueOperation decides what Values.Save stores for the current value of a key. Put, Delete and Modify return one, and
-// its methods add conditions:
+// ValueOperation decides what [Values.Save] stores, given the current value of a key. Create one with [Put], [Delete]
+// or [Modify], and use its methods to add conditions:
 //
 //	users.Save(ctx, "7", eventsrc.Put(user).IfAbsent())
 //	users.Save(ctx, "7", eventsrc.Delete[User]().If(isInactive))
 //
-// The last condition is checked first: Put(a).If(x).IfExists() first checks whether there is a value, and then x.
+// Conditions are checked from last to first, so Put(a).If(x).IfExists() checks that a value exists before it calls x.
 type ValueOperation[V any] func(now State[V]) Decision[V]
 
-// Decision is the result of a ValueOperation.
+// Decision is the result of a [ValueOperation].
 type Decision[V any] struct {
 	Kind   ChangeKind
-	Value  V     // if it is inserted or updated
-	Reason error // if it is rejected
+	Value  V     // the new value, if Kind is Inserted or Updated
+	Reason error // set if Kind is Rejected
 }
 
 func unchanged[V any]() Decision[V] { return Decision[V]{Kind: Unchanged} }
 
 func rejected[V any](reason error) Decision[V] { return Decision[V]{Kind: Rejected, Reason: reason} }
 
-// Put stores a value. It replaces an old one.
+// Put returns an operation that stores value, replacing any existing one.
 func Put[V any](value V) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if now.Status == StatusValue {
@@ -40,8 +40,9 @@ func Put[V any](value V) ValueOperation[V] {
 	}
 }
 
-// Modify calls a function with the current value, and stores its result. Without a value, it changes nothing. If the
-// function returns an error, nothing is stored, and the error is the reason. The function must not change its argument.
+// Modify returns an operation that passes the current value to change and stores the result. It does nothing if the key
+// has no value. If change returns an error, the operation is rejected with that reason. The function must not modify
+// its argument.
 func Modify[V any](change func(V) (V, error)) ValueOperation[V] {
 	return ValueOperation[V](func(now State[V]) Decision[V] {
 		value, err := change(now.Value)
@@ -52,12 +53,12 @@ func Modify[V any](change func(V) (V, error)) ValueOperation[V] {
 	}).IfExists()
 }
 
-// Delete deletes the value. Without a value, it changes nothing.
+// Delete returns an operation that deletes the value. It does nothing if the key has no value.
 func Delete[V any]() ValueOperation[V] {
 	return ValueOperation[V](func(State[V]) Decision[V] { return Decision[V]{Kind: Deleted} }).IfExists()
 }
 
-// IfExists runs the operation only if there is a value. Otherwise the change is Unchanged, without an error.
+// IfExists runs the operation only if the key has a value. Otherwise the result is [Unchanged], which is not an error.
 func (o ValueOperation[V]) IfExists() ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if now.Status != StatusValue {
@@ -67,7 +68,7 @@ func (o ValueOperation[V]) IfExists() ValueOperation[V] {
 	}
 }
 
-// IfAbsent runs the operation only if there is no value. Otherwise the change is Unchanged, without an error.
+// IfAbsent runs the operation only if the key has no value. Otherwise the result is [Unchanged], which is not an error.
 func (o ValueOperation[V]) IfAbsent() ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if now.Status == StatusValue {
@@ -77,13 +78,14 @@ func (o ValueOperation[V]) IfAbsent() ValueOperation[V] {
 	}
 }
 
-// If runs the operation only if a function returns nil for the current value. Otherwise the change is Rejected, with the
-// error of the function as the reason. Without a value, the change is Unchanged.
+// If runs the operation only if condition returns nil for the current value. Otherwise the result is [Rejected], with
+// the condition's error as the reason. If the key has no value, the result is [Unchanged].
 func (o ValueOperation[V]) If(condition func(V) error) ValueOperation[V] {
 	return o.IfState(func(now State[V]) error { return condition(now.Value) }).IfExists()
 }
 
-// IfState is If with a function that gets the whole state. It is also called without a value.
+// IfState is like [ValueOperation.If], but condition receives the whole state, and is called even if the key has no
+// value.
 func (o ValueOperation[V]) IfState(condition func(State[V]) error) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if reason := condition(now); reason != nil {
@@ -93,11 +95,12 @@ func (o ValueOperation[V]) IfState(condition func(State[V]) error) ValueOperatio
 	}
 }
 
-// ErrNotEqual is the reason when the condition IfEqual is not met.
+// ErrNotEqual is the reason for a rejection by [ValueOperation.IfEqual].
 var ErrNotEqual = errors.New("the value differs from the expected one")
 
-// IfEqual runs the operation only if the current value is the expected one. It compares their JSON. Otherwise the change is
-// Rejected, and the reason is ErrNotEqual. If Save would refuse to store the expected value, the reason says why.
+// IfEqual runs the operation only if the current value has the same JSON encoding as expected. Otherwise the result is
+// [Rejected], with [ErrNotEqual] as the reason. If expected itself could not be stored, the reason is that encoding
+// error.
 func (o ValueOperation[V]) IfEqual(expected V) ValueOperation[V] {
 	return o.IfState(func(now State[V]) error {
 		want, err := jsonshape.Encode(jsonshape.Bare[V]{Value: expected}, func(data []byte) (any, error) {
@@ -115,7 +118,7 @@ func (o ValueOperation[V]) IfEqual(expected V) ValueOperation[V] {
 	})
 }
 
-// OrElse runs another operation if this one is rejected or changes nothing. The reason of this one is not returned.
+// OrElse runs other if o is rejected or changes nothing. The reason for o's rejection is discarded.
 func (o ValueOperation[V]) OrElse(other ValueOperation[V]) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		if d := o(now); d.Kind != Rejected && d.Kind != Unchanged {
@@ -125,7 +128,7 @@ func (o ValueOperation[V]) OrElse(other ValueOperation[V]) ValueOperation[V] {
 	}
 }
 
-// Convert makes an operation for values of the type V from one for values of the type W.
+// Convert adapts an operation on values of type W so that it works on values of type V.
 func Convert[V, W any](o ValueOperation[W], from func(V) W, to func(W) V) ValueOperation[V] {
 	return func(now State[V]) Decision[V] {
 		d := o(mapped[V, W]{change: from}.state(now))

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Poll follows a stream of a storage that cannot tell when there are new events. It reads all events from a number on,
-// and then looks for new ones at each interval. It is for implementations of Storage.Follow.
+// Poll implements the Follow method of a [Storage] that has no change notifications. It yields all events starting at
+// number from, and then checks for new ones at the given interval.
 func Poll(ctx context.Context, storage Storage, stream string, from int64, interval time.Duration) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {

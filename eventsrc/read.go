@@ -16,7 +16,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// GetOption is an option of View.Get. Without one, Get returns the state after the last event.
+// GetOption is an option for [View.Get]. Without options, Get returns the state after the last event.
 type GetOption func(*getOptions)
 
 type getOptions struct {
@@ -27,15 +27,15 @@ type getOptions struct {
 	earliest bool
 }
 
-// AtLeast accepts an older state if it includes the event with the number sequence. It is for reading your own writes: if
-// the process has such a state in memory, Get makes no request. If the stream has no such event, Get returns the last state
-// and a *SequenceError.
+// AtLeast lets Get return an older state, as long as it includes the event with the given number. Use it to read your
+// own writes: if such a state is cached, Get makes no request. If the stream has no such event, Get returns the latest
+// state and a [*SequenceError].
 func AtLeast(sequence int64) GetOption {
 	return func(o *getOptions) { o.atLeast = max(o.atLeast, sequence) }
 }
 
-// Seen is AtLeast with the token of a state. A token of another stream has no effect. To find out whether there is a newer
-// state, use Get without this option.
+// Seen is like [AtLeast], but takes a token. A token for another stream has no effect. Because the result may be stale,
+// do not use this option to find out whether there is a newer state.
 func Seen(t Token) GetOption {
 	return func(o *getOptions) {
 		if t.Stream == o.stream {
@@ -44,23 +44,24 @@ func Seen(t Token) GetOption {
 	}
 }
 
-// Stored returns the last stored snapshot, and reads no events. Without a snapshot that the view can use, the status is
-// StatusNone.
+// Stored makes Get return the latest snapshot without reading any events. If there is no snapshot that the view can
+// use, the status is [StatusNone].
 func Stored() GetOption {
 	return func(o *getOptions) { o.stored, o.before = true, math.MaxInt64 }
 }
 
-// StoredBefore returns the last stored snapshot whose sequence is less than sequence.
+// StoredBefore is like [Stored], but selects the latest snapshot whose sequence is less than the given one.
 func StoredBefore(sequence int64) GetOption {
 	return func(o *getOptions) { o.stored, o.before = true, max(sequence, 0) }
 }
 
-// StoredEarliest returns the earliest snapshot that is still stored.
+// StoredEarliest is like [Stored], but selects the oldest snapshot that still exists.
 func StoredEarliest() GetOption {
 	return func(o *getOptions) { o.stored, o.before, o.earliest = true, math.MaxInt64, true }
 }
 
-// Get returns the state of a key after the last event of its stream. The options accept older states.
+// Get returns the current state of a key, which includes the last event of its stream. With options, it can return an
+// older state.
 func (v *View[E, A]) Get(ctx context.Context, key string, opts ...GetOption) (State[A], error) {
 	o := getOptions{stream: v.stream.name(v.streamKey(key)), atLeast: -1}
 	for _, set := range opts {
@@ -83,7 +84,7 @@ func (v *View[E, A]) Get(ctx context.Context, key string, opts ...GetOption) (St
 }
 
 func (v *View[E, A]) failed(what, key string, err error) error {
-	return fmt.Errorf("%s the view %q of %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
+	return fmt.Errorf("%s view %q for %.200q: %w", what, v.cfg.Name, v.stream.name(v.streamKey(key)), err)
 }
 
 func (v *View[E, A]) get(ctx context.Context, key string, o getOptions) (*entry[A], error) {
@@ -126,7 +127,7 @@ func (v *View[E, A]) getStored(ctx context.Context, key string, o getOptions) (*
 	return found, nil
 }
 
-// At returns the state of a key after the event with a number. If the stream has fewer events, it returns the last state.
+// At returns the state of a key after the event with the given number, or the latest state if the stream is shorter.
 func (v *View[E, A]) At(ctx context.Context, key string, sequence int64) (State[A], error) {
 	stream := v.streamKey(key)
 	err := checkKey(stream)
@@ -154,9 +155,9 @@ func (v *View[E, A]) from(ctx context.Context, key string, s span[E, A]) (*entry
 	return v.load(ctx, key, s)
 }
 
-// AtTime returns the state of a key after the last event that was stored at a time or before it. It finds this event with a
-// few requests, and then computes the state like At. If the clock of the server was set back, several events fit, and
-// AtTime uses one of them.
+// AtTime returns the state of a key after the last event that was stored at or before t. It finds that event with a
+// binary search, which takes a few requests, and then builds the state like [View.At]. If the server's clock was set
+// back so that several events qualify, AtTime picks one of them.
 func (v *View[E, A]) AtTime(ctx context.Context, key string, t time.Time) (State[A], error) {
 	sequence := int64(-1)
 	err := checkKey(v.streamKey(key))
@@ -200,8 +201,8 @@ func (s *Stream[E]) lastAt(ctx context.Context, key string, t time.Time) (int64,
 	}
 }
 
-// History returns the state of a key after each event from a checkpoint on: eventstore.Start, At or After. With
-// ViewConfig.Keys, these are only the events that change the value of the key.
+// History yields the state of a key after each event, starting at from, which must be [eventstore.Start] or come from
+// [eventstore.At] or [eventstore.After]. With [ViewConfig.Keys], it covers only the events that affect the key.
 func (v *View[E, A]) History(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error] {
 	stream := v.streamKey(key)
 	first, err := firstNumber(stream, from)
@@ -258,7 +259,8 @@ func (v *View[E, A]) before(ctx context.Context, stream string, first int64) (*e
 	return en, first, err
 }
 
-// Follow returns the same states as History, and then waits for new events. When ctx ends, the last pair has its error.
+// Follow yields the same states as [View.History] and then waits for new events. When ctx is done, it yields the
+// context's error.
 func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error] {
 	stream := v.streamKey(key)
 	first, err := firstNumber(stream, from)

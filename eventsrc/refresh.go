@@ -12,13 +12,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/engine"
 )
 
-// Refresh computes the state of a key from all events again, and replaces all its snapshots and epochs. If the value cannot
-// be stored, it removes them. Use it if snapshots were stored with a faulty Evolve, and you do not want to raise
-// ViewConfig.Version. Restart the other processes first, because they may have the faulty value in memory. Do not call Epoch
-// for the key at the same time.
+// Refresh rebuilds the state of a key from all its events and replaces its snapshots and epochs, or removes them if the
+// new state cannot be stored. Use it when a faulty Evolve has produced bad snapshots and you do not want to increase
+// [ViewConfig.Version]. Restart other processes first, because they may have the faulty state cached, and do not call
+// [View.Epoch] for the same key concurrently.
 //
-// If events were deleted, Refresh returns ErrTruncated, unless the stream is empty and AllowTruncated is set. It still removes
-// the snapshots and epochs of a deleted stream, and the snapshots of earlier releases that can have personal data.
+// If events were deleted, Refresh returns [ErrTruncated], unless the stream is empty and AllowTruncated is set. Even
+// then, it removes the snapshots and epochs of a deleted stream, and any snapshots from earlier releases that may
+// contain personal data.
 func (v *View[E, A]) Refresh(ctx context.Context, key string) (State[A], error) {
 	stream := v.streamKey(key)
 	err := checkKey(stream)
@@ -155,7 +156,7 @@ func (v *View[E, A]) removeOld(ctx context.Context, key string, always bool) err
 			err = v.remove(ctx, name, nil)
 		}
 		if err != nil {
-			return fmt.Errorf("remove the snapshots of %.200q that may have personal data: %w", name, err)
+			return fmt.Errorf("remove the snapshots of %.200q that may contain personal data: %w", name, err)
 		}
 	}
 	return nil

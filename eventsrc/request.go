@@ -9,16 +9,17 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// RequestID makes it safe to repeat a call of Update or Save, also after a restart and in another process. If a call with
-// the same id has stored events in the stream before, it returns the result of that time with Repeated set, and does not call
-// your functions. A call that has stored nothing is decided again. For Stream.Save, give it to Operation.With of any of the
-// operations.
+// RequestID makes an Update or Save idempotent, so that it is safe to repeat, even after a restart or from another
+// process. If a call with the same ID has already stored events in the stream, the repeat returns the original result
+// with Repeated set, and does not call your functions. A call that stored nothing is evaluated again. With
+// [Stream.Save], pass the option to [Operation.With] on any one of the operations.
 //
-// The id is recognized if at most 1,000 events were stored in the stream since then, and its events were not deleted. It is
-// stored in their metadata, with the key eventsrcRequest. It must be UTF-8 and have 1 to 256 bytes. If the id is
-// recognized, but events that its result needs were deleted, the call fails, and eventstore.MaybeApplied is true.
+// The ID must be 1 to 256 bytes of UTF-8, and is stored in the events' metadata under the key eventsrcRequest. It is
+// recognized for the next 1,000 events of the stream, unless its own events are deleted. If it is recognized but the
+// result cannot be rebuilt because earlier events were deleted, the call fails with an error for which
+// [eventstore.MaybeApplied] is true.
 //
-// Transact takes a RequestID too, but stores it in its own way. It does not know the ids of Update and Save.
+// [Transact] also accepts a RequestID, but stores it separately, so it does not recognize the IDs of Update and Save.
 func RequestID(id string) WriteOption { return requestID(id).option }
 
 // requestKey is the key of the RequestID in the metadata.
@@ -34,7 +35,7 @@ func (id requestID) option(events typed.NewEvents) typed.NewEvents {
 	}
 	events = slices.Clone(events)
 	for i := range events {
-		events[i] = events[i].WithError(fmt.Errorf("%w: another option calls RequestID(%q): pass it to Update or With itself", eventstore.ErrArgument, id))
+		events[i] = events[i].WithError(fmt.Errorf("%w: RequestID(%q) is wrapped in another option: pass it directly to Update or With", eventstore.ErrArgument, id))
 	}
 	return events
 }

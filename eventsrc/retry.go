@@ -10,9 +10,9 @@ import (
 	"github.com/cenkalti/backoff/v4"
 )
 
-// FullJitter returns random pauses for WithBackoff. The pause n is between 0 and base·n^factor, and n begins with 1.
-// After limit pauses, the call fails. FullJitter panics if limit or base is not positive, or if factor is less than
-// 1.
+// FullJitter returns a randomized backoff policy for [WithBackoff] that allows limit retries. The delay before retry n,
+// counting from 1, is between 0 and base·n^factor. FullJitter panics if limit or base is not positive, or if factor is
+// less than 1.
 func FullJitter(limit int, base time.Duration, factor float64) func() backoff.BackOff {
 	if limit <= 0 || base <= 0 || !(factor >= 1) {
 		panic(fmt.Sprintf("eventsrc: FullJitter needs a positive limit, a positive base and a factor of at least 1, got %d, %v, %v", limit, base, factor))
@@ -25,7 +25,8 @@ func FullJitter(limit int, base time.Duration, factor float64) func() backoff.Ba
 	}
 }
 
-// Delays returns fixed pauses for WithBackoff. After the last one, the call fails. Delays panics if one is negative.
+// Delays returns a backoff policy for [WithBackoff] that allows one retry after each of the given delays. It panics if
+// a delay is negative.
 func Delays(delays ...time.Duration) func() backoff.BackOff {
 	if i := slices.IndexFunc(delays, func(d time.Duration) bool { return d < 0 }); i >= 0 {
 		panic(fmt.Sprintf("eventsrc: a delay must not be negative, got %v", delays[i]))

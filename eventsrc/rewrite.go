@@ -9,40 +9,41 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Rewriter is a Storage that can replace a stored event. An EventStore server cannot.
+// Rewriter is a [Storage] that can replace a stored event. Servers do not support this.
 type Rewriter interface {
 	Storage
-	// Rewrite replaces an event, and keeps its number and time. If the stored event has another id, type or content than
-	// old, the error is ErrOtherEvent. IsSameEvent compares them.
+	// Rewrite replaces an event, keeping its number and timestamp. It returns [ErrOtherEvent] if the stored event
+	// differs from old according to [IsSameEvent].
 	Rewrite(ctx context.Context, old eventstore.Event, next eventstore.EventData) error
 }
 
-// ErrOtherEvent says that the stored event differs from the argument old of UnsafeRewrite.
-var ErrOtherEvent = errors.New("the stored event is another one")
+// ErrOtherEvent means that the stored event differs from the one that was passed to [UnsafeRewrite] as old.
+var ErrOtherEvent = errors.New("the stored event differs from the expected one")
 
-// UnsafeRewrite replaces a stored event, such as one with data that must not be there. old must be the event as it was
-// read. If it has changed since, the error is ErrOtherEvent. If the storage cannot replace events, the error matches
-// errors.ErrUnsupported.
+// UnsafeRewrite replaces a stored event, for example one with data that should never have been written. Pass the event
+// exactly as you read it; if it has changed since then, the error is [ErrOtherEvent]. If the storage is not a
+// [Rewriter], the error matches [errors.ErrUnsupported].
 //
-// It is unsafe because views do not notice it: they may have the old event in memory, in snapshots and in epochs. Stop all
-// programs that use the stream before. Then start them again, and call View.Refresh for each view, which replaces its
-// snapshots.
+// It is unsafe because views do not notice the change, and the old event may have gone into their caches, snapshots and
+// epochs. Stop all programs that use the stream first. After you restart them, call [View.Refresh] on each view to
+// replace its snapshots.
 func UnsafeRewrite(ctx context.Context, storage Storage, old eventstore.Event, next eventstore.EventData) error {
 	r, ok := storage.(Rewriter)
 	if !ok {
-		return fmt.Errorf("replace the event %d of %q: %w: this storage (%T) cannot replace events", old.Number, old.Stream, errors.ErrUnsupported, storage)
+		return fmt.Errorf("replace event %d of %q: %w: this storage (%T) cannot replace events", old.Number, old.Stream, errors.ErrUnsupported, storage)
 	}
 	err := next.Err()
 	if err == nil {
 		err = r.Rewrite(ctx, old, next)
 	}
 	if err != nil {
-		return fmt.Errorf("replace the event %d of %q: %w", old.Number, old.Stream, err)
+		return fmt.Errorf("replace event %d of %q: %w", old.Number, old.Stream, err)
 	}
 	return nil
 }
 
-// IsSameEvent reports whether two events have the same id, type and content. It is for implementations of Rewriter.
+// IsSameEvent reports whether two events have the same ID, type and content. It is meant for implementations of
+// [Rewriter].
 func IsSameEvent(a, b *eventstore.Event) bool {
 	return a.ID == b.ID && a.Type == b.Type && a.JSON == b.JSON && bytes.Equal(a.Data, b.Data) && bytes.Equal(a.Metadata, b.Metadata)
 }

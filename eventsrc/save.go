@@ -11,19 +11,19 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Result says what Save has done.
+// Result is the outcome of [Stream.Save].
 type Result struct {
 	// Sequence is the number of the last event in the stream, or -1 for a stream without events.
 	Sequence int64
-	// Retries is how often Save tried again because other writers stored events at the same time.
+	// Retries is the number of retries that were caused by conflicts with other writers.
 	Retries int
-	// Repeated is true if an earlier call with the same RequestID has stored the events. This call has stored nothing, and
-	// Sequence is the number of the last of those events.
+	// Repeated reports that an earlier call with the same [RequestID] stored the events, so this one stored nothing.
+	// Sequence is then the number of the last of those events.
 	Repeated bool
 }
 
-// Operation is a part of Stream.Save: new events and their condition. Stream.Insert, Stream.IfSequence, View.If and
-// View.Decide return one.
+// Operation is one part of a [Stream.Save] call: new events and the condition for storing them. Create one with
+// [Stream.Insert], [Stream.IfSequence], [View.If] or [View.Decide].
 type Operation[E any] struct {
 	// decide returns the new events. If the condition is not met, it adds the reason to the attempt.
 	decide      func(ctx context.Context, a *attempt[E]) ([]E, error)
@@ -33,20 +33,20 @@ type Operation[E any] struct {
 	ids         []string // of RequestID
 }
 
-// WriteOption changes new events before they are stored. With, CausedBy and RequestID return one.
+// WriteOption modifies new events before they are stored. See [With], [CausedBy] and [RequestID].
 type WriteOption func(typed.NewEvents) typed.NewEvents
 
-// With adds a value to the metadata of the new events. See typed.NewEvents.With.
+// With adds a value to the metadata of the new events. See [typed.NewEvents.With].
 func With(key string, value any) WriteOption {
 	return func(events typed.NewEvents) typed.NewEvents { return events.With(key, value) }
 }
 
-// CausedBy stores in the metadata of the new events which event was their cause. See typed.NewEvents.CausedBy.
+// CausedBy records in the metadata of the new events which event caused them. See [typed.NewEvents.CausedBy].
 func CausedBy(cause eventstore.ResolvedEvent) WriteOption {
 	return func(events typed.NewEvents) typed.NewEvents { return events.CausedBy(cause) }
 }
 
-// With returns the operation with options for its events.
+// With returns a copy of the operation that applies opts to its events.
 func (o Operation[E]) With(opts ...WriteOption) Operation[E] {
 	for _, option := range opts {
 		if id, ok := requestIDOf(option); ok {
@@ -58,14 +58,14 @@ func (o Operation[E]) With(opts ...WriteOption) Operation[E] {
 	return o
 }
 
-// Insert stores events without a condition.
+// Insert returns an operation that stores events unconditionally.
 func (s *Stream[E]) Insert(events ...E) Operation[E] {
 	return Operation[E]{isBlind: true, decide: func(context.Context, *attempt[E]) ([]E, error) { return events, nil }}
 }
 
-// IfSequence stores events if the last event in the stream has the number sequence. With -1, it stores them if the stream
-// has no events. The new events of the operations before it count too. If there is another last event, the reason is a
-// *SequenceError.
+// IfSequence returns an operation that stores events only if the stream's last event has the given number, where -1
+// means that the stream has no events. New events from earlier operations of the same Save count too. If the condition
+// fails, the reason is a [*SequenceError].
 func (s *Stream[E]) IfSequence(sequence int64, events ...E) Operation[E] {
 	return Operation[E]{decide: func(ctx context.Context, a *attempt[E]) ([]E, error) {
 		if sequence < -1 {
@@ -84,13 +84,12 @@ func (s *Stream[E]) IfSequence(sequence int64, events ...E) Operation[E] {
 	}}
 }
 
-// Save stores the events of all operations in one append, in this order. If a condition is not met, it stores nothing and
-// returns a *RejectedError. Result.Sequence is also set in this case.
+// Save stores the events of all operations, in order, in one atomic append. If any condition fails, it stores nothing
+// and returns a [*RejectedError], along with a Result whose Sequence is set.
 //
-// Other writers can store events in the stream at the same time. Then Save checks the conditions again, and stores its
-// events after theirs. See WithBackoff for the limit.
+// If another writer appends first, Save checks the conditions again and retries, up to the limit set by [WithBackoff].
 //
-// If eventstore.MaybeApplied(err) is true, the events may have been stored.
+// If [eventstore.MaybeApplied] is true for the error, the events may have been stored.
 func (s *Stream[E]) Save(ctx context.Context, key string, operations ...Operation[E]) (Result, error) {
 	a, err := s.save(ctx, key, operations)
 	if err == nil && len(a.reasons) > 0 {
@@ -179,7 +178,7 @@ func (s *Stream[E]) save(ctx context.Context, key string, operations []Operation
 func (a *attempt[E]) check() (err error) {
 	for _, o := range a.operations {
 		if o.decide == nil {
-			return fmt.Errorf("%w: an Operation is empty: use Insert, IfSequence, If or Decide", eventstore.ErrArgument)
+			return fmt.Errorf("%w: zero Operation: create it with Insert, IfSequence, If or Decide", eventstore.ErrArgument)
 		}
 		if a.request.ID, err = onlyID(a.request.ID, o.ids); err != nil {
 			return err
@@ -199,7 +198,7 @@ func onlyID(id string, further []string) (string, error) {
 			return "", err
 		}
 		if id != "" && id != next {
-			return "", fmt.Errorf("%w: a call can have one RequestID, got %q and %q", eventstore.ErrArgument, id, next)
+			return "", fmt.Errorf("%w: a call can have only one RequestID, got %q and %q", eventstore.ErrArgument, id, next)
 		}
 		id = next
 	}

@@ -18,34 +18,35 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/quickjson"
 )
 
-// SnapshotStorage stores snapshots. SnapshotsOn and MemorySnapshots return one. The methods are safe for concurrent use.
+// SnapshotStorage stores snapshots; see [SnapshotsOn] and [MemorySnapshots]. Implementations must be safe for
+// concurrent use.
 type SnapshotStorage interface {
-	// Store stores a snapshot under a name. Then it deletes older snapshots of this name, but not the newest ones, as many as
-	// keep says with the new one. If keep is 1, no other snapshot is left. Otherwise some more may be left.
+	// Store saves a snapshot under name, and then deletes older ones so that the newest keep snapshots remain,
+	// including the new one. It may retain more than that, except when keep is 1.
 	Store(ctx context.Context, name string, s Snapshot, keep int) error
-	// Snapshots returns the snapshots of a name. The one that was stored last comes first. If a snapshot cannot be decoded,
-	// its error is followed by the older ones.
+	// Snapshots yields the snapshots stored under name, newest first. If one cannot be decoded, it yields the error and
+	// continues with the older ones.
 	Snapshots(ctx context.Context, name string) iter.Seq2[Snapshot, error]
 }
 
-// Snapshot has the values that a view has computed from the first events of a stream.
+// Snapshot holds the state that a view has built from a stream, up to a certain event.
 type Snapshot struct {
-	// Sequence, Event and Time are the number, the id and the time of the last event that is included. A snapshot without
-	// this event in the stream is not used: the events were deleted, or an old backup was restored.
+	// Sequence, Event and Time are the number, ID and timestamp of the last included event. A snapshot is ignored if
+	// the stream no longer has that event, for example after a deletion or after a backup was restored.
 	Sequence int64     `json:"sequence"`
 	Event    uuid.UUID `json:"event"`
 	Time     time.Time `json:"time"`
-	// Version has ViewConfig.Version and checksums of the type of the values and of the event types.
+	// Version combines [ViewConfig.Version] with checksums of the state type and the event types.
 	Version string `json:"version"`
-	// Values has the values by the key of the view. Without ViewConfig.Keys, the key is "".
+	// Values holds the state of each view key. Without [ViewConfig.Keys], the only key is "".
 	Values map[string]SnapshotValue `json:"values"`
 }
 
-// SnapshotValue is a value in a snapshot.
+// SnapshotValue is the state of one key in a [Snapshot].
 type SnapshotValue struct {
 	Value   json.RawMessage `json:"value,omitempty"`
-	Deleted bool            `json:"deleted,omitempty"` // an event has deleted the value
-	// Sequence and Time are those of the last event that has changed the value.
+	Deleted bool            `json:"deleted,omitempty"` // an event deleted the value
+	// Sequence and Time identify the last event that changed the value.
 	Sequence int64     `json:"sequence"`
 	Time     time.Time `json:"time"`
 }
@@ -53,8 +54,8 @@ type SnapshotValue struct {
 // keptSnapshots is how many snapshots of a stream a view keeps. The older ones make View.At and View.History faster.
 const keptSnapshots = 10
 
-// SnapshotsOn returns a storage for snapshots on an EventStore server or cluster. The snapshots of the view Account of the
-// stream account-7 are in the stream account_Account_snapshot-7.
+// SnapshotsOn returns a snapshot storage that uses a server or cluster. For example, the snapshots of the view Account
+// for the stream account-7 are stored in the stream account_Account_snapshot-7.
 func SnapshotsOn(client *eventstore.Client, opts ...eventstore.CallOption) SnapshotStorage {
 	if client == nil {
 		panic("eventsrc: the client is nil")
@@ -105,14 +106,14 @@ func (clientSnapshots) yield(e eventstore.ResolvedEvent, err error, yield func(S
 	}
 	s, err := decodeSnapshot(e.Event.Data)
 	if err != nil {
-		err = fmt.Errorf("decode the snapshot %d@%s: %w", e.Event.Number, e.Event.Stream, err)
+		err = fmt.Errorf("decode snapshot %d@%s: %w", e.Event.Number, e.Event.Stream, err)
 	}
 	return yield(s, err)
 }
 
 var decodeSnapshot = quickjson.For[Snapshot]()
 
-// MemorySnapshots returns a storage for snapshots in the memory of the process, for tests and examples.
+// MemorySnapshots returns an in-memory snapshot storage, for tests and examples.
 func MemorySnapshots() SnapshotStorage { return &memorySnapshots{byName: make(map[string][]Snapshot)} }
 
 type memorySnapshots struct {

@@ -5,31 +5,33 @@ import (
 	"time"
 )
 
-// State is the value of a view after an event.
+// State is a view's value for one key, as of a certain event.
 type State[A any] struct {
-	// Value can share memory with the view and with other results. Do not change it: copy a map or a slice before.
+	// Value may share memory with the view's cache and with other results, so copy any map or slice before you modify
+	// it.
 	Value  A
 	Status Status
-	// Sequence is the number of the last event of the stream that the state includes, or -1. Events that do not change the
-	// value raise it too.
+	// Sequence is the number of the last event that the state includes, or -1 if there is none. It also advances with
+	// events that do not change the value.
 	Sequence int64
-	// Time is when this event was stored. If this process has just stored it, it is the time of this computer.
+	// Time is when that event was stored. For an event that this process has just stored, it comes from the local
+	// clock.
 	Time time.Time
-	// Repeated is true in the result of Update or UpdateState if an earlier call with the same RequestID has stored the events.
-	// This call has stored nothing, and the state is the one after those events.
+	// Repeated is set by Update and UpdateState if an earlier call with the same [RequestID] stored the events. The
+	// repeat stored nothing, and returns the state after those events.
 	Repeated bool
 
 	stream string // for Token
 }
 
-// Status says whether a state has a value.
+// Status indicates whether a [State] has a value.
 type Status int
 
-// The values of State.Status.
+// The possible values of [State.Status].
 const (
-	StatusNone    Status = iota // there was no event that sets the value
-	StatusValue                 // there is a value
-	StatusDeleted               // there was a value, and an event has deleted it. With ViewConfig.Keys it is StatusNone
+	StatusNone    Status = iota // no event has set a value
+	StatusValue                 // the state has a value
+	StatusDeleted               // an event deleted the value; views with ViewConfig.Keys report StatusNone instead
 )
 
 // String returns "none", "value" or "deleted".
@@ -44,16 +46,16 @@ func (s Status) String() string {
 	}
 }
 
-// Exists reports whether there is a value.
+// Exists reports whether the state has a value.
 func (s State[A]) Exists() bool { return s.Status == StatusValue }
 
-// With returns the state with a value. It is for ViewConfig.EvolveState.
+// With returns a copy of the state that has the given value. Use it in [ViewConfig.EvolveState].
 func (s State[A]) With(value A) State[A] {
 	s.Value, s.Status = value, StatusValue
 	return s
 }
 
-// Delete returns the state without a value. It is for ViewConfig.EvolveState.
+// Delete returns a copy of the state that has no value. Use it in [ViewConfig.EvolveState].
 func (s State[A]) Delete() State[A] {
 	var none A
 	if s.Value = none; s.Status != StatusNone {

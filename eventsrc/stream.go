@@ -18,9 +18,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Stream stands for the streams of a category, such as bank accounts. Each account has a key, and its events are in the
-// stream <category>-<key> of the storage. A key is UTF-8, and has 1 to 1,024 bytes. The methods are safe
-// for concurrent use.
+// Stream represents all streams of one category, such as bank accounts. Each aggregate is identified by a key of 1 to
+// 1,024 bytes of UTF-8, and its events are stored in the stream <category>-<key>. A Stream is safe for concurrent use.
 type Stream[E any] struct {
 	storage  Storage
 	category string
@@ -33,7 +32,7 @@ type Stream[E any] struct {
 	views []viewOfStream // those of NewView, in their order
 }
 
-// StreamOption is an option of NewStream.
+// StreamOption is an option for [NewStream].
 type StreamOption func(*streamOptions)
 
 type streamOptions struct {
@@ -41,26 +40,28 @@ type streamOptions struct {
 	otherViews []string
 }
 
-// WithBackoff sets the pauses between the attempts to store events while other writers store events in the same stream.
-// When the function returns backoff.Stop, the call fails with ErrTooManyConflicts. Default: FullJitter(20,
-// 5*time.Millisecond, 2), which is at most 14.35 s in all.
+// WithBackoff sets the retry policy for conflicts with other writers. When the backoff that f creates returns
+// [backoff.Stop], the call fails with [ErrTooManyConflicts]. The default is FullJitter(20, 5*time.Millisecond, 2),
+// which waits at most 14.35 seconds in total.
 //
-// A conflict of an append that the call has shared with other calls does not count as an attempt, and neither does the first one
-// with a value from memory. After as many of those as there are attempts, the call shares no more appends.
+// A conflict does not count as an attempt if the append was shared with other calls, and neither does the first
+// conflict that was caused by stale cached state. Once a call has had as many such conflicts as it has attempts, it
+// stops sharing appends.
 func WithBackoff(f func() backoff.BackOff) StreamOption {
 	return func(o *streamOptions) { o.backoff = f }
 }
 
-// NewStream returns a stream whose events are in a storage. It does not connect to a server. It panics if an argument is
-// not valid, because that is a mistake in the program.
+// NewStream returns a Stream for the given category of a storage. It makes no requests, and panics if an argument is
+// invalid.
 //
-// The category must not contain "-", so that the projection $by_category of the server can find all streams.
+// The category must not be empty or begin with "$". It must not contain "-" either, because the server's $by_category
+// projection splits stream names there.
 func NewStream[E any](storage Storage, category string, events *typed.Registry[E], opts ...StreamOption) *Stream[E] {
 	switch {
 	case storage == nil:
 		panic("eventsrc: the storage is nil")
 	case events == nil:
-		panic("eventsrc: the registry of the event types is nil")
+		panic("eventsrc: the event registry is nil")
 	case category == "" || strings.Contains(category, "-") || strings.HasPrefix(category, "$"):
 		panic(fmt.Sprintf("eventsrc: the category must not be empty, contain \"-\" or begin with \"$\", got %q", category))
 	}
@@ -70,7 +71,7 @@ func NewStream[E any](storage Storage, category string, events *typed.Registry[E
 		set(&s.options)
 	}
 	if s.options.backoff == nil {
-		panic("eventsrc: the function of WithBackoff is nil")
+		panic("eventsrc: the function passed to WithBackoff is nil")
 	}
 	s.engine = engine.Engine[round[E]]{
 		Streams: engine.NewStreams(storage), Backoff: s.options.backoff, Commit: commit[E],
@@ -95,8 +96,8 @@ func checkKey(key string) error {
 	return nil
 }
 
-// Events returns the events of a key from a checkpoint on: eventstore.Start, At or After. Without events, the loop ends at
-// once.
+// Events yields the events of a key, starting at from, which must be [eventstore.Start] or come from [eventstore.At] or
+// [eventstore.After]. For a key without events, the sequence is empty.
 func (s *Stream[E]) Events(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[E], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {
@@ -105,7 +106,8 @@ func (s *Stream[E]) Events(ctx context.Context, key string, from eventstore.Chec
 	return typed.Events(s.events.WithContext(ctx), engine.Events(ctx, s.storage, s.name(key), first))
 }
 
-// Follow returns the same events as Events, and then waits for new ones. When ctx ends, the last pair has its error.
+// Follow yields the same events as [Stream.Events] and then waits for new ones. When ctx is done, it yields the
+// context's error.
 func (s *Stream[E]) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[E], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {

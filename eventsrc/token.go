@@ -9,32 +9,33 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// Token says which events of a stream a program has seen. Pass it on with a request, so that another process reads at
-// least these events, or changes a value only if it has not changed since. Its text fits in a header, such as an ETag.
+// Token identifies the events of a stream that a program has seen. Send it along with a request, so that another
+// process can read a state that includes at least those events, or update the state only if it has not changed since.
+// Its string form is safe to use in an HTTP header such as ETag.
 type Token struct {
-	Stream   string // the name in the storage, such as account-7
+	Stream   string // the full stream name, such as account-7
 	Sequence int64  // the number of the last event, or -1
 }
 
-// Token returns the token of a state that was returned without an error.
+// Token returns the state's token. It is only meaningful if the state was returned without an error.
 func (s State[A]) Token() Token { return Token{Stream: s.stream, Sequence: s.Sequence} }
 
-// Token returns the token of a result that Save has returned for a key without an error.
+// Token returns the token for the result of a successful [Stream.Save] with the given key.
 func (s *Stream[E]) Token(key string, result Result) Token {
 	return Token{Stream: s.name(key), Sequence: result.Sequence}
 }
 
-// String returns the text of the token, such as account-7.41. It has only letters, digits and the characters
-// - _ . ~ % $ & + = : @.
+// String formats the token, for example as account-7.41. The result contains only letters, digits and the characters -
+// _ . ~ % $ & + = : @.
 func (t Token) String() string {
 	return url.PathEscape(t.Stream) + "." + strconv.FormatInt(t.Sequence, 10)
 }
 
-// ETag returns the token for the header ETag, in quotes.
+// ETag returns the token in double quotes, as the HTTP ETag header requires.
 func (t Token) ETag() string { return `"` + t.String() + `"` }
 
-// ParseToken reads a token from the result of String or ETag. The text may be a weak ETag. It may also have a suffix such
-// as -gzip, which some web servers add to the ETag of a compressed page.
+// ParseToken parses the result of [Token.String] or [Token.ETag]. It also accepts weak ETags, and suffixes such as
+// -gzip, which some web servers add to the ETag of a compressed response.
 func ParseToken(text string) (Token, error) {
 	s := strings.TrimPrefix(strings.TrimSpace(text), "W/")
 	if unquoted, ok := strings.CutPrefix(s, `"`); ok {

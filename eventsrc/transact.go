@@ -11,8 +11,8 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 )
 
-// Tx is one run of the function of Transact. Pass it to View.Read and View.Emit. It is not safe for concurrent use, and these
-// methods panic after the function has returned.
+// Tx represents one run of the function passed to [Transact]. Pass it to [View.Read] and [View.Emit]. It is not safe
+// for concurrent use, and those methods panic if you use it after the function has returned.
 type Tx struct {
 	ctx     context.Context //nolint:containedctx // of the call of Transact, with the trace
 	read    *erasure.Trace  // the keys of the personal data that this run has seen
@@ -22,19 +22,21 @@ type Tx struct {
 	streams map[string]any      // of *attempt[E], by the name in the storage
 }
 
-// TxResult says what Transact has done.
+// TxResult is the outcome of [Transact].
 type TxResult struct {
-	// Tokens has the last new event of each stream that got events, in the order in which the function first used the streams.
+	// Tokens identifies the last new event of each stream that received events, in the order in which the function
+	// first used the streams.
 	Tokens []Token
-	// Retries is how often Transact tried again because other writers stored events at the same time.
+	// Retries is the number of retries that were caused by conflicts with other writers.
 	Retries int
-	// Repeated is true if an earlier call with the same RequestID has stored the events. This call has stored nothing,
-	// and Tokens are those of the earlier call.
+	// Repeated reports that an earlier call with the same [RequestID] stored the events, so this one stored nothing.
+	// Tokens then holds the earlier call's tokens.
 	Repeated bool
 }
 
-// Transact makes one decision about several keys. It calls a function that reads keys with View.Read, and emits events for them
-// with View.Emit. Then it stores all events or none, and only if no key that the function has used has changed:
+// Transact makes one decision about several aggregates. It calls decide, which reads state with [View.Read] and emits
+// events with [View.Emit]. It then stores all the events atomically, provided that none of the keys that decide used
+// has changed in the meantime:
 //
 //	_, err := eventsrc.Transact(ctx, storage, func(tx *eventsrc.Tx) error {
 //		from, err := accounts.Read(tx, "1")
@@ -49,21 +51,23 @@ type TxResult struct {
 //		return nil
 //	})
 //
-// After a conflict Transact calls the function again, with the pauses and the limit that WithBackoff has set for the first stream
-// that the function uses. So the function must not have side effects. It begins with the values in memory, which may be old
-// and need not fit together. If it returns an error or emits no events, Transact first checks that the values were the newest ones.
+// The function must not have side effects, because it runs again after a conflict, under the [WithBackoff] policy of
+// the first stream that it uses. The first run uses cached states, which may be stale and inconsistent with each other.
+// If the function returns an error or emits no events, Transact checks that the states were current before it returns.
 //
-// The storage must be a MultiAppender, and a server needs gRPC and version 25.1.1 or later. Otherwise the error matches
-// errors.ErrUnsupported, and the function is not called. Servers before 26.0.3 cannot check a key that is only read. If the
-// function emits events for some of its keys and not for all, nothing is stored there, and the error matches errors.ErrUnsupported.
+// The storage must be a [MultiAppender], which for a server requires gRPC and version 25.1.1 or later. Otherwise
+// Transact returns an error that matches [errors.ErrUnsupported] without calling the function. Servers before 26.0.3
+// cannot check a key that is only read, so on them a function that emits events for some but not all of its keys stores
+// nothing and gets that error too.
 //
-// The views must have been made with the same storage, so use a pointer if its type is your own. The function can use up to
-// 1,000 streams.
+// All views must have been created with the same storage value, so use a pointer if it is a type of your own. A
+// transaction can use up to 1,000 streams.
 //
-// The options apply to all events. If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat
-// the call with the same RequestID. The id must be unique among the transactions of the storage. It is stored with the tokens in
-// the stream eventsrc_transaction-<id>, and is recognized until that is deleted. A repeat calls the function too, but ignores its
-// events and its error, and returns the tokens of the first call.
+// The options apply to all events. If [eventstore.MaybeApplied] is true for the error, the events may have been stored,
+// and you can find out by repeating the call with the same [RequestID]. That ID must be unique among the storage's
+// transactions. It is stored along with the tokens in the stream eventsrc_transaction-<id>, and is recognized as long
+// as that stream exists. A repeat still calls the function, but discards its events and its error, and returns the
+// original tokens.
 func Transact(ctx context.Context, storage Storage, decide func(tx *Tx) error, opts ...WriteOption) (TxResult, error) {
 	call := Operation[any]{}.With(opts...)
 	id, err := onlyID("", call.ids)
@@ -99,23 +103,24 @@ func multiAppender(ctx context.Context, storage Storage) (MultiAppender, error) 
 	case storage == nil:
 		return nil, fmt.Errorf("%w: the storage is nil", eventstore.ErrArgument)
 	case !ok:
-		return nil, fmt.Errorf("%w: the storage %T cannot append to several streams at once: see MultiAppender", errors.ErrUnsupported, storage)
+		return nil, fmt.Errorf("%w: the storage %T cannot append to several streams atomically: see MultiAppender", errors.ErrUnsupported, storage)
 	}
 	_, err := several.AppendStreams(ctx, nil)
 	return several, err
 }
 
-// Read returns the state of a key in a transaction, including the events that the transaction has emitted. The transaction is
-// stored only if nobody else appends to the key's stream in the meantime.
+// Read returns the state of a key within a transaction, including the events that the transaction has emitted so far.
+// The transaction commits only if nobody else appends to the key's stream in the meantime.
 //
-// If Read fails, this run stores nothing. Return the error. It can also mean that Transact must call the function again.
+// If Read fails, the current run stores nothing. Always return the error, because it may be a signal for [Transact] to
+// run the function again.
 func (v *View[E, A]) Read(tx *Tx, key string) (State[A], error) {
 	_, state := v.join(tx, key)
 	return state, tx.run.Err()
 }
 
-// Emit adds events for a key to a transaction. It reads the key first, as Read does. If that fails, or the events cannot be
-// encoded, Transact stores nothing and returns the error.
+// Emit adds events for a key to a transaction. It first reads the key, like [View.Read]. If that fails or the events
+// cannot be encoded, [Transact] stores nothing and returns the error.
 func (v *View[E, A]) Emit(tx *Tx, key string, events ...E) {
 	if a, _ := v.join(tx, key); a != nil && len(events) > 0 {
 		if err := a.add(tx.ctx, events, tx.options, nil); err != nil {
@@ -127,7 +132,7 @@ func (v *View[E, A]) Emit(tx *Tx, key string, events ...E) {
 // join returns the stream of a key in a run, and the state of the key. The stream is nil if the run has failed.
 func (v *View[E, A]) join(tx *Tx, key string) (*attempt[E], State[A]) {
 	if tx.run == nil {
-		panic("eventsrc: a Tx was used after the function of Transact had returned")
+		panic("eventsrc: Tx used after the function passed to Transact returned")
 	}
 	if tx.run.Err() == nil {
 		var state State[A]
@@ -148,7 +153,7 @@ func (v *View[E, A]) attemptIn(tx *Tx, key string) (a *attempt[E], err error) {
 	name := v.stream.name(key)
 	if known, ok := tx.streams[name]; ok {
 		if a, _ = known.(*attempt[E]); a == nil || a.stream != v.stream {
-			return nil, fmt.Errorf("%w: the transaction has used another Stream value for it: call NewStream once for a category", eventstore.ErrArgument)
+			return nil, fmt.Errorf("%w: the transaction already uses this stream through another Stream value: call NewStream only once per category", eventstore.ErrArgument)
 		}
 		return a, nil
 	}
@@ -156,7 +161,7 @@ func (v *View[E, A]) attemptIn(tx *Tx, key string) (a *attempt[E], err error) {
 		return nil, err
 	}
 	if !isSameStorage(tx.storage, v.stream.storage) {
-		return nil, fmt.Errorf("%w: its Stream has another storage than Transact: give both the same value, and a pointer if the type is your own", eventstore.ErrArgument)
+		return nil, fmt.Errorf("%w: the view's Stream uses a different storage than Transact: pass the same value to both, as a pointer if the type is your own", eventstore.ErrArgument)
 	}
 	a = &attempt[E]{stream: v.stream, key: key, read: tx.read}
 	a.request = engine.Request[round[E]]{Stream: name, Decide: func(ctx context.Context, _ *engine.Turn[round[E]]) ([]eventstore.EventData, error) {

@@ -227,7 +227,7 @@ func TestMistakesWithTransact(t *testing.T) {
 	storage := eventsrc.Memory()
 	accounts, again, elsewhere := funded(t, storage, 1), funded(t, storage, 1), funded(t, eventsrc.Memory(), 1)
 	for says, decide := range map[string]func(*eventsrc.Tx){
-		"another storage":      func(tx *eventsrc.Tx) { elsewhere.Emit(tx, "2", Deposited{1}) },
+		"a different storage":  func(tx *eventsrc.Tx) { elsewhere.Emit(tx, "2", Deposited{1}) },
 		"another Stream value": func(tx *eventsrc.Tx) { again.Emit(tx, "1", Deposited{1}) },
 		"at most 1000 streams": func(tx *eventsrc.Tx) {
 			for i := range 1001 {

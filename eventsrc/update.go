@@ -13,26 +13,26 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Update stores the events that a function returns for the current value of a key, and returns the state after them. No
-// other event can come between the value that the function gets and the new events.
+// Update passes the current value of a key to decide, appends the events that it returns, and returns the resulting
+// state. The events are stored only if no other event was appended after the value that decide saw.
 //
-// Update can call the function several times: it begins with the value in memory, which may be old, and other writers can
-// store events at the same time. So the function must not have side effects. It must not change the value. It must not
-// store events in the same stream: that fails with ErrTooManyConflicts.
+// The function can run several times, because the first run uses the cached value, which may be stale, and other
+// writers can append at any moment. It must therefore have no side effects. It must not modify the value either, and if
+// it appends to the same stream itself, Update fails with [ErrTooManyConflicts].
 //
-// If the function returns an error, Update stores nothing, and returns this error and the current state. If it returns no
-// events, Update stores nothing. In both cases, Update first checks that the function got the newest value.
+// If decide returns an error, Update stores nothing and returns that error along with the current state. If it returns
+// no events, Update also stores nothing. In both cases, Update first checks that decide saw the latest value.
 //
-// Calls that wait for the same key share an append. So the value can include events of earlier calls that are not stored yet.
-// Update returns only after they are stored.
+// Calls that are waiting for the same key share one append, so the value can include events from earlier calls that are
+// not stored yet. Update does not return until those are stored.
 //
-// If eventstore.MaybeApplied(err) is true, the events may have been stored. To find out, repeat the call with the same
-// RequestID.
+// If [eventstore.MaybeApplied] is true for the error, the events may have been stored. To find out, repeat the call
+// with the same [RequestID].
 func (v *View[E, A]) Update(ctx context.Context, key string, decide func(value A) ([]E, error), opts ...WriteOption) (State[A], error) {
 	return v.UpdateState(ctx, key, func(s State[A]) ([]E, error) { return decide(s.Value) }, opts...)
 }
 
-// UpdateState is Update with a function that also gets the status and the sequence of the value.
+// UpdateState is like [View.Update], but decide receives the whole [State], including its status and sequence.
 func (v *View[E, A]) UpdateState(ctx context.Context, key string, decide func(State[A]) ([]E, error), opts ...WriteOption) (State[A], error) {
 	u, err := v.update(ctx, key, decide, opts)
 	if err != nil {
@@ -94,17 +94,18 @@ func (v *View[E, A]) repeated(ctx context.Context, key string, sequence int64) (
 	return v.state(en, key), nil
 }
 
-// Decide is an operation for Stream.Save. It stores the events that a function returns for the current state of a key. If
-// the function returns an error, Save stores nothing, and RejectedError.Reasons has the error. Save can call the function
-// several times. The function must not change the value. The state includes the new events of the operations before it.
+// Decide returns an operation for [Stream.Save] that stores the events that decide returns for the current state of a
+// key. That state includes the new events of earlier operations in the same Save. If decide returns an error, Save
+// stores nothing and lists the error in [RejectedError.Reasons]. The function can run several times, and must not
+// modify the value.
 //
-// With ViewConfig.StreamKey, the key of Save must be the one that StreamKey returns for key.
+// With [ViewConfig.StreamKey], you must call Save with the key that StreamKey returns for key.
 func (v *View[E, A]) Decide(key string, decide func(State[A]) ([]E, error)) Operation[E] {
 	return v.decide(key, decide, new(State[A]))
 }
 
-// If is an operation for Stream.Save. It stores events if a function returns nil for the current value of a key. Otherwise
-// the error of the function is the reason. See Decide.
+// If returns an operation for [Stream.Save] that stores events only if condition returns nil for the current value of a
+// key. Otherwise the condition's error is the reason for the rejection. See [View.Decide].
 func (v *View[E, A]) If(key string, condition func(value A) error, events ...E) Operation[E] {
 	o := v.Decide(key, func(s State[A]) ([]E, error) { return events, condition(s.Value) })
 	o.makesEvents = false
@@ -148,10 +149,10 @@ const mostUnread = engine.PageSize - 1
 // use returns the state of a key after the events of an attempt until now.
 func (v *View[E, A]) use(ctx context.Context, a *attempt[E], key string) (s State[A], err error) {
 	if v.stream != a.stream {
-		return s, fmt.Errorf("%w: the view %q was made from another Stream value: use the one that you gave to NewView", eventstore.ErrArgument, v.cfg.Name)
+		return s, fmt.Errorf("%w: view %q was created from another Stream value: use the one that you passed to NewView", eventstore.ErrArgument, v.cfg.Name)
 	}
 	if own := v.streamKey(key); own != a.key {
-		return s, fmt.Errorf("%w: the events for the key %q of the view %q are in %q: call Save with the key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
+		return s, fmt.Errorf("%w: the events for key %q of view %q are in %q: call Save with key %q", eventstore.ErrArgument, key, v.cfg.Name, v.stream.name(own), own)
 	}
 	i := v.indexIn(a)
 	if i < 0 {

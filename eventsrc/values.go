@@ -12,7 +12,8 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Values stores one value for each key, and all its earlier versions. Read them with the methods Get, At and History.
+// Values is a key-value store that keeps the history of each value. Write to it with [Values.Save], and read from it
+// with the methods of the embedded [Reader], such as Get, At and History.
 type Values[V any] struct {
 	Reader[V]
 	view *View[valueEvent, V]
@@ -29,9 +30,9 @@ type (
 func (valueInserted[V]) valueEvent() {}
 func (valueDeleted) valueEvent()     {}
 
-// NewValues returns the values of a category. They are stored as JSON, in events of the type insert. The value of the key 7
-// is in the stream <category>-7. Only the last event is needed, so you can set $maxCount for these streams. NewValues panics
-// if an argument is not valid, or if JSON does not store all fields of the type.
+// NewValues returns a key-value store for a category. Each value is stored as JSON in an event of type "insert", in the
+// stream <category>-<key>. Because only the last event is needed, you can set $maxCount on these streams. NewValues
+// panics if an argument is invalid, or if V has fields that JSON cannot store.
 func NewValues[V any](storage Storage, category string, opts ...StreamOption) *Values[V] {
 	events := typed.NewRegistry[valueEvent](typed.JSON[valueInserted[V]]("insert"), typed.JSON[valueDeleted]("delete"))
 	stream := NewStream(storage, category, events, opts...)
@@ -54,31 +55,32 @@ func NewValues[V any](storage Storage, category string, opts ...StreamOption) *V
 	return &Values[V]{view, view}
 }
 
-// Change says what Values.Save has done.
+// Change is the outcome of [Values.Save].
 type Change[V any] struct {
 	Kind     ChangeKind
-	Old, New State[V] // before and after the change. They are the same if nothing was stored
-	Retries  int      // how often Save tried again because the stream had newer events
-	Repeated bool     // an earlier call with the same RequestID has made the change, and this one has stored nothing
+	Old, New State[V] // before and after the change; equal if nothing was stored
+	Retries  int      // the number of retries caused by conflicts
+	Repeated bool     // an earlier call with the same RequestID made the change, so this one stored nothing
 }
 
-// ChangeKind is the kind of a Change.
+// ChangeKind describes what a [Change] did.
 type ChangeKind string
 
-// The values of Change.Kind.
+// The possible values of [Change.Kind].
 const (
-	Inserted  ChangeKind = "inserted"  // there was no value before
-	Updated   ChangeKind = "updated"   // there was a value before
-	Deleted   ChangeKind = "deleted"   // there is no value any more
+	Inserted  ChangeKind = "inserted"  // the key had no value before
+	Updated   ChangeKind = "updated"   // an existing value was replaced
+	Deleted   ChangeKind = "deleted"   // the value was deleted
 	Rejected  ChangeKind = "rejected"  // a condition was not met
-	Unchanged ChangeKind = "unchanged" // nothing was stored, such as after IfAbsent with a value
+	Unchanged ChangeKind = "unchanged" // nothing was stored, for example because IfAbsent found a value
 )
 
-// Save changes the value of a key. If a condition If, IfState or IfEqual is not met, the error is a *RejectedError. IfExists
-// and IfAbsent give no error: look at Change.Kind. With any other error, the Change is empty.
+// Save applies an operation to the value of a key. If an If, IfState or IfEqual condition fails, the error is a
+// [*RejectedError]. A failed IfExists or IfAbsent is not an error, so check [Change.Kind]. With any other error, the
+// Change is zero.
 //
-// A call that repeats a RequestID reads its Change from the stream. If the version before it is gone, Old has no value, and
-// Kind is Updated in place of Inserted.
+// A call that repeats a [RequestID] reconstructs its Change from the stream. If the previous version has been deleted,
+// Old has no value, and Kind is [Updated] even if it was originally [Inserted].
 func (s *Values[V]) Save(ctx context.Context, key string, operation ValueOperation[V], opts ...WriteOption) (Change[V], error) {
 	kind := Unchanged
 	u, err := s.view.update(ctx, key, func(now State[V]) ([]valueEvent, error) {

@@ -19,63 +19,63 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// ViewConfig says how a view computes its values. Set either Evolve or EvolveState.
+// ViewConfig defines how a [View] builds its state. Set either Evolve or EvolveState.
 type ViewConfig[E, A any] struct {
-	// Evolve returns the value after an event. It begins with the zero value. Its result must depend only on its arguments,
-	// and it must not change them: copy a map or a slice before you change it.
+	// Evolve applies an event to a value and returns the new value, starting from the zero value of A. It must be a
+	// pure function that does not modify its arguments, so copy a map or a slice before you change it.
 	Evolve func(value A, e typed.Event[E]) A
-	// EvolveState is for values that can be deleted, or that depend on the key. It returns s.With(value) or s.Delete(), or s
-	// if the event does not change the value.
+	// EvolveState replaces Evolve for values that can be deleted or that depend on the key. It returns s.With(value),
+	// s.Delete(), or s itself if the event does not affect the value.
 	EvolveState func(key string, s State[A], e typed.Event[E]) State[A]
 
-	// StreamKey and Keys are for a view whose keys differ from those of the stream, such as users by name in a stream with
-	// all users. StreamKey returns the key of the stream that has the events for a key of the view. Keys returns the keys of
-	// the view whose values an event changes. Default: the keys are the same.
+	// StreamKey and Keys define a view whose keys differ from the stream's, such as users by name in a single stream of
+	// all users. StreamKey maps a view key to the key of the stream that holds its events, and Keys returns the view
+	// keys that an event affects. Set both or neither. Default: view keys are stream keys.
 	StreamKey func(key string) string
 	Keys      func(e typed.Event[E]) []string
 
-	// Name distinguishes the snapshots of the views of a category. It must be unique among all programs that use the category.
-	// Default: the name of the type of the value.
+	// Name identifies the view's snapshots. It must be unique among the views of the category, in all programs.
+	// Default: the name of the type A.
 	Name string
-	// Version is a part of each snapshot. Raise it when Evolve returns other values than before. Then the view does not use
-	// the old snapshots any more. It notices by itself when the fields of the value or of the event types change.
-	// See typed.Registry.Checksum.
+	// Version is stored with each snapshot. Increase it whenever you change what Evolve returns, so that the view
+	// ignores its old snapshots. Changes to the fields of the value or of the event types are detected automatically;
+	// see [typed.Registry.Checksum].
 	Version int
-	// Snapshots is where the view stores its values, so that it need not read all events again after a restart. The values
-	// are stored as JSON. A value is not stored if it was computed from personal data, or if JSON does not give it back
-	// exactly. In the second case, Logger gets a warning. Default: no snapshots.
+	// Snapshots is where the view saves its values as JSON, so that it does not have to read all events again after a
+	// restart. A value is not saved if it was built from personal data, or if it does not survive a JSON round trip
+	// unchanged, in which case the view logs a warning. Default: no snapshots.
 	Snapshots SnapshotStorage
-	// The view stores a snapshot when one of these limits is reached. It checks them when a program uses the key.
-	// With Keys, it also waits until there are as many new events as values.
-	//
-	// SnapshotEvery is the number of events since the last snapshot. Default: 100.
+	// SnapshotEvery is the number of new events after which the view saves a snapshot. The view checks this threshold
+	// and the next two whenever a key is used, and saves once any of them is reached. With Keys, it also waits until
+	// there are as many new events as values. Default: 100.
 	SnapshotEvery int
-	// SnapshotBytes is the size of these events. Default: no limit.
+	// SnapshotBytes is the threshold for the total size of the new events. Default: none.
 	SnapshotBytes int
-	// SnapshotAfter is the age of the oldest of these events. Default: no limit.
+	// SnapshotAfter is the threshold for the age of the oldest new event. Default: none.
 	SnapshotAfter time.Duration
-	// SnapshotTimeout is how long the view waits for Snapshots. Then it reads the events instead, or stores the snapshot
-	// later. Default: 2 s.
+	// SnapshotTimeout limits how long the view waits for the snapshot storage. After a timeout, it reads the events
+	// instead, or saves the snapshot later. Default: 2 s.
 	SnapshotTimeout time.Duration
-	// ConvertEpoch converts the value of an epoch that was stored with another Version or type of value. See View.Epoch.
+	// ConvertEpoch converts the value of an epoch that was stored with a different Version or value type. See
+	// [View.Epoch].
 	ConvertEpoch func(version int, value json.RawMessage) (A, error)
-	// AllowTruncated computes the value without the events that were deleted. This is wrong for a balance, but right for the
-	// last address of a customer. Default: the view returns ErrTruncated if it needs deleted events. A stream that was
-	// deleted needs AllowTruncated too, also after it was written again.
+	// AllowTruncated builds the value from the remaining events if earlier ones were deleted. That would be wrong for a
+	// balance, but is fine for a customer's latest address. It is also required for a stream that was deleted, even if
+	// it has been written again since. Default: the view returns [ErrTruncated] if it needs deleted events.
 	AllowTruncated bool
 
-	// CacheSize is the number of streams whose values stay in memory, and CacheBytes is how much memory they may need. The
-	// view also keeps the last value that is too large by itself. To estimate the size of a value, it reads all that the value
-	// points to, except for structs with a field of package sync. Default: 10,000 and 64 MiB.
+	// CacheSize limits the number of streams whose values are cached, and CacheBytes limits their memory. The most
+	// recent value that exceeds CacheBytes on its own is kept in addition. To estimate a value's size, the view reads
+	// everything that it points to, except structs that have a field from package sync. Default: 10,000 and 64 MiB.
 	CacheSize  int
 	CacheBytes int
-	// Logger gets a warning when a snapshot cannot be stored or read. Default: the logger of the client of the events
-	// or of the snapshots. Without a client, slog.Default() gets at most 10 warnings a minute.
+	// Logger receives a warning when a snapshot cannot be read or stored. Default: the logger of the client that stores
+	// the events or the snapshots. If there is no client, [slog.Default] receives at most 10 warnings a minute.
 	Logger *slog.Logger
 }
 
-// View computes values from the events of a stream. It keeps the values that were used last in memory, and reads only the
-// events after them. The methods are safe for concurrent use.
+// View builds state from the events of a [Stream]. It caches recently used states, so that it only has to read newer
+// events. A View is safe for concurrent use.
 type View[E, A any] struct {
 	stream *Stream[E]
 	cfg    ViewConfig[E, A]
@@ -91,11 +91,10 @@ type View[E, A any] struct {
 	isPersonal                           bool // the view has snapshots, and events can have personal data
 }
 
-// NewView returns a view of a stream. It panics if the configuration is not valid, because that is a mistake in the
-// program.
+// NewView returns a view of a stream. It panics if the configuration is invalid.
 func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	if stream == nil {
-		panic("eventsrc: the stream of a view is nil")
+		panic("eventsrc: the stream passed to NewView is nil")
 	}
 	invalid := func(format string, args ...any) {
 		panic(fmt.Sprintf("eventsrc: a view of %q: %s", stream.category, fmt.Sprintf(format, args...)))
@@ -145,7 +144,7 @@ func NewView[E, A any](stream *Stream[E], cfg ViewConfig[E, A]) *View[E, A] {
 	defer stream.mu.Unlock()
 	for _, other := range stream.views {
 		if other.snapshotName() == v.snapshotName() && v.snapshotName() != "" {
-			invalid("another view has the Name %q too: set ViewConfig.Name of one of them", cfg.Name)
+			invalid("another view is also named %q: set ViewConfig.Name on one of them", cfg.Name)
 		}
 	}
 	stream.views = append(stream.views, v)

@@ -105,10 +105,10 @@ func (o *outage) note(ctx, limited context.Context) {
 	}
 }
 
-var errSnapshotTimeout = errors.New("the storage for snapshots did not answer within SnapshotTimeout")
+var errSnapshotTimeout = errors.New("the snapshot storage did not respond within SnapshotTimeout")
 
-var errPersonal = fmt.Errorf("%w: the value can have personal data, which nobody could erase in an epoch: keep the events, "+
-	"or move these data to another stream", eventstore.ErrArgument)
+var errPersonal = fmt.Errorf("%w: the value may contain personal data, which could never be erased from an epoch: keep the events, "+
+	"or move that data to another stream", eventstore.ErrArgument)
 
 // snapshotOf returns the snapshot of an entry. It returns an error if the entry must not be stored.
 func (v *View[E, A]) snapshotOf(key string, en *entry[A]) (Snapshot, error) {
@@ -127,7 +127,7 @@ func (v *View[E, A]) snapshotOf(key string, en *entry[A]) (Snapshot, error) {
 			value.Value = data
 		}
 		if !utf8.ValidString(key) {
-			failed = fmt.Errorf("%w: JSON cannot store the key %q of the view: use valid UTF-8", eventstore.ErrArgument, key)
+			failed = fmt.Errorf("%w: JSON cannot store the view key %q: use valid UTF-8", eventstore.ErrArgument, key)
 		}
 		if state.Status != StatusNone {
 			s.Values[key] = value
@@ -310,7 +310,7 @@ func (v *View[E, A]) restore(key string, s Snapshot) (*entry[A], error) {
 	en := v.noEvents(key)
 	en.Last, en.ID, en.time = s.Sequence, s.Event, s.Time
 	if s.Sequence < 0 {
-		return nil, fmt.Errorf("%w: the snapshot has the sequence %d", eventstore.ErrArgument, s.Sequence)
+		return nil, fmt.Errorf("%w: the snapshot has the invalid sequence %d", eventstore.ErrArgument, s.Sequence)
 	}
 	if v.cfg.Keys == nil { // EvolveState gets them also if there is no value
 		en.one.Sequence, en.one.Time = s.Sequence, s.Time
@@ -340,10 +340,10 @@ func (v *View[E, A]) decodeValue(version string, data json.RawMessage) (value A,
 	number, _, _ := strings.Cut(version, ".")
 	old, err := strconv.Atoi(number)
 	if err != nil {
-		return value, fmt.Errorf("%w: the epoch has the version %q", eventstore.ErrArgument, version)
+		return value, fmt.Errorf("%w: the epoch has the invalid version %q", eventstore.ErrArgument, version)
 	}
 	if v.cfg.ConvertEpoch == nil {
-		return value, fmt.Errorf("%w: it has the version %s, and the view has %s: set ConvertEpoch", errEpochVersion, version, v.version)
+		return value, fmt.Errorf("%w: it has version %s, but the view has %s: set ConvertEpoch", errEpochVersion, version, v.version)
 	}
 	return v.cfg.ConvertEpoch(old, data)
 }

@@ -41,14 +41,14 @@ func encode(e eventstore.EventData, created time.Time) []byte {
 // decode returns the event of a record. It does not share memory with the record.
 func decode(stream string, number int64, record []byte) (*eventstore.Event, error) {
 	if len(record) < recordStart || record[0] != recordVersion {
-		return nil, fmt.Errorf("decode the event %d of %q: it was stored by a later release, or is damaged", number, stream)
+		return nil, fmt.Errorf("decode event %d of %q: the record was written by a later release or is corrupt", number, stream)
 	}
 	rest := slices.Clone(record[recordStart:])
 	var parts [3][]byte
 	for i := range parts {
 		length, size := binary.Uvarint(rest)
 		if size <= 0 || length > uint64(len(rest)-size) {
-			return nil, fmt.Errorf("decode the event %d of %q: it is damaged", number, stream)
+			return nil, fmt.Errorf("decode event %d of %q: the record is corrupt", number, stream)
 		}
 		end := size + int(length)
 		parts[i], rest = rest[size:end:end], rest[end:]

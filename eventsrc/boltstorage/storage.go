@@ -1,12 +1,13 @@
-// Package boltstorage stores the events and snapshots of package eventsrc in a bbolt database, which is a file. It is for
-// programs that need no server. Only one process can open the file at a time.
+// Package boltstorage stores the events and snapshots of package [eventsrc] in a bbolt database file, for programs that
+// do not need a server. Only one process can open the file at a time.
 //
 //	db, err := bbolt.Open("bank.db", 0o600, nil)
 //	storage, err := boltstorage.New(db, "bank")
 //	stream := eventsrc.NewStream(storage, "account", accountEvents)
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
 //
-// Each append is on the disk when it returns. With bbolt.Options.NoSync, a crash can lose events or damage the file.
+// Every append is synced to disk before it returns. If you set [bbolt.Options.NoSync], a crash can lose events or
+// corrupt the file.
 package boltstorage
 
 import (
@@ -28,12 +29,15 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Storage is an eventsrc.MultiAppender, an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use. While another
-// transaction writes to the database, methods that write wait for it until their context ends. Do not call them inside
-// of a transaction of the same database, because they would wait for themselves. A commit that has begun is not interrupted.
+// Storage implements [eventsrc.MultiAppender], [eventsrc.Rewriter], [eventsrc.Lister] and [eventsrc.SnapshotStorage].
+// It is safe for concurrent use.
 //
-// Each stream is a bucket in the bucket of the storage. Its keys are the event numbers with 8 bytes, big endian, and the
-// sequence of the bucket is the number of the next event. The snapshots of a name are events in the stream with this name.
+// Because bbolt allows one writer at a time, methods that write wait for any other write transaction until their
+// context is done. Calling them inside a transaction on the same database would deadlock. Once a commit has begun, it
+// is not interrupted.
+//
+// Each stream is a bucket nested in the storage's bucket. Its keys are 8-byte big-endian event numbers, and its
+// sequence is the number of the next event. Snapshots are stored as events, in a stream with the snapshot's name.
 type Storage struct {
 	db     *bbolt.DB
 	bucket []byte
@@ -51,8 +55,9 @@ var (
 	_ eventsrc.SnapshotStorage = (*Storage)(nil)
 )
 
-// New returns a storage in a bucket of db, and creates the bucket if needed. The bucket must not be used for anything else.
-// Close the database only after all calls have returned. In a read-only database, the bucket must exist, and writes fail.
+// New returns a storage that uses the given bucket of db, and creates the bucket if necessary. Do not use the bucket
+// for anything else, and close the database only after all calls have returned. If the database is read-only, the
+// bucket must already exist, and writes fail.
 func New(db *bbolt.DB, bucket string) (*Storage, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstorage: %w: the database is nil", eventstore.ErrArgument)
@@ -199,8 +204,8 @@ func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count
 // bucket has appended.
 const recheck = time.Second
 
-// Follow implements eventsrc.Storage. It gets new events at once. Events that were appended with another Storage of the same
-// bucket arrive up to a second later.
+// Follow implements [eventsrc.Storage]. It delivers events appended through s immediately, and events appended through
+// another Storage for the same bucket within a second.
 func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
 		for {
@@ -240,7 +245,7 @@ func (s *Storage) nextChange(stream string) <-chan struct{} {
 	return s.changed[stream]
 }
 
-// TruncateBefore implements eventsrc.Storage. The database uses the space again, but the file does not become smaller.
+// TruncateBefore implements [eventsrc.Storage]. The database reuses the space, but the file does not shrink.
 func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int64) error {
 	return s.update(ctx, stream, func(_, b *bbolt.Bucket) error {
 		if b == nil {
@@ -259,7 +264,7 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 	})
 }
 
-// Rewrite implements eventsrc.Rewriter. The old content stays in free pages of the file until they are used again.
+// Rewrite implements [eventsrc.Rewriter]. The old content remains in the file's free pages until they are reused.
 func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next eventstore.EventData) error {
 	changed, err := dbstorage.Prepare([]eventstore.EventData{next})
 	if err != nil {

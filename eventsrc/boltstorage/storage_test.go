@@ -196,11 +196,11 @@ func TestDamagedRecords(t *testing.T) {
 	for range 39 { // 26 bytes, and three parts with 7, 5 and 1 byte
 		change(func(record []byte) []byte { return record[:len(record)-1] })
 		_, err = s.ReadPage(t.Context(), "a", 0, 1)
-		require.ErrorContains(t, err, `decode the event 0 of "a"`)
+		require.ErrorContains(t, err, `decode event 0 of "a"`)
 	}
 	change(func([]byte) []byte { return append([]byte{2}, make([]byte, 50)...) })
 	_, err = s.ReadPage(t.Context(), "a", 0, 1)
-	require.ErrorContains(t, err, "stored by a later release")
+	require.ErrorContains(t, err, "written by a later release")
 }
 
 func TestMistakes(t *testing.T) {

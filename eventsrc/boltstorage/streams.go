@@ -11,7 +11,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// Streams implements eventsrc.Lister. The caller can use the storage while it gets the names.
+// Streams implements [eventsrc.Lister]. It is safe to use the storage while iterating over the names.
 func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		var names []string

@@ -7,8 +7,8 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// TruncateBefore deletes the events before a number. Their ids are left in the table: about 100 bytes for an append, and
-// 25 for each event.
+// TruncateBefore deletes the events before the given number. Their IDs remain in the table, and take about 100 bytes
+// per append plus 25 per event.
 func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int64) error {
 	for next := int64(0); next < number; {
 		items, err := s.items(ctx, stream, next, number-1, allItems, false)
@@ -41,7 +41,7 @@ func (s *Storage) truncateItem(ctx context.Context, it item, number int64) error
 	return nil
 }
 
-// Rewrite replaces an event. Use it through eventsrc.UnsafeRewrite, which says what else is necessary.
+// Rewrite replaces an event. Call it through [eventsrc.UnsafeRewrite], which documents the necessary precautions.
 func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next eventstore.EventData) error {
 	changed, err := newEvent(next)
 	if err != nil {

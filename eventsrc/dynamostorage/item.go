@@ -41,7 +41,7 @@ func newEvent(e eventstore.EventData) (event, error) {
 		return event{}, err
 	}
 	if e.Type == "" || !utf8.ValidString(e.Type) {
-		return event{}, fmt.Errorf("%w: the type of an event is %q, expected text in UTF-8", eventstore.ErrArgument, e.Type)
+		return event{}, fmt.Errorf("%w: the event type must be a non-empty UTF-8 string, got %q", eventstore.ErrArgument, e.Type)
 	}
 	if e.ID == uuid.Nil {
 		e.ID = uuid.New()
@@ -80,7 +80,7 @@ func (it *item) deleteBefore(number int64) (changed bool) {
 	return changed
 }
 
-// MaxItemSize is the limit of DynamoDB for an item, in bytes.
+// MaxItemSize is DynamoDB's maximum item size, in bytes.
 const MaxItemSize = 400 << 10
 
 // checkSize returns an error if DynamoDB would refuse the item. It counts like DynamoDB, or a few bytes more.
@@ -95,8 +95,8 @@ func (it *item) checkSize() error {
 	return nil
 }
 
-// TooLargeError says that the events of an append, or a snapshot, do not fit into an item of DynamoDB. Nothing was stored.
-// It also matches eventstore.ErrTooLarge.
+// TooLargeError reports that an append or a snapshot does not fit into a DynamoDB item. Nothing was stored. It also
+// matches [eventstore.ErrTooLarge].
 type TooLargeError struct {
 	Stream string
 	Size   int // of the item, in bytes
@@ -104,8 +104,8 @@ type TooLargeError struct {
 
 // Error returns the size, the limit, and what to do.
 func (e *TooLargeError) Error() string {
-	return fmt.Sprintf("the events for %q need %d bytes, and DynamoDB allows %d for one append: append fewer events at once, "+
-		"or store large data elsewhere and its address in the event", e.Stream, e.Size, MaxItemSize)
+	return fmt.Sprintf("the events for %q need %d bytes, but DynamoDB allows %d per append: append fewer events at once, "+
+		"or store large data elsewhere and put a reference in the event", e.Stream, e.Size, MaxItemSize)
 }
 
 // Is makes errors.Is(err, eventstore.ErrTooLarge) true.

@@ -33,7 +33,7 @@ const allItems = 1 << 20
 // more if it returns any: DynamoDB returns at most 1 MB at once.
 func (s *Storage) items(ctx context.Context, stream string, first, last int64, limit int, newestFirst bool) ([]item, error) {
 	if !utf8.ValidString(stream) { // the client would replace the wrong bytes, and mix the events of such streams
-		return nil, fmt.Errorf("%w: the name of the stream is not valid UTF-8", eventstore.ErrArgument)
+		return nil, fmt.Errorf("%w: the stream name is not valid UTF-8", eventstore.ErrArgument)
 	}
 	reply, err := s.client.Query(ctx, &dynamodb.QueryInput{
 		TableName:              &s.table,
@@ -54,7 +54,7 @@ func (s *Storage) items(ctx context.Context, stream string, first, last int64, l
 	}
 	for _, it := range items {
 		if len(it.Events) == 0 {
-			return nil, fmt.Errorf("the item %d of %q has no events: another program has changed or stored it", it.First, stream)
+			return nil, fmt.Errorf("item %d of %q has no events: it was written or modified by another program", it.First, stream)
 		}
 	}
 	return items, nil

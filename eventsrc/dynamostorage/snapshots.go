@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// Store implements eventsrc.SnapshotStorage. The snapshots of a name are events in the stream with this name, as on an
-// EventStore server. A snapshot with more than 400 KB gives a *TooLargeError.
+// Store implements [eventsrc.SnapshotStorage]. As on a server, snapshots are stored as events in the stream with the
+// given name. A snapshot larger than 400 KB fails with a [*TooLargeError].
 func (s *Storage) Store(ctx context.Context, name string, snapshot eventsrc.Snapshot, keep int) error {
 	written, err := s.Append(ctx, name, eventstore.Any, []eventstore.EventData{eventstore.JSONEvent("snapshot", snapshot)})
 	if err != nil {
@@ -50,7 +50,7 @@ func (s *Storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc
 			}
 			var snapshot eventsrc.Snapshot
 			if err = json.Unmarshal(it.Events[0].Data, &snapshot); err != nil {
-				err = fmt.Errorf("decode the snapshot %d@%s: %w", it.First, name, err)
+				err = fmt.Errorf("decode snapshot %d@%s: %w", it.First, name, err)
 			}
 			if !yield(snapshot, err) {
 				return

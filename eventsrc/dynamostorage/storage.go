@@ -16,7 +16,8 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// Storage is an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use.
+// Storage implements [eventsrc.Rewriter], [eventsrc.Lister] and [eventsrc.SnapshotStorage]. It is safe for concurrent
+// use.
 type Storage struct {
 	client       *dynamodb.Client
 	table        string
@@ -28,16 +29,17 @@ var (
 	_ eventsrc.SnapshotStorage = (*Storage)(nil)
 )
 
-// Option is an option of New.
+// Option is an option for [New].
 type Option func(*Storage)
 
-// PollInterval sets how often Follow looks for new events. AWS charges for each time. Default: one second.
+// PollInterval sets how often Follow polls for new events. AWS charges for each poll. Default: 1 s.
 func PollInterval(d time.Duration) Option { return func(s *Storage) { s.pollInterval = d } }
 
-// New returns a storage in a table. It makes no request. The client repeats failed requests as it is configured.
+// New returns a storage that uses the given table. It makes no requests. Failed requests are retried according to the
+// client's configuration.
 func New(client *dynamodb.Client, table string, opts ...Option) *Storage {
 	if client == nil || table == "" {
-		panic("dynamostorage: New needs a client and the name of a table")
+		panic("dynamostorage: New needs a client and a table name")
 	}
 	s := &Storage{client: client, table: table, pollInterval: time.Second}
 	for _, o := range opts {
@@ -46,11 +48,11 @@ func New(client *dynamodb.Client, table string, opts ...Option) *Storage {
 	return s
 }
 
-// Append stores events at the end of a stream. If they are too large together, the error is a *TooLargeError. If it is
-// not known whether they were stored, eventstore.MaybeApplied(err) is true.
+// Append adds events to the end of a stream. If their total size is too large, the error is a [*TooLargeError]. If it
+// is unknown whether they were stored, [eventstore.MaybeApplied] is true for the error.
 //
-// The key of an item is the number of its first event. A writer stores an item only after it has read the one before. So
-// of several writers who have read the same last item, one succeeds.
+// Each item is keyed by the number of its first event, and a writer stores an item only after reading the previous one.
+// Of several writers that have read the same last item, only one can therefore succeed.
 func (s *Storage) Append(
 	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
 ) (eventstore.WriteResult, error) {
@@ -101,7 +103,7 @@ func (it *item) result() eventstore.WriteResult {
 	return eventstore.WriteResult{First: eventstore.ExpectedVersion(it.First), Last: eventstore.ExpectedVersion(it.last())}
 }
 
-// ReadPage returns at most count events, and not many more than 1 MB.
+// ReadPage returns up to count events, and stops at about 1 MB.
 func (s *Storage) ReadPage(ctx context.Context, stream string, from int64, count int) (eventstore.Page, error) {
 	last, err := s.lastItem(ctx, stream)
 	it := last
@@ -141,13 +143,13 @@ func addEvents(page *eventstore.Page, it item, next int64, count int) int64 {
 	return next
 }
 
-// Follow implements eventsrc.Storage. It looks for new events at the interval of PollInterval.
+// Follow implements [eventsrc.Storage] by polling; see [PollInterval].
 func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return eventsrc.Poll(ctx, s, stream, from, s.pollInterval)
 }
 
-// Streams returns the names of the streams that begin with prefix. It reads the whole table, and AWS charges for that. The
-// streams with snapshots may be missing.
+// Streams yields the names of the streams that begin with prefix, but may omit snapshot streams. It scans the whole
+// table, which AWS charges for.
 func (s *Storage) Streams(ctx context.Context, prefix string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		pages := dynamodb.NewScanPaginator(s.client, &dynamodb.ScanInput{

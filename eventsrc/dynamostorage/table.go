@@ -11,8 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// CreateTable creates a table, and returns when it can be used. If it exists, it stays as it is. The table has no fixed
-// capacity: AWS charges for each request. This is for tests and first steps.
+// CreateTable creates a table with on-demand capacity and waits until it is ready. An existing table is left unchanged.
+// It is meant for tests and for getting started.
 func CreateTable(ctx context.Context, client *dynamodb.Client, table string) error {
 	_, err := client.CreateTable(ctx, &dynamodb.CreateTableInput{
 		TableName:   &table,

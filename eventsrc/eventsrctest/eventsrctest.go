@@ -1,5 +1,5 @@
-// Package eventsrctest tests the functions that decide which events [eventsrc.View.Update] stores. The tests need no
-// server:
+// Package eventsrctest tests the decision functions that you pass to [eventsrc.View.Update], in given-when-then style
+// and without a server:
 //
 //	func TestWithdraw(t *testing.T) {
 //		account := eventsrctest.For(t, accounts).Given(Opened{Owner: "Ann"}, Deposited{Cents: 500})
@@ -7,8 +7,8 @@
 //		account.When(withdraw(600)).ThenError(errFunds)
 //	}
 //
-// All events are encoded and decoded, also those that the test expects. So a decision gets the value that it gets in the
-// program. The storage of the view is not used. It can be [eventsrc.Memory].
+// All events, including the expected ones, are encoded and decoded, so that a decision sees the same value as it would
+// in production. The view's storage is never used, and can be [eventsrc.Memory].
 package eventsrctest
 
 import (
@@ -20,8 +20,8 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// Test has the events that were stored before a decision. Given returns a new Test, so several tests can share their first
-// events.
+// Test holds the events that precede a decision. Because [Test.Given] returns a new Test, several cases can share their
+// first events.
 type Test[E, A any] struct {
 	tb   testing.TB
 	view *eventsrc.View[E, A]
@@ -29,32 +29,33 @@ type Test[E, A any] struct {
 	past []E
 }
 
-// For returns a test without events, for decisions that get the value of a view. If the key matters, use ForKey.
+// For returns a test for decisions on the given view, starting with no events. If the key matters, use [ForKey].
 func For[E, A any](tb testing.TB, view *eventsrc.View[E, A]) Test[E, A] {
 	tb.Helper()
 	return ForKey(tb, view, "1")
 }
 
-// ForKey is For with the key whose value the decisions get. It is for views with ViewConfig.Keys, and for those whose
-// EvolveState uses the key.
+// ForKey is like [For], but specifies the key whose value the decisions receive. Use it for views that set
+// [eventsrc.ViewConfig.Keys], or whose EvolveState depends on the key.
 func ForKey[E, A any](tb testing.TB, view *eventsrc.View[E, A], key string) Test[E, A] {
 	tb.Helper()
 	return Test[E, A]{tb: tb, view: view, key: key}
 }
 
-// Given returns a test with further events.
+// Given returns a copy of the test with more past events.
 func (s Test[E, A]) Given(events ...E) Test[E, A] {
 	s.past = slices.Concat(s.past, events)
 	return s
 }
 
-// When calls a decision, such as the argument of [eventsrc.View.Update], with the value after the given events. Without Then
-// or ThenError, the test checks nothing.
+// When runs a decision function, as passed to [eventsrc.View.Update], on the value that the given events produce. It
+// checks nothing until you call [Result.Then] or [Result.ThenError].
 func (s Test[E, A]) When(decide func(value A) ([]E, error)) Result[E, A] {
 	return s.WhenState(func(now eventsrc.State[A]) ([]E, error) { return decide(now.Value) })
 }
 
-// WhenState is When for a decision that gets the whole state, such as the argument of [eventsrc.View.UpdateState].
+// WhenState is like [Test.When], but for a decision that receives the whole state, as passed to
+// [eventsrc.View.UpdateState].
 func (s Test[E, A]) WhenState(decide func(eventsrc.State[A]) ([]E, error)) Result[E, A] {
 	events, err := s.view.Given(s.tb.Context(), s.key, s.past, decide)
 	return Result[E, A]{test: s, events: events, err: err}
@@ -73,10 +74,10 @@ func (r Result[E, A]) Then(events ...E) {
 	require.NoError(r.test.tb, r.err, "got an error instead of events")
 	expected := r.test.When(func(A) ([]E, error) { return events, nil })
 	require.NoError(r.test.tb, expected.err, "the expected events cannot be stored")
-	require.Equal(r.test.tb, expected.events, r.events, "the decision returned other events")
+	require.Equal(r.test.tb, expected.events, r.events, "the decision returned different events")
 }
 
-// ThenError fails the test unless the decision returned an error that matches target, as [errors.Is] says.
+// ThenError fails the test unless the decision returned an error that matches target according to [errors.Is].
 func (r Result[E, A]) ThenError(target error) {
 	r.test.tb.Helper()
 	require.ErrorIs(r.test.tb, r.err, target, "the decision returned these events: %#v", r.events)

@@ -143,7 +143,7 @@ func TestWrongExpectationsFail(t *testing.T) {
 		},
 		"a missing event": {
 			func(account test) { account.When(withdraw(100)).Then(Withdrawn{100}, Withdrawn{100}) },
-			[]string{"the decision returned other events"},
+			[]string{"the decision returned different events"},
 		},
 		"no event expected": {
 			func(account test) { account.When(withdraw(100)).Then() },

@@ -1,19 +1,19 @@
-// Package redissnapshots stores the snapshots of package eventsrc in Redis, and in servers that are compatible with it.
+// Package redissnapshots stores the snapshots of package [eventsrc] in Redis or a compatible server.
 //
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
 //		Evolve:    evolve,
 //		Snapshots: redissnapshots.New(redisClient, "bank:"),
 //	})
 //
-// Without Redis, the views compute their values from all events. If Redis does not answer, a view first waits until the
-// client gives up: with the default options of the client this takes several seconds. Choose a short ReadTimeout, and few
-// MaxRetries.
+// While Redis is unavailable, views build their state from all events. A view first waits until the Redis client gives
+// up, which takes several seconds with the client's defaults, or until [eventsrc.ViewConfig.SnapshotTimeout] expires.
+// So configure a short ReadTimeout and a low MaxRetries.
 //
 // # Epochs
 //
-// View.Epoch deletes events, because their result is in a snapshot. If Redis loses this snapshot, the value is lost. So
-// call Epoch only if Redis writes each change to disk (appendonly yes, appendfsync always) and never removes keys
-// (maxmemory-policy noeviction). A replica that takes over may still lack the last changes.
+// [eventsrc.View.Epoch] deletes events once their state is in a snapshot, so if Redis loses that snapshot, the state is
+// lost too. Call Epoch only if Redis syncs every change to disk (appendonly yes, appendfsync always) and never evicts
+// keys (maxmemory-policy noeviction). Even then, a replica that is promoted may lack the latest changes.
 package redissnapshots
 
 import (
@@ -29,9 +29,9 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// New returns a storage for snapshots. The caller closes the client. The snapshots of a name are in a Redis list, whose key
-// is the name after the prefix: bank:account_Account_snapshot-7 has those of the view Account of the stream
-// account-7.
+// New returns a snapshot storage that uses client, which the caller remains responsible for closing. Snapshots are kept
+// in Redis lists whose keys begin with prefix. With the prefix "bank:", the snapshots of the view Account for the
+// stream account-7 are in bank:account_Account_snapshot-7.
 func New(client redis.UniversalClient, prefix string) eventsrc.SnapshotStorage {
 	if client == nil {
 		panic("redissnapshots: the client is nil")
@@ -79,7 +79,7 @@ func (s storage) Snapshots(ctx context.Context, name string) iter.Seq2[eventsrc.
 			}
 			var snapshot eventsrc.Snapshot
 			if err = json.Unmarshal(data, &snapshot); err != nil {
-				err = fmt.Errorf("decode the snapshot %d of %q in Redis: %w", i, key, err)
+				err = fmt.Errorf("decode snapshot %d of %q in Redis: %w", i, key, err)
 			}
 			if !yield(snapshot, err) {
 				return

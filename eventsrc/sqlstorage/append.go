@@ -15,9 +15,9 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
-// Append implements eventsrc.Storage. If the connection is lost during the COMMIT, Append waits until the database can say
-// whether the events are stored, for a minute at most. Only after that, or when ctx ends, eventstore.MaybeApplied of the
-// error is true.
+// Append implements [eventsrc.Storage]. If the connection is lost during the COMMIT, Append keeps asking the database
+// for up to a minute whether the events were stored. Only if it gets no answer by then, or if ctx is done first, does
+// it return an error for which [eventstore.MaybeApplied] is true.
 func (s *Storage) Append(
 	ctx context.Context, stream string, expected eventstore.ExpectedVersion, events []eventstore.EventData,
 ) (eventstore.WriteResult, error) {
@@ -50,7 +50,7 @@ func (s *Storage) Append(
 	return dbstorage.Written(first, events), nil
 }
 
-// AppendStreams implements eventsrc.MultiAppender. It treats a lost connection as Append does.
+// AppendStreams implements [eventsrc.MultiAppender]. It handles a lost connection like [Storage.Append].
 func (s *Storage) AppendStreams(ctx context.Context, appends []eventstore.StreamAppend) (results []eventstore.WriteResult, err error) {
 	if appends, err = dbstorage.PrepareStreams(appends, prepare); err != nil || len(appends) == 0 {
 		return nil, err

@@ -1,37 +1,37 @@
-// Package sqlstorage stores the events and snapshots of package eventsrc in tables of PostgreSQL or SQLite. It uses
-// database/sql, and you choose the driver.
+// Package sqlstorage stores the events and snapshots of package [eventsrc] in PostgreSQL or SQLite tables. It uses
+// database/sql with a driver of your choice.
 //
 //	storage, err := sqlstorage.New(ctx, db, sqlstore.Postgres, "bank")
 //	stream := eventsrc.NewStream(storage, "account", accountEvents)
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{Evolve: evolve, Snapshots: storage})
 //
-// Any number of processes can use the tables at the same time. Behind a pooler such as PgBouncer, and for SQLite, use the
-// settings that package sqlstore names.
+// Any number of processes can use the tables concurrently. With SQLite, or behind a connection pooler such as
+// PgBouncer, use the settings that package [sqlstore] describes.
 //
 // # Tables
 //
-// The tables bank_streams and bank_events have these columns. You can read them with SQL. With PostgreSQL, this query
-// returns the data of JSON events:
+// The name "bank" creates the tables bank_streams and bank_events, which you can also query yourself. For example, this
+// PostgreSQL query returns the data of all JSON events:
 //
 //	SELECT stream, number, type, convert_from(data, 'UTF8')::json FROM bank_events WHERE json
 //
-// The columns of bank_streams:
+// The columns of bank_streams are:
 //
 //	name      TEXT NOT NULL PRIMARY KEY
 //	last      BIGINT NOT NULL             -- the number of the last event, or -1
 //
-// The columns of bank_events, whose key is (stream, number):
+// The columns of bank_events, whose primary key is (stream, number), are:
 //
 //	stream    TEXT NOT NULL
 //	number    BIGINT NOT NULL
 //	id        TEXT NOT NULL               -- a UUID
 //	type      TEXT NOT NULL
 //	json      BOOLEAN NOT NULL            -- whether the data is JSON
-//	created   BIGINT NOT NULL             -- microseconds since 1970, by the clock of the program that has stored it
+//	created   BIGINT NOT NULL             -- Unix time in microseconds, from the writer's clock
 //	data      BYTEA                       -- BLOB in SQLite
 //	metadata  BYTEA
 //
-// The snapshots of a view are events too, in streams such as account_Account_snapshot-7.
+// Snapshots are stored as events too, in streams such as account_Account_snapshot-7.
 package sqlstorage
 
 import (
@@ -55,7 +55,8 @@ import (
 	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// Storage is an eventsrc.MultiAppender, an eventsrc.Rewriter and an eventsrc.SnapshotStorage. It is safe for concurrent use.
+// Storage implements [eventsrc.MultiAppender], [eventsrc.Rewriter], [eventsrc.Lister] and [eventsrc.SnapshotStorage].
+// It is safe for concurrent use.
 type Storage struct {
 	db           sqltx.DB
 	sql          statements
@@ -69,18 +70,18 @@ var (
 	_ eventsrc.SnapshotStorage = (*Storage)(nil)
 )
 
-// Option is an option of New.
+// Option is an option for [New].
 type Option func(*Storage)
 
-// PollInterval sets how often Follow looks for new events. Default: 200 ms.
+// PollInterval sets how often Follow polls for new events. Default: 200 ms.
 func PollInterval(d time.Duration) Option { return func(s *Storage) { s.pollInterval = d } }
 
 // tableName matches names that are safe to quote. PostgreSQL cuts names with more than 63 characters.
 var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,54}$`)
 
-// New returns a storage in the tables <name>_streams and <name>_events, and creates them if they do not exist. The name has
-// up to 55 letters, digits and underscores, and does not begin with a digit. Close the database only after all calls have
-// returned.
+// New returns a storage that uses the tables <name>_streams and <name>_events, and creates them if they do not exist.
+// The name consists of up to 55 letters, digits and underscores, and must not begin with a digit. Close the database
+// only after all calls have returned.
 func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, name string, opts ...Option) (*Storage, error) {
 	s := &Storage{db: sqltx.DB{DB: db, SQLite: d == sqlstore.SQLite}, sql: newStatements(d, name), pollInterval: 200 * time.Millisecond}
 	for _, o := range opts {
@@ -112,7 +113,7 @@ func New(ctx context.Context, db *sql.DB, d sqlstore.Dialect, name string, opts 
 		return nil
 	})
 	if err != nil && !exist() { // PostgreSQL returns an error if two processes create a table at the same time
-		return nil, fmt.Errorf("sqlstorage: create the tables of %s; the dialect is %v, check whether the database is too: %w", name, d, err)
+		return nil, fmt.Errorf("sqlstorage: create the tables for %s (check that the database matches the dialect %v): %w", name, d, err)
 	}
 	return s, nil
 }
@@ -158,7 +159,7 @@ func (s *Storage) events(ctx context.Context, tx *sql.Tx, stream string, first, 
 			return nil, err
 		}
 		if e.ID, err = uuid.Parse(id); err != nil {
-			return nil, fmt.Errorf("the id of event %d of %q: %w", e.Number, stream, err)
+			return nil, fmt.Errorf("parse the ID of event %d of %q: %w", e.Number, stream, err)
 		}
 		e.Created = time.UnixMicro(created).UTC()
 		events = append(events, eventstore.ResolvedEvent{Event: e})
@@ -167,7 +168,7 @@ func (s *Storage) events(ctx context.Context, tx *sql.Tx, stream string, first, 
 	return events, rows.Err()
 }
 
-// Follow implements eventsrc.Storage. It looks for new events at the interval of PollInterval.
+// Follow implements [eventsrc.Storage] by polling; see [PollInterval].
 func (s *Storage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return eventsrc.Poll(ctx, s, stream, from, s.pollInterval)
 }
@@ -181,7 +182,7 @@ func (s *Storage) TruncateBefore(ctx context.Context, stream string, number int6
 	return maybeApplied("truncate", stream, err)
 }
 
-// Rewrite implements eventsrc.Rewriter. The old content may stay in the files of the database for some time.
+// Rewrite implements [eventsrc.Rewriter]. The old content may remain in the database's files for some time.
 func (s *Storage) Rewrite(ctx context.Context, old eventstore.Event, next eventstore.EventData) error {
 	changed, err := prepare([]eventstore.EventData{next})
 	if err != nil {
@@ -245,7 +246,7 @@ func (s *Storage) inTx(ctx context.Context, stream string, limit time.Duration, 
 
 func checkName(stream string) error {
 	if !isText(stream) {
-		return fmt.Errorf("%w: stream %q: the name must be valid UTF-8 without zero bytes", eventstore.ErrArgument, stream)
+		return fmt.Errorf("%w: stream %q: the name must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, stream)
 	}
 	return nil
 }
@@ -254,7 +255,7 @@ func checkName(stream string) error {
 func prepare(events []eventstore.EventData) ([]eventstore.EventData, error) {
 	for _, e := range events {
 		if !isText(e.Type) {
-			return nil, fmt.Errorf("%w: event type %q: it must be valid UTF-8 without zero bytes", eventstore.ErrArgument, e.Type)
+			return nil, fmt.Errorf("%w: event type %q: it must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, e.Type)
 		}
 	}
 	return dbstorage.Prepare(events)

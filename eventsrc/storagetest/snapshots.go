@@ -13,8 +13,8 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// RunSnapshots tests a storage for snapshots. Each call of open returns a storage with the same snapshots, as another
-// process would open it.
+// RunSnapshots tests a snapshot storage. Every call of open must return a storage with the same underlying data, as if
+// another process had opened it.
 func RunSnapshots(t *testing.T, open func(t *testing.T) eventsrc.SnapshotStorage) {
 	t.Helper()
 	all := func(storage eventsrc.SnapshotStorage, name string) (found []eventsrc.Snapshot) {

@@ -1,10 +1,11 @@
-// Package storagetest tests implementations of [eventsrc.Storage] and [eventsrc.SnapshotStorage]:
+// Package storagetest is a conformance test suite for implementations of [eventsrc.Storage] and
+// [eventsrc.SnapshotStorage]:
 //
 //	func TestStorage(t *testing.T) {
 //		storagetest.Run(t, func(t *testing.T) eventsrc.Storage { return openMyStorage(t) })
 //	}
 //
-// The tests use stream names that no other test has, so the storage need not be empty.
+// The tests use unique stream names, so the storage does not have to be empty.
 package storagetest
 
 import (
@@ -24,8 +25,9 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// Run tests a storage. Each call of open returns a storage with the same events, as another process would open it. If the
-// storage is an [eventsrc.MultiAppender], an [eventsrc.Rewriter] or an [eventsrc.Lister], Run tests that too.
+// Run tests a storage. Every call of open must return a storage with the same underlying data, as if another process
+// had opened it. If the storage implements [eventsrc.MultiAppender], [eventsrc.Rewriter] or [eventsrc.Lister], Run
+// tests those methods too.
 func Run(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	t.Helper()
 	for _, test := range []struct {
@@ -169,7 +171,7 @@ func testTruncate(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	}
 	written, err := storage.Append(t.Context(), stream, 9, newEvents(1))
 	require.NoError(t, err)
-	require.Equal(t, eventstore.ExpectedVersion(10), written.First, "the numbers go on")
+	require.Equal(t, eventstore.ExpectedVersion(10), written.First, "numbering continues after a truncation")
 }
 
 func testLargeEvents(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
@@ -316,7 +318,7 @@ func testFollow(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 			cancel()
 		}
 	}
-	require.Fail(t, "the sequence has ended without an error")
+	require.Fail(t, "Follow ended without an error")
 }
 
 func testContexts(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
@@ -351,7 +353,7 @@ func testInvalidEvents(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	stored := read(t, storage, stream, 0, 10)
 	require.Len(t, stored, 2)
-	require.NotEqual(t, uuid.Nil, stored[0].ID, "an event without an id gets one")
+	require.NotEqual(t, uuid.Nil, stored[0].ID, "an event without an ID gets one")
 	require.NotEqual(t, stored[0].ID, stored[1].ID)
 	require.Empty(t, stored[0].Data)
 }
@@ -377,7 +379,7 @@ func testList(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 		return names
 	}
 	require.ElementsMatch(t, want, all(prefix))
-	require.Equal(t, want[1:2], all(prefix+"-b%"), "the prefix is no pattern")
+	require.Equal(t, want[1:2], all(prefix+"-b%"), "the prefix must not be treated as a pattern")
 	require.Empty(t, all(prefix+"-d"))
 	for range storage.Streams(t.Context(), prefix) {
 		break // the caller may stop

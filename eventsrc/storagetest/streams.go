@@ -72,7 +72,7 @@ func testAppendStreams(t *testing.T, open func(t *testing.T) eventsrc.Storage) {
 	require.NoError(t, err)
 	for _, i := range []int{0, 2} {
 		want, stored := append(first[i].Events, second[i].Events...), read(t, open(t), first[i].Stream, 0, 10)
-		require.Len(t, stored, len(want), "a refused call stores nothing")
+		require.Len(t, stored, len(want), "a rejected call stores nothing")
 		for j := range want {
 			require.Equal(t, want[j].ID, stored[j].ID)
 			require.Equal(t, want[j].Data, stored[j].Data)

@@ -1,4 +1,4 @@
-// Package dbstorage has what the storages of eventsrc in databases share.
+// Package dbstorage contains code shared by the database backends of package eventsrc.
 package dbstorage
 
 import (
@@ -15,10 +15,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/quickjson"
 )
 
-// PageBytes is the size at which a page ends, also if the caller has asked for more events.
+// PageBytes is the size at which a page ends, even if the caller asked for more events.
 const PageBytes = 4 << 20
 
-// Prepare returns the events of an append, each with an id. An event with an error is not valid.
+// Prepare returns a copy of the events in which each has an ID. It fails if an event carries an encoding error.
 func Prepare(events []eventstore.EventData) ([]eventstore.EventData, error) {
 	events = slices.Clone(events)
 	for i := range events {
@@ -59,8 +59,8 @@ func Page(stream string, from, last int64, events []eventstore.ResolvedEvent) ev
 	return eventstore.Page{Stream: stream, Events: events, Next: eventstore.At(next), End: next > last, Last: last}
 }
 
-// StoreSnapshot implements eventsrc.SnapshotStorage.Store. The snapshots of a name are events in the stream with this name,
-// as on an EventStore server.
+// StoreSnapshot implements eventsrc.SnapshotStorage.Store. As on a server, snapshots are stored as events in the stream
+// with the given name.
 func StoreSnapshot(ctx context.Context, storage eventsrc.Storage, name string, s eventsrc.Snapshot, keep int) error {
 	written, err := storage.Append(ctx, name, eventstore.Any, []eventstore.EventData{eventstore.JSONEvent("snapshot", s)})
 	if err != nil {
@@ -82,7 +82,7 @@ func Snapshots(ctx context.Context, storage eventsrc.Storage, name string) iter.
 			}
 			s, err := decodeSnapshot(page.Events[0].Event.Data)
 			if err != nil {
-				err = fmt.Errorf("decode the snapshot %d@%s: %w", number, name, err)
+				err = fmt.Errorf("decode snapshot %d@%s: %w", number, name, err)
 			}
 			if !yield(s, err) {
 				return

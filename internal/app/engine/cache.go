@@ -14,10 +14,10 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
-// DefaultCacheBytes is how much memory the states in a cache may need by default.
+// DefaultCacheBytes is the default memory limit of a Cache.
 const DefaultCacheBytes = 64 << 20
 
-// Entry is a part of each state in a Cache.
+// Entry is embedded in every state in a Cache.
 type Entry struct {
 	Mark
 	Expiry *erasure.Expiry // nil if the state has no personal data
@@ -39,8 +39,8 @@ type State interface {
 	entry() *Entry
 }
 
-// Cache has the states of the streams that were used last. A state that is too large for the cache by itself pushes out no
-// others, but only the last such state. A state is removed at its Entry.Expiry.
+// Cache holds the states of the most recently used streams. A state that exceeds the limits on its own evicts only the
+// previous such state. A state is removed at its Entry.Expiry.
 type Cache[S State] struct {
 	MaxBytes  int
 	MaxWeight int
@@ -110,8 +110,8 @@ func (c *Cache[S]) watch(it *item[S]) {
 	}
 }
 
-// Load calls read with the state of a key. If there is none, only one caller at a time reads, so that the others can begin
-// with its state. If that state has expired at once, they all read at the same time.
+// Load calls read with the cached state of a key. On a cache miss, only one caller at a time reads, so that the others
+// can start from its result. If that result expires immediately, they all read concurrently.
 func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, error)) (state S, err error) {
 	var none S
 	for {
@@ -155,8 +155,8 @@ func (c *Cache[S]) Load(ctx context.Context, key string, read func(known S) (S, 
 	return read(none)
 }
 
-// Replace stores a state that was computed from the state old. If another goroutine has stored one meanwhile, the newer one
-// stays. Replace reports whether next was stored. If next has expired, the key is left without a state.
+// Replace stores next, which was computed from old, and reports whether it did. If another goroutine has stored a state
+// in the meantime, the newer one wins. If next has expired, the key is left without a state.
 func (c *Cache[S]) Replace(key string, old, next S) bool {
 	var now size
 	en := next.entry()
@@ -234,7 +234,7 @@ func (c *Cache[S]) remove(place *list.Element) {
 	}
 }
 
-// Keys returns the keys with a state, in alphabetical order.
+// Keys returns the sorted keys that have a cached state.
 func (c *Cache[S]) Keys() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

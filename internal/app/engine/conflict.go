@@ -104,7 +104,7 @@ func (r *retries) wait(ctx context.Context, waits func() backoff.BackOff, c *con
 			r.waits = waits()
 		}
 		if next = r.waits.NextBackOff(); next == backoff.Stop {
-			return fmt.Errorf("%w at each of %d attempts: try again later, or change WithBackoff", ErrTooManyConflicts, r.count+1)
+			return fmt.Errorf("%w on each of %d attempts: retry later, or change WithBackoff", ErrTooManyConflicts, r.count+1)
 		}
 	case r.count > 0 && c.expected == r.before:
 		next = conflictPause

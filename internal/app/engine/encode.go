@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// NewEvents are encoded events, and the same events as a reader gets them.
+// NewEvents holds encoded events, along with the same events as a reader would decode them.
 type NewEvents[E any] struct {
 	Data    typed.NewEvents
 	Expiry  *erasure.Expiry // of the decoded events
@@ -23,8 +23,9 @@ type NewEvents[E any] struct {
 	isAdded bool
 }
 
-// Encode encodes the events of a request, and lets options change them. It also decodes them again: an event that cannot be
-// read back would make all later reads fail. It fails with typed.ErrErased if the trace of ctx has a key that is gone.
+// Encode encodes the events of a request and applies the options to them. It also decodes them again, because an event
+// that cannot be read back would make all later reads fail. It returns typed.ErrErased if the trace of ctx has a key
+// that was erased.
 func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	ctx context.Context, e *Engine[S], r *Request[S], registry *typed.Registry[E], values []E, options []O,
 ) (n NewEvents[E], err error) {
@@ -55,7 +56,7 @@ func Encode[E, S any, O ~func(typed.NewEvents) typed.NewEvents](
 	return n, err
 }
 
-// Decode decodes the events. Encode calls it. Call it again if they have expired while their request has waited.
+// Decode decodes the events. Encode calls it once; call it again if they expired while their request was waiting.
 func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], stream string) (err error) {
 	ctx, trace := Attempt(ctx, registry) // the caller has not read these keys
 	registry = registry.WithContext(ctx)
@@ -68,7 +69,7 @@ func (n *NewEvents[E]) Decode(ctx context.Context, registry *typed.Registry[E], 
 		case errors.As(err, new(*typed.KeysError)):
 			return fmt.Errorf("read the new event back: %w", err)
 		default:
-			return fmt.Errorf("%w: the new event cannot be read back, correct its encoding: %w", eventstore.ErrArgument, err)
+			return fmt.Errorf("%w: the new event cannot be decoded again (fix its encoding): %w", eventstore.ErrArgument, err)
 		}
 	}
 	n.decoded, n.Expiry, n.isAdded = decoded, trace.Expiry(), false
@@ -89,7 +90,7 @@ func hasKeys[E any](ctx context.Context, registry *typed.Registry[E]) bool {
 	return registry.WithContext(ctx) != registry
 }
 
-// Attempt is erasure.Attempt for a registry with keys. For another one it returns ctx and nil.
+// Attempt calls erasure.Attempt if the registry has a key store, and otherwise returns ctx and nil.
 func Attempt[E any](ctx context.Context, registry *typed.Registry[E]) (context.Context, *erasure.Trace) {
 	if !hasKeys(ctx, registry) {
 		return ctx, nil
@@ -97,8 +98,8 @@ func Attempt[E any](ctx context.Context, registry *typed.Registry[E]) (context.C
 	return erasure.Attempt(ctx)
 }
 
-// AgainIfErased returns the error for Request.Decide. If a state of the attempt had data that are erased now, the round begins
-// again, as after a conflict.
+// AgainIfErased returns the error for Request.Decide. If the attempt used a state whose personal data has since been
+// erased, that error restarts the round, as a conflict does.
 func AgainIfErased(read *erasure.Trace, err error) error {
 	if read.IsStale(err) {
 		return errOutdated
@@ -106,8 +107,8 @@ func AgainIfErased(read *erasure.Trace, err error) error {
 	return err
 }
 
-// Add appends the events to a list, as they will be stored after the event with the number last. The server does not return
-// their time. So it is that of this computer, until a program reads them.
+// Add appends the events to a list, numbered as they will be stored after event last. Because the server does not
+// return their timestamps, these come from the local clock until the events are read back.
 func Add[E, S any](t *Turn[S], list []typed.Event[E], n *NewEvents[E], last int64) []typed.Event[E] {
 	t.isAlone = t.isAlone || n.ownIDs // a server recognizes repeated events only at the start of an append
 	if n.isAdded {                    // a state from an earlier attempt can still have them

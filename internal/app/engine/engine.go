@@ -20,19 +20,21 @@ type Engine[S any] struct {
 	Streams *Streams
 	// Alone gives each caller a round of its own.
 	Alone bool
-	// MaxWaiting is how many callers may wait for one stream. Further ones get the error of Full. 0: no limit.
+	// MaxWaiting limits the callers that can wait for one stream. Further ones get the error from Full. 0 means no
+	// limit.
 	MaxWaiting int
 	Full       func(waiting int) error
-	// Patience is how long other callers wait for Turn.Call. Then they go on, and one of the appends gets a conflict. With 0 there is
-	// no limit, and two callers for a stream never decide at the same time, except after Turn.Abandon.
+	// Patience is how long other callers wait for Turn.Call before they proceed, in which case one of the appends gets
+	// a conflict. 0 means no limit, so that two callers for a stream never decide concurrently, except after
+	// Turn.Abandon.
 	Patience time.Duration
-	// Backoff returns the pauses after conflicts. After the last one, the error is ErrTooManyConflicts. With nil there is no
-	// limit. See setbacks for the conflicts that do not count.
+	// Backoff creates the retry policy for conflicts. When it stops, the error is ErrTooManyConflicts. If it is nil,
+	// there is no retry limit. See setbacks for the conflicts that do not count.
 	Backoff func() backoff.BackOff
 	// Requests is needed for Request.ID.
 	Requests *Requests
-	// Commit gets the state after a round whose events are stored. It must not call functions of the program. If it returns
-	// a function, one caller runs that before the next round begins. It may be nil.
+	// Commit, if not nil, receives the state after a round whose events were stored. It must not call application code.
+	// If it returns a function, one of the callers runs that before the next round begins.
 	Commit func(stream string, state S) (tidy func(context.Context))
 
 	unused sync.Pool // of *caller[S]
@@ -47,10 +49,10 @@ type Request[S any] struct {
 	Stream string
 	// ID is stored with the events, so that Turn.Repeated finds them. It may be empty.
 	ID string
-	// Blind says that Decide needs no state, so that the events can follow any others.
+	// Blind means that Decide needs no state, so that the events can follow any others.
 	Blind bool
-	// Decide returns the new events, which have ids. It can be called several times. No events are a result too, which Do
-	// confirms. An error ends the request at once.
+	// Decide returns the new events, which must have IDs. It can be called several times. An empty result is valid, and
+	// Do confirms it like any other. An error ends the request immediately.
 	Decide func(ctx context.Context, t *Turn[S]) ([]eventstore.EventData, error)
 }
 
@@ -60,7 +62,7 @@ type Result struct {
 	Retries int   // after conflicts
 }
 
-// ErrTooManyConflicts says that Engine.Backoff has ended.
+// ErrTooManyConflicts means that the retry limit of Engine.Backoff was reached.
 var ErrTooManyConflicts error = tooManyConflicts{}
 
 type tooManyConflicts struct{}
@@ -69,7 +71,7 @@ func (tooManyConflicts) Error() string { return "the stream had newer events" }
 
 func (tooManyConflicts) Is(target error) bool { return target == eventstore.ErrWrongExpectedVersion }
 
-// IsConflict reports whether a storage has refused new events because the stream has another last event.
+// IsConflict reports whether a storage rejected an append because of its expected version.
 func IsConflict(err error) bool {
 	return errors.Is(err, eventstore.ErrWrongExpectedVersion) && !eventstore.MaybeApplied(err)
 }
@@ -160,8 +162,8 @@ type late[S any] struct {
 // Unknown is the number of the last event while no caller has needed it. The events are then appended with Any.
 const Unknown = int64(eventstore.Any)
 
-// Turn is the right of a caller to decide. It has a copy of what the round has decided until now. The copy replaces the
-// original when Decide returns, unless the round has gone on without the caller.
+// Turn is a caller's opportunity to decide. It holds a copy of what the round has decided so far, which replaces the
+// original when Decide returns, unless the round has moved on without the caller.
 type Turn[S any] struct {
 	progress[S]
 	engine   *Engine[S]
@@ -172,7 +174,7 @@ type Turn[S any] struct {
 	isAlone  bool      // the decision shares no append
 	late     *late[S]
 	spared   int // see setbacks
-	// WasUnseen says that no other caller has got the State of the last attempt, which has failed.
+	// WasUnseen means that no other caller has seen the State of the previous, failed attempt.
 	WasUnseen bool
 }
 
@@ -209,8 +211,8 @@ func (t *Turn[S]) IsOld(m Mark) bool {
 	return !m.isSame(t.base)
 }
 
-// Use says that the caller decides on the stored events up to a mark. wasRead says that it has just read the stream to its
-// end. Decide must return the error.
+// Use declares that the caller decides on the stored events up to a mark. wasRead means that it has just read the
+// stream to its end. Decide must return any error from Use.
 func (t *Turn[S]) Use(m Mark, wasRead bool) error {
 	switch {
 	case t.base.Last == Unknown:
@@ -227,7 +229,7 @@ func (t *Turn[S]) Use(m Mark, wasRead bool) error {
 	return nil
 }
 
-// Guess is Use for a number that the program expects. It reads the number instead if a guess has failed before.
+// Guess is like Use, but for a number that the application expects. After a wrong guess, it reads the number instead.
 func (t *Turn[S]) Guess(ctx context.Context, last int64) error {
 	m := Mark{Last: last, Connection: t.engine.Streams.Connection()}
 	if !t.fresh && last >= -1 {
@@ -241,7 +243,7 @@ func (t *Turn[S]) Guess(ctx context.Context, last int64) error {
 	return t.Use(m, true)
 }
 
-// Call calls a function of the program, for which Engine.Patience applies.
+// Call calls application code, to which Engine.Patience applies.
 func (t *Turn[S]) Call(f func()) {
 	since := &t.caller.calling
 	since.Store(time.Now().UnixNano())
@@ -249,7 +251,8 @@ func (t *Turn[S]) Call(f func()) {
 	f()
 }
 
-// Abandon lets the other callers go on while Decide still runs. Decide must then return an error. Any goroutine may call it.
+// Abandon lets the other callers proceed while Decide is still running. Decide must then return an error. Any goroutine
+// may call it.
 func (t *Turn[S]) Abandon() { t.engine.leave(t.caller) }
 
 // caller is a call of Do.

@@ -15,16 +15,16 @@ import (
 )
 
 var (
-	// ErrTruncated says that a read needs events that were deleted.
+	// ErrTruncated means that a read needs events that were deleted.
 	ErrTruncated = errors.New("events were deleted")
-	// ErrOtherEvents says that the event of a Mark is not in the stream any more. It was truncated, or the stream was
-	// deleted, or the events come from a backup.
-	ErrOtherEvents = errors.New("the stream has other events than before")
+	// ErrOtherEvents means that the event of a Mark is no longer in the stream, because the stream was truncated,
+	// deleted or restored from a backup.
+	ErrOtherEvents = errors.New("the stream no longer contains the events that were read earlier")
 )
 
 // Truncated returns ErrTruncated for a stream whose first event has the number first.
 func Truncated(stream string, first int64) error {
-	return fmt.Errorf("%w: those of %q before %d", ErrTruncated, stream, first)
+	return fmt.Errorf("%w: %q starts at event %d", ErrTruncated, stream, first)
 }
 
 // Mark is the last event from which a state was computed.
@@ -54,7 +54,7 @@ type Span struct {
 	Tail  int64 // only so many of its last events are needed. 0: all
 }
 
-// PageSize is how many events the first page of a read has at most.
+// PageSize is the maximum number of events in the first page of a read.
 const PageSize = paging.UsualCount
 
 // Read calls add with the events of a span after a mark, one page at a time. It first checks that the stream still has the

@@ -25,7 +25,7 @@ type receipt struct {
 }
 
 // errHasReceipt says that the append has found the stream of the receipt.
-var errHasReceipt = errors.New("the receipt of the request was deleted")
+var errHasReceipt = errors.New("the request's receipt was deleted")
 
 // receiptPart returns the part that stores the receipt of the current run.
 func (tx *Transaction) receiptPart() *part {
@@ -53,13 +53,13 @@ func (tx *Transaction) earlier(ctx context.Context) ([]Stored, error) {
 	}
 	var r receipt
 	if e := page.Events[0].Original(); e.Type != receiptType || json.Unmarshal(e.Data, &r) != nil || len(r.Stored) == 0 {
-		return nil, fmt.Errorf("the first event of %q is not the receipt of a transaction: use another RequestID", stream)
+		return nil, fmt.Errorf("the first event of %q is not a transaction receipt: use another RequestID", stream)
 	}
 	wasUsed := func(p *part) bool {
 		return slices.Contains(r.Checked, p.stream) || slices.ContainsFunc(r.Stored, func(s Stored) bool { return s.Stream == p.stream })
 	}
 	if len(tx.parts) > 0 && !slices.ContainsFunc(tx.parts, wasUsed) {
-		return nil, fmt.Errorf("%w: a transaction on other streams, such as %q, has the RequestID %q: give each transaction its own",
+		return nil, fmt.Errorf("%w: a transaction on other streams, such as %q, already used RequestID %q: give each transaction its own ID",
 			eventstore.ErrArgument, r.Stored[0].Stream, tx.id)
 	}
 	return r.Stored, nil

@@ -14,16 +14,16 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// RequestWindow is for how many further events a request is remembered, unless a package remembers all.
+// RequestWindow is the number of later events for which a request ID is remembered, unless a package remembers all.
 const RequestWindow = 1000
 
-// CheckRequestID returns an error if the metadata of an event cannot store an id.
+// CheckRequestID returns an error if an ID cannot be stored in event metadata.
 func CheckRequestID(id string) error {
 	switch {
 	case id == "" || len(id) > 256:
-		return fmt.Errorf("%w: the RequestID must have 1 to 256 bytes, got %d", eventstore.ErrArgument, len(id))
+		return fmt.Errorf("%w: the RequestID must be 1 to 256 bytes long, got %d", eventstore.ErrArgument, len(id))
 	case !utf8.ValidString(id):
-		return fmt.Errorf("%w: the RequestID %q is not valid UTF-8: encode its bytes, such as with encoding/hex", eventstore.ErrArgument, id)
+		return fmt.Errorf("%w: the RequestID %q is not valid UTF-8: encode it, for example with encoding/hex", eventstore.ErrArgument, id)
 	}
 	return nil
 }
@@ -58,15 +58,15 @@ func (t *Trail[S]) UpTo(last int64) (none S) {
 	return none
 }
 
-// Requests finds the events of requests by their ids, which are in the metadata. It is not enough to compute the ids of the
-// events from them: a server that gets an id again replies that the event is stored, also if the data are not the same.
+// Requests finds the events of earlier requests by the request IDs in their metadata. Deriving the event IDs from the
+// request ID would not be enough, because a server reports a repeated event ID as stored even if the data differs.
 type Requests struct {
 	key    string // in the metadata
 	window int64  // 0: all
 	cache  Cache[*index]
 }
 
-// NewRequests returns Requests that remember a request for window further events, or for ever with 0.
+// NewRequests returns Requests that remember a request for the next window events, or forever if window is 0.
 func NewRequests(key string, window int64, cacheBytes int) *Requests {
 	r := &Requests{key: key, window: window}
 	r.cache.MaxBytes, r.cache.Weight = cacheBytes, func(*index) int { return 0 }
@@ -169,7 +169,7 @@ func (t *Turn[S]) Repeated(ctx context.Context) (e Earlier, found bool, err erro
 
 // NoResult returns the error for a repeated request whose first result cannot be read. eventstore.MaybeApplied is true for it.
 func NoResult(stream string, err error) error {
-	return unknown(stream, fmt.Errorf("the request was accepted before, but its result cannot be read: %w", err))
+	return unknown(stream, fmt.Errorf("the request was already accepted, but its result cannot be read: %w", err))
 }
 
 func newIndex() *index {

@@ -30,8 +30,8 @@ func unknown(stream string, err error) error {
 }
 
 var (
-	errStopped   = errors.New("the storage has panicked or ended its goroutine")
-	errOtherPast = errors.New("the server has other events than those of the decision, such as from a backup. The new events follow them")
+	errStopped   = errors.New("the storage panicked or called runtime.Goexit")
+	errOtherPast = errors.New("the new events were appended after different events than the decision saw, possibly because a backup was restored")
 )
 
 // send confirms a round, and settles it. In the goroutine of a shared round, it passes a panic on to the callers.
@@ -71,9 +71,10 @@ func (e *Engine[S]) send(ctx context.Context, r *round[S], isShared bool) {
 	}
 }
 
-// Renumbered returns copies of new events whose last one has the higher number last, or nil if that is not higher. A stream that
-// had no events may have been written and deleted since. The server then still accepts NoStream, and continues the old numbers.
-// So no caller decides after the first events of a stream before they are stored, and Engine.Commit gets no such state.
+// Renumbered returns copies of new events, renumbered to end at last, or nil if last is not higher than their current
+// last number. This happens when a stream that had no events has since been written and deleted: the server still
+// accepts NoStream, but continues the old numbering. For that reason, no caller decides on top of a stream's first
+// events until they are stored, and Engine.Commit never receives such a state.
 func Renumbered[E any](events []typed.Event[E], last int64) []typed.Event[E] {
 	if len(events) == 0 || events[len(events)-1].Event.Number >= last {
 		return nil

@@ -23,7 +23,7 @@ const longestKey = 1024
 // CheckLength returns an error if a key or a scope is too long.
 func CheckLength(what, key string) error {
 	if len(key) > longestKey {
-		return fmt.Errorf("%w: the %s has %d bytes, and at most %d are allowed: use a hash of it", eventstore.ErrArgument, what, len(key), longestKey)
+		return fmt.Errorf("%w: the %s is %d bytes long, but at most %d are allowed: use a hash of it", eventstore.ErrArgument, what, len(key), longestKey)
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (s *Streams) noteUse() {
 	}
 }
 
-// Connection returns a number that grows when a client of the storage loses its connection or gets another one.
+// Connection returns a number that increases whenever a client of the storage disconnects or reconnects.
 func (s *Streams) Connection() (sum int64) {
 	for _, client := range *s.clients.Load() {
 		sum += client.Transport().Connection() - client.first

@@ -73,7 +73,7 @@ type part struct {
 // run, and returns the events for the stream. newest returns the number of the last event that the process has in memory.
 func Join[S any](tx *Transaction, e *Engine[S], r Request[S], newest func() int64) (*Turn[S], error) {
 	if n := len(tx.parts); n == mostStreams || tx.id != "" && n == mostStreams-1 {
-		return nil, fmt.Errorf("%w: a transaction can use at most %d streams, and a RequestID needs one of them: split it", eventstore.ErrArgument, mostStreams)
+		return nil, fmt.Errorf("%w: a transaction can use at most %d streams, including one for a RequestID: split it", eventstore.ErrArgument, mostStreams)
 	}
 	t := &Turn[S]{engine: e, caller: &caller[S]{Request: r}, isFirst: true}
 	t.base.Last, t.fresh = Unknown, tx.changed[r.Stream] == byAnother

@@ -94,7 +94,7 @@ func (tx *Transaction) send(ctx context.Context, parts []*part) ([]eventstore.Wr
 			err = outdated
 		}
 	case err == nil && len(results) != len(appends):
-		err = unknown(appends[0].Stream, fmt.Errorf("the storage has returned %d results for %d streams", len(results), len(appends)))
+		err = unknown(appends[0].Stream, fmt.Errorf("the storage returned %d results for %d streams", len(results), len(appends)))
 	}
 	return results, err
 }

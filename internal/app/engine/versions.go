@@ -6,9 +6,9 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// CheckVersions is for storages that append to several streams. If each stream has its expected version, it returns the
-// results that the appends will have. Otherwise the error names each stream that has not. last returns the number of the
-// last event of a stream, or -1.
+// CheckVersions helps storages that append to several streams. If every stream has its expected version, it returns the
+// results that the appends will have. Otherwise the error names each stream that does not. The function last returns
+// the number of a stream's last event, or -1.
 func CheckVersions(appends []eventstore.StreamAppend, last func(stream string) int64) ([]eventstore.WriteResult, error) {
 	var conflicts []error
 	results := make([]eventstore.WriteResult, len(appends))
