@@ -1,9 +1,8 @@
-// Package atomicstore stores an event only if a function of the program accepts it, after all events that were stored
-// before it.
+// Package atomicstore validates an event against all earlier events of its stream, and stores it only if it passes.
 //
-// The events are grouped in scopes, such as the bids of one auction. Each scope is a stream. Rules such as "a bid must
-// be higher than all earlier ones" need the whole past of the scope, and no other event may be stored between the
-// decision and the append:
+// Events that are validated together, such as the bids of one auction, form a scope, and each scope is one stream. A
+// rule such as "a bid must be higher than all earlier bids" needs the scope's whole history, and holds only if nothing
+// else is stored between the decision and the append. [Store.StoreIfValid] guarantees both:
 //
 //	lots, err := atomicstore.New(client, atomicstore.Config[LotEvent]{Category: "lot", Events: lotEvents})
 //
@@ -14,15 +13,17 @@
 //		return nil
 //	})
 //
-// The function is called a validation. All checks belong there, because only there the past is complete. It runs again
-// when another process has stored an event in the scope, so it must not have side effects.
+// The function is called a validation. Put all checks there, because it is the only place where the history is known to
+// be complete.
 //
-// Any number of processes can store events in the same scopes. They need no lock: each append has the
-// expected version that the validation has seen, and the server refuses it if there are newer events.
+// The store uses optimistic concurrency instead of locks, so any number of processes can write to the same scopes. Each
+// append carries the expected version that the validation saw, and after a conflict the validation runs again, so it
+// must not have side effects. Pass a [RequestID] to make a request idempotent.
 //
-// Store gives a validation the list of all events. FoldedStore gives it a state that is computed from them, for scopes
-// with many events.
+// [Store] passes the list of all events to the validation. For scopes with many events, use [FoldedStore], which passes
+// a state that is built from them.
 //
-// A scope whose first events were deleted has the error ErrTruncated. A scope whose whole stream was deleted begins again.
-// Do not delete a stream while a store uses it, because the store may still have the old events in memory.
+// If the first events of a scope were deleted, requests fail with [ErrTruncated]. If its whole stream was deleted, the
+// scope starts over. Do not delete a stream while a store is using it, because the store may still have the old events
+// cached.
 package atomicstore

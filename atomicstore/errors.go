@@ -9,13 +9,13 @@ import (
 )
 
 var (
-	// ErrValidationTimeout says that a validation took longer than Config.Timeout. Nothing was stored.
+	// ErrValidationTimeout means that a validation took longer than [Config.Timeout]. Nothing was stored.
 	ErrValidationTimeout = errors.New("validation timeout")
-	// ErrQueueFull says that Config.Queue requests wait for the scope. Nothing was stored. It also matches
-	// eventstore.ErrQueueFull, so that eventstore.Retryable is true.
+	// ErrQueueFull means that [Config.Queue] requests are already waiting for the scope. Nothing was stored. The error
+	// also matches [eventstore.ErrQueueFull], so [eventstore.Retryable] is true for it.
 	ErrQueueFull error = queueFullError{}
-	// ErrTruncated says that the first events of a scope were deleted, so that a validation would get only a part of the
-	// past. Nothing was stored. See Config.AllowTruncated.
+	// ErrTruncated means that the first events of a scope were deleted, so a validation would see only part of its
+	// history. Nothing was stored. See [Config.AllowTruncated].
 	ErrTruncated = engine.ErrTruncated
 )
 

@@ -11,38 +11,38 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// FoldedConfig is the configuration of a FoldedStore. Fold is required.
+// FoldedConfig configures a [FoldedStore]. Fold is required.
 type FoldedConfig[E, S any] struct {
 	Config[E]
-	// Fold returns the state after an event. It begins with the zero value of S. It must not change the state that it
-	// gets, because validations and results may still use it.
+	// Fold applies an event to a state and returns the new state, starting from the zero value of S. It must not modify
+	// the state that it receives, because validations and results may still be using it.
 	Fold func(state S, e typed.Event[E]) S
-	// Snapshots is the category of the streams with stored states. The snapshot of the scope "12" is in the stream
-	// <Snapshots>-12, as JSON. A new process reads it, and only the events after it. When you change Fold, choose another
-	// category, so that the old states are not used any more. A state is not stored if it was computed from personal data, or
-	// if JSON does not give it back exactly. In the second case, the logger of the client gets a warning.
-	// Default: no snapshots.
+	// Snapshots is the category of the snapshot streams. The state of scope "12" is saved as JSON in the stream
+	// <Snapshots>-12, so that a new process only has to read the snapshot and the events after it. Choose a new
+	// category whenever you change Fold, so that the old snapshots are ignored. A state is not saved if it was built
+	// from personal data, or if it does not survive a JSON round trip unchanged, in which case the client logs a
+	// warning. Default: no snapshots.
 	Snapshots string
-	// SnapshotEvery is how many events are stored between two snapshots. The request that stores the last of them also
-	// stores the snapshot before it returns, or gives up after Timeout. Default: 100.
+	// SnapshotEvery is the number of events between snapshots. The request that reaches this number saves the snapshot
+	// before it returns, and gives up after Timeout. Default: 100.
 	SnapshotEvery int
 }
 
-// FoldedStore is a Store for scopes with many events. It keeps a state that is computed from the events of a scope, and
-// not the events themselves. Its methods are safe for concurrent use.
+// FoldedStore is like [Store], but suited to scopes with many events, because it caches a state that is built from the
+// events rather than the events themselves. It is safe for concurrent use.
 type FoldedStore[E, S any] struct{ scopes *scopes[E, S] }
 
-// FoldedResult is the result of a request that was accepted.
+// FoldedResult is the result of an accepted request to a [FoldedStore].
 type FoldedResult[E, S any] struct {
-	State    S                // after the events of the request
-	Stored   []typed.Event[E] // the events of the request
-	Repeated bool             // an earlier request with the same RequestID has stored them, and this one has stored nothing
+	State    S                // the state after the request's events
+	Stored   []typed.Event[E] // the request's events
+	Repeated bool             // an earlier request with the same RequestID stored them, so this one stored nothing
 }
 
 // foldedWeight is how many events a folded scope counts as in Config.CacheSize.
 const foldedWeight = 50
 
-// NewFolded returns a store whose validations get a state. It does not connect to the server, and starts no goroutine.
+// NewFolded returns a store whose validations receive a state. It makes no requests and starts no goroutines.
 func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*FoldedStore[E, S], error) {
 	if cfg.SnapshotEvery == 0 {
 		cfg.SnapshotEvery = 100
@@ -71,15 +71,15 @@ func NewFolded[E, S any](client *eventstore.Client, cfg FoldedConfig[E, S]) (*Fo
 	return &FoldedStore[E, S]{e}, nil
 }
 
-// StoreIfValid is Store.StoreIfValid with a validation that gets the state of the scope. validate must not change the
-// state. A repeated RequestID is recognized if at most 1,000 events were stored in the scope since then.
+// StoreIfValid is like [Store.StoreIfValid], but validate receives the scope's state, which it must not modify. A
+// [RequestID] is recognized for the next 1,000 events of the scope.
 func (s *FoldedStore[E, S]) StoreIfValid(
 	ctx context.Context, scope string, event E, validate func(ctx context.Context, state S) error, opts ...Option,
 ) (FoldedResult[E, S], error) {
 	return s.StoreAllIfValid(ctx, scope, []E{event}, validate, opts...)
 }
 
-// StoreAllIfValid is StoreIfValid for several events. They are stored together or not at all.
+// StoreAllIfValid is like [FoldedStore.StoreIfValid], but stores several events atomically.
 func (s *FoldedStore[E, S]) StoreAllIfValid(
 	ctx context.Context, scope string, events []E, validate func(ctx context.Context, state S) error, opts ...Option,
 ) (FoldedResult[E, S], error) {
@@ -114,15 +114,15 @@ func (r *request[E, S]) readEarlier(ctx context.Context) (err error) {
 	return err
 }
 
-// State returns the state of a scope after its last event. It does not wait for requests that are being validated.
+// State returns the current state of a scope. It does not wait for running validations.
 func (s *FoldedStore[E, S]) State(ctx context.Context, scope string) (S, error) {
 	return s.scopes.read(ctx, scope)
 }
 
-// Scopes returns the scopes that are in memory, in alphabetical order.
+// Scopes returns the sorted names of the cached scopes.
 func (s *FoldedStore[E, S]) Scopes() []string { return s.scopes.names() }
 
-// Close is Store.Close.
+// Close is like [Store.Close].
 func (s *FoldedStore[E, S]) Close() error {
 	s.scopes.close()
 	return nil

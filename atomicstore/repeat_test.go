@@ -166,7 +166,7 @@ func TestARejectionThatCannotBeChecked(t *testing.T) {
 		srv.Accept()
 		require.NotErrorIs(t, err, errRejected)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, `the validation has answered "rejected", but the scope may have newer events`)
+		require.ErrorContains(t, err, `the validation returned "rejected", but the scope may have newer events`)
 		require.False(t, eventstore.MaybeApplied(err))
 	})
 }

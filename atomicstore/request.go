@@ -13,7 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Option is an option of a single request.
+// Option is an option for a single request.
 type Option func(*options)
 
 type options struct {
@@ -22,10 +22,10 @@ type options struct {
 	change    []func(typed.NewEvents) typed.NewEvents
 }
 
-// RequestID makes it safe to repeat a request, also after a restart and in another process. If a request with the same
-// id was accepted in the scope before, it returns the result of that time with Repeated set, and does not call the
-// validation. A request that was rejected is validated again. The id is stored in the metadata of the events, with the key
-// atomicStoreRequest. It must be UTF-8 and have 1 to 256 bytes.
+// RequestID makes a request idempotent, so that it is safe to repeat, even after a restart or from another process. If
+// a request with the same ID was already accepted in the scope, the repeat returns the original result with Repeated
+// set, and does not call the validation. A rejected request is validated again. The ID must be 1 to 256 bytes of UTF-8,
+// and is stored in the events' metadata under the key atomicStoreRequest.
 func RequestID(id string) Option {
 	return func(o *options) { o.requestID, o.err = id, engine.CheckRequestID(id) }
 }
@@ -33,14 +33,14 @@ func RequestID(id string) Option {
 // requestKey is the key of the RequestID in the metadata.
 const requestKey = "atomicStoreRequest"
 
-// With adds a value to the metadata of the new events. See typed.NewEvents.With.
+// With adds a value to the metadata of the new events. See [typed.NewEvents.With].
 func With(key string, value any) Option {
 	return func(o *options) {
 		o.change = append(o.change, func(events typed.NewEvents) typed.NewEvents { return events.With(key, value) })
 	}
 }
 
-// CausedBy stores in the metadata of the new events which event was their cause. See typed.NewEvents.CausedBy.
+// CausedBy records in the metadata of the new events which event caused them. See [typed.NewEvents.CausedBy].
 func CausedBy(cause eventstore.ResolvedEvent) Option {
 	return func(o *options) {
 		o.change = append(o.change, func(events typed.NewEvents) typed.NewEvents { return events.CausedBy(cause) })
@@ -71,7 +71,7 @@ func (s *scopes[E, S]) store(
 	}
 	own, err := s.scopeOf(scope, values)
 	if err = cmp.Or(err, o.err); err != nil {
-		return nil, fmt.Errorf("store in the scope %.200q of %q: %w", scope, s.cfg.Category, err)
+		return nil, fmt.Errorf("store in scope %.200q of %q: %w", scope, s.cfg.Category, err)
 	}
 	r := &request[E, S]{scopes: s, scope: own, validate: validate}
 	call := engine.Request[round[S]]{Stream: s.stream(own), ID: o.requestID, Decide: r.decide}
@@ -94,7 +94,7 @@ func (s *scopes[E, S]) store(
 	})
 	switch {
 	case err != nil && r.rejection != nil:
-		return nil, fmt.Errorf("store in %q: the validation has answered %q, but the scope may have newer events: %w", call.Stream, r.rejection.Error(), err)
+		return nil, fmt.Errorf("store in %q: the validation returned %q, but the scope may have newer events: %w", call.Stream, r.rejection.Error(), err)
 	case err != nil:
 		return nil, fmt.Errorf("store in %q: %w", call.Stream, err)
 	}
@@ -126,7 +126,7 @@ func (s *scopes[E, S]) scopeOf(scope string, values []E) (string, error) {
 	for i := 0; s.cfg.Scope != nil && i < len(values); i++ {
 		own := s.cfg.Scope(values[i])
 		if scope = cmp.Or(scope, own); own != "" && own != scope {
-			return "", fmt.Errorf("%w: the event %T belongs to the scope %.200q, not to %.200q", eventstore.ErrArgument, values[i], own, scope)
+			return "", fmt.Errorf("%w: event %T belongs to scope %.200q, not to %.200q", eventstore.ErrArgument, values[i], own, scope)
 		}
 	}
 	return scope, checkScope(scope)

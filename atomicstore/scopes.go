@@ -44,7 +44,7 @@ func newScopes[E, S any](
 	case client == nil:
 		return nil, cfg.invalid("the client is nil")
 	case cfg.Events == nil:
-		return nil, cfg.invalid("Events is nil: set it to the registry of the event types")
+		return nil, cfg.invalid("Events is nil: set it to your event registry")
 	case cfg.Timeout < 0:
 		return nil, cfg.invalid("Timeout must not be negative, got %v", cfg.Timeout)
 	case cfg.Queue < 0:
@@ -65,7 +65,7 @@ func newScopes[E, S any](
 	s.engine = engine.Engine[round[S]]{
 		Streams: engine.NewStreams(s.server), Requests: engine.NewRequests(requestKey, window, cfg.CacheBytes), MaxWaiting: cfg.Queue,
 		Full: func(waiting int) error {
-			return fmt.Errorf("%w: %d wait already: try again later, or raise Config.Queue", ErrQueueFull, waiting)
+			return fmt.Errorf("%w: %d already waiting: retry later, or raise Config.Queue", ErrQueueFull, waiting)
 		},
 		Commit: func(stream string, r round[S]) func(context.Context) {
 			s.cache.Replace(stream, r.stored, r.now)

@@ -81,7 +81,7 @@ func (s *scopes[E, S]) loadSnapshot(ctx context.Context, scope string) (found fo
 		err = json.Unmarshal(last.State, &state)
 	}
 	if err != nil || last.Event < 0 || last.ID == uuid.Nil {
-		s.logger().WarnContext(ctx, "a snapshot cannot be decoded, all events of the scope are read", slog.String("scope", scope), slog.Any("err", err))
+		s.logger().WarnContext(ctx, "cannot decode a snapshot, reading all events of the scope", slog.String("scope", scope), slog.Any("err", err))
 		return found, nil
 	}
 	p := newPast(engine.Mark{Last: last.Event, ID: last.ID}, state)
@@ -102,7 +102,7 @@ func (s *scopes[E, S]) removeSnapshots(ctx context.Context, scope string) {
 		err = s.server.Client.TruncateBefore(ctx, stream, int64(written.First), s.server.Calls)
 	}
 	if err != nil {
-		s.logger().WarnContext(ctx, "cannot remove a snapshot that may have personal data", slog.String("stream", stream), slog.Any("err", err))
+		s.logger().WarnContext(ctx, "cannot remove a snapshot that may contain personal data", slog.String("stream", stream), slog.Any("err", err))
 	}
 }
 

@@ -11,35 +11,36 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Config says where a store keeps its events, and how long it waits. Category and Events are required.
+// Config configures a [Store]. Category and Events are required.
 type Config[E any] struct {
-	// Category is the first part of the stream names. The events of the scope "12" are in the stream <Category>-12. It
-	// must not contain "-", so that all scopes are in the stream $ce-<Category> of the server's projections. A scope can
-	// have 1,024 bytes.
+	// Category is the prefix of the stream names: the events of scope "12" are stored in <Category>-12. It must not
+	// contain "-", so that the server's projections link all scopes into $ce-<Category>. A scope name can be up to
+	// 1,024 bytes long.
 	Category string
-	// Events has the types of all events in these streams. An event that it cannot decode is an error, unless it was
-	// changed with Skip or Keep.
+	// Events is the registry of all event types in these streams. An event that it cannot decode causes an error,
+	// unless the registry comes from [typed.Registry.Skip] or [typed.Registry.Keep].
 	Events *typed.Registry[E]
-	// Scope returns the scope of an event, or "" if the event does not say. With it, the argument scope may be empty. An
-	// argument that is not the scope of the event is an error. Default: none.
+	// Scope returns the scope that an event belongs to, or "" if the event does not identify one. When it is set, you
+	// can pass an empty scope to StoreIfValid, and a scope that does not match the event is an error. Default: none.
 	Scope func(E) string
-	// Timeout is how long a single call of a validation may take. Default: 5 s.
+	// Timeout limits each call of a validation. Default: 5 s.
 	Timeout time.Duration
-	// Queue is how many requests may wait for one scope. Further ones fail with ErrQueueFull. Default: 10,000.
+	// Queue is the maximum number of requests that can wait for one scope. Further requests fail with [ErrQueueFull].
+	// Default: 10,000.
 	Queue int
-	// CacheSize is how many events stay in memory, so that the next request need not read them. CacheBytes is how much memory
-	// they may need. Above that, the store forgets the scopes that were not used for the longest time. It also keeps the last
-	// scope that is too large by itself. Default: 100,000 and 64 MiB.
+	// CacheSize limits the number of cached events, which save the next request from reading them, and CacheBytes
+	// limits their memory. Beyond these limits, the least recently used scopes are evicted. The most recent scope that
+	// exceeds them on its own is kept in addition. Default: 100,000 and 64 MiB.
 	CacheSize  int
 	CacheBytes int
-	// AllowTruncated lets validations work without the first events of a scope if these were deleted, such as by $maxCount.
-	// They still get those that the store has in memory. Default: such a scope has the error ErrTruncated.
+	// AllowTruncated lets validations run on a scope whose first events were deleted, for example by $maxCount. They
+	// still receive any deleted events that the store has cached. Default: such a scope fails with [ErrTruncated].
 	AllowTruncated bool
-	// CallOptions are used for each request to the server.
+	// CallOptions apply to every request to the server.
 	CallOptions []eventstore.CallOption
 }
 
-// Store stores events that pass a validation, which gets all events of the scope. Its methods are safe for concurrent
+// Store stores events that pass a validation, which receives all earlier events of the scope. It is safe for concurrent
 // use.
 type Store[E any] struct{ scopes *scopes[E, events[E]] }
 
@@ -73,18 +74,18 @@ func (s events[E]) before(number int64) int {
 	return sort.Search(len(s.list), func(i int) bool { return s.list[i].Original().Number >= number })
 }
 
-// Result is the result of a request that was accepted.
+// Result is the result of an accepted request.
 type Result[E any] struct {
-	// Events has all events of the scope, with those of the request at the end. It shares memory with the store and
-	// with other results: do not change the elements.
+	// Events holds all events of the scope, ending with those of the request. It shares memory with the store and with
+	// other results, so do not modify its elements.
 	Events []typed.Event[E]
-	// Stored has only the events of the request.
+	// Stored holds only the request's events.
 	Stored []typed.Event[E]
-	// Repeated is true if an earlier request with the same RequestID has stored the events, and this one has stored nothing.
+	// Repeated reports that an earlier request with the same [RequestID] stored the events, so this one stored nothing.
 	Repeated bool
 }
 
-// New returns a store. It does not connect to the server, and starts no goroutine.
+// New returns a store. It makes no requests and starts no goroutines.
 func New[E any](client *eventstore.Client, cfg Config[E]) (*Store[E], error) {
 	s, err := newScopes(client, cfg, 0, events[E].with, func(s events[E]) int { return len(s.list) })
 	if err != nil {
@@ -94,31 +95,32 @@ func New[E any](client *eventstore.Client, cfg Config[E]) (*Store[E], error) {
 	return &Store[E]{s}, nil
 }
 
-// StoreIfValid stores an event in a scope if validate returns nil. validate gets all events of the scope, the oldest
-// first. If another process stores an event in the scope before the append, StoreIfValid reads that event and calls
-// validate again, until ctx ends. So validate must not have side effects. It cannot store events in the same scope.
+// StoreIfValid stores an event in a scope if validate returns nil. The function receives all events of the scope,
+// oldest first. If another process appends first, StoreIfValid reads the new events and validates again, and keeps
+// doing so until ctx is done. The function must therefore have no side effects, and it cannot store events in the same
+// scope.
 //
-// If validate returns an error, nothing is stored, and StoreIfValid returns this error. Before that it checks that the
-// scope has no newer events, which could change the decision.
+// If validate returns an error, StoreIfValid first checks that there are no newer events that could change the
+// decision, and then returns that error without storing anything.
 //
-// validate runs in the goroutine of the caller. Its context ends after Config.Timeout. Then the answer does not count
-// any more, and other requests of the scope continue, also if validate ignores its context. StoreIfValid returns
-// ErrValidationTimeout when validate has returned.
+// The function runs in the caller's goroutine, with a context that expires after [Config.Timeout]. From then on its
+// answer is ignored and other requests for the scope continue, even if it ignores the context. StoreIfValid returns
+// [ErrValidationTimeout] once the function has returned.
 //
-// Requests of one store for the same scope are validated one after the other, in the order of the calls. Those that have
-// waited share an append, so the past can end with events of earlier requests that are not stored yet. No request returns
-// before these are stored. If ctx ends, the request leaves the queue. A request with a slow validation goes to the end of the
-// queue from its third conflict on.
+// A store validates the requests for one scope one at a time, in the order of the calls. Requests that had to wait
+// share one append, so past can end with events of earlier requests that are not stored yet, but no request returns
+// until those are stored. A request leaves the queue when ctx is done. One with a slow validation is moved to the back
+// of the queue from its third conflict on.
 //
-// If eventstore.MaybeApplied(err) is true, the event may have been stored. To find out, repeat the request with the
-// same RequestID.
+// If [eventstore.MaybeApplied] is true for the error, the event may have been stored. To find out, repeat the request
+// with the same [RequestID].
 func (s *Store[E]) StoreIfValid(
 	ctx context.Context, scope string, event E, validate func(ctx context.Context, past []typed.Event[E]) error, opts ...Option,
 ) (Result[E], error) {
 	return s.StoreAllIfValid(ctx, scope, []E{event}, validate, opts...)
 }
 
-// StoreAllIfValid is StoreIfValid for several events. They are stored together or not at all.
+// StoreAllIfValid is like [Store.StoreIfValid], but stores several events atomically.
 func (s *Store[E]) StoreAllIfValid(
 	ctx context.Context, scope string, values []E, validate func(ctx context.Context, past []typed.Event[E]) error, opts ...Option,
 ) (Result[E], error) {
@@ -134,18 +136,19 @@ func (s *Store[E]) StoreAllIfValid(
 	return Result[E]{Events: past.all(), Stored: r.stored, Repeated: r.earlier != nil}, nil
 }
 
-// Events returns all events of a scope, the oldest first. It does not wait for requests that are being validated. A
-// scope without events has an empty list.
+// Events returns all events of a scope, oldest first, or an empty list if there are none. It does not wait for running
+// validations.
 func (s *Store[E]) Events(ctx context.Context, scope string) ([]typed.Event[E], error) {
 	past, err := s.scopes.read(ctx, scope)
 	return past.all(), err
 }
 
-// Scopes returns the scopes that are in memory, in alphabetical order.
+// Scopes returns the sorted names of the cached scopes.
 func (s *Store[E]) Scopes() []string { return s.scopes.names() }
 
-// Close ends all requests with eventstore.ErrClosed. It cancels the contexts of the validations, but does not wait for
-// them, so that a validation may call it. It does not close the client. The error is always nil.
+// Close makes all current and future requests fail with [eventstore.ErrClosed]. It cancels the contexts of running
+// validations but does not wait for them, so it is safe to call from a validation. It does not close the client, and
+// always returns nil.
 func (s *Store[E]) Close() error {
 	s.scopes.close()
 	return nil

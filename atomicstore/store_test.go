@@ -239,7 +239,7 @@ func TestTheScopeOfAnEvent(t *testing.T) {
 		requireBids(t, s, "2", 12)
 		_, err := s.StoreIfValid(t.Context(), "1", BidPlaced{42}, accept)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
-		require.ErrorContains(t, err, `belongs to the scope "2", not to "1"`)
+		require.ErrorContains(t, err, `belongs to scope "2", not to "1"`)
 		_, err = s.StoreAllIfValid(t.Context(), "", []LotEvent{BidPlaced{41}, BidPlaced{42}}, accept)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
 		requireBids(t, s, "1", 11, 21, 31)

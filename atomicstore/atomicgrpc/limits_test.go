@@ -42,7 +42,7 @@ func TestAClientSeesNoOtherStream(t *testing.T) {
 		c := serveOn(t, es, config{})()
 		m := &atomicpb.StoreIfValidProto{ScopeId: proto.String("1"), EventType: proto.String("$>"), Event: []byte("0@other")}
 		require.NoError(t, c.Send(&atomicpb.AtomicStoreMessageProto{Message: &atomicpb.AtomicStoreMessageProto_StoreIfValid{StoreIfValid: m}}))
-		c.failure("belong to the server")
+		c.failure("are reserved for the server")
 
 		_, err := es.AppendOne(t.Context(), "other", eventstore.NoStream, eventstore.JSONEvent("noted", "secret"))
 		require.NoError(t, err)
@@ -62,9 +62,9 @@ func TestNoMessageIsLargerThanTheClientAccepts(t *testing.T) {
 		c.decide(c.next().GetValidationRequest(), true, "", nil)
 		require.False(t, c.next().GetResult().GetFailed())
 		c.store("1", "", event)
-		require.False(t, c.failure("the client accepts 10000").GetMaybeStored())
+		require.False(t, c.failure("the client accepts only 10000").GetMaybeStored())
 		c.store("1", "first", event+event)
-		require.True(t, c.failure("the client accepts 10000").GetWasAccepted())
+		require.True(t, c.failure("the client accepts only 10000").GetWasAccepted())
 		c.store("1", "", "a")
 		c.decide(c.next().GetValidationRequest(), false, strings.Repeat("no", 10_000), nil)
 		require.Less(t, proto.Size(c.failure("not accepted: nono")), 10_000)
@@ -72,7 +72,7 @@ func TestNoMessageIsLargerThanTheClientAccepts(t *testing.T) {
 		_, err := es.AppendOne(t.Context(), "lot-1", 0, eventstore.JSONEvent("bid", event+event))
 		require.NoError(t, err, "the scope has only the first event")
 		c.query("1")
-		require.Empty(t, c.failure("the client accepts 10000").GetStoredEventList())
+		require.Empty(t, c.failure("the client accepts only 10000").GetStoredEventList())
 
 		_, err = serveOn(t, es, config{}, "max-receive-bytes", "1")().Recv()
 		require.Equal(t, codes.InvalidArgument, status.Code(err))
@@ -83,7 +83,7 @@ func TestTheDefaultLimitIsThatOfGRPC(t *testing.T) {
 	bubble(t, func(t *testing.T, es *eventstore.Client) {
 		c := serveOn(t, es, config{})()
 		c.store("1", "", strings.Repeat("x", 2<<20)) // a result has it twice
-		c.failure("the client accepts 4194304")
+		c.failure("the client accepts only 4194304")
 	})
 }
 
@@ -131,7 +131,7 @@ func TestAPanicOfTheServiceFailsOneRequest(t *testing.T) {
 		bubble(t, func(t *testing.T, es *eventstore.Client) {
 			c := serveOn(t, es, config{Scope: func(typed.Raw) string { end(); return "" }})()
 			c.store("1", "", "a")
-			c.failure("has panicked")
+			c.failure("the service panicked")
 			c.query("1")
 			require.False(t, c.next().GetResult().GetFailed())
 		})

@@ -26,7 +26,7 @@ import (
 // maxRequests is how many requests of one stream may be in progress.
 const maxRequests = 1000
 
-// Register adds the service to a gRPC server. All of its requests use the store.
+// Register adds the AtomicStore service, backed by store, to a gRPC server.
 func Register(s grpc.ServiceRegistrar, store *atomicstore.Store[typed.Raw]) {
 	atomicpb.RegisterAtomicStoreServer(s, &service{store: store})
 }
@@ -82,7 +82,7 @@ func (s *service) Requests(stream grpc.BidiStreamingServer[atomicpb.AtomicStoreM
 				return err
 			})
 		default:
-			return status.Error(codes.InvalidArgument, "a client can send query_event, store_if_valid and validation_response")
+			return status.Error(codes.InvalidArgument, "a client can only send query_event, store_if_valid or validation_response")
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (c *conversation) start(result *atomicpb.ResultProto, do func() error) {
 		err := errPanic // unless do returns
 		defer func() {
 			if v := recover(); v != nil { // no interceptor of the server can do it in this goroutine
-				grpclog.Errorf("atomicgrpc: a request has panicked: %v\n%s", v, debug.Stack())
+				grpclog.Errorf("atomicgrpc: a request panicked: %v\n%s", v, debug.Stack())
 			}
 			c.finish(result, err)
 		}()
@@ -151,13 +151,13 @@ func (r rejection) Error() string { return r.reason }
 
 var (
 	errNoType     = errors.New("store_if_valid has no event_type: set it to the type of the event, such as \"bid-placed\"")
-	errHalfClosed = errors.New("the client has closed its side of the stream, and cannot validate the event: close it after the result")
-	errPanic      = errors.New("a function of the service has panicked: see the log of its gRPC server")
+	errHalfClosed = errors.New("the client closed its side of the stream and cannot validate the event: close it only after the result arrives")
+	errPanic      = errors.New("the service panicked: see the log of its gRPC server")
 )
 
 func (c *conversation) storeIfValid(ctx context.Context, m *atomicpb.StoreIfValidProto, result *atomicpb.ResultProto) error {
 	if strings.HasPrefix(m.GetEventType(), "$") { // a link would show the events of other streams
-		return fmt.Errorf("%w: event types that begin with \"$\" belong to the server, got %q", eventstore.ErrArgument, m.GetEventType())
+		return fmt.Errorf("%w: event types that begin with \"$\" are reserved for the server, got %q", eventstore.ErrArgument, m.GetEventType())
 	}
 	validate := func(ctx context.Context, past []typed.Event[typed.Raw]) error {
 		setEvents(result, past)

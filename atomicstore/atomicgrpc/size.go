@@ -32,15 +32,15 @@ func limitOf(ctx context.Context) (int, error) {
 	}
 	limit, err := strconv.ParseInt(values[0], 10, 32)
 	if err != nil || limit < minLimit {
-		return 0, status.Errorf(codes.InvalidArgument, "the header %s must be a number from %d to 2147483647, got %.20q", limitHeader, minLimit, values[0])
+		return 0, status.Errorf(codes.InvalidArgument, "the %s header must be a number from %d to 2147483647, got %.20q", limitHeader, minLimit, values[0])
 	}
 	return int(limit), nil
 }
 
 func (c *conversation) checkSize(m *atomicpb.AtomicStoreMessageProto) error {
 	if size := proto.Size(m); size > c.limit {
-		return fmt.Errorf("the reply would have %d bytes, and the client accepts %d: use smaller scopes, or raise the limit of the client "+
-			"and send it in the header %s", size, c.limit, limitHeader)
+		return fmt.Errorf("the reply would be %d bytes, but the client accepts only %d: use smaller scopes, or raise the client's limit "+
+			"and send it in the %s header", size, c.limit, limitHeader)
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func (*AtomicStoreMessageProto_Result) isAtomicStoreMessageProto_Message() {}
 type QueryEventsProto struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ScopeId       *string                `protobuf:"bytes,6,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
-	RequestId     *string                `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"` // comes back in the result
+	RequestId     *string                `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"` // echoed in the result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -210,8 +210,9 @@ type StoreIfValidProto struct {
 	Event     []byte                 `protobuf:"bytes,7,opt,name=event" json:"event,omitempty"`
 	ScopeId   *string                `protobuf:"bytes,100,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
 	EventType *string                `protobuf:"bytes,101,opt,name=event_type,json=eventType" json:"event_type,omitempty"` // required
-	// request_id comes back in the validation requests and the result. A request whose id was accepted before gets the
-	// first result again, with was_repeated, and stores nothing.
+	// request_id is echoed in validation requests and in the result, and makes the request idempotent: if a request
+	// with this ID was already accepted, nothing is stored, and the original result is returned with was_repeated
+	// set.
 	RequestId     *string `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
 	EventIsJson   *bool   `protobuf:"varint,104,opt,name=event_is_json,json=eventIsJson" json:"event_is_json,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -287,11 +288,11 @@ func (x *StoreIfValidProto) GetEventIsJson() bool {
 type ValidationRequestProto struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	ProspectiveEvent []byte                 `protobuf:"bytes,8,opt,name=prospective_event,json=prospectiveEvent" json:"prospective_event,omitempty"`
-	PastEvents       [][]byte               `protobuf:"bytes,9,rep,name=past_events,json=pastEvents" json:"past_events,omitempty"` // the oldest first
+	PastEvents       [][]byte               `protobuf:"bytes,9,rep,name=past_events,json=pastEvents" json:"past_events,omitempty"` // oldest first
 	ScopeId          *string                `protobuf:"bytes,100,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
 	PastEventTypes   []string               `protobuf:"bytes,101,rep,name=past_event_types,json=pastEventTypes" json:"past_event_types,omitempty"`
 	RequestId        *string                `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
-	ValidationToken  *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"` // must be in the response
+	ValidationToken  *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"` // must be copied into the response
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -368,14 +369,14 @@ func (x *ValidationRequestProto) GetValidationToken() string {
 	return ""
 }
 
-// ValidationResponseProto is the decision of the client.
+// ValidationResponseProto is the client's decision.
 type ValidationResponseProto struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	ValidationDidPass *bool                  `protobuf:"varint,10,opt,name=validation_did_pass,json=validationDidPass" json:"validation_did_pass,omitempty"`
-	Event             []byte                 `protobuf:"bytes,11,opt,name=event" json:"event,omitempty"` // not used, because the token says which request is meant
+	Event             []byte                 `protobuf:"bytes,11,opt,name=event" json:"event,omitempty"` // unused, because the token identifies the request
 	Reason            *string                `protobuf:"bytes,12,opt,name=reason" json:"reason,omitempty"`
-	Meta              *MetaProto             `protobuf:"bytes,13,opt,name=meta" json:"meta,omitempty"`                                               // comes back in the result
-	ValidationToken   *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"` // required: that of the validation request
+	Meta              *MetaProto             `protobuf:"bytes,13,opt,name=meta" json:"meta,omitempty"`                                               // echoed in the result
+	ValidationToken   *string                `protobuf:"bytes,103,opt,name=validation_token,json=validationToken" json:"validation_token,omitempty"` // required; copied from the validation request
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -445,22 +446,24 @@ func (x *ValidationResponseProto) GetValidationToken() string {
 	return ""
 }
 
-// ResultProto is the end of a request.
+// ResultProto is the final reply to a request.
 type ResultProto struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	WasAccepted      *bool                  `protobuf:"varint,14,opt,name=was_accepted,json=wasAccepted" json:"was_accepted,omitempty"`
 	ProspectiveEvent []byte                 `protobuf:"bytes,15,opt,name=prospective_event,json=prospectiveEvent" json:"prospective_event,omitempty"`
-	StoredEventList  [][]byte               `protobuf:"bytes,16,rep,name=stored_event_list,json=storedEventList" json:"stored_event_list,omitempty"` // all events of the scope, the oldest first. The last one is new if it was accepted
+	StoredEventList  [][]byte               `protobuf:"bytes,16,rep,name=stored_event_list,json=storedEventList" json:"stored_event_list,omitempty"` // all events of the scope, oldest first, including the new one if it was accepted
 	Reason           *string                `protobuf:"bytes,17,opt,name=reason" json:"reason,omitempty"`                                            // why it was not accepted
-	Meta             *MetaProto             `protobuf:"bytes,18,opt,name=meta" json:"meta,omitempty"`                                                // of the validation response
+	Meta             *MetaProto             `protobuf:"bytes,18,opt,name=meta" json:"meta,omitempty"`                                                // copied from the validation response
 	ScopeId          *string                `protobuf:"bytes,100,opt,name=scope_id,json=scopeId" json:"scope_id,omitempty"`
 	StoredEventTypes []string               `protobuf:"bytes,101,rep,name=stored_event_types,json=storedEventTypes" json:"stored_event_types,omitempty"`
 	RequestId        *string                `protobuf:"bytes,102,opt,name=request_id,json=requestId" json:"request_id,omitempty"`
-	// failed says that the server could not finish the request. reason then has the error.
+	// failed means that the server could not complete the request. The error is in reason.
 	Failed *bool `protobuf:"varint,105,opt,name=failed" json:"failed,omitempty"`
-	// maybe_stored says that the event may be stored although the request has failed. Repeat the request with its id.
+	// maybe_stored means that the event may have been stored although the request failed. Retry with the same
+	// request_id.
 	MaybeStored *bool `protobuf:"varint,106,opt,name=maybe_stored,json=maybeStored" json:"maybe_stored,omitempty"`
-	// was_repeated says that an earlier request with the same request_id has stored the event. This one has stored nothing.
+	// was_repeated means that an earlier request with the same request_id stored the event, so this one stored
+	// nothing.
 	WasRepeated   *bool `protobuf:"varint,107,opt,name=was_repeated,json=wasRepeated" json:"was_repeated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -573,7 +576,7 @@ func (x *ResultProto) GetWasRepeated() bool {
 	return false
 }
 
-// MetaProto has fields of your own. The server passes them on.
+// MetaProto can carry fields of your own, which the server passes through.
 type MetaProto struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

@@ -26,12 +26,13 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AtomicStore stores an event only if the client accepts it after all earlier events of its scope.
+// AtomicStore stores an event only if the client validates it against all earlier events of its scope.
 type AtomicStoreClient interface {
-	// Requests carries any number of requests at the same time. The client sends store_if_valid. The server answers with a
-	// validation_request, which has all earlier events. The client sends its decision as a validation_response, and the
-	// server answers with the result. If another process stores an event in the scope meanwhile, the server sends another
-	// validation_request, and only the answer to the last one counts. The server answers a query_event with a result.
+	// Requests multiplexes any number of concurrent requests. To store an event, the client sends store_if_valid,
+	// and the server replies with a validation_request that contains all earlier events. The client sends its
+	// decision as a validation_response, and the server replies with the result. If another process appends to the
+	// scope in the meantime, the server sends another validation_request, and only the response to the latest one
+	// counts. The server answers query_event directly with a result.
 	Requests(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AtomicStoreMessageProto, AtomicStoreMessageProto], error)
 }
 
@@ -60,12 +61,13 @@ type AtomicStore_RequestsClient = grpc.BidiStreamingClient[AtomicStoreMessagePro
 // All implementations must embed UnimplementedAtomicStoreServer
 // for forward compatibility.
 //
-// AtomicStore stores an event only if the client accepts it after all earlier events of its scope.
+// AtomicStore stores an event only if the client validates it against all earlier events of its scope.
 type AtomicStoreServer interface {
-	// Requests carries any number of requests at the same time. The client sends store_if_valid. The server answers with a
-	// validation_request, which has all earlier events. The client sends its decision as a validation_response, and the
-	// server answers with the result. If another process stores an event in the scope meanwhile, the server sends another
-	// validation_request, and only the answer to the last one counts. The server answers a query_event with a result.
+	// Requests multiplexes any number of concurrent requests. To store an event, the client sends store_if_valid,
+	// and the server replies with a validation_request that contains all earlier events. The client sends its
+	// decision as a validation_response, and the server replies with the result. If another process appends to the
+	// scope in the meantime, the server sends another validation_request, and only the response to the latest one
+	// counts. The server answers query_event directly with a result.
 	Requests(grpc.BidiStreamingServer[AtomicStoreMessageProto, AtomicStoreMessageProto]) error
 	mustEmbedUnimplementedAtomicStoreServer()
 }
