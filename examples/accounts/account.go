@@ -19,14 +19,14 @@ func (Withdrawn) accountEvent() {}
 
 var accountEvents = typed.NewRegistry[Event](typed.JSON[Deposited]("money-deposited"), typed.JSON[Withdrawn]("money-withdrawn"))
 
-// Account is computed from its events.
+// Account is the state that is built from an account's events.
 type Account struct {
 	Cents int64 `json:"cents"`
 }
 
 type accountView = eventsrc.View[Event, Account]
 
-// newAccounts returns the accounts in a storage. The events of the account 7 are in the stream account-7.
+// newAccounts returns the view of all accounts. The events of account 7 are stored in the stream account-7.
 func newAccounts(storage eventsrc.Storage) *accountView {
 	stream := eventsrc.NewStream(storage, "account", accountEvents)
 	return eventsrc.NewView(stream, eventsrc.ViewConfig[Event, Account]{Evolve: evolve})
@@ -42,14 +42,14 @@ func evolve(a Account, e typed.Event[Event]) Account {
 	return a
 }
 
-// decision returns the events that change an account, or the reason why it cannot be changed.
+// decision returns the events that change an account, or an error if the change is not allowed.
 type decision func(Account) ([]Event, error)
 
 func deposit(cents int64) decision {
 	return func(Account) ([]Event, error) { return []Event{Deposited{cents}}, nil }
 }
 
-var errFunds = errors.New("there is not enough money in the account")
+var errFunds = errors.New("insufficient funds")
 
 func withdraw(cents int64) decision {
 	return func(a Account) ([]Event, error) {

@@ -8,23 +8,24 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// unmet says that the conditions of a request are not met.
+// unmet is the error for a request whose preconditions failed.
 type unmet struct {
-	status int // of the reply
+	status int // the HTTP status code of the response
 	reason string
 }
 
 func (e *unmet) Error() string { return e.reason }
 
-// checkConditions checks the headers If-Match and If-None-Match of a request, as RFC 9110 describes them. now is the token
-// of the current state, with the sequence -1 if there is none. Replies must have its ETag. The error is an *unmet.
+// checkConditions evaluates the If-Match and If-None-Match headers of a request according to RFC 9110. now is the token
+// of the current state, whose sequence is -1 if the account does not exist, and responses must use it as their ETag.
+// The error is an *unmet.
 func checkConditions(r *http.Request, now eventsrc.Token) error {
 	if header := r.Header.Values("If-Match"); header != nil {
 		switch found, valid := findETag(header, now, false); {
 		case !valid:
 			return &unmet{http.StatusBadRequest, "If-Match is not a list of ETags"}
 		case !found:
-			return &unmet{http.StatusPreconditionFailed, "the state is not the one in If-Match"}
+			return &unmet{http.StatusPreconditionFailed, "the current ETag does not match If-Match"}
 		}
 	}
 	if header := r.Header.Values("If-None-Match"); header != nil {
@@ -32,9 +33,9 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 		case !valid:
 			return &unmet{http.StatusBadRequest, "If-None-Match is not a list of ETags"}
 		case found && (r.Method == http.MethodGet || r.Method == http.MethodHead):
-			return &unmet{http.StatusNotModified, "the state is still the one in If-None-Match"}
+			return &unmet{http.StatusNotModified, "the current ETag still matches If-None-Match"}
 		case found:
-			return &unmet{http.StatusPreconditionFailed, "the state is the one in If-None-Match"}
+			return &unmet{http.StatusPreconditionFailed, "the current ETag matches If-None-Match"}
 		}
 	}
 	return nil
@@ -43,8 +44,8 @@ func checkConditions(r *http.Request, now eventsrc.Token) error {
 // firstETag matches the first ETag of a list, and the comma after it.
 var firstETag = regexp.MustCompile(`^((?:W/)?"[^\x00-\x20"\x7f]*")[ \t]*(?:,|$)`)
 
-// findETag reports whether a header names the current state. The header is * for any state, or a list of ETags. A weak
-// ETag begins with W/. If-Match must not accept it.
+// findETag reports whether a header matches the current state. The header is either *, which matches any state, or a
+// list of ETags. Weak ETags, which begin with W/, match only if weak is true, because If-Match must not accept them.
 func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool) {
 	list := strings.Join(header, ",")
 	if strings.Trim(list, " \t") == "*" {
@@ -59,7 +60,7 @@ func findETag(header []string, now eventsrc.Token, weak bool) (found, valid bool
 			return false, false
 		}
 		list = list[len(first[0]):]
-		token, err := eventsrc.ParseToken(first[1]) // other programs may make ETags that are no tokens
+		token, err := eventsrc.ParseToken(first[1]) // ETags from other programs may not be tokens
 		if err == nil && token == now && now.Sequence >= 0 && (weak || !strings.HasPrefix(first[1], "W/")) {
 			found = true
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/eventsrc"
 )
 
-// handler is the HTTP interface of the accounts.
+// handler implements the HTTP API.
 type handler struct{ accounts *accountView }
 
 func newHandler(accounts *accountView) http.Handler {
@@ -25,8 +25,8 @@ func newHandler(accounts *accountView) http.Handler {
 	return mux
 }
 
-// get returns the account after its last event, whichever process has stored it. With eventsrc.Seen, Get could return an
-// older state from memory, and then the status 304 would be wrong.
+// get responds with the account's latest state, no matter which process stored its events. It does not use
+// eventsrc.Seen, because Get could then return a stale cached state, and a 304 response would be wrong.
 func (h handler) get(w http.ResponseWriter, r *http.Request) {
 	account, err := h.accounts.Get(r.Context(), r.PathValue("account"))
 	switch {
@@ -44,13 +44,13 @@ func (h handler) get(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// pastAccount is an account after one of its events.
+// pastAccount is the state of an account after one of its events.
 type pastAccount struct {
 	Account
-	Time time.Time `json:"time"` // of the event
+	Time time.Time `json:"time"` // when the event was stored
 }
 
-// history returns the account after each of its events.
+// history responds with the account's state after each of its events.
 func (h handler) history(w http.ResponseWriter, r *http.Request) {
 	var all []pastAccount
 	for account, err := range h.accounts.History(r.Context(), r.PathValue("account"), eventstore.Start) {
@@ -67,20 +67,20 @@ func (h handler) history(w http.ResponseWriter, r *http.Request) {
 	reply(w, all)
 }
 
-// most is the highest number of cents in a request, so that no sum is too large for an int64.
+// most is the largest amount that a request may contain, so that balances cannot overflow an int64.
 const most = 1_000_000_000
 
-// change returns the handler of requests that change an account by a number of cents.
+// change returns a handler that applies a decision with the amount from the request body.
 func (h handler) change(decide func(cents int64) decision) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body struct{ Cents int64 }
 		if err := json.NewDecoder(io.LimitReader(r.Body, 1000)).Decode(&body); err != nil || body.Cents < 1 || body.Cents > most {
-			http.Error(w, `the request needs a number of cents from 1 to 1000000000, such as {"cents":500}`, http.StatusBadRequest)
+			http.Error(w, `the body must contain an amount of 1 to 1000000000 cents, such as {"cents":500}`, http.StatusBadRequest)
 			return
 		}
 		key := r.PathValue("account")
 		account, err := h.accounts.UpdateState(r.Context(), key, func(now eventsrc.State[Account]) ([]Event, error) {
-			// No other process can store an event between this check and the new event.
+			// The check is atomic with the append: if another process writes first, this function runs again.
 			if err := checkConditions(r, now.Token()); err != nil {
 				return nil, err
 			}
@@ -91,7 +91,7 @@ func (h handler) change(decide func(cents int64) decision) http.HandlerFunc {
 			return
 		}
 		w.Header().Set("ETag", account.Token().ETag())
-		w.Header().Set("Content-Location", "/accounts/"+url.PathEscape(key)) // the ETag belongs to this page
+		w.Header().Set("Content-Location", "/accounts/"+url.PathEscape(key)) // the resource that the ETag describes
 		reply(w, account.Value)
 	}
 }
@@ -105,14 +105,14 @@ func fail(w http.ResponseWriter, err error) {
 	var condition *unmet
 	switch {
 	case errors.As(err, &condition) && condition.status == http.StatusNotModified:
-		w.WriteHeader(condition.status) // this reply has no body
+		w.WriteHeader(condition.status) // a 304 response has no body
 	case errors.As(err, &condition):
 		http.Error(w, condition.reason, condition.status)
 	case errors.Is(err, errFunds):
 		http.Error(w, err.Error(), http.StatusConflict)
-	case errors.Is(err, eventstore.ErrArgument): // such as a key that is too long
+	case errors.Is(err, eventstore.ErrArgument): // for example, the key is too long
 		http.Error(w, err.Error(), http.StatusBadRequest)
 	default:
-		http.Error(w, "the database did not answer; if you wanted to change the account, read it before you try again", http.StatusServiceUnavailable)
+		http.Error(w, "the database did not respond; a change may still have been applied, so read the account before you retry", http.StatusServiceUnavailable)
 	}
 }

@@ -1,5 +1,5 @@
-// Command accounts is a bank with an HTTP interface. You can start it several times for one server. An account begins with
-// its first deposit.
+// Command accounts is a bank with an HTTP API, built on package eventsrc. An account is created by its first deposit,
+// and you can run several instances against one server.
 //
 //	go run ./examples/accounts                # starts the embedded server
 //	go run ./examples/accounts -connect 'kurrentdb://127.0.0.1:2113?tls=false'
@@ -9,10 +9,9 @@
 //	curl -i http://127.0.0.1:8080/accounts/7 -H 'If-None-Match: "account-7.1"'
 //	curl -i http://127.0.0.1:8080/accounts/7/history
 //
-// A reply with an account has the header ETag, which names the state of the account. With If-Match, a request changes the
-// account only if it still has this state. So a client that got no reply can repeat the request. If the first one has
-// changed the account, the second one gets the status 412. With If-None-Match, the reply is empty until the account has
-// another state.
+// Every response with an account has an ETag header that identifies the account's state. A request with If-Match
+// changes the account only if it is still in that state, which makes the request safe to retry: if the first attempt
+// succeeded, the retry gets status 412. With If-None-Match, a GET returns 304 until the account changes.
 package main
 
 import (
@@ -33,7 +32,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, os.Args[1:], func(url string) { fmt.Println("the accounts are at", url+"/accounts/") })
+	err := run(ctx, os.Args[1:], func(url string) { fmt.Println("serving accounts at", url+"/accounts/") })
 	stop()
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -44,13 +43,13 @@ func main() {
 	}
 }
 
-// run serves the accounts until ctx ends. It calls ready with their address.
+// run serves the API until ctx is done. It calls ready with the base URL once it is listening.
 func run(ctx context.Context, args []string, ready func(url string)) error {
 	flags := flag.NewFlagSet("accounts", flag.ContinueOnError)
-	listen := flags.String("listen", "127.0.0.1:8080", "address of the HTTP interface")
-	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	listen := flags.String("listen", "127.0.0.1:8080", "address on which to serve the HTTP API")
+	target := flags.String("connect", "", "connection string, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	if *target == "" {
 		srv, err := server.Start(server.Config{})

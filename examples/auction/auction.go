@@ -17,7 +17,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Bid is the event of a lot.
+// Bid is the only event type of a lot.
 type Bid struct {
 	Bidder string
 	Cents  int64
@@ -50,9 +50,9 @@ func newAuction(client *eventstore.Client) (http.Handler, error) {
 	return mux, nil
 }
 
-var errTooLow = errors.New("somebody has bid as much or more")
+var errTooLow = errors.New("your bid must be higher than the current one")
 
-// The limits of a bid, in bytes. Each bid stays in memory, and is sent to each browser.
+// Size limits in bytes, which matter because every bid is cached in memory and sent to every browser.
 const (
 	maxName = 100
 	maxForm = 4096
@@ -60,17 +60,17 @@ const (
 
 func isName(s string) bool { return s != "" && len(s) <= maxName && utf8.ValidString(s) }
 
-// bid stores a bid if it is higher than all earlier ones. Many people can bid at the same moment.
+// bid stores a bid if it is higher than all earlier ones, even when many people bid at the same moment.
 func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 	cents, err := strconv.ParseInt(r.FormValue("cents"), 10, 64)
 	bid := Bid{Bidder: r.FormValue("bidder"), Cents: cents}
 	if err != nil || bid.Cents < 1 || !isName(bid.Bidder) || !isName(r.PathValue("lot")) {
-		http.Error(w, fmt.Sprintf("a bid needs a number of cents, and a name and a lot of 1 to %d bytes of UTF-8", maxName), http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("a bid needs a positive number of cents, and the bidder and lot names must be 1 to %d bytes of UTF-8", maxName), http.StatusBadRequest)
 		return
 	}
 	_, err = a.lots.StoreIfValid(r.Context(), r.PathValue("lot"), bid, func(_ context.Context, past []typed.Event[Bid]) error {
-		if len(past) > 0 && past[len(past)-1].Value.Cents >= bid.Cents { // each bid is higher than the one before
+		if len(past) > 0 && past[len(past)-1].Value.Cents >= bid.Cents { // the last bid is always the highest
 			return errTooLow
 		}
 		return nil
@@ -79,14 +79,14 @@ func (a *auction) bid(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, errTooLow):
 		http.Error(w, err.Error(), http.StatusConflict)
 	case err != nil:
-		http.Error(w, "the bid may not be stored, please try again", http.StatusServiceUnavailable)
+		http.Error(w, "the bid may not have been stored, please try again", http.StatusServiceUnavailable)
 	default:
 		_, _ = fmt.Fprintln(w, "you have the highest bid")
 	}
 }
 
-// follow sends all bids of a lot, and then each new one, until the browser leaves. A browser that connects again sends
-// the id of the last bid that it has, and gets only the later ones.
+// follow streams a lot's bids as server-sent events, first the stored ones and then each new one, until the browser
+// disconnects. A browser that reconnects sends the ID of the last bid that it received, and gets only the later ones.
 func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	from := eventstore.Start
@@ -104,7 +104,7 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 	_ = out.Flush()
 	for e, err := range typed.Events(lotEvents, sub.Events(ctx)) {
 		if err != nil {
-			return // the browser connects again
+			return // the browser will reconnect
 		}
 		data, err := json.Marshal(e.Value)
 		if err != nil {

@@ -1,5 +1,5 @@
-// Command auction is a web page on which people bid for lots. The page shows new bids at once. Package atomicstore
-// makes sure that each bid is higher than the one before, also if many people bid at the same moment.
+// Command auction is a web app in which people bid on lots and see new bids live. It uses package atomicstore to ensure
+// that each bid is higher than the previous one, even when many people bid at the same moment.
 //
 //	go run ./examples/auction                    # starts the embedded server; open http://127.0.0.1:8080
 //	go run ./examples/auction -connect 'kurrentdb://127.0.0.1:2113?tls=false'
@@ -33,13 +33,13 @@ func main() {
 	}
 }
 
-// run serves the pages until ctx ends. It calls ready with their address.
+// run serves the app until ctx is done. It calls ready with the base URL once it is listening.
 func run(ctx context.Context, args []string, ready func(url string)) error {
 	flags := flag.NewFlagSet("auction", flag.ContinueOnError)
-	listen := flags.String("listen", "127.0.0.1:8080", "address of the web pages")
-	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	listen := flags.String("listen", "127.0.0.1:8080", "address on which to serve the web app")
+	target := flags.String("connect", "", "connection string, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	if *target == "" {
 		srv, err := server.Start(server.Config{})

@@ -73,7 +73,7 @@ func TestEachBidIsHigherThanTheOneBefore(t *testing.T) {
 	group.Wait()
 	status, text := bid("late", "109")
 	require.Equal(t, http.StatusConflict, status)
-	require.Contains(t, text, "somebody has bid as much or more")
+	require.Contains(t, text, "your bid must be higher than the current one")
 	status, _ = bid("<b>last</b>", "200")
 	require.Equal(t, http.StatusOK, status)
 

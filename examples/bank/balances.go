@@ -39,10 +39,10 @@ func (a *account) apply(eventType string, m movement) {
 	}
 }
 
-// balances is the read model in memory. Its keys are the names of the accounts.
+// balances is the in-memory read model, keyed by account name.
 type balances map[string]*account
 
-// follow handles the events of all accounts up to the last event of the plan.
+// follow applies the events of all accounts to the read model, and returns after the last event of the plan.
 func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	var l *listener.Listener
 	l, err := listener.New(client, listener.Config{Name: "balances", Stream: p.categoryStream()}, func(_ context.Context, e eventstore.ResolvedEvent) error {
@@ -67,7 +67,7 @@ func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan)
 
 func (b balances) accounts() (map[string]*account, error) { return b, nil }
 
-// report prints the table of accounts. It returns an error when the balances do not match the deposits and withdrawals.
+// report prints the table of accounts. It returns an error if the balances do not match the deposits and withdrawals.
 func report(out io.Writer, accounts map[string]*account, events int) error {
 	table := tabwriter.NewWriter(out, 0, 0, 3, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(table, "account\tmovements\tbalance\tstate\t")

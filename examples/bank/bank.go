@@ -7,7 +7,7 @@ import (
 	"github.com/goeventstore/eventstore"
 )
 
-// The types of the events. The data of each event is a movement.
+// The event types. The data of every event is a movement.
 const (
 	opened    = "opened"
 	deposited = "deposited"
@@ -27,19 +27,19 @@ type bank struct {
 	random  *rand.Rand
 	left    int
 	balance []int64
-	// closing is the account that is emptied and then closed by the next events, or -1.
+	// closing is the index of the account that the next events will empty and close, or -1.
 	closing int
 }
 
 const accounts = 10
 
 func newBank(seed uint64, events int) *bank {
-	return &bank{random: rand.New(rand.NewPCG(seed, 0)), left: events, closing: -1} // #nosec G404 -- they depend on the seed only
+	return &bank{random: rand.New(rand.NewPCG(seed, 0)), left: events, closing: -1} // #nosec G404 -- the events must be reproducible from the seed
 }
 
 func accountName(i int) string { return fmt.Sprintf("account-%02d", i+1) }
 
-// next returns the next event and the name of its account. It can be called once for each event of newBank.
+// next returns the next event and the name of its account. Call it at most as often as the count passed to newBank.
 func (b *bank) next() (account string, e eventstore.EventData) {
 	b.left--
 	if i := len(b.balance); i < accounts {

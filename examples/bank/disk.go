@@ -17,14 +17,14 @@ import (
 	"github.com/goeventstore/eventstore/listener/boltstore"
 )
 
-// disk is the read model in a file. The file also has the checkpoint of the listener and the plan of the run.
+// disk is the read model in a bbolt file, which also holds the listener's checkpoint and the plan of the run.
 type disk struct {
 	*bbolt.DB
 	checkpoints *boltstore.Store
 }
 
 var (
-	accountBucket = []byte("accounts") // for each name, the account as JSON
+	accountBucket = []byte("accounts") // maps account names to JSON
 	runBucket     = []byte("run")      // the plan as JSON
 	planKey       = []byte("plan")
 )
@@ -35,11 +35,11 @@ const (
 	checkpointName   = "balances"
 )
 
-func openDisk(folder string) (*disk, error) {
-	if err := os.MkdirAll(folder, 0o750); err != nil {
+func openDisk(dir string) (*disk, error) {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(folder, "bank.db")
+	path := filepath.Join(dir, "bank.db")
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("%s is open in another process", path)
@@ -55,9 +55,8 @@ func openDisk(folder string) (*disk, error) {
 	return &disk{db, checkpoints}, nil
 }
 
-// begin returns the plan that is stored in the folder, and how many events the read model has handled. If the folder
-// has no plan, begin stores p. It returns an error when the user has set a flag to another value than in the stored
-// plan.
+// begin returns the plan that is stored in the directory, and the number of events that the read model has handled. If
+// there is no stored plan, it stores p. It returns an error if a flag that the user set contradicts the stored plan.
 func (d *disk) begin(ctx context.Context, p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
@@ -79,7 +78,7 @@ func (d *disk) begin(ctx context.Context, p plan, set map[string]bool) (stored p
 		return p, 0, err
 	}
 	if set["seed"] && p.Seed != stored.Seed || set["events"] && p.Events != stored.Events {
-		return p, 0, fmt.Errorf("%s has a run with -seed %d -events %d: use these values or another folder",
+		return p, 0, fmt.Errorf("%s contains a run with -seed %d -events %d: use these values or another directory",
 			filepath.Dir(d.Path()), stored.Seed, stored.Events)
 	}
 	at, err := d.checkpoints.Load(ctx, checkpointName)
@@ -93,12 +92,12 @@ func (d *disk) begin(ctx context.Context, p plan, set map[string]bool) (stored p
 	return stored, int(number) + 1, nil
 }
 
-// follow handles the events of all accounts up to the last event of the plan. It stores the accounts and the checkpoint
-// in the same transaction.
+// follow applies the events of all accounts to the read model, and returns after the last event of the plan. Because
+// the accounts and the checkpoint are stored in the same transaction, each event is applied exactly once.
 func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	at, err := d.checkpoints.Load(ctx, checkpointName)
 	if err == nil && at == eventstore.After(int64(p.Events)-1) {
-		return nil // all events were handled before
+		return nil // an earlier run handled all events
 	}
 	var l *listener.Listener
 	l, err = listener.NewTx(client, listener.Config{Name: checkpointName, Stream: p.categoryStream(), SaveEvery: batchSize}, d.checkpoints,

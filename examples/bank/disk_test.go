@@ -43,13 +43,13 @@ func TestASecondStartHasNothingToDo(t *testing.T) {
 	require.Equal(t, table(t, "-events", "2000", "-seed", "7"), first, "the same table as in memory")
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), []string{"-connect", target, "-db", folder}, &out))
-	require.Contains(t, out.String(), "\ncontinue: 2000 of 2000 events are written, and 2000 are in the balances\n")
+	require.Contains(t, out.String(), "\nresuming: 2000 of 2000 events are written, and 2000 are in the balances\n")
 	require.Contains(t, out.String(), "\nwrote 0 events")
 	require.Equal(t, first, cut(out.String()))
 
 	for _, other := range [][]string{{"-seed", "8"}, {"-events", "2001"}} {
 		err := run(t.Context(), append(other, "-connect", target, "-db", folder), &out)
-		require.EqualError(t, err, folder+" has a run with -seed 7 -events 2000: use these values or another folder")
+		require.EqualError(t, err, folder+" contains a run with -seed 7 -events 2000: use these values or another directory")
 	}
 }
 
@@ -80,7 +80,7 @@ func TestTheNextRunFinishesAnInterruptedOne(t *testing.T) {
 
 	var out bytes.Buffer
 	require.NoError(t, run(ctx, []string{"-connect", target, "-db", folder}, &out))
-	require.Contains(t, out.String(), "category bankinterrupted\ncontinue: 2000 of 2000 events are written, and 1500 are in the balances\n")
+	require.Contains(t, out.String(), "category bankinterrupted\nresuming: 2000 of 2000 events are written, and 1500 are in the balances\n")
 	require.Equal(t, table(t, "-events", "2000", "-seed", "7"), cut(out.String()))
 }
 
@@ -115,7 +115,7 @@ func TestTheFolderAlsoHasTheEvents(t *testing.T) {
 	require.Equal(t, table(t, "-events", "2000", "-seed", "7"), first, "the same table as in memory")
 	var out bytes.Buffer
 	require.NoError(t, run(t.Context(), []string{"-db", folder}, &out))
-	require.Contains(t, out.String(), "\ncontinue: 2000 of 2000 events are written, and 2000 are in the balances\n")
+	require.Contains(t, out.String(), "\nresuming: 2000 of 2000 events are written, and 2000 are in the balances\n")
 	require.Equal(t, first, cut(out.String()))
 }
 
@@ -149,7 +149,7 @@ func killedRun(t *testing.T, args ...string) {
 			if !killed {
 				break
 			}
-			if _, line, ok := strings.Cut(out, "continue: "); ok {
+			if _, line, ok := strings.Cut(out, "resuming: "); ok {
 				line, _, _ = strings.Cut(line, "\n")
 				progress = append(progress, line)
 			}

@@ -1,17 +1,17 @@
-// Command bank writes the events of bank accounts, one stream for each account. At the same time a listener computes
-// the balances. In the end it prints the balances and the speed. The listener follows a single stream, the category of
-// the accounts, which the projections of the server write.
+// Command bank writes events for a set of bank accounts, one stream per account, while a listener computes their
+// balances. At the end it prints the balances and the throughput. The listener follows the accounts' category stream,
+// which the server's system projections maintain.
 //
 //	go run ./examples/bank                    # starts the embedded server
 //	go run ./examples/bank -connect 'kurrentdb://admin:changeit@127.0.0.1:2113?tls=false'
 //	go run ./examples/bank -db DIR            # the embedded server stores its events in DIR
 //	go run ./examples/bank -connect tcp://admin:changeit@127.0.0.1:1113 -db DIR
 //
-// With -db the balances and the checkpoint of the listener are in a file in DIR. Both change in the same transaction.
-// When the program is killed, the next start with the same folder continues the run, and ends with the same balances.
+// With -db, the balances and the listener's checkpoint are stored in a file in DIR and updated in one transaction. If
+// you kill the program and start it again with the same directory, it resumes the run and arrives at the same balances.
 //
-// Your own server must run the system projections. Start it with --run-projections=System
-// --start-standard-projections=true, or start "eventstore serve" with --projections system.
+// To use your own server, enable its system projections with --run-projections=System
+// --start-standard-projections=true, or run "eventstore serve" with --projections system.
 package main
 
 import (
@@ -46,23 +46,23 @@ func main() {
 	}
 }
 
-// connectTimeout is the longest time to connect to a server.
+// connectTimeout limits how long the program waits for a connection.
 const connectTimeout = 5 * time.Second
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("bank", flag.ContinueOnError)
 	events := flags.Int("events", 100_000, "number of events to write")
-	seed := flags.Uint64("seed", 1, "seed of the random events; the same seed gives the same balances")
-	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
-	folder := flags.String("db", "", "folder for the balances and the events of the embedded server; the next start continues there (default: in memory)")
+	seed := flags.Uint64("seed", 1, "seed for the random events; the same seed produces the same balances")
+	target := flags.String("connect", "", "connection string, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	dir := flags.String("db", "", "directory for the balances and the embedded server's events; a restart resumes from there (default: in memory)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	if *events < 1 {
 		return fmt.Errorf("-events must be at least 1, got %d", *events)
 	}
 	if *target == "" {
-		srv, err := server.Start(server.Config{DB: *folder, Projections: true})
+		srv, err := server.Start(server.Config{DB: *dir, Projections: true})
 		if err != nil {
 			return err
 		}
@@ -75,13 +75,13 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	defer func() { _ = client.Close() }()
 
-	// The category of a stream is the part of its name before the first dash, so that it must not contain one.
+	// A stream's category is the part of its name before the first dash, so the category must not contain one.
 	category := "bank" + strings.ReplaceAll(uuid.NewString(), "-", "")
 	p := plan{Category: category, Seed: *seed, Events: *events}
 	var model readModel = balances{}
 	projected := 0
-	if *folder != "" {
-		d, err := openDisk(*folder)
+	if *dir != "" {
+		d, err := openDisk(*dir)
 		if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ type plan struct {
 // stream returns the name of the stream of an account.
 func (p plan) stream(account string) string { return p.Category + "-" + account }
 
-// categoryStream returns the name of the stream that has links to the events of all accounts.
+// categoryStream returns the name of the stream that links to the events of all accounts.
 func (p plan) categoryStream() string { return "$ce-" + p.Category }
 
 // isLast reports whether e is the last event of the run. The links to the events are numbered from 0.
@@ -119,14 +119,14 @@ func changedFlags(flags *flag.FlagSet) map[string]bool {
 	return names
 }
 
-// readModel computes the accounts and keeps them, in memory or on disk.
+// readModel builds and stores the accounts, in memory or on disk.
 type readModel interface {
 	follow(ctx context.Context, client *eventstore.Client, p plan) error
 	accounts() (map[string]*account, error)
 }
 
-// execute writes the events that the streams do not have yet. At the same time the read model handles the events,
-// except for those that it has handled in an earlier run.
+// execute writes the events that are still missing from the streams. Concurrently, the read model handles all events
+// that it did not handle in an earlier run.
 func execute(ctx context.Context, client *eventstore.Client, p plan, model readModel, projected int, out io.Writer) error {
 	lengths, written, err := lengthsOf(ctx, client, p)
 	if err != nil {
@@ -134,12 +134,12 @@ func execute(ctx context.Context, client *eventstore.Client, p plan, model readM
 	}
 	fmt.Fprintf(out, "category %s\n", p.Category)
 	if written > 0 || projected > 0 {
-		fmt.Fprintf(out, "continue: %d of %d events are written, and %d are in the balances\n", written, p.Events, projected)
+		fmt.Fprintf(out, "resuming: %d of %d events are written, and %d are in the balances\n", written, p.Events, projected)
 	}
 	fmt.Fprintln(out)
 
 	start := time.Now()
-	followed := make(chan error, 1) // one value, when the read model is done
+	followed := make(chan error, 1) // receives the result when the read model is done
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() { followed <- model.follow(ctx, client, p) }()
@@ -172,11 +172,11 @@ func execute(ctx context.Context, client *eventstore.Client, p plan, model readM
 	return err
 }
 
-// projectionTimeout is the longest time until the first link. A test changes it.
+// projectionTimeout limits the wait for the first link. It is a variable so that a test can shorten it.
 var projectionTimeout = 10 * time.Second
 
-// waitForProjections waits for the first link. A server without projections writes no links, and the read model would
-// wait without an end.
+// waitForProjections waits for the first link in the category stream. A server without projections writes no links, so
+// the read model would otherwise wait forever.
 func waitForProjections(ctx context.Context, client *eventstore.Client, p plan) error {
 	opening, stop := context.WithTimeout(ctx, 30*time.Second)
 	defer stop()
@@ -199,11 +199,11 @@ func waitForProjections(ctx context.Context, client *eventstore.Client, p plan) 
 func connect(ctx context.Context, target string) (*eventstore.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// Without a log, because the client would warn that the stream of the new category has no events yet.
+	// Logging is disabled, because the client would warn that the new category's stream has no events yet.
 	return eventstore.Connect(ctx, target, eventstore.WithName("bank"), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
-// lengthsOf returns the number of events of each account, and their sum.
+// lengthsOf returns the number of events in each account's stream, and their total.
 func lengthsOf(ctx context.Context, client *eventstore.Client, p plan) (lengths map[string]int, all int, err error) {
 	lengths = make(map[string]int)
 	for i := range accounts {
@@ -221,14 +221,14 @@ func lengthsOf(ctx context.Context, client *eventstore.Client, p plan) (lengths 
 	return lengths, all, nil
 }
 
-// batchSize is how many events are written at a time. The events of one account are written with one append.
+// batchSize is the number of events that are written at a time, with one append per account.
 const batchSize = 500
 
-// write appends the events of the plan that are not written yet. Each append has an exact expected version.
+// write appends the events of the plan that have not been written yet, each batch with an exact expected version.
 //
-// A killed process may have sent a batch that the server stores only after this process has read the streams. Both
-// processes then write the same batch. This is safe because batches and event IDs depend only on the plan: the server
-// recognizes the IDs and stores the batch once.
+// A killed process may have sent a batch that the server stores only after this process has read the streams, so that
+// both write the same batch. That is safe because batches and event IDs depend only on the plan: the server recognizes
+// the IDs and stores the batch once.
 func write(ctx context.Context, client *eventstore.Client, p plan, written map[string]int) error {
 	b := newBank(p.Seed, p.Events)
 	previous := make(map[string]int) // events of each account in the previous batches

@@ -26,7 +26,7 @@ func table(t *testing.T, args ...string) string {
 
 // cut removes the lines that differ from run to run.
 func cut(out string) string {
-	return regexp.MustCompile(`(?m)^(category|continue|wrote).*\n`).ReplaceAllString(out, "")
+	return regexp.MustCompile(`(?m)^(category|resuming|wrote).*\n`).ReplaceAllString(out, "")
 }
 
 // startServer starts a server that continues after a run, and returns its target.

@@ -11,14 +11,14 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// calendar is the read model: a table with the nights that are not free.
+// calendar is the read model: a table of all nights that are reserved or confirmed.
 type calendar struct {
 	db       *sql.DB
 	listener *listener.Listener
 }
 
 func openCalendar(ctx context.Context, client *eventstore.Client, db *sql.DB) (*calendar, error) {
-	// until is the end of a reservation in Unix milliseconds, and NULL when it is confirmed.
+	// until is when a reservation expires, in Unix milliseconds, or NULL once it is confirmed.
 	_, err := db.ExecContext(ctx, `
 		CREATE TABLE IF NOT EXISTS nights (room TEXT, night TEXT, guest TEXT, until INTEGER, PRIMARY KEY (room, night));
 		CREATE INDEX IF NOT EXISTS nights_until ON nights (until)`)

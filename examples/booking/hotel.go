@@ -14,7 +14,7 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// hotel has the commands, and the work that runs in the background.
+// hotel implements the commands and the background jobs.
 type hotel struct {
 	client   *eventstore.Client
 	names    *names
@@ -34,7 +34,7 @@ func newHotel(ctx context.Context, client *eventstore.Client, db *sql.DB, sendMa
 	return &hotel{client: client, names: newNames(storage), rooms: rooms, calendar: calendar, sendMail: sendMail, logger: slog.Default()}, nil
 }
 
-// run does the background work until ctx ends, or a part of it fails.
+// run runs the background jobs until ctx is done or one of them fails.
 func (h *hotel) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -51,7 +51,7 @@ func (h *hotel) run(ctx context.Context) error {
 	return err
 }
 
-// reserve and confirm store nothing more if they are called again with the same request, such as after a timeout.
+// reserve and confirm are idempotent: a retry with the same request ID, for example after a timeout, stores nothing.
 
 func (h *hotel) reserve(ctx context.Context, request, name, night, guest string) error {
 	if _, err := time.Parse(time.DateOnly, night); err != nil {
@@ -64,7 +64,7 @@ func (h *hotel) confirm(ctx context.Context, request, name, night, guest string)
 	return h.change(ctx, request, name, func(room Room) ([]RoomEvent, error) { return room.confirm(night, guest, time.Now()) })
 }
 
-// change stores a decision about the room with this name, and waits until the calendar shows it.
+// change applies a decision to the room with the given name, and waits until the calendar shows the result.
 func (h *hotel) change(ctx context.Context, request, name string, decide func(Room) ([]RoomEvent, error)) error {
 	id, err := h.names.find(ctx, name)
 	if err != nil {
@@ -77,10 +77,10 @@ func (h *hotel) change(ctx context.Context, request, name string, decide func(Ro
 	return eventsrc.WaitFor(ctx, h.calendar.listener, after.Token())
 }
 
-// releaseInterval is how often runReleases looks into the calendar.
+// releaseInterval is how often runReleases checks the calendar.
 const releaseInterval = 5 * time.Second
 
-// runReleases releases the reservations that have expired. It has no state of its own, so a restart loses nothing.
+// runReleases releases expired reservations. It keeps no state of its own, so a restart loses nothing.
 func (h *hotel) runReleases(ctx context.Context) error {
 	ticker := time.NewTicker(releaseInterval)
 	defer ticker.Stop()
@@ -91,7 +91,7 @@ func (h *hotel) runReleases(ctx context.Context) error {
 			return nil
 		}
 		if err := h.releaseExpired(ctx); err != nil && ctx.Err() == nil {
-			h.logger.WarnContext(ctx, "cannot release reservations now", slog.Any("err", err))
+			h.logger.WarnContext(ctx, "cannot release expired reservations, will retry", slog.Any("err", err))
 		}
 	}
 }
@@ -99,19 +99,19 @@ func (h *hotel) runReleases(ctx context.Context) error {
 func (h *hotel) releaseExpired(ctx context.Context) error {
 	expired, err := h.calendar.expired(ctx, time.Now())
 	for _, e := range expired {
-		// The calendar can be behind, so the room decides.
+		// The calendar may be stale, so the room has the final say.
 		_, failure := h.rooms.Update(ctx, e.room, func(room Room) ([]RoomEvent, error) { return room.release(e.night, time.Now()), nil })
 		err = errors.Join(err, failure)
 	}
 	return err
 }
 
-// runMail is a worker. All processes that run it share the events.
+// runMail runs the email worker. All processes that run it join the same group and share its events.
 func (h *hotel) runMail(ctx context.Context) error {
 	sub, err := persistent.CreateAndJoin(ctx, h.client, persistent.Config{Stream: "$ce-room", Group: "mail"}, persistent.DefaultSettings())
 	if err != nil {
 		if ctx.Err() != nil {
-			return nil // the program ends
+			return nil // the program is shutting down
 		}
 		return err
 	}
@@ -119,8 +119,8 @@ func (h *hotel) runMail(ctx context.Context) error {
 	return sub.RunEvents(ctx, 1, typed.Handler(roomEvents, h.notify))
 }
 
-// notify sends a mail for a confirmation. An event can come twice, so the room notes the mail. After a crash between the two
-// steps, the guest gets it again.
+// notify sends an email for each confirmation. Because an event can be delivered twice, it records the email in the
+// room's stream. A crash between these two steps still sends a duplicate.
 func (h *hotel) notify(ctx context.Context, e typed.Event[RoomEvent]) error {
 	confirmed, ok := e.Value.(Confirmed)
 	if !ok {

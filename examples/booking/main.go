@@ -1,8 +1,8 @@
-// Command booking reserves the rooms of a hotel. A reservation that the guest does not confirm is released after 15 minutes.
-// docs/how-to/booking.md explains the program.
+// Command booking manages hotel room reservations, and releases any that the guest does not confirm within 15 minutes.
+// See docs/how-to/booking.md for a walkthrough.
 //
 //	go run -C examples/booking .                # starts the embedded server
-//	go run -C examples/booking . -data /tmp/b   # keeps the events and the calendar in a folder
+//	go run -C examples/booking . -data /tmp/b   # keeps the events and the calendar in a directory
 //	go run -C examples/booking . -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 //
 // Then type commands:
@@ -50,10 +50,10 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("booking", flag.ContinueOnError)
-	target := flags.String("connect", "", "connection string of a server from 25.1.1 on with projections, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
-	data := flags.String("data", "", "folder for the calendar, and for the events of the embedded server (default: in memory)")
+	target := flags.String("connect", "", "connection string of a server (25.1.1 or later, with projections), such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	data := flags.String("data", "", "directory for the calendar and the embedded server's events (default: in memory)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	var events string
 	source := ":memory:"
@@ -64,14 +64,14 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 		}
 	}
 	if *target == "" {
-		dialect := server.Dialect261() // rename needs an append to several streams
+		dialect := server.Dialect261() // rename needs multi-stream appends
 		dialect.TLS = false
 		srv, err := server.Start(server.Config{DB: events, Dialect: dialect, Projections: true})
 		if err != nil {
 			return err
 		}
 		defer srv.Close()
-		// Only administrators may create a group.
+		// Connect as an administrator, because other users cannot create a persistent subscription.
 		*target = "kurrentdb://admin:changeit@" + strings.TrimPrefix(srv.HTTPURL(), "http://") + "?tls=false"
 	}
 	client, err := eventstore.Connect(ctx, *target)
@@ -93,12 +93,12 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan error, 1) // gets the result of the background work
+	ended := make(chan error, 1) // receives the result of the background jobs
 	go func() { ended <- h.run(ctx); cancel() }()
 	fmt.Fprintln(out, usage)
 	lines := bufio.NewScanner(in)
 	for lines.Scan() && ctx.Err() == nil {
-		// A web service gets the id of the request from its client, which sends the same one when it tries again.
+		// A web service would take the request ID from its client, which reuses the ID when it retries.
 		answer, err := h.execute(ctx, uuid.NewString(), lines.Text())
 		if err != nil {
 			answer = "error: " + err.Error()
@@ -112,7 +112,7 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 func openDatabase(source string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", source)
 	if err == nil {
-		db.SetMaxOpenConns(1) // each connection to :memory: has a database of its own
+		db.SetMaxOpenConns(1) // each connection to :memory: would get a separate database
 	}
 	return db, err
 }
@@ -143,7 +143,7 @@ func (h *hotel) show(ctx context.Context, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// The calendar can be behind, such as while it is computed again.
+	// Wait for the calendar to catch up, because it may be behind, for example during a rebuild.
 	room, err := h.rooms.Get(ctx, id)
 	if err == nil {
 		err = eventsrc.WaitFor(ctx, h.calendar.listener, room.Token())

@@ -10,15 +10,16 @@ import (
 	"github.com/goeventstore/eventstore/typed"
 )
 
-// Assigned says which room has a name now. Room is empty if the name is free again.
+// Assigned records which room now has a name. Room is empty if the name was released.
 type Assigned struct{ Room string }
 
 var nameEvents = typed.NewRegistry[Assigned](typed.JSON[Assigned]("name-assigned")).MetadataFromContext()
 
-// names gives unique names to rooms. Each name has a stream, so two processes cannot give it to two rooms.
+// names assigns unique names to rooms. Each name has its own stream, so optimistic concurrency prevents two processes
+// from assigning it to different rooms.
 type names struct {
 	storage eventsrc.Storage
-	rooms   *eventsrc.View[Assigned, string] // the id of the room with each name
+	rooms   *eventsrc.View[Assigned, string] // maps a name to a room ID
 }
 
 func newNames(storage eventsrc.Storage) *names {
@@ -42,7 +43,7 @@ func (n *names) add(ctx context.Context, request, name string) error {
 	return err
 }
 
-// rename frees one name and takes another atomically, so the room always has exactly one.
+// rename releases one name and takes another atomically, so that the room always has exactly one.
 func (n *names) rename(ctx context.Context, request, from, to string) error {
 	_, err := eventsrc.Transact(ctx, n.storage, func(tx *eventsrc.Tx) error {
 		room, err := n.rooms.Read(tx, from)
@@ -64,7 +65,7 @@ func (n *names) rename(ctx context.Context, request, from, to string) error {
 	return err
 }
 
-// find returns the id of a room.
+// find returns the ID of the room with the given name.
 func (n *names) find(ctx context.Context, name string) (string, error) {
 	room, err := n.rooms.Get(ctx, name)
 	if err == nil && room.Value == "" {

@@ -35,21 +35,21 @@ var roomEvents = typed.NewRegistry[RoomEvent](
 	typed.JSON[Notified]("guest-notified"),
 ).MetadataFromContext()
 
-// Room has the reservation of each night that is not free.
+// Room is the state of a room: its reservations, keyed by night.
 type Room map[string]Reservation
 
-// Reservation is a night of a guest.
+// Reservation is one guest's claim on one night.
 type Reservation struct {
 	Guest                   string
-	Until                   time.Time // it ends then, unless it is confirmed
+	Until                   time.Time // when it expires, unless it is confirmed
 	IsConfirmed, IsNotified bool
 }
 
 func (r Reservation) hasExpired(now time.Time) bool { return !r.IsConfirmed && !now.Before(r.Until) }
 
-// evolveRoom returns a room after an event.
+// evolveRoom applies an event to a room and returns the new state.
 func evolveRoom(before Room, e typed.Event[RoomEvent]) Room {
-	room := make(Room, len(before)+1) // the view shares before with other callers
+	room := make(Room, len(before)+1) // copy, because the view shares the old map with other callers
 	maps.Copy(room, before)
 	switch e := e.Value.(type) {
 	case Reserved:
@@ -89,7 +89,7 @@ func (room Room) confirm(night, guest string, now time.Time) ([]RoomEvent, error
 	return []RoomEvent{Confirmed{Night: night, Guest: guest}}, nil
 }
 
-// release returns no event if the reservation was confirmed, released or replaced meanwhile.
+// release returns no events if the reservation has been confirmed, released or replaced in the meantime.
 func (room Room) release(night string, now time.Time) []RoomEvent {
 	if r, ok := room[night]; ok && r.hasExpired(now) {
 		return []RoomEvent{Released{Night: night}}

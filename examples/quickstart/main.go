@@ -1,4 +1,4 @@
-// Command quickstart starts the embedded server, writes two events to a stream, and reads them.
+// Command quickstart starts the embedded server, appends two events to a stream, and reads them back.
 package main
 
 import (
@@ -23,22 +23,23 @@ func main() {
 	}
 	defer srv.Close()
 
-	// The target of a real server is a text such as kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem.
+	// For a real server, pass a connection string such as kurrentdb://admin:changeit@db.example:2113?tlsCA=ca.pem.
 	client, err := eventstore.Connect(ctx, srv.AdminURL())
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer client.Close()
 
-	// NoStream: write only if the stream has no events.
+	// With the expected version NoStream, the append succeeds only if the stream has no events yet.
 	result, err := client.Append(ctx, "account-7", eventstore.NoStream, []eventstore.EventData{
 		eventstore.JSONEvent("opened", Opened{Owner: "Ada"}),
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
-	// result.Last: write only if no other client has written since. If an append fails, eventstore.MaybeApplied(err)
-	// reports whether the event may have been stored anyway, because the connection was lost before the reply.
+	// With result.Last, it succeeds only if nobody else has appended since. If an append fails,
+	// eventstore.MaybeApplied(err) reports whether it may have been stored anyway, as when the connection is lost
+	// before the reply arrives.
 	_, err = client.Append(ctx, "account-7", result.Last, []eventstore.EventData{
 		{Type: "noted", Data: []byte("plain bytes")},
 	})

@@ -10,8 +10,8 @@ import (
 	"github.com/goeventstore/eventstore/feed"
 )
 
-// articleIndex is a full-text index in SQLite. Each generation is a table, such as articles_1. It has the text of each
-// article in the row with the number of the article.
+// articleIndex is a full-text index in SQLite. Each generation is a table, such as articles_1, which holds the text of
+// each article under the article's number as its rowid.
 type articleIndex struct{ db *sql.DB }
 
 func openIndex(ctx context.Context, db *sql.DB) (*articleIndex, error) {
@@ -19,12 +19,12 @@ func openIndex(ctx context.Context, db *sql.DB) (*articleIndex, error) {
 	return &articleIndex{db}, err
 }
 
-// in returns a statement for a generation.
+// in substitutes a generation's number for {n} in a statement.
 func in(generation int, statement string) string {
 	return strings.ReplaceAll(statement, "{n}", fmt.Sprint(generation))
 }
 
-// Generations returns the rows of the table generations.
+// Generations lists the generations that exist, and reports which one is live.
 func (x *articleIndex) Generations(ctx context.Context) (live int, others []int, err error) {
 	rows, err := x.db.QueryContext(ctx, `SELECT number, live FROM generations`)
 	if err != nil {
@@ -46,7 +46,7 @@ func (x *articleIndex) Generations(ctx context.Context) (live int, others []int,
 	return live, others, rows.Err()
 }
 
-// Create creates an empty table.
+// Create creates an empty table for a generation.
 func (x *articleIndex) Create(ctx context.Context, generation int) error {
 	return x.inTx(ctx, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, in(generation, `DROP TABLE IF EXISTS articles_{n};
@@ -56,7 +56,7 @@ func (x *articleIndex) Create(ctx context.Context, generation int) error {
 	})
 }
 
-// Write replaces the rows of articles, and deletes those of articles that were deleted.
+// Write inserts or replaces the rows of changed articles, and removes those of deleted ones.
 func (x *articleIndex) Write(ctx context.Context, generation int, articles []feed.Value[Article]) error {
 	return x.inTx(ctx, func(tx *sql.Tx) error {
 		for _, a := range articles {
@@ -80,7 +80,7 @@ func (x *articleIndex) Switch(ctx context.Context, generation int) error {
 	return err
 }
 
-// Delete deletes the table.
+// Delete drops a generation's table.
 func (x *articleIndex) Delete(ctx context.Context, generation int) error {
 	return x.inTx(ctx, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, in(generation, `DROP TABLE IF EXISTS articles_{n}; DELETE FROM generations WHERE number = {n}`))
@@ -88,13 +88,13 @@ func (x *articleIndex) Delete(ctx context.Context, generation int) error {
 	})
 }
 
-// find returns the articles that have all words, the best ones first.
+// find returns the articles that contain all the words, best matches first.
 func (x *articleIndex) find(ctx context.Context, words []string) (found []string, err error) {
 	query := make([]string, len(words))
 	for i, word := range words {
 		query[i] = `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
 	}
-	// The generation cannot be deleted between the two statements, because they are in a transaction.
+	// Use a transaction, so that the generation cannot be deleted between the two statements.
 	err = x.inTx(ctx, func(tx *sql.Tx) error {
 		var live int
 		err := tx.QueryRowContext(ctx, `SELECT number FROM generations WHERE live`).Scan(&live)

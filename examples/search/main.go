@@ -1,8 +1,8 @@
-// Command search stores articles and finds them by their words. The articles are events, and a feed sends them to a
-// full-text index in SQLite. The index can be rebuilt while it answers searches.
+// Command search stores articles as events, and uses a feed to keep a full-text index of them in SQLite. The index can
+// be rebuilt while it continues to answer searches.
 //
 //	go run -C examples/search .                # starts the embedded server
-//	go run -C examples/search . -data /tmp/s   # keeps the articles and the index in a folder
+//	go run -C examples/search . -data /tmp/s   # keeps the articles and the index in a directory
 //	go run -C examples/search . -connect 'kurrentdb://127.0.0.1:2113?tls=false'
 //
 // Then type commands:
@@ -36,7 +36,7 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
-// Article is stored as the value of its number.
+// Article is the value that is stored under an article's number.
 type Article struct {
 	Text string
 }
@@ -55,10 +55,10 @@ func main() {
 // run executes the commands that it reads from in.
 func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("search", flag.ContinueOnError)
-	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
-	data := flags.String("data", "", "folder for the index, and for the events of the embedded server (default: in memory)")
+	target := flags.String("connect", "", "connection string, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	data := flags.String("data", "", "directory for the index and the embedded server's events (default: in memory)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	var events string
 	source := ":memory:"
@@ -86,14 +86,14 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 		return err
 	}
 	defer func() { _ = db.Close() }()
-	db.SetMaxOpenConns(1) // each connection to :memory: has a database of its own
+	db.SetMaxOpenConns(1) // each connection to :memory: would get a separate database
 
 	s, err := newSearch(ctx, client, db)
 	if err != nil {
 		return err
 	}
 	s.start(ctx)
-	defer func() { s.stop() }() // a rebuild replaces it
+	defer func() { s.stop() }() // a closure, because a rebuild replaces s.stop
 	fmt.Fprintln(out, usage)
 	lines := bufio.NewScanner(in)
 	for lines.Scan() {
@@ -106,12 +106,12 @@ func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error 
 	return lines.Err()
 }
 
-// search has the articles and their index.
+// search holds the articles and their index.
 type search struct {
 	client     *eventstore.Client
 	articles   *eventsrc.Values[Article]
 	index      *articleIndex
-	store      listener.Store // in the database of the index, so that both are lost or restored together
+	store      listener.Store // shares the index's database, so that both are lost or restored together
 	generation int
 	stop       func() // stops the feed and waits for it
 }
@@ -128,7 +128,7 @@ func newSearch(ctx context.Context, client *eventstore.Client, db *sql.DB) (*sea
 	if s.index, err = openIndex(ctx, db); err != nil {
 		return nil, err
 	}
-	// Continue with the generation that was wanted last. A program without the command rebuild has a constant instead.
+	// Continue with the most recently requested generation. A program without a rebuild command would use a constant.
 	live, others, err := s.index.Generations(ctx)
 	s.generation = slices.Max(append(others, live, 1))
 	return s, err
@@ -141,7 +141,7 @@ func (s *search) start(ctx context.Context) {
 	go func() {
 		defer close(done)
 		if err := s.feed(ctx); err != nil {
-			fmt.Fprintln(os.Stderr, "search: the index is not kept up to date any more:", err)
+			fmt.Fprintln(os.Stderr, "search: the index is no longer being updated:", err)
 		}
 	}()
 	s.stop = func() { cancel(); <-done }
@@ -179,7 +179,7 @@ func (s *search) execute(ctx context.Context, command []string) (answer string, 
 	case len(command) == 1 && command[0] == "rebuild":
 		s.stop()
 		s.generation++
-		err := s.index.Create(ctx, s.generation) // so that the next start of the program finds it
+		err := s.index.Create(ctx, s.generation) // so that the program finds it after a restart
 		s.start(ctx)
 		return fmt.Sprintf("building generation %d", s.generation), err
 	case len(command) == 1 && command[0] == "status":
@@ -189,10 +189,10 @@ func (s *search) execute(ctx context.Context, command []string) (answer string, 
 	return usage, nil
 }
 
-// save changes an article. The index has the change a moment later.
+// save changes an article. The index is updated asynchronously, a moment later.
 func (s *search) save(ctx context.Context, number string, change eventsrc.ValueOperation[Article]) (string, error) {
 	if n, err := strconv.ParseInt(number, 10, 64); err != nil || strconv.FormatInt(n, 10) != number {
-		return "", fmt.Errorf("%q is not the number of an article", number)
+		return "", fmt.Errorf("%q is not a valid article number", number)
 	}
 	result, err := s.articles.Save(ctx, number, change)
 	return string(result.Kind), err

@@ -66,7 +66,7 @@ func TestArticlesAreFound(t *testing.T) {
 	require.Equal(t, "nothing was found", p.ask(`find apple "`))
 	require.Equal(t, "deleted", p.ask("delete 7"))
 	p.wait("find pear", "nothing was found")
-	require.Equal(t, `error: "07" is not the number of an article`, p.ask("write 07 Plums"))
+	require.Equal(t, `error: "07" is not a valid article number`, p.ask("write 07 Plums"))
 	require.Equal(t, usage, p.ask("help"))
 	p.stop()
 }

@@ -1,7 +1,7 @@
-// Command workers starts two processes that share the orders of a stream with a persistent subscription. It kills one
-// of them in the middle of an order. The server then delivers the orders that this process has not acknowledged to the
-// other one. In the end the program prints which worker has processed that order, how many orders were processed, and
-// how many of them more than once.
+// Command workers demonstrates competing consumers. It starts two processes that share a stream of orders through a
+// persistent subscription, and kills one of them in the middle of an order, so that the server redelivers its
+// unacknowledged orders to the other. At the end it prints which worker completed the interrupted order, how many
+// orders were processed, and how many of them more than once.
 //
 //	go run ./examples/workers                    # starts the embedded server
 //	go run ./examples/workers -connect 'kurrentdb://admin:changeit@127.0.0.1:2113?tls=false'
@@ -26,7 +26,7 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	do := func() error { return run(ctx, os.Args[1:], os.Stdout) }
-	if len(os.Args) > 1 && os.Args[1] == workerCommand { // run has started this process
+	if len(os.Args) > 1 && os.Args[1] == workerCommand { // this is a worker process that run started
 		do = func() error { return work(ctx, os.Args[2:], os.Stdin, os.Stdout) }
 	}
 	err := do()
@@ -49,9 +49,9 @@ const (
 func run(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("workers", flag.ContinueOnError)
 	orders := flags.Int("orders", 1000, "number of orders to write, at least 100")
-	target := flags.String("connect", "", "target of a server, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
+	target := flags.String("connect", "", "connection string, such as kurrentdb://user:password@host:2113 (default: the embedded server)")
 	if err := flags.Parse(args); err != nil {
-		return flag.ErrHelp // flags has printed the reason
+		return flag.ErrHelp // Parse has already printed the error
 	}
 	if *orders < minOrders {
 		return fmt.Errorf("-orders must be at least %d, got %d", minOrders, *orders)
@@ -104,7 +104,7 @@ type book struct {
 	killed int64 // the order that the first worker was processing when it was killed
 }
 
-// entry says which worker has processed an order, and how often the order was delivered before.
+// entry records which worker processed an order, and how often the order had been delivered before.
 type entry struct{ worker, retries int }
 
 func (b *book) add(order int64, e entry) { b.done[order] = append(b.done[order], e) }

@@ -11,35 +11,35 @@ import (
 	"sync"
 )
 
-// worker is a process of this program that has joined the group.
+// worker is a child process that runs this same program and has joined the group.
 type worker struct {
 	name   int
 	cmd    *exec.Cmd
-	input  io.Closer // the worker ends when it is closed
+	input  io.Closer // closing it makes the worker exit
 	output io.Reader
 	killed bool
 }
 
-// message is a line that a worker has printed, or its end.
+// message is a line that a worker printed, or the notice that it has exited.
 type message struct {
 	from    *worker
 	kind    string
 	order   int64
 	retries int
-	err     error // why the worker has ended
+	err     error // why the worker exited
 }
 
 // workerEnded is the kind of the last message of each worker.
 const workerEnded = ""
 
-// pool starts two workers and calls write when both have joined. It kills the first worker while that processes an
-// order, and returns when all orders are processed.
+// pool starts two workers and calls write once both have joined. It kills the first worker in the middle of an order,
+// and returns when all orders have been processed.
 func pool(ctx context.Context, target, stream string, b *book, out io.Writer, write func() error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	all := make(chan message) // receives the messages of both workers; it is not closed
 	var listeners sync.WaitGroup
 	defer listeners.Wait()
-	defer cancel() // kills the workers that still run
+	defer cancel() // kills any workers that are still running
 	var workers []*worker
 	for name, stuck := range []int{killedAt, 0} {
 		w, err := start(ctx, name+1, "-connect", target, "-stream", stream, "-stuck", strconv.Itoa(stuck))
@@ -78,7 +78,7 @@ func pool(ctx context.Context, target, stream string, b *book, out io.Writer, wr
 			}
 		case workerEnded:
 			if running--; !s.from.killed && !b.complete() {
-				return fmt.Errorf("worker %d ended before all orders were processed: %w", s.from.name, s.err)
+				return fmt.Errorf("worker %d exited before all orders were processed: %w", s.from.name, s.err)
 			}
 		}
 	}
@@ -101,7 +101,7 @@ func start(ctx context.Context, name int, args ...string) (*worker, error) {
 	return w, w.cmd.Start()
 }
 
-// listen sends the messages of a worker to all until the worker ends.
+// listen forwards a worker's messages to the channel all until the worker exits.
 func (w *worker) listen(ctx context.Context, all chan<- message) {
 	send := func(s message) {
 		s.from = w

@@ -14,20 +14,20 @@ import (
 // workerCommand is the first argument of a worker process.
 const workerCommand = "worker"
 
-// The messages that a worker prints, one in each line: the kind, the number of the order and its retries.
+// A worker prints one message per line: its kind, the order number and the retry count.
 const (
 	lineFormat  = "%s %d %d\n"
 	workerReady = "ready" // it has joined the group
-	workerBegan = "began" // it processes the order that it will not finish
+	workerBegan = "began" // it has begun the order that it will not finish
 	workerDone  = "done"  // it has processed an order
 )
 
-// work processes messages of the group until in ends. This also happens when the parent process is killed.
+// work processes the group's messages until in is closed, which also happens if the parent process is killed.
 func work(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
 	flags := flag.NewFlagSet("workers "+workerCommand, flag.ContinueOnError)
-	target := flags.String("connect", "", "target of the server")
+	target := flags.String("connect", "", "connection string")
 	stream := flags.String("stream", "", "stream with the orders")
-	stuck := flags.Int64("stuck", 0, "never finish the order with this count, from 1 on; 0 finishes all")
+	stuck := flags.Int64("stuck", 0, "hang on the nth order, counting from 1; 0 finishes all orders")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp
 	}
@@ -57,10 +57,10 @@ func work(ctx context.Context, args []string, in io.Reader, out io.Writer) error
 		}
 		if n.Add(1) == *stuck {
 			_, _ = fmt.Fprintf(out, lineFormat, workerBegan, m.Event.Number, m.Retries)
-			<-ctx.Done() // the process is killed here, before it has acknowledged this order and others
+			<-ctx.Done() // the process is killed here, with this order and others still unacknowledged
 			return ctx.Err()
 		}
-		// Fprintf writes the line at once, so that the lines of several goroutines are not mixed.
+		// Fprintf writes the whole line in one call, so that lines from several goroutines are not interleaved.
 		_, err := fmt.Fprintf(out, lineFormat, workerDone, m.Event.Number, m.Retries)
 		return err
 	})
