@@ -133,7 +133,7 @@ func TestMistakesWithEvents(t *testing.T) {
 	for _, name := range []string{"a\x00", "a\xff"} {
 		_, err := s.Append(t.Context(), name, eventstore.NoStream, one)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
-		require.ErrorContains(t, err, "must be valid UTF-8 without zero bytes")
+		require.ErrorContains(t, err, "must be valid UTF-8 without NUL bytes")
 		_, err = s.ReadPage(t.Context(), name, 0, 1)
 		require.ErrorIs(t, err, eventstore.ErrArgument)
 		require.ErrorIs(t, s.TruncateBefore(t.Context(), name, 1), eventstore.ErrArgument)
