@@ -122,7 +122,7 @@ func TestTheViewsOfTheManual(t *testing.T) {
 	}
 	isOpen := func(Account) error { return nil }
 	_, err = saveSeveral(ctx, stream, accounts, isOpen)
-	require.ErrorContains(t, err, "expected the last event 41, but the last event is 3")
+	require.ErrorContains(t, err, "expected the last event to be 41, but the last event is 3")
 	require.NoError(t, saveUser(ctx, client))
 
 	withdraw := func(cents int64) func(Account) ([]AccountEvent, error) {
