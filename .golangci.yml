@@ -124,7 +124,7 @@ linters:
         text: fmt\.Print
       # Examples are short programs that readers copy. They end with log.Fatal, and do not check the errors of Close at
       # the end of main. Their servers and clients are used longer than the context of a call.
-      - path: (^|/)(examples/|example_test\.go$)
+      - path: (^|/)(examples/|example(_\w+)?_test\.go$)
         linters: [depguard, errcheck, contextcheck]
       # These tests use deprecated names, to check that older programs still compile and run.
       - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/

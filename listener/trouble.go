@@ -106,8 +106,6 @@ func (l *Listener) next(p problem) string {
 }
 
 // report logs a problem if that is due.
-//
-//nolint:contextcheck // the context only carries the topic
 func (l *Listener) report(p problem, err error) {
 	l.mu.Lock()
 	due, since := l.reminders[p].Due()

@@ -21,7 +21,7 @@ func TestLimiter(t *testing.T) {
 		}
 		require.True(t, l.Allow("b"), "each key has its own limit")
 
-		time.Sleep(1) // the interval began with the first message, and later ones do not extend it
+		time.Sleep(time.Nanosecond) // the interval began with the first message, and later ones do not extend it
 		for _, want := range []int{3, 0} {
 			allowed, dropped := l.Count("a")
 			require.True(t, allowed)
