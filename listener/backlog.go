@@ -16,6 +16,8 @@ type backlog struct {
 	isBusy bool      // the listener does not wait for the subscription: it handles events, or saves their checkpoint
 	oldest time.Time // when the oldest of the taken events was written, or the last one if all are handled
 	end    int64     // the number after the last event of the stream, as watchEnd has read it; 0 if it has not
+
+	first eventstore.Checkpoint // of the oldest taken event
 }
 
 // describeBacklog sets Heard, Lag and Behind. l.mu must be locked.
@@ -47,8 +49,25 @@ func (l *Listener) noteTaken(events int, oldest *eventstore.ResolvedEvent) {
 	defer l.mu.Unlock()
 	l.backlog.taken, l.backlog.isBusy = events, oldest != nil
 	if oldest != nil {
-		l.backlog.oldest = oldest.Original().Created
+		l.backlog.oldest, l.backlog.first = oldest.Original().Created, oldest.Checkpoint()
 	}
+}
+
+// passed returns the point before which every event has been handled or left out. It can be far ahead of the checkpoint,
+// which moves over events that are left out only from time to time. l.mu must be locked, and l.sub must not be nil.
+func (l *Listener) passed() eventstore.Checkpoint {
+	at := l.sub.Checkpoint()
+	if l.backlog.taken > 0 {
+		if p, ok := l.backlog.first.Position(); ok {
+			at = eventstore.AtPosition(p)
+		} else if n, ok := l.backlog.first.Number(); ok {
+			at = eventstore.At(n)
+		}
+	}
+	if ordering.After(at, l.status.Checkpoint) {
+		return at
+	}
+	return l.status.Checkpoint
 }
 
 // noteNoBacklog notes that all events up to now are handled, unless the listener still has some.

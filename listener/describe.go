@@ -36,6 +36,9 @@ func (l *Listener) describe() *checkpoints.Listener {
 		d.Problem = s.Problem
 	}
 	if l.sub != nil {
+		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
+			s.Checkpoint = l.passed()
+		}
 		d.Handled = &s.Checkpoint
 	}
 	return d

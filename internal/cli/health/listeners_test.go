@@ -58,6 +58,23 @@ func TestWorkingListenersAreNoProblem(t *testing.T) {
 	})
 }
 
+// A listener that was busy when it renewed its lease was judged by the age of events that it had left out.
+func TestEventsThatPickLeftOutAreNotWaiting(t *testing.T) {
+	overBoth(t, func(t *testing.T, s *incidents.Scene) {
+		s.Append("order-1", 100)
+		time.Sleep(time.Hour)
+		s.Append("order-1", 1)
+		pickLast := func(e eventstore.ResolvedEvent) bool { return e.Event.Stream == "order-1" && e.Event.Number == 100 }
+		s.Listen(listener.Config{Name: "stream", Stream: "order-1", Pick: pickLast}, handling(20*time.Second))
+		s.Listen(listener.Config{Name: "all", Stream: eventstore.AllStreams, Pick: pickLast}, handling(20*time.Second))
+		s.Listen(listener.Config{Name: "parallel", Stream: "order-1", Pick: pickLast, Parallel: 2}, handling(20*time.Second))
+		time.Sleep(6 * time.Second)
+		throughout(t, s, 30*time.Second, func(r health.Report) {
+			require.Equal(t, map[string]string{"stream": "ok", "all": "ok", "parallel": "ok"}, verdicts(r, health.Listener))
+		})
+	})
+}
+
 func TestListenersInTrouble(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		store := listener.StreamStore(s.Client, "checkpoint-")
