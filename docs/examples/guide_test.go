@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 )
 
 // chapters returns the chapters of the guide in order, named from the directory docs.
@@ -74,6 +75,7 @@ func guideBlocks(t *testing.T) (blocks []guideBlock) {
 
 // The test follows the guide as a reader does, against one server.
 func TestTheGuideWorksAsWritten(t *testing.T) {
+	testenv.FullLaneOnly(t) // it compiles the program after each chapter
 	if runtime.GOOS == "windows" {
 		t.Skip("NOT TESTED on Windows, where a test cannot send Ctrl-C")
 	}
