@@ -172,7 +172,7 @@ func (e *OpError) hint() string {
 
 // projectionHint is for users whose server does not run the system projections.
 const projectionHint = " (the projection %s writes this stream; if it stays empty, start the server with its system projections: " +
-	"RunProjections=System and StartStandardProjections=true, or eventstore serve --projections system)"
+	"RunProjections=System and StartStandardProjections=true, eventstore serve --projections system, or server.Config.Projections)"
 
 // indexHint is for users who take an index for a stream.
 const indexHint = " (an index is not a stream: read or subscribe to $all with the filter StreamPrefix(%q))"

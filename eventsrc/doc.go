@@ -4,6 +4,10 @@
 // Each aggregate is identified by a key and has its own stream. A [Stream] represents all streams of one category, such
 // as bank accounts, and a [View] defines how to build state from their events:
 //
+//	accountEvents := typed.NewRegistry[AccountEvent]( // an interface that your event types implement
+//		typed.JSON[Deposited]("deposited"),
+//		typed.JSON[Withdrawn]("withdrawn"),
+//	)
 //	stream := eventsrc.NewStream(eventsrc.On(client), "account", accountEvents) // account 7 is stored in account-7
 //	accounts := eventsrc.NewView(stream, eventsrc.ViewConfig[AccountEvent, Account]{
 //		Evolve: func(a Account, e typed.Event[AccountEvent]) Account { ... },

@@ -3,10 +3,11 @@
 //
 //	l, err := listener.New(client, listener.Config{
 //		Name:   "balances",
-//		Stream: "$ce-account",
+//		Stream: eventstore.AllStreams,
+//		Where:  eventstore.Category("account"),
 //		Store:  listener.FileStore("checkpoints"),
 //	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-//		return updateBalance(ctx, e) // e.Event is nil for a link to a deleted event
+//		return updateBalance(ctx, e)
 //	})
 //	if err != nil {
 //		return err

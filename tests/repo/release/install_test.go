@@ -87,8 +87,8 @@ func TestTheREADMEInstallsFromAClone(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
 	require.NoError(t, err)
-	repository := t.TempDir()
-	must(t, repository, nil, "git", "clone", published(t, root), ".")
+	repository := filepath.Join(t.TempDir(), "my clone")
+	must(t, ".", nil, "git", "clone", published(t, root), repository)
 	block := func(language, start string) string {
 		found := regexp.MustCompile("(?s)```" + language + "\n(" + start + ".*?)```").FindStringSubmatch(string(readme))
 		require.NotEmpty(t, found, "README.md must have a block that begins with %q", start)
