@@ -308,7 +308,7 @@ var table = []row{
 	},
 	{
 		pkg: "chief/chieftyped", imports: []string{"chief/chiefpb"},
-		tests: []string{".", "chief", "chief/chieftest", "chief/readside", "chief/internal/cospb", "chief/examples/bank/bankpb", "chief/examples/bank/rules"},
+		tests: []string{".", "chief", "chief/chieftest", "chief/readside", "chief/internal/cospb", "chief/examples/..."},
 	},
 	{
 		pkg: "chief/chieftest", imports: []string{".", "chief", "chief/chiefpb", "eventstoretest"},
@@ -320,7 +320,7 @@ var table = []row{
 			"chief/internal/layout", "chief/internal/unary", "internal/app/invoke", "internal/app/sharedpages", "internal/app/ordering",
 			"internal/base/throttle", "internal/app/logtopic",
 		},
-		tests: []string{"chief/chieftyped", "chief/examples/bank/bankpb", "chief/examples/bank/rules", "chief/internal/cospb"},
+		tests: []string{"chief/chieftyped", "chief/examples/...", "chief/internal/cospb"},
 	},
 	{pkg: "chief/deploy"},
 	{pkg: "chief/cmd/chief", imports: []string{"..."}},
