@@ -22,5 +22,5 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: "**/go.sum"
-      - run: sudo apt-get update && sudo apt-get install -y postgresql redis-server
+      - run: sudo apt-get update && sudo apt-get install -y postgresql
       - run: .ci/run
