@@ -78,7 +78,7 @@ func run(args []string, out, progress io.Writer) error {
 	f.DurationVar(&o.run, "time", 600*time.Millisecond, "how long each run takes, after a quarter of this time to warm up")
 	f.StringVar(&o.server, "server", cannedServer, "canned, embedded, or tcp://user:password@host:port of a real server")
 	asJSON := f.Bool("json", false, "print JSON instead of a table")
-	f.StringVar(&o.profile, "profile", "", "folder for CPU profiles of the library")
+	f.StringVar(&o.profile, "profile", "", "directory for CPU profiles of the library")
 	f.BoolVar(&o.strict, "strict", false, "fail when a contender fails, except for one that cannot be built")
 	if err := f.Parse(args); err != nil {
 		return err

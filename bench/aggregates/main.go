@@ -44,7 +44,7 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	f.DurationVar(&size.hot, "time", 500*time.Millisecond, "how long the account of a hot case gets commands")
 	f.IntVar(&size.accounts, "accounts", 0, "number of accounts in a cold case (default 10000, or fewer on slow storages)")
 	f.IntVar(&size.events, "events", 0, "number of events in the account of a load case (default 100000, or fewer on slow storages)")
-	profiles := f.String("profile", "", "folder for a CPU profile of each run")
+	profiles := f.String("profile", "", "directory for a CPU profile of each run")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
