@@ -106,6 +106,8 @@ func (l *Listener) next(p problem) string {
 }
 
 // report logs a problem if that is due.
+//
+//nolint:contextcheck,nolintlint // the context only carries the topic; contextcheck reads this line itself
 func (l *Listener) report(p problem, err error) {
 	l.mu.Lock()
 	due, since := l.reminders[p].Due()
