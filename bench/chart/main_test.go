@@ -58,5 +58,5 @@ func TestTheChartOfTheManualShowsTheResults(t *testing.T) {
 	require.NoError(t, run(strings.NewReader(string(results)), &svg))
 	stored, err := os.ReadFile("../../docs/reference/performance.svg")
 	require.NoError(t, err)
-	require.Equal(t, svg.String(), string(stored), "draw the chart again, as docs/reference/performance.md says")
+	require.Equal(t, svg.String(), string(stored), "draw the chart again, as bench/README.md says")
 }
