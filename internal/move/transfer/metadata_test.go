@@ -136,3 +136,25 @@ func TestASoftDeleteOfAStreamWithoutEventsIsCopied(t *testing.T) {
 		})
 	}
 }
+
+// When a server restores a soft-deleted stream without events, it adds "$tb":0 to the metadata.
+func TestAStreamThatWasDeletedBeforeItsFirstEventCanBeRestored(t *testing.T) {
+	for _, version := range []string{"3.9.4", "26.1"} {
+		for _, metadata := range []string{`{}`, `{"$maxAge":3600}`, `{"$tb":0}`} {
+			synctest.Test(t, func(t *testing.T) {
+				to, from := newSide(t, version), newSide(t, "4.1")
+				from.must(from.Delete(t.Context(), "a-1", eventstore.Any))
+				run(t, job(to, from))
+				from.add("a-1")
+				synctest.Wait()
+				from.setMetadata("a-1", metadata)
+				run(t, job(to, from))
+				require.Equal(t, from.shown("a-1"), to.shown("a-1"), "%s, %s", version, metadata)
+
+				before := to.position()
+				run(t, job(to, from))
+				require.Equal(t, before, to.position(), "a repeated run stores nothing: %s, %s", version, metadata)
+			})
+		}
+	}
+}

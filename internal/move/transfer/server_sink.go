@@ -109,7 +109,7 @@ func (t *serverSink) writeMetadata(ctx context.Context, p *plan, s *stream) erro
 		written, err := t.setMetadata(ctx, s.name, to.version, metadata)
 		switch s.prepared = written.Last; {
 		case err == nil && to.soft: // the server restores the stream, and writes the metadata again with its own $tb
-			to.soft, to.copied, to.version, to.metadata = false, true, written.Last+1, streammeta.WithTruncateBefore(metadata, to.last+1)
+			to.soft, to.copied, to.version, to.metadata = false, true, written.Last+1, streammeta.Restored(metadata, to.last+1)
 			continue
 		case !engine.IsConflict(err) || attempts >= 10:
 			return err

@@ -131,11 +131,20 @@ func Join(members []Member) []byte {
 
 // WithTruncateBefore returns metadata with another $tb, or without one for 0. All other values keep their text.
 func WithTruncateBefore(data []byte, number int64) []byte {
-	members := slices.DeleteFunc(Members(data), func(m Member) bool { return m.Name == KeyTruncateBefore })
-	if number != 0 {
-		members = append(members, Member{Name: KeyTruncateBefore, Text: strconv.FormatInt(number, 10)})
+	if number == 0 {
+		return Join(withoutTruncateBefore(data))
 	}
-	return Join(members)
+	return Restored(data, number)
+}
+
+// Restored returns the metadata that a server writes when it restores a soft-deleted stream whose next event has the
+// number first. Unlike [WithTruncateBefore], a server also writes a $tb of 0.
+func Restored(data []byte, first int64) []byte {
+	return Join(append(withoutTruncateBefore(data), Member{Name: KeyTruncateBefore, Text: strconv.FormatInt(first, 10)}))
+}
+
+func withoutTruncateBefore(data []byte) []Member {
+	return slices.DeleteFunc(Members(data), func(m Member) bool { return m.Name == KeyTruncateBefore })
 }
 
 // Values returns the value of each key as compact JSON. Of two equal keys the last one counts.
