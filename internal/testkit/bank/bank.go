@@ -115,8 +115,9 @@ func randomCall(ctx context.Context, rnd *rand.Rand, id string, p *process, all 
 	case 0:
 		return p.deposit(limited, id, from, cents-opening/2, delay)
 	case 1: // the call is repeated in any process, whatever its result is
-		first := p.transfer(limited, id, from, to, "", cents, delay, eventsrc.RequestID(id))
-		second := all[rnd.IntN(len(all))].transfer(ctx, id, from, to, "", cents, 0, eventsrc.RequestID(id))
+		request := eventsrc.RequestID(fmt.Sprint(p.cfg.Seed, "/", id)) // runs with other seeds can share the storage
+		first := p.transfer(limited, id, from, to, "", cents, delay, request)
+		second := all[rnd.IntN(len(all))].transfer(ctx, id, from, to, "", cents, 0, request)
 		if second.err != nil && (first.err == nil && !errors.Is(second.err, errFunds) || eventstore.MaybeApplied(first.err)) {
 			return first
 		}
