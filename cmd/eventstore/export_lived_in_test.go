@@ -311,7 +311,14 @@ func TestALivedInDatabaseSurvivesTwoMoves(t *testing.T) {
 			}
 
 			second := startMovedTo(t, route[1])
-			must("copy", "--all", "--connect", first.target, "--to", second.target)
+			copyAll := []string{"copy", "--all", "--connect", first.target, "--to", second.target}
+			if route[1] == "26.1" { // it does not check the ACL of an event that is read through a link
+				code, _, stderr := runWith(t, "", copyAll...)
+				require.Equal(t, 1, code)
+				require.Contains(t, stderr, "the copy would expose protected data")
+				copyAll = append(copyAll, "--accept", "access")
+			}
+			must(copyAll...)
 			must("verify", "--connect", first.target, "--to", second.target)
 			second.check(t, &x)
 
