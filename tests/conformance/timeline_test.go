@@ -114,8 +114,8 @@ func (p *timeline) recordedNode(text string) int {
 	return n - 1
 }
 
-// play plays all lines. It stores the results in found and problems. It returns false if another node was the first
-// leader than in the recording. This can happen when two nodes start an election at the same time.
+// play plays all lines. It stores the results in found and problems. It returns false if chance elected another
+// leader than in the recording, which can happen when two nodes start at the same time and form a majority on their own.
 func (p *timeline) play() bool {
 	p.t.Helper()
 	first, last := p.cast()
@@ -150,7 +150,8 @@ func (p *timeline) play() bool {
 		p.act(l)
 	}
 	p.sleep(p.now() + 10*time.Second) // all requests in flight have timed out after this
-	if leader, _ := p.cluster.Leader(); fresh && leader != first {
+	restarted := slices.ContainsFunc(p.lines, func(l line) bool { return l.event == "both slaves started again" })
+	if leader, ok := p.cluster.Leader(); fresh && leader != first || restarted && ok && leader != first {
 		return false
 	}
 	p.collect()
