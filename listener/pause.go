@@ -197,6 +197,9 @@ func (l *Listener) endDelivery(ctx context.Context, err, saveErr error) bool {
 	if wasPaused && saveErr != nil {
 		l.status.LastError = saveErr
 	}
+	if wasPaused && l.isPaused() { // Pause returns now, and its caller must not see StateFollowing
+		l.changeStatus(func(s *Status) { s.State = StatePaused })
+	}
 	l.broadcast()
 	return wasPaused
 }

@@ -3,10 +3,12 @@ package listener_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
@@ -249,6 +251,29 @@ func TestResumeReturnsTheErrorOfRun(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorIs(t, l.Resume(t.Context()), eventstore.ErrStreamDeleted)
 		require.ErrorIs(t, stop(), eventstore.ErrStreamDeleted)
+	})
+}
+
+// Resume relies on the state: if it were still StateFollowing, Resume would return before the listener has subscribed.
+func TestTheStateIsPausedWhenPauseReturns(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var got seen
+		l, err := listener.New(c, listener.Config{Stream: "s"}, got.handle)
+		require.NoError(t, err)
+		stop := start(t, l)
+		var callers sync.WaitGroup
+		for range 500 {
+			for range 8 { // they compete with Run for the listener's lock
+				callers.Go(func() {
+					_, err := l.Pause(t.Context())
+					assert.NoError(t, err)
+					assert.Equal(t, listener.StatePaused, l.Status().State)
+				})
+			}
+			callers.Wait()
+			require.NoError(t, l.Resume(t.Context()))
+		}
+		require.NoError(t, stop())
 	})
 }
 
