@@ -265,9 +265,9 @@ func TestTheStateIsPausedWhenPauseReturns(t *testing.T) {
 		for range 500 {
 			for range 8 { // they compete with Run for the listener's lock
 				callers.Go(func() {
-					_, err := l.Pause(t.Context())
-					assert.NoError(t, err)
-					assert.Equal(t, listener.StatePaused, l.Status().State)
+					if _, err := l.Pause(t.Context()); assert.NoError(t, err) {
+						assert.Equal(t, listener.StatePaused, l.Status().State)
+					}
 				})
 			}
 			callers.Wait()
