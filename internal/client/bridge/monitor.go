@@ -54,13 +54,13 @@ func (b *Bridge) doubt() {
 // monitor runs until the bridge ends, and ends it when the node is lost.
 func (b *Bridge) monitor() {
 	h := &b.health
+	idle := time.NewTimer(b.cfg.PingInterval) // first, because the node may already be silent during the next call
+	defer idle.Stop()
 	ctx, cancel := context.WithTimeout(b.ctx, b.cfg.PingTimeout)
 	h.probing <- struct{}{}
 	_ = b.compareInstances(ctx) // if it fails, the first probe learns them
 	<-h.probing
 	cancel()
-	idle := time.NewTimer(b.cfg.PingInterval)
-	defer idle.Stop()
 	for b.ctx.Err() == nil {
 		select {
 		case <-b.ctx.Done():
