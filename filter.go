@@ -34,7 +34,8 @@ type Filter struct {
 // StreamPrefix selects the events of streams whose names start with one of the prefixes.
 //
 // A prefix that starts with "$idx-", such as "$idx-ce-account", selects a KurrentDB secondary index instead and must be
-// the only prefix. Indexes require gRPC and a server from 25.1 on. Otherwise the error matches [errors.ErrUnsupported].
+// the only prefix. Indexes require gRPC and a server from 26.1 on, because those of 25.1 and 26.0 skip events.
+// Otherwise the error matches [errors.ErrUnsupported].
 func StreamPrefix(prefixes ...string) Filter {
 	f := prefixFilter(false, prefixes)
 	if i := slices.IndexFunc(prefixes, index.IsName); i >= 0 && len(prefixes) > 1 {
@@ -47,8 +48,8 @@ func StreamPrefix(prefixes ...string) Filter {
 // "account". It excludes links and other events whose types start with $. The name must not contain a hyphen or start
 // with $.
 //
-// It selects the same events on every server version, so its checkpoints remain valid after an upgrade. If the server
-// has an index of the category, forward reads and subscriptions use it to avoid scanning the log. They continue in the
+// It selects the same events on every server version, so its checkpoints remain valid after an upgrade. On servers from
+// 26.1 on, forward reads and subscriptions use the index of the category to avoid scanning the log. They continue in the
 // log where the index ends, so it does not matter how far the index lags.
 func Category(name string) Filter {
 	f := prefixFilter(false, []string{name + "-"})

@@ -58,8 +58,8 @@ func TestAnIndexThatCannotBeUsed(t *testing.T) {
 		require.Contains(t, stderr, says, args)
 	}
 	for _, old := range []string{"--connect=" + target(t), targetOverGRPC(t, server.Dialect2310())} {
-		fails("25.1", "read", "$idx-ce-a", old)
-		fails("25.1", "tail", "$idx-ce-a", "-f", old)
+		fails("26.1", "read", "$idx-ce-a", old)
+		fails("26.1", "tail", "$idx-ce-a", "-f", old)
 	}
 	to := targetOverGRPC(t, server.Dialect261())
 	fails("$idx-user-none", "read", "$idx-user-none", to)

@@ -64,7 +64,7 @@ func TestAnIndexThatTheServerDoesNotHave(t *testing.T) {
 		for _, grpc := range []bool{false, true} {
 			page := signedIn(t, server.Dialect2310(), grpc).call("GET events", view...)
 			require.Equal(t, "failed", page.Problem)
-			require.Contains(t, page.Message, "25.1")
+			require.Contains(t, page.Message, "26.1")
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
@@ -76,9 +75,6 @@ func (r *request) readFiltered(ctx context.Context) error {
 		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
 		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
 	}}
-	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
-		return err
-	}
 	p.filter = r.filterOf(m.GetFilter(), searchWindow)
 	reply := messages.FilteredReadAllEventsForwardCompleted
 	if p.index = r.indexOf(p.filter); p.Backward {

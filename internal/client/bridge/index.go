@@ -22,23 +22,29 @@ import (
 // indexPage is how many entries of an index a node looks up at a time.
 const indexPage = 2000
 
-// HasIndexes reports whether the node's version supports indexes. They may still be disabled.
-func (b *Bridge) HasIndexes() bool { return b.Since(25, 1, 0) }
+// HasIndexes reports whether the node's version has complete indexes. They may still be disabled. In 25.1 and 26.0, a lookup
+// takes at most indexPage entries from the index's file, and then skips to the entries in memory.
+func (b *Bridge) HasIndexes() bool { return b.Since(26, 1, 0) }
 
-// indexOf returns the name of the index that the node serves a filter from, or "". f may be nil.
+// indexOf returns the name of the index that a filter selects, or "". f may be nil.
 func (b *Bridge) indexOf(f *rpcpb.Filter) string {
-	if prefixes := f.GetStreams().GetPrefixes(); len(prefixes) == 1 && index.IsName(prefixes[0]) && b.HasIndexes() {
+	if prefixes := f.GetStreams().GetPrefixes(); len(prefixes) == 1 && index.IsName(prefixes[0]) {
 		return prefixes[0]
 	}
 	return ""
 }
 
-// checkIndex refuses an index on a node that has none, where our client would get no events and no error.
+// checkIndex refuses an index on a node that would leave out some or all of its events, without an error.
 func (b *Bridge) checkIndex(name string) error {
-	if name == "" || !b.cfg.OwnClient || b.HasIndexes() {
+	if name == "" || b.HasIndexes() {
 		return nil
 	}
-	return tcpext.Unsupported.Errorf("the index %q on a server before 25.1; %s", name, index.Advice)
+	err := tcpext.Unsupported.Errorf("the index %q on a server before 26.1, whose indexes skip events or do not exist; "+
+		"upgrade the server, or %s", name, index.Advice)
+	if b.cfg.OwnClient {
+		return err
+	}
+	return rpc.NewStatus(rpc.FailedPrecondition, err.Error()) // after BadRequest, a TCP client may filter, and find nothing
 }
 
 // isNoIndex reports whether a status says that an index does not exist.

@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -154,7 +155,7 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 }
 
 func (r *request) fillAll(ctx context.Context, p *allPage) error {
-	if err := checkCount(p.Count); err != nil {
+	if err := cmp.Or(r.checkIndex(p.index), checkCount(p.Count)); err != nil {
 		return err
 	}
 	switch p.next = p.from; {

@@ -3,12 +3,12 @@ package bridge
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
@@ -189,16 +189,14 @@ func (r *request) subscribe(ctx context.Context) error {
 	case m.GetEventStreamId() != "":
 		return tcpext.Unsupported.Errorf("a filtered subscription to a single stream")
 	}
-	if err := r.checkIndex(index.Of(m.GetFilter())); err != nil {
-		return err
-	}
 	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
 	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
 	switch kind, status := kindOf(err); {
 	case isNoIndex(status) && r.cfg.OwnClient:
 		return tcpext.NoIndex.Errorf("%q", r.indexOf(filter))
 	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && r.indexOf(filter) != "":
-		return errNoIndex // after BadRequest a TCP client may filter, and find nothing
+		r.warn(ctx, "subscription refused", "", slog.Any("err", err)) // the reply has no room for the reason
+		return errNoIndex                                             // after BadRequest a TCP client may filter, and find nothing
 	}
 	return err
 }
@@ -267,6 +265,9 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 }
 
 func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter) error {
+	if err := r.checkIndex(r.indexOf(filter)); err != nil {
+		return err
+	}
 	next := endOfAll // the client has all events before it
 	f := new(feed)
 	if r.indexOf(filter) != "" {

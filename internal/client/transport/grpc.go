@@ -44,7 +44,7 @@ func (t *Transport) bridgeDialer(dial dialFunc, to string, config *tls.Config) d
 // Protocol returns the properties of the protocol that the nodes speak.
 func (t *Transport) Protocol() *tcpext.Protocol { return tcpext.ProtocolOf(t.GRPC) }
 
-// HasIndexes reports whether the version of the last node has secondary indexes, and the protocol can read them.
+// HasIndexes reports whether the version of the last node has complete secondary indexes, and the protocol can read them.
 func (t *Transport) HasIndexes() bool { return t.hasIndexes.Load() }
 
 // AppendsToStreams reports whether the last node can append to several streams atomically, with checks.

@@ -22,7 +22,7 @@ func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
 
 // NeedsGRPC returns the error for reading an index over TCP, where the server would find no events.
 func NeedsGRPC(name string) error {
-	return fmt.Errorf("%w: the index %q requires KurrentDB 25.1 or later over gRPC; %s", errors.ErrUnsupported, name, Advice)
+	return fmt.Errorf("%w: the index %q requires KurrentDB 26.1 or later over gRPC; %s", errors.ErrUnsupported, name, Advice)
 }
 
 // Advice says what to do on a server without indexes.

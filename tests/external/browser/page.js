@@ -143,7 +143,7 @@ async function events({device, site, page, text, see, go, open, press, click, lo
     await see('Position');
     await look('index');
   } else {
-    await open('stream?name=%24idx-ce-meter', '25.1');
+    await open('stream?name=%24idx-ce-meter', '26.1');
   }
 
   // A large event, binary data and a dead link.

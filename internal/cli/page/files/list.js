@@ -119,5 +119,5 @@ function missing(stream) {
   if (!stream.startsWith('$ce-')) return note('This stream does not exist, or has been deleted. New events will appear here.');
   return note('This category has no events, or the server is not running the $by_category projection. ',
     link('Search all events for it.', 'all', {prefix: stream.slice(4) + '-'}), ' ',
-    link('On 25.1 or later, open its index.', 'stream', {name: '$idx-ce-' + stream.slice(4)}));
+    link('On 26.1 or later, open its index.', 'stream', {name: '$idx-ce-' + stream.slice(4)}));
 }
