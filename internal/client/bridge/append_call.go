@@ -237,9 +237,6 @@ func refusalOfAppend(err error, refused bool) messages.Request {
 func (b *Bridge) checkNode(ctx context.Context, s sender, before handover) error {
 	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
 	defer cancel()
-	if err := b.checkHealth(ctx); err != nil {
-		return err
-	}
 	if !s.needsLeader || before.refusal == nil && time.Since(before.ledAt) < leaderTime {
 		return before.refusal
 	}

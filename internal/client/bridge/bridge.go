@@ -105,7 +105,9 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	b.cursors, b.logEnd = make(map[int64]*cursor), endOfAll
 	b.begun, b.loop.batches = time.Now(), make(map[sender][]*batchCall)
-	b.health.wake, b.health.probing = make(chan struct{}, 1), make(chan struct{}, 1)
+	b.health.wake, b.health.compared = make(chan struct{}, 1), 1 // connect gets the version
+	b.health.next.Store(&probe{done: make(chan struct{})})
+	b.doubt()
 	b.callBytes.Store(callBytes)
 	if cfg.MaxCalls > 0 {
 		b.slots = make(chan struct{}, cfg.MaxCalls)

@@ -34,7 +34,7 @@ const (
 type sender struct {
 	authorization string // "" for the token, if the bridge has one
 	needsLeader   bool
-	anonymous     bool   // the call has no token
+	isProbe       bool   // the call asks who the node is. It has no token, and waits for no probe
 	wide          bool   // the call uses node.wide
 	chain         uint64 // see Chained
 }
@@ -93,6 +93,8 @@ func (b *Bridge) openTwoWay(ctx context.Context, s sender, method string, reques
 	return b.openWith(ctx, s, method, requests)
 }
 
+// openWith begins any call. A proxy chooses the node when a call begins. So after a doubt, the first reply of a call waits
+// for the probe, and so does a request that may change something. Calls that have had a reply go on.
 func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.Reader) (*call, error) {
 	c := &call{b: b, ctx: ctx}
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { c.link, _ = got.Conn.(*link) }}
@@ -100,11 +102,14 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 	if err != nil {
 		return nil, err
 	}
-	if method != methodRead && method != methodFeatures && method != rpc.MethodGossip {
-		request.GetBody = nil // with it, net/http repeats a request after PROTOCOL_ERROR, although it may have been carried out
-	}
 	if err := b.setHeaders(ctx, request.Header, s); err != nil {
 		return nil, err
+	}
+	if method != methodRead && method != methodFeatures && method != rpc.MethodGossip {
+		request.GetBody = nil // with it, net/http repeats a request after PROTOCOL_ERROR, although it may have been carried out
+		if err := b.health.waitForProbe(ctx, false); err != nil {
+			return nil, err
+		}
 	}
 	transport := b.node.transport
 	if s.wide {
@@ -113,7 +118,12 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 	if c.reply, err = transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
 		return nil, c.failed(errorOfTransport(err))
 	}
-	if err := c.checkHeaders(); err != nil {
+	err = c.checkHeaders()
+	isFromNode := asHTTPError(err) == nil && !isInterrupted(err)
+	if isFromNode && !s.isProbe && b.health.waitForProbe(ctx, true) != nil {
+		err = c.canceled()
+	}
+	if err != nil {
 		c.close()
 		return nil, err
 	}
@@ -131,7 +141,7 @@ func (b *Bridge) setHeaders(ctx context.Context, h http.Header, s sender) error 
 	switch {
 	case s.authorization != "":
 		h["Authorization"] = []string{s.authorization}
-	case b.cfg.Token != nil && !s.anonymous:
+	case b.cfg.Token != nil && !s.isProbe:
 		ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
 		defer cancel()
 		token, err := b.cfg.Token(ctx)

@@ -193,7 +193,7 @@ func (b *Bridge) connect(ctx context.Context) error {
 		return n.explain(ctx, s, err)
 	}
 	var features rpcpb.Features
-	err = b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
+	err = b.unary(ctx, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &features)
 	n.version = parseVersion(features.GetVersion())
 	b.leads.features.Store(severalFeaturesOf(&features))
 	e := asHTTPError(err)

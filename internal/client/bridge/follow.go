@@ -69,11 +69,6 @@ func (r *request) follow(ctx context.Context, f *feed) error {
 
 // followCall serves a subscription with one call. age is how long the call was open after the node had confirmed it.
 func (r *request) followCall(ctx context.Context, f *feed) (age time.Duration, err error) {
-	if r.subscription.confirmed {
-		if err := r.checkHealth(ctx); err != nil {
-			return 0, err
-		}
-	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	late := time.AfterFunc(r.cfg.Timeout, func() { cancel(errSilent) })

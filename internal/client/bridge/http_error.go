@@ -31,6 +31,14 @@ func interruption(code rpc.Code, text string) *httpError {
 	return &httpError{kind: undecided, status: rpc.Status{Code: code, Message: text}}
 }
 
+// notSent returns the error for a request that the bridge has held back, because a probe has failed with err.
+func notSent(err error) error {
+	if isUntouched(err) {
+		return err
+	}
+	return &httpError{kind: notReady, untouched: true, status: rpc.Status{Code: rpc.Unavailable, Message: "probe the server: " + err.Error()}}
+}
+
 // errorOfStatus returns the error for a reply that is not gRPC.
 func errorOfStatus(reply *http.Response) *httpError {
 	n := reply.StatusCode
@@ -95,7 +103,7 @@ func isInterrupted(err error) bool {
 	kind, s := kindOf(err)
 	switch {
 	case asHTTPError(err) != nil:
-		return kind == undecided || kind == busy
+		return kind == undecided || kind == busy || kind == notReady
 	case kind != undecided && kind != failed, s.Trailer("exception") != "":
 		return false
 	}

@@ -45,10 +45,14 @@ func newLink(b *Bridge, nc net.Conn) *link {
 
 func (l *link) Read(b []byte) (int, error) {
 	n, err := l.Conn.Read(b)
-	l.in.scan(b[:n], func(frameType byte, _ uint32, _, _ int) {
-		if frameType == frameGoAway && !l.isGone() {
+	l.in.scan(b[:n], func(frameType byte, _ uint32, _, end int) {
+		isNoError := end > 0 && end <= n && b[end-1] == 0 // the last byte of a reset is its code
+		switch {
+		case frameType == frameGoAway && !l.isGone():
 			close(l.gone)
 			l.b.goAways.Add(1)
+			l.b.doubt()
+		case frameType == frameReset && !isNoError: // its call notices it only after all earlier replies were read
 			l.b.doubt()
 		}
 	})

@@ -15,23 +15,31 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 )
 
-// Behind a proxy, a connection outlives its node. So the bridge probes the node after a GOAWAY, after an interrupted
-// call, and when it has heard nothing for Config.PingInterval. The node is lost if no call gets a reply for
-// Config.PingTimeout. It is also lost if it was replaced: it may run on a backup now, and the client checks its
-// checkpoints and caches only after a new connection.
+// Behind a proxy, a connection outlives its node. So the bridge doubts the node at its start, after a GOAWAY, after an
+// interrupted call, and when it has heard nothing for Config.PingInterval. Calls then wait in openWith until a probe has
+// cleared the doubt. The bridge ends if no call gets a reply for Config.PingTimeout. It also ends if the node was replaced:
+// it may run on a backup now, and the client checks its checkpoints and caches only after a new connection.
 
 // health is what the bridge knows about its node.
 type health struct {
-	heardAt atomic.Int64  // Bridge.now at the last reply
-	doubts  atomic.Int64  // how often there was a reason for a probe
-	cleared atomic.Int64  // the value of doubts before the last probe that has succeeded
-	wake    chan struct{} // has room for one value, which tells monitor to probe
+	heardAt atomic.Int64          // Bridge.now at the last reply
+	doubts  atomic.Int64          // how often there was a reason for a probe
+	cleared atomic.Int64          // the value of doubts before the last probe that has succeeded
+	next    atomic.Pointer[probe] // the probe that ends next
+	wake    chan struct{}         // has room for one value, which tells monitor to look at doubts
 
-	probing   chan struct{} // has a value during a probe; guards instances
-	instances []uuid.UUID   // of the last gossip. A node gets a new id each time it starts
+	// Only for monitor:
+	compared  int64       // the value of doubts before the last comparison of the version
+	instances []uuid.UUID // of the last gossip; empty if the node refuses it. A node gets a new id each time it starts
 }
 
-// probePause is the least time between two probes of monitor.
+// probe is the result of a probe, which all waiting calls share.
+type probe struct {
+	done chan struct{} // closed when err is set
+	err  error
+}
+
+// probePause is the time between a probe that has failed and the next one.
 const probePause = 250 * time.Millisecond
 
 var errReplaced = errors.New("the server behind this address was restarted or replaced")
@@ -51,124 +59,130 @@ func (b *Bridge) doubt() {
 	}
 }
 
+// waitForProbe waits until the doubts so far are cleared. If a probe fails before the request is sent, it returns an error.
+// Afterwards it waits for the next probe, because the node may have carried out the request.
+func (h *health) waitForProbe(ctx context.Context, isSent bool) error {
+	doubts := h.doubts.Load()
+	for p := h.next.Load(); h.cleared.Load() < doubts; p = h.next.Load() {
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+			return errNoReply
+		}
+		if p.err != nil && !isSent {
+			return notSent(p.err)
+		}
+	}
+	return nil
+}
+
 // monitor runs until the bridge ends, and ends it when the node is lost.
 func (b *Bridge) monitor() {
 	h := &b.health
-	idle := time.NewTimer(b.cfg.PingInterval) // first, because the node may already be silent during the next call
-	defer idle.Stop()
-	ctx, cancel := context.WithTimeout(b.ctx, b.cfg.PingTimeout)
-	h.probing <- struct{}{}
-	_ = b.compareInstances(ctx) // if it fails, the first probe learns them
-	<-h.probing
-	cancel()
+	untilIdle := func() time.Duration { return b.cfg.PingInterval - b.since(h.heardAt.Load()) }
 	for b.ctx.Err() == nil {
+		if h.cleared.Load() < h.doubts.Load() {
+			b.waitForReply()
+			continue
+		}
 		select {
 		case <-b.ctx.Done():
-			return
 		case <-h.wake:
-		case <-idle.C:
-			if silence := b.since(h.heardAt.Load()); silence < b.cfg.PingInterval {
-				idle.Reset(b.cfg.PingInterval - silence)
-				continue
+		case <-time.After(untilIdle()):
+			if limit := untilIdle(); limit > 0 {
+				_ = b.probe(limit) // a proxy may change the node without a sign. No call waits for this probe
+			} else {
+				b.doubt()
 			}
-			h.doubts.Add(1)
 		}
-		if err := b.waitForReply(); err != nil {
-			b.fail(err)
-		}
-		idle.Reset(b.cfg.PingInterval)
-		_ = pause.For(b.ctx, probePause)
 	}
 }
 
-// waitForReply probes until a call has a reply. It returns an error after Config.PingTimeout.
-func (b *Bridge) waitForReply() error {
-	ctx, cancel := context.WithTimeout(b.ctx, b.cfg.PingTimeout)
-	defer cancel()
-	heardAt := b.health.heardAt.Load()
+// waitForReply probes until a call has a reply. It ends the bridge after Config.PingTimeout.
+func (b *Bridge) waitForReply() {
+	heardAt, deadline := b.health.heardAt.Load(), time.Now().Add(b.cfg.PingTimeout)
 	lost := fmt.Errorf("the server has not replied for %v", b.cfg.PingTimeout)
-	for last := lost; ; {
-		err := b.checkHealth(ctx)
-		kind, _ := kindOf(err)
-		if err == nil || kind == busy || kind == notReady || b.health.heardAt.Load() != heardAt {
-			return nil
+	last := lost
+	for time.Until(deadline) > 0 {
+		err := b.probe(time.Until(deadline))
+		if err == nil || pause.For(b.ctx, min(probePause, time.Until(deadline))) != nil {
+			return
 		}
-		if kind != noStatus {
+		switch kind, _ := kindOf(err); {
+		case b.health.heardAt.Load() != heardAt:
+			return
+		case kind == undecided:
 			last = fmt.Errorf("%w: %w", lost, err)
-		}
-		if pause.For(ctx, probePause) != nil {
-			return last
+		case kind != noStatus: // a refusal is a reply
+			return
 		}
 	}
+	b.fail(last)
 }
 
-// checkHealth probes the node, unless that was done since the last doubt. Calls that continue earlier work wait for it.
-func (b *Bridge) checkHealth(ctx context.Context) error {
+// probe clears the doubts so far, or ends the bridge if the node was replaced. Only monitor calls it.
+func (b *Bridge) probe(limit time.Duration) (err error) {
+	ctx, cancel := context.WithTimeout(b.ctx, min(limit, b.cfg.Timeout))
+	defer cancel()
 	h := &b.health
 	doubts := h.doubts.Load()
-	if h.cleared.Load() >= doubts {
-		return nil
+	if h.compared < doubts { // so a rate limit need not let two calls in a row pass
+		err = b.compareVersion(ctx)
 	}
-	select {
-	case h.probing <- struct{}{}:
-	case <-ctx.Done():
-		return errNoReply
+	if err == nil {
+		h.compared = doubts
+		err = b.compareInstances(ctx)
 	}
-	defer func() { <-h.probing }()
-	if h.cleared.Load() >= doubts {
-		return nil
+	kind, _ := kindOf(err)
+	isDown := kind == undecided || kind == notReady
+	switch {
+	case err == nil:
+		h.cleared.Store(doubts)
+	case errors.Is(err, errReplaced), isDown && h.cleared.Load() > 0 && len(h.instances) == 0: // without gossip, any outage may be a restore
+		b.fail(err)
 	}
-	doubts = h.doubts.Load()
-	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout)
-	defer cancel()
-	if err := b.compareVersion(ctx); err != nil {
-		return err
-	}
-	if err := b.compareInstances(ctx); err != nil {
-		return err
-	}
-	h.cleared.Store(doubts)
-	return nil
+	p := h.next.Swap(&probe{done: make(chan struct{})})
+	p.err = err
+	close(p.done)
+	return err
 }
 
-// compareVersion ends the bridge if the node has another version now, because the rules for its calls depend on it.
+// compareVersion returns errReplaced if the node has another version now, because the rules for its calls depend on it.
 func (b *Bridge) compareVersion(ctx context.Context) error {
 	var features rpcpb.Features
-	err := b.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features)
+	err := b.unary(ctx, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &features)
 	if err == nil && parseVersion(features.GetVersion()) != b.node.version {
-		b.fail(errReplaced)
-		return errNoReply
+		return errReplaced
 	}
-	return unlessRefused(err)
+	return err
 }
 
-// compareInstances ends the bridge if all nodes of the last gossip have ended. A restore needs that.
+// compareInstances returns errReplaced if all nodes of the last gossip have ended, as they must for a restore. It also does
+// if the node has begun or ceased to refuse gossip.
 func (b *Bridge) compareInstances(ctx context.Context) error {
+	h := &b.health
 	var gossip rpcpb.Gossip
-	if err := b.unary(ctx, sender{anonymous: true}, rpc.MethodGossip, &rpcpb.Empty{}, &gossip); err != nil {
-		return unlessRefused(err)
+	err := b.unary(ctx, sender{isProbe: true}, rpc.MethodGossip, &rpcpb.Empty{}, &gossip)
+	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == forbidden || kind == failed {
+		err = nil
+		if len(h.instances) > 0 {
+			err = b.compareVersion(ctx) // a proxy that refuses all calls says nothing about the node
+		}
+	}
+	if err != nil {
+		return err
 	}
 	var alive []uuid.UUID
+	isSame := h.cleared.Load() == 0
 	for _, m := range gossip.GetMembers() {
 		if id := rpc.ParseUUID(m.GetInstance()); m.GetAlive() && id != uuid.Nil { // the id of a seed is zero until it replies
 			alive = append(alive, id)
+			isSame = isSame || slices.Contains(h.instances, id)
 		}
 	}
-	known := b.health.instances
-	if len(known) > 0 && len(alive) > 0 && !slices.ContainsFunc(alive, func(id uuid.UUID) bool { return slices.Contains(known, id) }) {
-		b.fail(errReplaced)
-		return errNoReply
+	if !isSame && len(alive)+len(h.instances) > 0 {
+		return errReplaced
 	}
-	if len(alive) > 0 {
-		b.health.instances = alive
-	}
+	h.instances = alive
 	return nil
-}
-
-// unlessRefused returns nil for a final refusal of a probe. The node is there, although it does not say who it is.
-func unlessRefused(err error) error {
-	if kind, _ := kindOf(err); kind == unauthenticated || kind == denied || kind == forbidden || kind == failed {
-		return nil
-	}
-	return err
 }

@@ -39,7 +39,7 @@ func (r *request) appendStreams(ctx context.Context) error {
 		return err
 	}
 	var features rpcpb.Features
-	if err := r.unary(ctx, sender{anonymous: true}, methodFeatures, &rpcpb.Empty{}, &features); err != nil {
+	if err := r.unary(ctx, sender{isProbe: true}, methodFeatures, &rpcpb.Empty{}, &features); err != nil {
 		return err
 	}
 	r.leads.features.Store(severalFeaturesOf(&features))
