@@ -14,6 +14,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/chief/chiefpb"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -24,11 +25,21 @@ const (
 	slowSend = 100 * time.Millisecond
 )
 
+// historyError is OUT_OF_RANGE, and matches eventstore.ErrHistoryChanged.
+type historyError struct{ cause error }
+
+func (e historyError) Error() string {
+	return e.cause.Error() + "; events were lost or this is a different database: subscribe from the start"
+}
+func (e historyError) GRPCStatus() *status.Status { return status.New(codes.OutOfRange, e.Error()) }
+func (historyError) Unwrap() error                { return eventstore.ErrHistoryChanged }
+
 // follower gets the events of one subscriber from EventStore.
 type follower struct {
 	*Service
 	subscriber
 	source subscription.Config                       // From is after the last event
+	trail  history.Trail                             // outlasts the subscriptions, so that a new one checks the last event
 	idle   atomic.Pointer[subscription.Subscription] // has the subscription between calls of next, unless it is closed
 	slow   *time.Timer                               // calls closeIdle
 	isLive bool                                      // the subscription reads no pages
@@ -48,6 +59,7 @@ func (s *Service) follow(
 	}
 	defer s.removeSubscription(who.id, &cancel)
 	f := &follower{Service: s, subscriber: who, source: cfg, last: claim{budget: &s.memory.subscribers}}
+	f.trail.Checkpoint = cfg.From
 	defer f.last.release()
 	defer f.closeIdle()
 	f.source.RawLinks, f.source.CallOptions = true, []eventstore.CallOption{eventstore.RequireLeader(true)} // as in load
@@ -55,7 +67,7 @@ func (s *Service) follow(
 	f.source.OnNotice = func(n subscription.Notice) {
 		switch n.Kind { //nolint:exhaustive // the others change nothing
 		case subscription.NoticeBeyond: // New events up to the checkpoint would be missing.
-			cancel(status.Errorf(codes.OutOfRange, "%v; events were lost or this is a different database: subscribe from the start", n.Err))
+			cancel(historyError{n.Err})
 		case subscription.NoticeCaughtUp:
 			f.isLive = true
 			f.leaveGate()
@@ -87,7 +99,8 @@ func (f *follower) open(ctx context.Context) (*subscription.Subscription, error)
 	opening, stop := context.WithTimeout(ctx, f.cfg.Timeout)
 	defer stop()
 	f.isLive = false
-	sub, err := subscription.Open(opening, f.client, f.source)
+	f.source.From = f.trail.Checkpoint
+	sub, err := subscription.Open(history.WithTrail(opening, &f.trail), f.client, f.source)
 	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) {
 		err = status.Errorf(codes.Unavailable, "the event store did not respond within %v", f.cfg.Timeout)
 	}
@@ -161,6 +174,9 @@ func (f *follower) count(bytes int) error {
 func (f *follower) nextRevision(ctx context.Context, sub *subscription.Subscription) (*chiefpb.Revision, error) {
 	for ctx.Err() == nil {
 		received, err := sub.Recv(ctx)
+		if errors.Is(err, eventstore.ErrHistoryChanged) {
+			return nil, historyError{err}
+		}
 		if err != nil {
 			return nil, err
 		}

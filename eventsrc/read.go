@@ -12,6 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/erasure"
 	"github.com/goeventstore/eventstore/typed"
 )
@@ -260,7 +261,8 @@ func (v *View[E, A]) before(ctx context.Context, stream string, first int64) (*e
 }
 
 // Follow yields the same states as [View.History] and then waits for new events. When ctx is done, it yields the
-// context's error.
+// context's error. If a server loses an event that the state includes, as in a restore, the sequence ends with
+// [eventstore.ErrHistoryChanged]. Call Follow again to get the states of the new history.
 func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[State[A], error] {
 	stream := v.streamKey(key)
 	first, err := firstNumber(stream, from)
@@ -279,7 +281,8 @@ func (v *View[E, A]) Follow(ctx context.Context, key string, from eventstore.Che
 		}
 		en = en.copy()
 		each := func(yield func(eventstore.ResolvedEvent, error) bool) {
-			for e, err := range v.stream.storage.Follow(ctx, v.stream.name(stream), en.Last+1) {
+			loaded := history.Point{Checkpoint: eventstore.At(en.Last + 1), Mark: history.Mark{At: eventstore.At(en.Last), ID: en.ID}}
+			for e, err := range v.stream.storage.Follow(history.WithTrail(ctx, &history.Trail{Point: loaded}), v.stream.name(stream), en.Last+1) {
 				if err == nil {
 					if original := e.Original(); original.Number == en.Last+1 || v.cfg.AllowTruncated {
 						en.include(original)

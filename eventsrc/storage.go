@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/engine"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -76,15 +77,25 @@ func (s clientStorage) AppendStreams(ctx context.Context, appends []eventstore.S
 
 func (s clientStorage) Follow(ctx context.Context, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		sub, err := subscription.Open(ctx, s.Client, subscription.Config{
-			Stream: stream, From: eventstore.At(from), CallOptions: []eventstore.CallOption{s.Calls},
+		// The trail gets its mark from the state that View.Follow has loaded, or else by receiving the event before from.
+		trail := &history.Trail{Point: history.Point{Checkpoint: eventstore.At(max(from-1, 0))}}
+		if loaded := history.TrailOf(ctx); loaded != nil && loaded.Checkpoint == eventstore.At(from) {
+			trail.Point = loaded.Point
+		}
+		sub, err := subscription.Open(history.WithTrail(ctx, trail), s.Client, subscription.Config{
+			Stream: stream, From: trail.Checkpoint, CallOptions: []eventstore.CallOption{s.Calls},
 		})
 		if err != nil {
 			yield(eventstore.ResolvedEvent{}, err)
 			return
 		}
 		defer func() { _ = sub.Close() }()
-		sub.Events(ctx)(yield)
+		for e, err := range sub.Events(ctx) {
+			isWanted := err != nil || e.Original().Number >= from
+			if isWanted && !yield(e, err) {
+				return
+			}
+		}
 	}
 }
 

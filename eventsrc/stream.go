@@ -107,7 +107,7 @@ func (s *Stream[E]) Events(ctx context.Context, key string, from eventstore.Chec
 }
 
 // Follow yields the same events as [Stream.Events] and then waits for new ones. When ctx is done, it yields the
-// context's error.
+// context's error. After a restore of the server, it ends like [View.Follow].
 func (s *Stream[E]) Follow(ctx context.Context, key string, from eventstore.Checkpoint) iter.Seq2[typed.Event[E], error] {
 	first, err := firstNumber(key, from)
 	if err != nil {

@@ -137,7 +137,8 @@ func NewFanout(c *eventstore.Client, cfg FanoutConfig) (*Fanout, error) {
 // is attached are dropped. Use [Consumer.Ready] to wait until the server has confirmed the subscription.
 //
 // Run returns an error if the subscription ends because the stream was hard-deleted, access was denied, the client was
-// closed, the server rejected the credentials for 10 minutes, or a restore invalidated the position in $all.
+// closed, the server rejected the credentials for 10 minutes, or the server lost events before the fan-out's position,
+// as in a restore ([eventstore.ErrHistoryChanged]).
 //
 // Either way, all consumers end: they receive their buffered events, followed by [ErrStopped] or the error of Run. You
 // can call Run again, but must attach new consumers.
@@ -221,6 +222,9 @@ func (f *Fanout) follow(ctx context.Context, trail *history.Trail) error {
 		return err
 	}
 	defer func() { _ = sub.Close() }()
+	if isFirst {
+		trail.Identify(ctx)
+	}
 	f.useSubscription(sub.Subscription, isFirst)
 	for {
 		if err := f.deliverFor(ctx, sub.Subscription, saveOthersAfter); err != nil {

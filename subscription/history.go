@@ -59,6 +59,9 @@ func (s *Subscription) checkHistory(ctx context.Context) error {
 		s.client.Logger().WarnContext(ctx, "the history before a subscription's checkpoint has changed", slog.Any("err", err))
 		s.notify(NoticeBeyond, err)
 	}
+	if s.rewinds {
+		return err
+	}
 	return ctx.Err() // OnNotice may have ended it, to get no further event
 }
 

@@ -59,7 +59,7 @@ func (s *Subscription) subscribe(ctx context.Context) error {
 		}
 		return err
 	}
-	s.confirmed = confirmed
+	s.confirmed, s.confirmedAt = confirmed, time.Now()
 	s.retries.Confirmed()
 	s.endTrouble()
 	s.useExchange(x)

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
@@ -126,7 +127,8 @@ type Subscription struct {
 	serverFilters bool                  // the server applies the filter
 	clientFilters bool                  // the client drops the events that filter does not pick
 	confirmed     eventstore.Checkpoint // where the stream ended when the server confirmed
-	wasConfirmed  bool                  // the server has confirmed before
+	confirmedAt   time.Time
+	wasConfirmed  bool // the server has confirmed before
 
 	next    eventstore.Checkpoint      // where the next page begins
 	events  []eventstore.ResolvedEvent // of the last page, which are not delivered yet
@@ -244,6 +246,8 @@ func (s *Subscription) Recv(ctx context.Context) (eventstore.ResolvedEvent, erro
 		switch {
 		case s.trail.Verdict() == history.Unknown:
 			err = s.checkHistory(ctx)
+		case s.isShortAtLeader():
+			err = s.awaitMark(ctx)
 		case s.state == subscribing:
 			err = s.subscribe(ctx)
 		case s.state == reading:

@@ -28,7 +28,8 @@ type Revision[S proto.Message] struct {
 //
 // After UNAVAILABLE, as caused by a lost connection, Subscribe retries with backoff and resumes after the last
 // revision. It does the same while the service is too short of memory for the subscription. Any other error ends the
-// sequence. Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not
+// sequence, such as OUT_OF_RANGE if a restore has replaced that revision.
+// Unless the service sets chief.Config.Subscriptions, the code is UNIMPLEMENTED. Chief of State does not
 // support this method.
 func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts ...grpc.CallOption) iter.Seq2[Revision[S], error] {
 	return func(yield func(Revision[S], error) bool) {
@@ -37,6 +38,7 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 		pauses := backoff.NewExponentialBackOff(
 			backoff.WithInitialInterval(100*time.Millisecond), backoff.WithMaxInterval(5*time.Second), backoff.WithMaxElapsedTime(0),
 		)
+		var last *chiefpb.Revision // each new call receives it again, to compare it
 		err := backoff.Retry(func() error {
 			stream, err := chiefpb.NewSubscriptionServiceClient(c.conn).Subscribe(ctx, &chiefpb.SubscribeRequest{EntityId: id, FromRevision: &from}, opts...)
 			for err == nil {
@@ -44,11 +46,15 @@ func (c *Client[S]) Subscribe(ctx context.Context, id string, from uint32, opts 
 				if r, err = stream.Recv(); err != nil {
 					break
 				}
-				if from = r.GetNextRevision(); r.GetRevision() == nil {
-					continue // it only says where the subscription has begun
+				next := Revision[S]{Event: r.GetRevision().GetEvent(), Meta: r.GetRevision().GetMeta()}
+				if r.GetRevision() == nil || proto.Equal(r.GetRevision(), last) {
+					continue
+				}
+				if last != nil && next.Meta.GetRevisionNumber() == from {
+					return backoff.Permanent(status.Errorf(codes.OutOfRange, "revision %d of %q was lost and replaced: subscribe from the start", from, id))
 				}
 				pauses.Reset()
-				next := Revision[S]{Event: r.GetRevision().GetEvent(), Meta: r.GetRevision().GetMeta()}
+				last, from = proto.CloneOf(r.GetRevision()), next.Meta.GetRevisionNumber()
 				if next.State, err = unpack[S]("state", r.GetRevision().GetState()); err == nil && !yield(next, nil) {
 					return nil
 				}

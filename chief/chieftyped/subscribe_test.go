@@ -34,7 +34,7 @@ func (u *unstable) NewStream(ctx context.Context, desc *grpc.StreamDesc, method 
 		return nil, cmp.Or(err, full.Err())
 	}
 	stream, err := u.ClientConn.NewStream(ctx, desc, method, opts...)
-	return &unstableStream{stream, 3}, err
+	return &unstableStream{stream, 4}, err
 }
 
 type unstableStream struct {
@@ -70,7 +70,7 @@ func TestSubscribe(t *testing.T) {
 		}
 		send()
 	}
-	require.Equal(t, 5, conn.calls, "three subscriptions with two revisions each")
+	require.Equal(t, 5, conn.calls, "three subscriptions with three revisions each, of which a later one repeats the first")
 
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -81,6 +81,37 @@ func TestSubscribe(t *testing.T) {
 		}
 		require.Equal(t, revision, r.Meta.GetRevisionNumber())
 		cancel()
+	}
+}
+
+// restored is a connection whose first stream ends after one revision. Later ones reach another service.
+type restored struct {
+	*grpc.ClientConn
+	backup *grpc.ClientConn
+}
+
+func (r *restored) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+	stream, err := r.ClientConn.NewStream(ctx, desc, method, opts...)
+	if r.ClientConn == r.backup {
+		return stream, err
+	}
+	r.ClientConn = r.backup
+	return &unstableStream{stream, 2}, err
+}
+
+func TestSubscribeEndsAfterARestore(t *testing.T) {
+	cfg := chief.Config{Writer: counter, Subscriptions: true}
+	conn := &restored{chieftest.Run(t, cfg), chieftest.Run(t, cfg)}
+	for i, to := range []*grpc.ClientConn{conn.ClientConn, conn.backup, conn.backup} {
+		_, _, err := chieftyped.NewClient[*wrapperspb.Int64Value](to).ProcessCommand(t.Context(), "7", wrapperspb.Int64(int64(i+1)))
+		require.NoError(t, err)
+	}
+	for r, err := range chieftyped.NewClient[*wrapperspb.Int64Value](conn).Subscribe(t.Context(), "7", 1) {
+		if err != nil {
+			require.Equal(t, codes.OutOfRange, status.Code(err), err)
+		} else {
+			require.EqualValues(t, 1, r.State.GetValue())
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -49,13 +50,14 @@ func (l *tail) Run(ctx context.Context, std streams) error {
 func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) error {
 	from, err := l.begin(ctx, c, p)
 	if l.Follow && errors.Is(err, eventstore.ErrStreamNotFound) {
-		from, err = eventstore.Start, nil // wait for the first event
+		from, err = history.Point{}, nil // wait for the first event
 	}
 	if err = errors.Join(err, p.flush()); err != nil || !l.Follow {
 		return err
 	}
 	source := l.source(l.Stream)
-	s, err := subscription.Open(ctx, c, subscription.Config{Stream: source.stream, From: from, Where: source.where, Borrowed: true})
+	cfg := subscription.Config{Stream: source.stream, From: from.Checkpoint, Where: source.where, Borrowed: true}
+	s, err := subscription.Open(history.WithTrail(ctx, &history.Trail{Point: from}), c, cfg)
 	if err != nil {
 		return err
 	}
@@ -71,7 +73,7 @@ func (l *tail) print(ctx context.Context, c *eventstore.Client, p *printer) erro
 }
 
 // printLast prints the last events that match the filter, and returns where to go on.
-func (l *tail) printLast(ctx context.Context, c *eventstore.Client, p *printer) (next eventstore.Checkpoint, err error) {
+func (l *tail) printLast(ctx context.Context, c *eventstore.Client, p *printer) (next history.Point, err error) {
 	var last []eventstore.ResolvedEvent
 	for e, err := range l.source(l.Stream).events(ctx, c, eventstore.End, l.Count, eventstore.Backward()) {
 		if err != nil {
@@ -83,19 +85,19 @@ func (l *tail) printLast(ctx context.Context, c *eventstore.Client, p *printer) 
 		if err := p.print(&e); err != nil {
 			return next, err
 		}
-		next = e.Checkpoint()
+		next = history.After(&e)
 	}
 	return next, nil
 }
 
 // begin prints the events before those that a subscription delivers, and returns where that begins.
-func (l *tail) begin(ctx context.Context, c *eventstore.Client, p *printer) (eventstore.Checkpoint, error) {
+func (l *tail) begin(ctx context.Context, c *eventstore.Client, p *printer) (history.Point, error) {
 	if l.From == "" {
 		return l.printLast(ctx, c, p)
 	}
 	from, _, err := l.from.find(ctx, c, l.source(l.Stream).stream, false)
 	if err != nil || l.Follow || from.IsEnd() {
-		return from, err
+		return history.Point{Checkpoint: from}, err
 	}
-	return from, p.printAll(l.source(l.Stream).events(ctx, c, from, 0))
+	return history.Point{}, p.printAll(l.source(l.Stream).events(ctx, c, from, 0))
 }

@@ -93,14 +93,22 @@ func (a *auction) follow(w http.ResponseWriter, r *http.Request) {
 	if last, err := strconv.ParseUint(r.Header.Get("Last-Event-ID"), 10, 31); err == nil {
 		from = eventstore.After(int64(last))
 	}
-	sub, err := subscription.Open(ctx, a.client, subscription.Config{Stream: "lot-" + r.PathValue("lot"), From: from})
+	out := http.NewResponseController(w)
+	sub, err := subscription.Open(ctx, a.client, subscription.Config{
+		Stream: "lot-" + r.PathValue("lot"), From: from,
+		OnNotice: func(n subscription.Notice) {
+			if n.Kind == subscription.NoticeBeyond { // the page shows bids that the server has lost
+				_, _ = fmt.Fprint(w, "event: reload\ndata:\n\n")
+				_ = out.Flush()
+			}
+		},
+	})
 	if err != nil {
 		http.Error(w, "the bids cannot be read, please try again", http.StatusServiceUnavailable)
 		return
 	}
 	defer func() { _ = sub.Close() }()
 	w.Header().Set("Content-Type", "text/event-stream")
-	out := http.NewResponseController(w)
 	_ = out.Flush()
 	for e, err := range typed.Events(lotEvents, sub.Events(ctx)) {
 		if err != nil {

@@ -90,7 +90,8 @@ type trailKey struct{}
 
 // WithTrail returns a context for subscription.Open, which makes the subscription keep its trail in t. Config.From must be
 // the checkpoint of t. The caller must call Extend from time to time, between two calls of Recv: on a new connection, the
-// subscription moves back to the point of the trail, because the gap after it may have new events.
+// subscription moves back to the point of the trail, because the gap after it may have new events. The subscription ends with
+// eventstore.ErrHistoryChanged if the history has changed.
 func WithTrail(ctx context.Context, t *Trail) context.Context {
 	return context.WithValue(ctx, trailKey{}, t)
 }

@@ -44,6 +44,9 @@ func (s Session) WithFilter(cannotFilter error, do func(serverFilters bool) erro
 // Connection returns a number that grows when the client loses its connection, and before it uses a new one.
 func (s Session) Connection() int64 { return s.t.Connection() }
 
+// NeedsLeader reports whether only the leader may serve the requests of the session.
+func (s Session) NeedsLeader() bool { return s.needsLeader }
+
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/move/scope"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
@@ -112,12 +113,13 @@ type span struct {
 	from eventstore.Checkpoint
 	end  eventstore.Position // of its last event
 	time time.Time           // of this event
+	mark history.Mark        // of this event
 	any  bool                // it is not empty
 }
 
 // next returns the part of the log from the end of another part to the present end.
 func (s Server) next(ctx context.Context, before span) (span, error) {
-	next := span{from: before.from, end: before.end}
+	next := span{from: before.from, end: before.end, mark: before.mark}
 	if before.any {
 		next.from = eventstore.AfterPosition(before.end)
 	}
@@ -126,9 +128,16 @@ func (s Server) next(ctx context.Context, before span) (span, error) {
 		return next, err
 	}
 	if !next.from.IsStart() && last.Position.Compare(before.end) < 0 {
-		return next, fmt.Errorf("the server has lost events: its log ends at %v, but reached %v earlier", last.Position, before.end)
+		return next, fmt.Errorf("%w: the server has lost events: its log ends at %v, but reached %v earlier",
+			eventstore.ErrHistoryChanged, last.Position, before.end)
 	}
-	next.time = last.Event.Created
+	log := history.Stream{Client: s.Client, Name: eventstore.AllStreams, Options: []eventstore.CallOption{s.calls()}}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	if _, err := log.Check(ctx, before.mark); err != nil {
+		return next, err
+	}
+	next.time, next.mark = last.Event.Created, history.After(&last).Mark
 	next.end, next.any = last.Position, next.from.IsStart() || last.Position != before.end
 	return next, nil
 }

@@ -150,7 +150,7 @@ var table = []row{
 		imports: []string{
 			".", "admin", "messages", "persistent", "internal/protocol/access", "internal/app/engine", "internal/app/groupconfig",
 			"internal/protocol/index", "internal/base/pause", "internal/move/scope", "internal/protocol/streammeta",
-			"internal/client/transport", "internal/app/ordering",
+			"internal/client/transport", "internal/app/ordering", "internal/app/history",
 		},
 	},
 	{
@@ -167,6 +167,7 @@ var table = []row{
 		pkg: "eventsrc", imports: []string{
 			".", "subscription", "typed", "internal/app/bookkeeping", "internal/base/pause", "internal/base/quickjson", "internal/base/jsonshape",
 			"internal/client/transport", "internal/app/engine", "internal/base/erasure", "internal/move/scope", "internal/move/transfer",
+			"internal/app/history",
 		},
 		tests: []string{"eventsrc/storagetest", "atomicstore"},
 	},
@@ -303,6 +304,7 @@ var table = []row{
 	{
 		pkg: "chief", imports: []string{
 			".", "subscription", "chief/chiefpb", "chief/internal/compaction", "chief/internal/subscribepb", "chief/internal/unary", "internal/app/engine",
+			"internal/app/history",
 		},
 		tests: []string{"chief/internal/cospb", "atomicstore", "eventsrc", "typed"},
 	},
