@@ -41,6 +41,10 @@ func (e *BeyondEndError) Is(target error) bool { return target == ErrBeyondEnd }
 
 // changedError adds what to do to eventstore.ErrHistoryChanged. name is that of the checkpoint.
 func changedError(err error, name string) error {
+	if errors.Is(err, history.ErrStartedOver) {
+		return fmt.Errorf("%w; to handle no event twice, empty the read model, save eventstore.Start as %q with Store.Save, "+
+			"and run the listener again", err, name)
+	}
 	return fmt.Errorf("%w; the database was restored or replaced, or events were lost in a failover: correct the read model, "+
 		"save a checkpoint from before the change as %q with Store.Save, and run the listener again", err, name)
 }

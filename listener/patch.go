@@ -148,7 +148,7 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 		return false, false, err
 	}
 	if !at.Checkpoint.IsStart() {
-		p.at = at.Checkpoint
+		p.at, p.mark = at.Checkpoint, at.Mark
 	}
 	if until.IsStart() {
 		return true, true, nil
@@ -186,6 +186,9 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 	to := &handlerSink{checkpointSaver: checkpointSaver{l: p.Listener}, handle: h}
 	for e, err := range p.stream(ctx, p.at, p.until) {
 		if err != nil {
+			return err
+		}
+		if err := p.historyOf(p.cfg.Stream).CheckEpoch(ctx, &p.mark, &e); err != nil {
 			return err
 		}
 		c, err := e.Checkpoint().Compare(p.until)

@@ -151,6 +151,9 @@ func (s *sharedSource) recvOnce(ctx context.Context) (e eventstore.ResolvedEvent
 		if !ordering.After(e.Checkpoint(), s.trail.Checkpoint) {
 			return e, true, nil
 		}
+		if history.MayStartOver(&s.trail.Mark, &e) {
+			return e, true, s.consumer.Close() // so that a subscription checks it
+		}
 		s.trail.See(&e)
 	}
 	s.mu.Lock()

@@ -348,6 +348,8 @@ func (s *Subscription) receiveEvent(r messages.Reply) (e eventstore.ResolvedEven
 	s.retries.Received()
 	if s.trail.Verdict() == history.Unreached && !ordering.Before(s.checkpointAt(&e), s.from) {
 		s.trail.Doubt()
+	}
+	if s.trail.Verdict() == history.Unknown || s.mustWait(&e) {
 		s.events = []eventstore.ResolvedEvent{e} // Recv returns it after the check
 		return e, false, nil
 	}

@@ -153,6 +153,9 @@ func (s *Subscription) endOfPage(p *eventstore.Page) eventstore.Checkpoint {
 func (s *Subscription) nextFromPage() (eventstore.ResolvedEvent, bool) {
 	events := s.events
 	for i := range events {
+		if s.mustWait(&events[i]) {
+			return eventstore.ResolvedEvent{}, false
+		}
 		e := events[i]
 		events[i] = eventstore.ResolvedEvent{}
 		s.events = events[i+1:]

@@ -7,6 +7,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
@@ -41,4 +42,9 @@ func (s *Subscription) awaitMark(ctx context.Context) error {
 		return fmt.Errorf("%w: %w: the server no longer has the event %v", eventstore.ErrHistoryChanged, ErrBeyondEnd, s.trail.Mark.At)
 	}
 	return nil
+}
+
+// mustWait reports whether an event has to stay in s.events until Recv has checked its epoch.
+func (s *Subscription) mustWait(e *eventstore.ResolvedEvent) bool {
+	return s.rewinds && history.MayStartOver(&s.trail.Mark, e) && !ordering.Before(s.checkpointAt(e), s.from)
 }

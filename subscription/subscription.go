@@ -246,6 +246,8 @@ func (s *Subscription) Recv(ctx context.Context) (eventstore.ResolvedEvent, erro
 		switch {
 		case s.trail.Verdict() == history.Unknown:
 			err = s.checkHistory(ctx)
+		case len(s.events) > 0:
+			err = s.trail.CheckEpoch(ctx, &s.trail.Mark, &s.events[0])
 		case s.isShortAtLeader():
 			err = s.awaitMark(ctx)
 		case s.state == subscribing:

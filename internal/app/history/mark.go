@@ -8,6 +8,7 @@ package history
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 
 	"github.com/google/uuid"
@@ -24,6 +25,8 @@ type Mark struct {
 	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
 	Target  uuid.UUID
 	IsLarge bool // see inTurn
+
+	Projection, Epoch int // of the record of a stream, if a projection has written it
 }
 
 // largeRecord is the size from which a record is large. Hundreds of smaller ones fit into the send queue of a server.
@@ -44,6 +47,7 @@ type Point struct {
 func After(e *eventstore.ResolvedEvent) Point {
 	o := e.Original()
 	p := Point{e.Checkpoint(), Mark{At: eventstore.At(o.Number), ID: o.ID, IsLarge: isLarge(o)}}
+	p.Mark.Projection, p.Mark.Epoch = epochOf(e)
 	if e.All {
 		p.Mark.At = eventstore.AtPosition(e.Position)
 	}
@@ -56,7 +60,7 @@ func After(e *eventstore.ResolvedEvent) Point {
 
 // ID returns the text in which a store keeps the mark, or "" if there is none:
 //
-//	after 41,at 41,<id>[,<id of the target>][,large]
+//	after 41,at 41,<id>[,<id of the target>][,large][,<projection>:<epoch>]
 //
 // The text begins with the checkpoint, so that it has no effect after a person or an earlier release has changed only the
 // checkpoint.
@@ -71,6 +75,9 @@ func (p Point) ID() string {
 	}
 	if m.IsLarge {
 		fields = append(fields, "large")
+	}
+	if m.Projection != 0 {
+		fields = append(fields, fmt.Sprintf("%d:%d", m.Projection, m.Epoch))
 	}
 	return strings.Join(fields, ",")
 }
@@ -87,6 +94,9 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 	for _, field := range fields[3:] {
 		if target, err := uuid.Parse(field); err == nil {
 			m.Target = target
+		}
+		if projection, epoch := parseEpoch([]byte(field)); projection != 0 {
+			m.Projection, m.Epoch = projection, epoch
 		}
 		m.IsLarge = m.IsLarge || field == "large"
 	}

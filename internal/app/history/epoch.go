@@ -1,0 +1,68 @@
+package history
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// A projection that is reset or created anew truncates each of its streams, and then writes it again with higher event numbers.
+// The metadata of all that it writes begins with {"$v":"PROJECTION:EPOCH:. So a stream has started over if the mark is gone
+// and the next event has another projection or epoch.
+
+// ErrStartedOver comes with eventstore.ErrHistoryChanged if a projection writes its stream again.
+var ErrStartedOver = errors.New("a projection was reset and writes its stream again")
+
+// firstEpoch is the epoch of a projection that was never reset.
+const firstEpoch = -1
+
+// epochOf returns the projection that has written an event, which is 0 if none has, and its epoch.
+func epochOf(e *eventstore.ResolvedEvent) (projection, epoch int) {
+	version, isStamped := bytes.CutPrefix(e.Original().Metadata, []byte(`{"$v":"`))
+	if !isStamped || e.All {
+		return 0, 0
+	}
+	return parseEpoch(version)
+}
+
+func parseEpoch(text []byte) (projection, epoch int) {
+	first, rest, _ := bytes.Cut(text, []byte(":"))
+	second, _, _ := bytes.Cut(rest, []byte(":"))
+	projection, _ = strconv.Atoi(string(first))
+	epoch, err := strconv.Atoi(string(second))
+	if err != nil {
+		return 0, 0
+	}
+	return projection, epoch
+}
+
+// MayStartOver reports whether CheckEpoch needs a request before a reader continues with this event after the mark.
+func MayStartOver(m *Mark, next *eventstore.ResolvedEvent) bool {
+	switch projection, epoch := epochOf(next); {
+	case projection == 0, m.IsZero():
+		return false
+	case m.Projection == 0: // an earlier release may have stored the mark
+		return epoch != firstEpoch
+	default:
+		return projection != m.Projection || epoch != m.Epoch
+	}
+}
+
+// CheckEpoch returns ErrStartedOver if the stream starts over between the mark and the next event. Otherwise the mark
+// gets the epoch of that event.
+func (s Stream) CheckEpoch(ctx context.Context, m *Mark, next *eventstore.ResolvedEvent) error {
+	if MayStartOver(m, next) {
+		switch verdict, err := s.Check(ctx, *m); {
+		case err != nil:
+			return err
+		case verdict != Same:
+			return fmt.Errorf("%w: %w: %q starts over at event %d", eventstore.ErrHistoryChanged, ErrStartedOver, s.Name, next.Original().Number)
+		}
+		m.Projection, m.Epoch = epochOf(next)
+	}
+	return nil
+}
