@@ -9,7 +9,7 @@
 # Servers from 20.10 on have HTTPS, with a certificate that the service "certificates" makes. There:
 #   GOEVENTSTORE_TEST_HTTP='https://127.0.0.1:2113?tlsInsecureSkipVerify=true'
 #
-# From 24.2 on, servers support TCP only with a licensed plugin. So 24.10 and 26.1 are tested over gRPC:
+# From 24.2 on, servers support TCP only with a licensed plugin. So 24.10 and later are tested over gRPC:
 #   GOEVENTSTORE_TEST_TCP='kurrentdb://admin:changeit@127.0.0.1:2113?tlsVerifyCert=false'
 #
 # A server does not start when it finds a variable EVENTSTORE_... or KURRENTDB_... that it does not know.
@@ -137,6 +137,18 @@ services:
     image: eventstore/eventstore:24.10.4-jammy
     environment: *grpc
 
+  eventstore-25.1:
+    <<: *server-secure
+    profiles: ["25.1"]
+    image: kurrentplatform/kurrentdb:25.1.4
+    environment: *kurrentdb
+
+  eventstore-26.0:
+    <<: *server-secure
+    profiles: ["26.0"]
+    image: kurrentplatform/kurrentdb:26.0.3
+    environment: *kurrentdb
+
   eventstore-26.1:
     <<: *server-secure
     profiles: ["26.1"]
@@ -144,7 +156,7 @@ services:
     environment: *kurrentdb
 
   certificates: # makes a certificate that is valid for 127.0.0.1, unless the volume has one
-    profiles: ["20.10", "21.10", "22.10", "23.10", "24.10", "26.1"]
+    profiles: ["20.10", "21.10", "22.10", "23.10", "24.10", "25.1", "26.0", "26.1"]
     image: eventstore/es-gencert-cli:1.0.2
     user: root
     entrypoint: bash

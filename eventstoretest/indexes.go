@@ -1,7 +1,7 @@
 package eventstoretest
 
 // HoldIndexes makes the secondary indexes lag behind the log until release is called; see [server.Server.HoldIndexes].
-// Indexes require dialect 26.1 and gRPC. With a real server, it fails the test immediately.
+// Indexes require dialect 26.0 or 26.1, and gRPC. With a real server, it fails the test immediately.
 func (s *Server) HoldIndexes() (release func()) {
 	s.tb.Helper()
 	if s.embedded == nil {

@@ -24,7 +24,7 @@ func (cfg *Config) appendLimits(rules *core.Rules) error {
 	case size < 0 || size > largest:
 		return fmt.Errorf("Config.MaxAppendSize must be between 1 and %d bytes in this dialect, or 0 for the default, got %d", largest, size)
 	case event != 0 && !rules.Kurrent:
-		return fmt.Errorf("Config.MaxAppendEventSize is %d, but only dialect 26.1 supports it: use that dialect, or set MaxAppendSize instead", event)
+		return fmt.Errorf("Config.MaxAppendEventSize is %d, but only dialects 26.0 and 26.1 support it: use one of them, or set MaxAppendSize instead", event)
 	case event < 0 || event > largestOfEvent:
 		return fmt.Errorf("Config.MaxAppendEventSize must be between 1 and %d bytes and at most MaxAppendSize, or 0 for the default, got %d", largestOfEvent, event)
 	case event == 0 && rules.Kurrent && size < largestEvent:

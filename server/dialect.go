@@ -33,11 +33,11 @@ type Dialect struct {
 	// NoAnonymous denies clients without credentials access to every stream, regardless of its ACL.
 	NoAnonymous bool
 	// NoIndexes disables the secondary indexes, so that reading or subscribing to one fails with index-not-found. It
-	// affects only Dialect261, because other dialects treat an index name as an ordinary stream prefix.
+	// affects only Dialect260 and Dialect261, because other dialects treat an index name as an ordinary stream prefix.
 	NoIndexes bool
 	// NoAppendRecords leaves AppendSession as the only gRPC method for multi-stream appends, as in 25.1 to 26.0.2. That
 	// method cannot check a stream without writing to it, or interleave streams in the order A, B, A. It affects only
-	// Dialect261.
+	// Dialect260 and Dialect261.
 	NoAppendRecords bool
 
 	generation core.Generation
@@ -90,9 +90,17 @@ func Dialect2310() Dialect {
 	return d
 }
 
-// Dialect261 emulates KurrentDB 26.1. It is the only dialect with multi-stream appends and secondary indexes, both of
-// which require gRPC. Over TCP it behaves like [Dialect2310], because the real server supports TCP only with a licensed
-// plugin, of which there are no recordings.
+// Dialect260 emulates KurrentDB 26.0.3. Unlike in [Dialect261], its secondary indexes skip events after a restart or
+// after 50,000 events, and a multi-stream append accepts only ASCII event types.
+func Dialect260() Dialect {
+	d := Dialect2310()
+	d.generation = core.Generation260
+	return d
+}
+
+// Dialect261 emulates KurrentDB 26.1. It has multi-stream appends and secondary indexes, both of which require gRPC.
+// Over TCP it behaves like [Dialect2310], because the real server supports TCP only with a licensed plugin, of which
+// there are no recordings.
 func Dialect261() Dialect {
 	d := Dialect2310()
 	d.generation = core.Generation261
@@ -114,7 +122,8 @@ var presets = []struct {
 	{"21.10", []int{21, 10, 0}, Dialect2110},
 	{"22.6", []int{22, 0, 0}, Dialect226},
 	{"23.10", []int{23, 0, 0}, Dialect2310}, // 23.6 refuses anonymous clients already
-	{"26.1", []int{25, 0, 0}, Dialect261},   // 25.0 is the first KurrentDB
+	{"26.0", []int{25, 0, 0}, Dialect260},   // 25.0 is the first KurrentDB
+	{"26.1", []int{26, 1, 0}, Dialect261},
 }
 
 // DialectNames returns the names of the presets, oldest first.
@@ -162,6 +171,6 @@ func (d *Dialect) rules() *core.Rules {
 	return &core.Rules{
 		Numbers32: d.Numbers32, NoIdentify: d.NoIdentify, OmitZeros: d.OmitZeros, LeaderNames: d.LeaderNames, Filtered: d.Filtered,
 		TLS: d.TLS, NoAnonymous: d.NoAnonymous, NoIndexes: d.NoIndexes, NoAppendRecords: d.NoAppendRecords,
-		Kurrent: d.generation >= core.Generation261, Generation: d.generation,
+		Kurrent: d.generation >= core.Generation260, Generation: d.generation,
 	}
 }

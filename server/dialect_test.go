@@ -48,7 +48,7 @@ func TestDialectsHaveNames(t *testing.T) {
 		seen[d] = true
 		require.True(t, strings.HasPrefix(d.rules().Version(), strings.Split(name, ".")[0]+"."), d.rules().Version())
 	}
-	require.Len(t, seen, 9)
+	require.Len(t, seen, 10)
 	require.True(t, seen[Dialect{}], "the zero value is 4.1")
 }
 
@@ -62,13 +62,14 @@ func TestAVersionSelectsTheNearestDialect(t *testing.T) {
 		Dialect2110(): "21.10 21.10.11.0",
 		Dialect226():  "22.6 22.10 22.10.5",
 		Dialect2310(): "23.10 23.6 23.10.1-bookworm-slim 24.2 v24.10.4",
-		Dialect261():  "26.1 25.0.1.2345 25.1 26.0 26.1.0 27.0",
+		Dialect260():  "26.0 25.0.1.2345 25.1 26.0.3",
+		Dialect261():  "26.1 26.1.0 27.0",
 	} {
 		for version := range strings.FieldsSeq(versions) {
 			d, err := ParseDialect(version)
 			require.NoError(t, err)
 			require.Equal(t, want, d, version)
-			require.Equal(t, want == Dialect261(), d.rules().Kurrent, version)
+			require.Equal(t, want == Dialect260() || want == Dialect261(), d.rules().Kurrent, version)
 		}
 		d, err := ParseDialect(want.rules().Version())
 		require.NoError(t, err)
@@ -76,7 +77,7 @@ func TestAVersionSelectsTheNearestDialect(t *testing.T) {
 	}
 	for _, text := range []string{"", "6", "22", "latest", "0.0", "6.0", "19.10", "2310.0", "22.100", "22.", "22.x", "-4.1", "4,1", "4.1.4.0.0", "4.1\n"} {
 		_, err := ParseDialect(text)
-		require.ErrorContains(t, err, fmt.Sprintf("unknown dialect %q: use one of 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.1, or", text))
+		require.ErrorContains(t, err, fmt.Sprintf("unknown dialect %q: use one of 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.0, 26.1, or", text))
 	}
 }
 

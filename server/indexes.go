@@ -2,7 +2,7 @@ package server
 
 // HoldIndexes makes the secondary indexes lag behind the log, as on a busy real server. Until you call release, new
 // events appear in $all but not in reads of an index or subscriptions to one. If there are several holds, the oldest
-// unreleased one applies. Calling release again has no effect. Only [Dialect261] has indexes.
+// unreleased one applies. Calling release again has no effect. Only [Dialect260] and [Dialect261] have indexes.
 func (s *Server) HoldIndexes() (release func()) { return s.grpc.HoldIndexes() }
 
 // HoldIndexes calls [Server.HoldIndexes] on a running node. The hold is released when the node stops.

@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        profile: ["3.9.3", "4.1.4", "5.0.11", "20.10", "21.10", "22.10", "23.10", "24.10", "26.1"]
+        profile: ["3.9.3", "4.1.4", "5.0.11", "20.10", "21.10", "22.10", "23.10", "24.10", "25.1", "26.0", "26.1"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6

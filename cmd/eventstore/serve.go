@@ -25,10 +25,10 @@ type serve struct {
 	TLSKey        string `name:"tls-key" placeholder:"FILE" help:"PEM file with the certificate's private key."`
 	DB            string `name:"db" placeholder:"DIR" help:"Store the events in this directory. Without it, they are kept in memory and lost on exit."`
 	Cluster       int    `placeholder:"N" help:"Run a cluster of N nodes in this process, with ports 10 apart, for tests and demos. The events are kept in memory only."`
-	Dialect       string `default:"4.1" placeholder:"NAME" help:"Emulate this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10 or 26.1. Any other version, such as 22.10.5, selects the closest match (default: ${default})."`
+	Dialect       string `default:"4.1" placeholder:"NAME" help:"Emulate this version of EventStoreDB or KurrentDB: 3.9.3, 3.9.4, 4.1, 5.0, 20.10, 21.10, 22.6, 23.10, 26.0 or 26.1. Any other version, such as 22.10.5, selects the closest match (default: ${default})."`
 	Projections   string `enum:"none,system,stopped" default:"none" placeholder:"KIND" help:"Projections to run: none; system, which writes $$ce-, $$et-, $$streams, $$category- and, from dialect 5.0 on, $$bc-; or stopped, which creates them but waits for a client to enable them (default: ${default})."`
 	MaxAppend     int    `name:"max-append-size" placeholder:"BYTES" help:"Maximum size of an append over gRPC (default: the dialect's limit)."`
-	MaxEvent      int    `name:"max-append-event-size" placeholder:"BYTES" help:"Maximum size of an event over gRPC and HTTP in dialect 26.1 (default: 16 MiB, or --max-append-size if that is smaller)."`
+	MaxEvent      int    `name:"max-append-event-size" placeholder:"BYTES" help:"Maximum size of an event over gRPC and HTTP from dialect 26.0 on (default: 16 MiB, or --max-append-size if that is smaller)."`
 	AtomPub       bool   `name:"enable-atom-pub-over-http" help:"Serve streams over HTTP (AtomPub) in dialects 20.10 and later. Older dialects always serve them."`
 	Log           string `enum:"text,json,off" default:"text" placeholder:"FORMAT" help:"Format of the log on standard error: text, json or off (default: ${default})."`
 	NoAuth        bool   `name:"no-auth" help:"Disable authorization, so that every request is allowed without credentials. Official clients need this when TLS is off."`

@@ -77,7 +77,7 @@ func TestServeWithTLS(t *testing.T) {
 // The server reports the version of its dialect. With --insecure it also runs without TLS in a dialect that requires
 // TLS.
 func TestServeADialect(t *testing.T) {
-	for dialect, want := range map[string]string{"3.9.4": "3.9.4.0", "23.10": "23.10.6.0", "v25.1.0": "26.1.0"} {
+	for dialect, want := range map[string]string{"3.9.4": "3.9.4.0", "23.10": "23.10.6.0", "v25.1.0": "26.0.3"} {
 		p := start(t, "--tcp", "127.0.0.1:0", "--http", "127.0.0.1:0", "--dialect", dialect, "--insecure")
 		require.Contains(t, get(t, p.http+"/info"), want)
 		require.NoError(t, connect(t, p.tcp, "").Ping(t.Context()))

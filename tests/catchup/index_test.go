@@ -130,7 +130,7 @@ func TestAnIndexThatTheServerDoesNotHaveIsAnError(t *testing.T) {
 func TestACategoryHasTheSameEventsOnEveryServer(t *testing.T) {
 	switchedOff := server.Dialect261()
 	switchedOff.NoIndexes = true
-	for _, dialect := range []server.Dialect{server.Dialect41(), server.Dialect2310(), switchedOff, server.Dialect261()} {
+	for _, dialect := range []server.Dialect{server.Dialect41(), server.Dialect2310(), switchedOff, server.Dialect260(), server.Dialect261()} {
 		inWorld(t, dialect, func(t *testing.T, w *world) {
 			write := func() {
 				for _, name := range []string{"account", "accounts-1", stream} {

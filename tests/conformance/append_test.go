@@ -132,7 +132,7 @@ func TestEmptyAppends(t *testing.T) {
 	for _, expected := range []int64{-2, -1} {
 		m := p.append(stream, expected)
 		result, err := client.Append(ctx, stream, eventstore.ExpectedVersion(expected), nil)
-		if !sinceVersion(t, "26.1", 26, 0, 3) {
+		if !sinceVersion(t, "26.0", 26, 0, 3) {
 			requireFailed(t, m, "Stream is deleted.", -1)
 			require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
 			continue
@@ -303,7 +303,7 @@ func TestLargeEvents(t *testing.T) {
 	}
 	requireWritten(t, p.appendEvents(stream, 0, sized(maxEvent)...), 1, 1)
 	tooLarge := sized(maxEvent + 1)
-	if since(t, "20.10") && !since(t, "26.1") {
+	if since(t, "20.10") && !since(t, "26.0") {
 		requireWritten(t, p.appendEvents(newStream("large"), -1, tooLarge...), 0, 0)
 		tooLarge[0].Data = data
 	}

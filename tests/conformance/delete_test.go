@@ -235,7 +235,7 @@ func TestWhatUndeletes(t *testing.T) {
 		require.Zero(t, version)
 	}
 	stream := p.in(softDeleted)
-	if sinceVersion(t, "26.1", 26, 0, 3) {
+	if sinceVersion(t, "26.0", 26, 0, 3) {
 		requireWritten(t, p.append(stream, -1), 3, 2)
 		p.waitUntilUndeleted(stream)
 		stream = p.in(softDeleted)

@@ -72,11 +72,13 @@ func TestTheSuiteTakesTheDialectOfTheServer(t *testing.T) {
 	require.ErrorContains(t, err, "set GOEVENTSTORE_TEST_DIALECT to the version")
 }
 
-// dialectOf returns the name of the dialect in which a test runs: that of the suite, or of a subtest of TestDialects or
-// TestOverGRPC.
+// testsOfDialects have subtests that are named after their dialects.
+var testsOfDialects = []string{"TestDialects", "TestOverGRPC", "TestGapsInIndexes"}
+
+// dialectOf returns the name of the dialect in which a test runs: that of the suite, or of a subtest of testsOfDialects.
 func dialectOf(tb testing.TB) string {
 	tb.Helper()
-	if parts := strings.Split(tb.Name(), "/"); (parts[0] == "TestDialects" || parts[0] == "TestOverGRPC") && len(parts) > 1 {
+	if parts := strings.Split(tb.Name(), "/"); slices.Contains(testsOfDialects, parts[0]) && len(parts) > 1 {
 		return parts[1]
 	}
 	return suiteDialect
@@ -152,6 +154,7 @@ var skippedInDialect = map[string]map[string]string{
 	"21.10": withoutOldHTTP(scavengesThatBegin),
 	"22.6":  withoutOldHTTP(withoutZeros),
 	"23.10": withoutOldHTTP(withoutZeros),
+	"26.0":  withoutOldHTTP(withoutZeros),
 	"26.1":  withoutOldHTTP(withoutZeros),
 }
 

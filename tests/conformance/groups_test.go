@@ -524,7 +524,7 @@ func TestGroupIsChangedWhileConnected(t *testing.T) {
 	}
 	require.Eventually(t, func() bool { return string(read().GetData()) == done }, testTimeout, 10*time.Millisecond)
 	eventType := "SubscriptionCheckpoint"
-	if sinceVersion(t, "26.1", 24, 6) {
+	if sinceVersion(t, "26.0", 24, 6) {
 		eventType = "$SubscriptionCheckpoint"
 	}
 	require.Equal(t, eventType, read().GetEventType())

@@ -14,6 +14,9 @@ import (
 	"github.com/goeventstore/eventstore/server"
 )
 
+// dialects leaves out 26.0, which differs from 26.1 in nothing that a copy uses.
+var dialects = slices.DeleteFunc(server.DialectNames(), func(name string) bool { return name == "26.0" })
+
 // The ways to move.
 const (
 	byCopy   = "copy"
@@ -61,7 +64,6 @@ const fastSeeds, fullSeeds = 3, 24
 // makePlan returns the plan of a seed. The main choices take turns, so that few seeds have all of them.
 func makePlan(seed uint64) *plan {
 	r, i := rand.New(rand.NewPCG(seed, 0)), int((seed-1)%(1<<20))
-	dialects := server.DialectNames()
 	from := i * 4 % len(dialects)
 	if seed > fullSeeds {
 		from = r.IntN(len(dialects))
@@ -121,7 +123,6 @@ func (p *plan) excludes(stream string) bool { return p.exclude && strings.HasPre
 // opensLinks reports whether only the source checks the access list of the event that a link points to. Servers from 20.6 on
 // do not, and only they have gRPC. The command then needs --accept access.
 func (p *plan) opensLinks() bool {
-	dialects := server.DialectNames()
 	first := slices.Index(dialects, "20.10")
 	return slices.Index(dialects, p.fromDialect) < first && (slices.Index(dialects, p.toDialect) >= first || p.to == overGRPC)
 }
@@ -164,7 +165,7 @@ func TestTheSeedsOfEachLaneCoverAllFeatures(t *testing.T) {
 	for _, way := range ways {
 		want = append(want, way+", ordered: true", way+", ordered: false", way+", repeated: true", way+", repeated: false")
 	}
-	for _, dialect := range server.DialectNames() {
+	for _, dialect := range dialects {
 		want = append(want, "from "+dialect)
 	}
 	for _, c := range slices.Concat(obstacles, damages) {

@@ -1,12 +1,14 @@
 package bridge_test
 
 import (
+	"context"
 	"errors"
 	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/proto"
@@ -34,6 +36,8 @@ func TestAnIndexIsNotReadOnANodeThatSkipsEntries(t *testing.T) {
 				}
 				return nil
 			}})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
 			c, foreign := connect(t, n, scriptedTarget), newPeer(t, n.Dial, scriptedAddr)
 			_, err := c.ReadPage(t.Context(), es.AllStreams, es.Start, 1, es.Category("a"))
 			require.NoError(t, err)
@@ -41,7 +45,7 @@ func TestAnIndexIsNotReadOnANodeThatSkipsEntries(t *testing.T) {
 				where := es.StreamPrefix(name)
 				_, forward := c.ReadPage(t.Context(), es.AllStreams, es.Start, 1, where)
 				_, backward := c.LastEvent(t.Context(), es.AllStreams, where)
-				_, live := subscription.Open(t.Context(), c, subscription.Config{Stream: es.AllStreams, From: es.End, Where: where})
+				_, live := subscription.Open(ctx, c, subscription.Config{Stream: es.AllStreams, From: es.End, Where: where})
 				for _, err := range []error{forward, backward, live} {
 					require.ErrorIs(t, err, errors.ErrUnsupported)
 					require.ErrorContains(t, err, reason)

@@ -17,7 +17,7 @@ const (
 	// TCP has the target of a real server, such as tcp://admin:changeit@127.0.0.1:1113. With kurrentdb://
 	// the clients use gRPC.
 	TCP Variable = "GOEVENTSTORE_TEST_TCP"
-	// GRPC has a version, 23.10 or 26.1. Embedded servers get that dialect, and their clients use gRPC.
+	// GRPC has a version, 23.10, 26.0 or 26.1. Embedded servers get that dialect, and their clients use gRPC.
 	GRPC Variable = "GOEVENTSTORE_TEST_GRPC"
 	// HTTP has the HTTP address of the same server, such as http://127.0.0.1:2113.
 	HTTP Variable = "GOEVENTSTORE_TEST_HTTP"

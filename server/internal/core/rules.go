@@ -12,7 +12,7 @@ import (
 type Rules struct {
 	Numbers32, NoIdentify, OmitZeros, LeaderNames, Filtered, TLS, NoAnonymous, NoIndexes, NoAppendRecords bool
 
-	// Kurrent is true for dialect 26.1, which follows KurrentDB 26.1.0 over gRPC. All other dialects follow 23.10.6.
+	// Kurrent is true for dialects 26.0 and 26.1, which follow KurrentDB 26.1.0 over gRPC. All other dialects follow 23.10.6.
 	Kurrent bool
 
 	Generation Generation
@@ -51,13 +51,14 @@ const (
 	Generation2110
 	Generation226
 	Generation2310
+	Generation260
 	Generation261
 )
 
 // Version returns the version that the server reports.
 func (d *Rules) Version() string {
 	return [...]string{
-		"3.9.3.0", "3.9.4.0", "4.1.4.0", "5.0.11.0", "20.10.5.0", "21.10.11.0", "22.10.5.0", "23.10.6.0", "26.1.0",
+		"3.9.3.0", "3.9.4.0", "4.1.4.0", "5.0.11.0", "20.10.5.0", "21.10.11.0", "22.10.5.0", "23.10.6.0", "26.0.3", "26.1.0",
 	}[d.Generation-Generation393]
 }
 

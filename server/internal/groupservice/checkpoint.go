@@ -46,7 +46,7 @@ func (g *group) Checkpoint(number int64, at store.Position) {
 		data = strconv.AppendQuote(nil, string(data))
 	}
 	e := core.JSONEvent(typeGroupCheckpoint, data)
-	if g.service.node.Dialect.Generation >= core.Generation261 {
+	if g.service.node.Dialect.Kurrent {
 		e.Type = typeGroupCheckpoint246
 	}
 	g.service.node.WriteAsync(g.checkpoint, core.ExpectAny, e, func(*messages.AppendCompleted) {

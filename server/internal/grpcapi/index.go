@@ -74,7 +74,8 @@ func (r *reading) readIndex(name string, from int64) error {
 		if err != nil || len(page) == 0 {
 			return err
 		}
-		if more, from = len(page) == limit, page[len(page)-1].Prepare+1; backward {
+		more, from = len(page) >= limit, page[len(page)-1].Prepare+1
+		if backward {
 			from -= 2
 		}
 		for len(page) > 0 {
@@ -148,8 +149,9 @@ func (s *indexCursor) nextPage() (err error) {
 		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return p.Prepare <= s.confirmed })
 	case s.more:
 		s.page, err = s.indexes.Page(s.ctx, s.name, s.next, false, indexPage)
-		if s.more = len(s.page) == indexPage; s.more {
-			s.next = s.page[indexPage-1].Prepare + 1
+		s.more = len(s.page) >= indexPage
+		if s.more {
+			s.next = s.page[len(s.page)-1].Prepare + 1
 		}
 		s.page = slices.DeleteFunc(s.page, func(p store.Position) bool { return !s.mark.Before(p) })
 	}

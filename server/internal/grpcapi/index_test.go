@@ -150,6 +150,21 @@ func TestIndexesAfterAScavengeAndARestart(t *testing.T) {
 	})
 }
 
+func TestAnIndexOf260SkipsEntriesAfterARestart(t *testing.T) {
+	for dialect, last := range map[server.Dialect]int{server.Dialect260(): 1999, server.Dialect261(): 2000} {
+		cfg := server.Config{Dialect: dialect, DB: filepath.Join(t.TempDir(), "db")}
+		withStreams(t, cfg, func(_ *testing.T, c streamsClient) { c.fill("a", 2001) })
+		withStreams(t, cfg, func(_ *testing.T, c streamsClient) {
+			c.index("$idx-ce-a", fromStart).expect(numbered("a", 0, 2000) + "status=0")
+			c.fill("a", 1)
+			c.index("$idx-ce-a", fromStart).expect(numbered("a", 0, last) + "2001@a status=0")
+			c.index("$idx-all", following).expect("confirmation" + numbered("a", 0, last) + "2001@a caught_up")
+			c.index("$idx-ce-a", "all{start{}} count:2").expect("0@a 1@a status=0")
+			c.index("$idx-ce-a", fromEnd).expect(numbered("a", 2001, 0) + "status=0")
+		})
+	}
+}
+
 // Unlike a read of the log, that of an index is served also if the client requires the leader.
 func TestEachNodeHasItsOwnIndexes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -22,7 +22,7 @@ func (s *Server) nodeMethods() []method {
 func (c *call) supportedMethods(*rpcpb.Empty) (*rpcpb.Features, error) {
 	reply := &rpcpb.Features{Version: "23.10.6"}
 	if c.kurrent() {
-		reply.Version = "26.1.0"
+		reply.Version = c.Node.Dialect.Version()
 	}
 	for i := range c.methods {
 		if m := &c.methods[i]; !m.refuses {

@@ -1,7 +1,7 @@
 // Package grpcapi serves the gRPC protocol on the HTTP port. It shares the log, users and persistent subscriptions with
 // the TCP server.
 //
-// Dialect 26.1 follows the recordings of 26.1.0, and all other dialects follow those of 23.10.6. Authorization follows
+// Dialects 26.0 and 26.1 follow the recordings of 26.1.0, and all others follow those of 23.10.6. Authorization follows
 // the dialect.
 //
 // Each call runs its method's handler on its own goroutine, and the handler returns the gRPC status as an error.
@@ -112,6 +112,9 @@ const (
 // New returns a server. The caller registers Committed with the node.
 func New(cfg *Config) *Server {
 	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), ending: make(chan struct{})}
+	if cfg.Node.Dialect.Generation == core.Generation260 {
+		s.indexes.SkipLike260()
+	}
 	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
 	for i := range s.methods {
 		m := &s.methods[i]

@@ -241,7 +241,7 @@ func (s *several) addRecord(part int, r *severalRecord) error {
 	if len(s.Order) == maxSeveralRecords {
 		return severalTooLarge("records", len(s.Order)+1, maxSeveralRecords)
 	}
-	e, err := r.event()
+	e, err := r.event(s.call.Node.Dialect)
 	if err != nil {
 		return err
 	}

@@ -110,7 +110,7 @@ func (r *severalRecord) size() int {
 }
 
 // event checks a record, and returns it as an event. Its data refer to the request.
-func (r *severalRecord) event() (messages.NewEvent, error) {
+func (r *severalRecord) event(d *core.Rules) (messages.NewEvent, error) {
 	name, format := r.schema.GetName(), r.schema.GetFormat()
 	e := messages.NewEvent{ID: severalID(r.id), Type: name, Data: r.data}
 	if format == rpcpb.SeveralRecord_Json {
@@ -122,9 +122,13 @@ func (r *severalRecord) event() (messages.NewEvent, error) {
 	wrong.addIf(format == rpcpb.SeveralRecord_Unspecified, formatField, "Schema format must not be Unspecified.")
 	wrong.addIf(format < 0 || format > rpcpb.SeveralRecord_Bytes, formatField, "Schema format must be one of Json, Protobuf or Bytes.")
 	wrong.addIf(name == "", "Schema.Name", "Schema name must not be empty")
-	if name == "" || strings.ContainsFunc(name, notInType) {
+	allowed, isRefused := "unicode letters, digits", notInType
+	if d.Generation == core.Generation260 {
+		allowed, isRefused = "alphanumeric characters", func(c rune) bool { return c > unicode.MaxASCII || notInType(c) }
+	}
+	if name == "" || strings.ContainsFunc(name, isRefused) {
 		wrong.addIf(true, "Schema.Name",
-			"Schema name can only contain unicode letters, digits, underscores, dashes, periods, colons, and dollar signs. Attempted Value: "+shortened(name))
+			"Schema name can only contain "+allowed+", underscores, dashes, periods, colons, and dollar signs. Attempted Value: "+shortened(name))
 	}
 	wrong.addIf(r.schema != nil && r.schema.Id != nil && severalID(r.schema.GetId()) == uuid.Nil, "Schema.Id", "Schema ID must be a valid and non-empty UUID.")
 	if len(wrong) > 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/wire"
+	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
 func mustMarshal(tb testing.TB, m proto.Message) []byte {
@@ -41,7 +42,7 @@ func FuzzSeveralRequests(f *testing.F) {
 			require.Equal(t, sessionPart{want.GetStream(), want.GetExpected(), len(want.GetRecords()) > 0}, part)
 		}
 		if r, err := decodeSeveralRecord(b); err == nil {
-			_, _ = r.event() // it must not panic
+			_, _ = r.event(new(core.Rules)) // it must not panic
 		}
 		if want := new(rpcpb.SeveralRecord); flatMessages.Unmarshal(b, want) == nil {
 			r, err := decodeSeveralRecord(mustMarshal(t, want))

@@ -165,6 +165,18 @@ func TestAStreamAndItsMetadataAreUndeletedTogether(t *testing.T) {
 	})
 }
 
+func TestEventTypesBeyondASCIINeed261(t *testing.T) {
+	for dialect, want := range map[server.Dialect]rpc.Code{server.Dialect260(): rpc.InvalidArgument, server.Dialect261(): rpc.OK} {
+		synctest.Test(t, func(t *testing.T) {
+			c := start(t, server.Config{Dialect: dialect})
+			c.expect(rpc.OK, appendRecords, nil, recordsFor("a"))
+			m := recordsFor("a")
+			m.Records[0].Schema.Name = "größe"
+			c.expect(want, appendRecords, nil, m)
+		})
+	}
+}
+
 func TestLimitsOfAnAppendToSeveralStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t, server.Config{Dialect: server.Dialect261()})

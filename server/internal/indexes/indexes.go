@@ -33,6 +33,10 @@ type Set struct {
 	log   store.Store // may lend its records
 	holds store.Holds
 
+	// See SkipLike260.
+	skips     bool
+	startedAt int64 // the last commit when the server started
+
 	mu          sync.Mutex
 	next        store.Position // the records before it are examined
 	scavengedTo int64          // of the log, when the lists were begun
@@ -66,13 +70,13 @@ func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 
 // Page returns up to limit positions of an index, from a prepare position on in either direction. The start is
 // included. Like a real server, it takes the first ones in the order of the log, and sorts them by prepare position.
-// The two orders differ only for events of transactions.
+// The two orders differ only for events of transactions. After SkipLike260, a forward page can be up to twice as long.
 func (s *Set) Page(ctx context.Context, name string, prepare int64, backward bool, limit int) (page []store.Position, err error) {
 	err = s.look(ctx, name, func(l *list) {
 		if backward {
 			page = l.backward(prepare, limit)
 		} else {
-			page = l.forward(prepare, limit)
+			page = s.skip(l, l.forward(prepare, limit), limit)
 		}
 	})
 	return page, err
