@@ -50,8 +50,8 @@
 // index lags behind the log. The listener loses no events because of that, but OnCaughtUp, Status.Lag and Status.Behind
 // reflect only the events that have been indexed.
 //
-// Without Where, AllStreams also delivers the links that projections write, resolved to their targets, and the
-// checkpoint events of a StreamStore.
+// Without Where, AllStreams also delivers the checkpoint events of a StreamStore and the links that projections write.
+// Those of system projections are not resolved unless Where names their streams, so each event arrives once.
 //
 // # Redelivery
 //

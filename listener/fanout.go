@@ -314,12 +314,12 @@ func (f *Fanout) useSubscription(sub *subscription.Subscription, isFirst bool) {
 // so that it costs no allocation. A consumer with OverflowWait and without room keeps the event in its field
 // overflow, and its own Recv moves it into the buffer.
 func (f *Fanout) deliver(ctx context.Context, e *eventstore.ResolvedEvent) error {
-	size := sizeOf(e)
 	f.mu.Lock()
 	f.point = history.After(e)
 	f.events++
-	f.offer(f.consumers[""], e, size)
-	f.offer(f.consumersOf(e), e, size)
+	f.offer(f.consumersOf(e), e, sizeOf(e)) // they have asked for the stream, also if it is one of links
+	filters.Unresolve(&f.cfg.Where, e)
+	f.offer(f.consumers[""], e, sizeOf(e))
 	f.mu.Unlock()
 	if f.waiting.Load() == 0 {
 		return nil

@@ -284,6 +284,7 @@ func (l *Listener) stream(ctx context.Context, from, until eventstore.Checkpoint
 			}
 			picked := true
 			if err == nil {
+				filters.Unresolve(l.filter, &e)
 				picked, err = l.isPicked(e)
 			}
 			if (picked || err != nil) && !yield(e, err) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
@@ -138,6 +139,7 @@ func (r *run) receivePicked(ctx context.Context) (eventstore.ResolvedEvent, erro
 		if err != nil {
 			return e, err
 		}
+		filters.Unresolve(r.filter, &e)
 		if picked, err := r.isPicked(e); picked || err != nil {
 			return e, err
 		}

@@ -153,6 +153,7 @@ func (s *search) take(e *eventstore.ResolvedEvent, endsPage bool) error {
 		s.end = e.Checkpoint()
 	}
 	s.last = e
+	filters.Unresolve(s.filter, e)
 	s.see(eventName{e.Original().Stream, e.Original().Number}, e)
 	if !e.All { // $all has the event itself, and links to it only later
 		s.see(targetOf(e), e)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/eventcopy"
+	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
@@ -268,6 +269,7 @@ func (s *Subscription) decodePending(ctx context.Context, held int) error {
 			leftOut = append(leftOut, m.id)
 			continue
 		}
+		filters.Unresolve(&s.cfg.Where, &m.ResolvedEvent)
 		if slab == nil {
 			slab = make([]Message, 0, len(s.pending)-n)
 		}

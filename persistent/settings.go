@@ -54,7 +54,8 @@ type Settings struct {
 	// AfterPosition delivers the event at that position too. The position must be that of an event: a server accepts
 	// other values, such as a position plus one, but then drops every consumer.
 	From eventstore.Checkpoint
-	// RawLinks disables link resolution. By default a link is delivered together with its target.
+	// RawLinks disables link resolution. By default a link is delivered together with its target, except that
+	// workers on [eventstore.AllStreams] deliver the links of system projections unresolved.
 	RawLinks bool
 	// MessageTimeout is how long the server waits for an ack before it redelivers a message, which it checks once per
 	// second. The timeout starts when the server sends the message, not when Recv returns it, so it must be long enough

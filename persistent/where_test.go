@@ -45,6 +45,22 @@ func TestAFilteredWorkerOnAllGetsEachEventOnce(t *testing.T) {
 	})
 }
 
+func TestAWorkerOnAllGetsEachEventOnce(t *testing.T) {
+	inWorlds(t, overGRPC, func(t *testing.T, w *world) {
+		w.add("order-1")
+		filters := map[string]eventstore.Filter{"none": {}, "wide": eventstore.StreamRegexp("order"), "links": eventstore.StreamPrefix("$ce-")}
+		for name := range filters {
+			require.NoError(t, persistent.Create(t.Context(), w.client, all, name, persistent.DefaultSettings()))
+		}
+		w.add("order-1")
+		for name, where := range filters {
+			got := w.drain(w.join(persistent.Config{Stream: all, Group: name, Where: where}))
+			got = slices.DeleteFunc(got, func(event string) bool { return !strings.HasSuffix(event, "@order-1") })
+			require.Equal(t, []string{"0@order-1", "1@order-1"}, got, name)
+		}
+	})
+}
+
 // A replayed message is a link in the stream of parked messages, which no filter picks.
 func TestAFilteredWorkerGetsReplayedMessages(t *testing.T) {
 	for _, test := range []struct {

@@ -274,6 +274,9 @@ func (s *Subscription) advance(e *eventstore.ResolvedEvent) bool {
 	}
 	s.trail.See(e)
 	s.setCheckpoint(s.trail.Checkpoint)
+	if !s.rewinds { // the owner of a trail does that itself, where it is wanted
+		filters.Unresolve(s.filter, e)
+	}
 	return !s.clientFilters || filters.Matches(s.filter, e)
 }
 

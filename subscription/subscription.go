@@ -39,7 +39,9 @@ type Config struct {
 	// The checkpoint also advances past events that do not match, so that a later subscription does not read them
 	// again.
 	Where eventstore.Filter
-	// RawLinks disables link resolution. By default a link is delivered together with its target.
+	// RawLinks disables link resolution. By default a link is delivered together with its target, except that
+	// AllStreams delivers the links of system projections unresolved, so that each event arrives once. To get their
+	// targets, name their streams in Where, as in eventstore.StreamPrefix("$ce-").
 	RawLinks bool
 	// Borrowed avoids copying live events. An event is then valid only until the next call to Recv, like the result of
 	// [bufio.Scanner.Bytes]. Use [eventstore.ResolvedEvent.Clone] to keep it longer.
