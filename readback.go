@@ -102,10 +102,11 @@ func (c *Client) findInLastEvents(ctx context.Context, stream string, events []m
 const clockDifference = time.Minute
 
 // findStored looks for appends that the server may have stored; see transport.Config.FindStored. It reads backward to
-// the time when the oldest of them was first sent. It reads at most readBackLimit events more than the appends have.
-func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*transport.Write) []transport.Found {
+// the time when the oldest of them was first sent. It allows for clockDifference only while it has read at most
+// readBackLimit events more than the appends have.
+func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*transport.Write) (found []transport.Found, hasAll bool, err error) {
 	var since time.Time
-	limit := int64(readBackLimit)
+	limit := readBackLimit
 	wanted := make([][]messages.NewEvent, len(appends))
 	for i, a := range appends {
 		sent := a.SentAfter()
@@ -113,33 +114,40 @@ func (c *Client) findStored(ctx context.Context, credentials []byte, appends []*
 			continue
 		}
 		wanted[i] = a.Append.Events
-		limit += int64(len(wanted[i]))
+		limit += len(wanted[i])
 		if since.IsZero() || sent.Before(since) {
 			since = sent
 		}
 	}
 	s := newStoredSearch(wanted)
 	if s.left == 0 {
-		return s.found
+		return s.found, true, nil
 	}
-	since = since.Add(-clockDifference)
 	call := callOption(func(o *callOptions) {
 		o.nested, o.credentials, o.anyNode = true, credentials, !appends[0].Append.RequireLeader
 	})
 	var oldest *Event
-	for e, err := range c.ReadStream(ctx, appends[0].Append.Stream, End, call, RawLinks(), Backward(), PageSize(100), Limit(limit)) {
+	for e, err := range c.ReadStream(ctx, appends[0].Append.Stream, End, call, RawLinks(), Backward(), PageSize(100)) {
+		if errors.Is(err, ErrStreamNotFound) || errors.Is(err, ErrStreamDeleted) {
+			return s.found, s.left == 0, nil
+		}
 		if err != nil {
-			return s.found // the server must recognize the others
+			return s.found, false, err
 		}
 		oldest = e.Original()
-		if s.add(oldest); s.left == 0 || oldest.Created.Before(since) {
-			return s.found
+		s.add(oldest)
+		margin := clockDifference
+		if len(s.read) >= limit {
+			margin = 0
+		}
+		if s.left == 0 || oldest.Created.Before(since.Add(-margin)) {
+			return s.found, s.left == 0, nil
 		}
 	}
-	if oldest != nil && int64(len(s.read)) < limit {
+	if oldest != nil {
 		s.findTruncated(oldest.Number)
 	}
-	return s.found
+	return s.found, s.left == 0, nil
 }
 
 // storedSearch finds appends in a stream that is read backward.

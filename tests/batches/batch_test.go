@@ -43,7 +43,7 @@ func record(t *testing.T, dialect server.Dialect, test func(t *testing.T, r *rec
 		r := &recorder{Server: srv, t: t, c: srv.Client(t, opts...), faults: make(map[int]eventstoretest.Fault)}
 		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 			var m messages.Append
-			if f.Command != messages.WriteEvents || m.Decode(f.Body, nil) != nil {
+			if f.Command != messages.WriteEvents || m.Decode(f.Body, nil) != nil || isProof(&m) {
 				return eventstoretest.Pass
 			}
 			var data []string
@@ -57,6 +57,11 @@ func record(t *testing.T, dialect server.Dialect, test func(t *testing.T, r *rec
 		})
 		test(t, r)
 	})
+}
+
+// isProof reports whether the client has made an append of its own, to prove that an earlier one is not stored.
+func isProof(m *messages.Append) bool {
+	return len(m.Events) == 0 && m.Expected == int64(eventstore.StreamExists)
 }
 
 // fail sets what happens to request number n. The first one is 1.

@@ -60,7 +60,8 @@ func TestABatchThatIsStoredInPart(t *testing.T) {
 					r.cutBatch(test.keep, test.others)
 					allowReads := r.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
 						if test.unreadable && f.Command == messages.ReadStreamEventsBackward {
-							return eventstoretest.NotAuthenticated()
+							denied := messages.StreamPage{Result: messages.ReadStreamAccessDenied}
+							return eventstoretest.Answer(f.Command+1, denied.AppendTo(nil))
 						}
 						return eventstoretest.Pass
 					})

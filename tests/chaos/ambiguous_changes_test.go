@@ -45,6 +45,9 @@ func alwaysResent(writes int32) [3]int32 { return [3]int32{writes + 1, writes + 
 // if they are not stored.
 var resentIfNeeded = [3]int32{2, 1, 1}
 
+// resentAfterProof is resentIfNeeded for an append with Any. An append without events proves that it is needed.
+var resentAfterProof = [3]int32{3, 1, 1}
+
 const metastream = "$$" + ambiguousStream
 
 // plain returns an operation that needs nothing but the events in the stream.
@@ -161,7 +164,7 @@ func changes() []change {
 	return []change{
 		deleting(eventstore.Any, false), deleting(1, false), deleting(eventstore.Any, true), deleting(1, true),
 		{
-			name: "metadata with any", command: messages.WriteEvents, requests: resentIfNeeded, read: eventsOf(metastream), applied: []string{`$metadata {"$maxCount":5}`},
+			name: "metadata with any", command: messages.WriteEvents, requests: resentAfterProof, read: eventsOf(metastream), applied: []string{`$metadata {"$maxCount":5}`},
 			prepare: plain(func(ctx context.Context, c *eventstore.Client) error {
 				_, err := c.SetMetadata(ctx, ambiguousStream, eventstore.Any, eventstore.StreamMetadata{MaxCount: 5})
 				return err
@@ -185,7 +188,7 @@ func changes() []change {
 		},
 		undeleting(1), second,
 		{
-			name: "settings", command: messages.WriteEvents, requests: resentIfNeeded, read: eventsOf("$settings"), applied: []string{`$settings {"$userStreamAcl":{"$r":"ops"}}`},
+			name: "settings", command: messages.WriteEvents, requests: resentAfterProof, read: eventsOf("$settings"), applied: []string{`$settings {"$userStreamAcl":{"$r":"ops"}}`},
 			prepare: plain(func(ctx context.Context, c *eventstore.Client) error {
 				return c.SetSystemSettings(ctx, eventstore.SystemSettings{UserStreams: &eventstore.ACL{Read: []string{"ops"}}})
 			}),

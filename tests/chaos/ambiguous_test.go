@@ -216,7 +216,7 @@ func ambiguities() []ambiguity {
 	tcpHeartbeats := []eventstore.Option{eventstore.WithHeartbeat(2*time.Second, 1500*time.Millisecond)}
 	timedOut := replaceWith(&messages.AppendCompleted{Result: messages.CommitTimeout})
 	denied := []error{eventstore.ErrAccessDenied}
-	exhausted := []error{eventstore.ErrRetriesExhausted}
+	busy := []error{eventstore.ErrRetriesExhausted, eventstore.ErrBusy}
 	return []ambiguity{
 		ambiguity{name: "connection cut before the append is stored", request: first(eventstoretest.Cut)}.forAllVersions(stored(ours)),
 		ambiguity{name: "connection cut while the append is stored", request: first(eventstoretest.CutAfter)}.
@@ -251,7 +251,8 @@ func ambiguities() []ambiguity {
 		ambiguity{name: "server has forgotten all ids but the first, first page lost", reply: first(eventstoretest.Cut), request: forgetIDs(1), page: first(eventstoretest.Cut)}.
 			forAllVersions(stored(ours).after(pause)),
 		ambiguity{name: "server has forgotten all ids but the first, every page lost", reply: first(eventstoretest.Cut), request: forgetIDs(1), page: firstN(99, eventstoretest.Drop)}.
-			forAllVersions(unknown([]error{eventstore.ErrWrongExpectedVersion, context.DeadlineExceeded}, ours).after(callTimeout)),
+			byVersion(unknown([]error{eventstore.ErrWrongExpectedVersion, context.DeadlineExceeded}, ours).after(callTimeout),
+				unknown([]error{eventstore.ErrTimeout, context.DeadlineExceeded}, ours).after(callTimeout)),
 		ambiguity{name: "server has forgotten all ids, another client appends after it", reply: runFirst(writeAsOther, eventstoretest.Cut), request: forgetIDs(0)}.
 			forAllVersions(stored(ours, theirs)),
 		ambiguity{name: "server has forgotten all ids but the first, another client appends after it", reply: runFirst(writeAsOther, eventstoretest.Cut), request: forgetIDs(1)}.
@@ -284,9 +285,9 @@ func ambiguities() []ambiguity {
 		ambiguity{name: "connection cut after the append is stored, then an unknown result", reply: first(eventstoretest.Cut), request: replyWith(99)}.
 			byVersion(unknown([]error{eventstore.ErrProtocol}, ours), stored(ours)),
 		ambiguity{name: "server busy", request: firstN(99, eventstoretest.TooBusy()), opts: []eventstore.Option{eventstore.WithMaxAttempts(3)}}.
-			forAllVersions(wantedResult{errs: slices.Concat(exhausted, []error{eventstore.ErrBusy})}.after(2 * pause)),
+			forAllVersions(wantedResult{errs: busy}.after(2 * pause)),
 		ambiguity{name: "connection cut before the append is stored, then server busy", request: firstThenRest(first(eventstoretest.Cut), firstN(99, eventstoretest.TooBusy())), opts: []eventstore.Option{eventstore.WithMaxAttempts(3)}}.
-			forAllVersions(unknown(slices.Concat(exhausted, []error{eventstore.ErrBusy})).after(pause)),
+			byVersion(unknown(busy).after(pause), unknown(busy).after(2*pause)), // the append without events has attempts of its own
 	}
 }
 

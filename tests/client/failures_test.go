@@ -309,7 +309,9 @@ func fails(t *testing.T, op failing, at place) (outcome string) {
 			if f.Command == messages.ReadEvent && op.command == messages.DeleteStream {
 				looked.Add(1)
 			}
-			if f.Command == op.command && sent.Add(1) == 1 && at.fault != nil {
+			var m messages.Append
+			isProof := f.Command == messages.WriteEvents && m.Decode(f.Body, nil) == nil && len(m.Events) == 0 && m.Expected != int64(eventstore.Any)
+			if f.Command == op.command && !isProof && sent.Add(1) == 1 && at.fault != nil {
 				failed = true
 				return at.fault(p, f)
 			}

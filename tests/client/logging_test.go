@@ -27,6 +27,8 @@ func TestTheLogHasNoSecrets(t *testing.T) {
 				case f.Command == messages.Ping:
 					p.Send(messages.Pong, f.ID, "")
 					p.Send(messages.Pong, f.ID, "secret-late")
+				case f.Command == messages.ReadStreamEventsBackward:
+					p.SendRequest(f.ID, emptyPage())
 				case refused == 0:
 					refused++
 					p.SendRequest(f.ID, messages.Of(messages.NotHandled, &pb.NotHandled{Reason: pb.NotHandled_TooBusy.Enum()}))

@@ -295,6 +295,8 @@ func (p *nodes) newReply(n *playedNode, l *playedConn, f messages.Frame) message
 		return messages.Raw(messages.ReadEventCompleted, messages.AppendEventRead(nil, messages.ReadEventNoStream, nil, nil, ""))
 	case f.Command == messages.ReadStreamEventsForward:
 		return p.page(f)
+	case f.Command == messages.ReadStreamEventsBackward:
+		return emptyPage()
 	}
 	return messages.Raw(messages.BadRequest, []byte("not played"))
 }

@@ -198,7 +198,7 @@ func TestOnlyTheReadThatWasTooLargeIsHalved(t *testing.T) {
 			synctest.Wait()
 		}
 		group.Go(func() {
-			_, err := c.Append(t.Context(), "s", eventstore.Any, numbered(1))
+			_, err := c.Append(t.Context(), "s", eventstore.NoStream, numbered(1))
 			require.NoError(t, err)
 		})
 		group.Wait()

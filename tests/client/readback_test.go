@@ -97,7 +97,8 @@ func TestResentAppendIsComparedWithStoredEvents(t *testing.T) {
 					if p.Number == 1 {
 						return false // cut
 					}
-					p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.WrongExpectedVersion, HasCurrent: true, CurrentVersion: 42})
+					last := tt.first + int64(len(tt.holds)) - 1
+					p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.WrongExpectedVersion, HasCurrent: true, CurrentVersion: last})
 					return true
 				})
 			}, func(t *testing.T, c *eventstore.Client) {

@@ -60,6 +60,12 @@ func stored(p *scripted.Peer, id messages.ID) {
 	p.SendRequest(id, &messages.AppendCompleted{HasPosition: true, Prepare: 100, Commit: 100, HasCurrent: true})
 }
 
+// emptyPage is the reply with which the search for an append finds nothing.
+func emptyPage() messages.Request {
+	page := messages.StreamPage{EndOfStream: true, Next: -1}
+	return messages.Raw(messages.ReadStreamEventsBackwardCompleted, page.AppendTo(nil))
+}
+
 func eventIDs(t *testing.T, f messages.Frame) (ids []string) {
 	t.Helper()
 	var m messages.Append

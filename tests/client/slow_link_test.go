@@ -135,7 +135,7 @@ func TestConnectionToAServerThatDoesNotReadIsReplaced(t *testing.T) {
 		}
 	}, func(t *testing.T, c *eventstore.Client) {
 		begun := time.Now()
-		_, err := c.Append(t.Context(), "s", eventstore.Any, large(1<<20))
+		_, err := c.Append(t.Context(), "s", eventstore.NoStream, large(1<<20))
 		require.NoError(t, err)
 		require.Less(t, time.Since(begun), 9*time.Second)
 	})

@@ -52,6 +52,7 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 		return err
 	}
 	s := sender{authorization: authorization, needsLeader: m.RequireLeader, chain: b.chainOf(f.Body)}
+	s.onlyChecks = b.cfg.OwnClient && s.chain == 0 && len(m.Events) == 0
 	c, number, err := b.enterBatch(s, pendingAppend{f.ID, int64(len(m.Events))}, size+len(m.Stream)+partOverhead)
 	if err != nil {
 		return err

@@ -37,6 +37,7 @@ type sender struct {
 	isProbe       bool   // the call asks who the node is. It has no token, and waits for no probe
 	wide          bool   // the call uses node.wide
 	chain         uint64 // see Chained
+	onlyChecks    bool   // its appends have no events. After a reply to one, a proxy could not say that the next is too large
 }
 
 // call is a gRPC call whose replies are being read. Its functions return one of these errors:

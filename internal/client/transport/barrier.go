@@ -23,11 +23,13 @@ func (Probe) AppendTo(b []byte) ([]byte, error) { return b, nil }
 // results, because servers can reorder requests. A Ping only has to be sent after them, except over gRPC, where calls
 // have no order.
 func (c *Call) stayBehindAppends(ctx context.Context) error {
+	switch c.request.(type) {
+	case Probe, *emptyAppend:
+		return nil
+	}
 	switch c.request.Command() {
 	case messages.Ping:
-		if _, probe := c.request.(Probe); !probe {
-			return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
-		}
+		return c.t.streams.waitFor(ctx, "", c.t.Protocol().Ordered)
 	case messages.DeleteStream, messages.TransactionCommit, messages.WriteEvents:
 		return c.t.WaitForAppends(ctx, cmp.Or(c.Stream, messages.StreamOf(c.request)))
 	}

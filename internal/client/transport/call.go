@@ -35,7 +35,9 @@ import (
 //	sent     the credentials are rejected, and can be renewed   sent [queued]  Reply, renew, submit
 //	sent     the attempt times out before it is written         sent           Unsent
 //	held     the events are stored                              settled        compareAppends
-//	held     they are not found, or cannot be read              sent [queued]  compareAppends, submit
+//	held     they are absent                                    sent [queued]  compareAppends, submit
+//	held     the search takes too long                          held [queued]  compareAppends, submit
+//	held     the search fails                                   settled        compareAppends
 //	delayed  the pause ends                                     sent [queued]  submitDelayed
 //	delayed  there is a new connection                          sent           queueDelayed, publish
 //	any      Close                                              settled        Close, End

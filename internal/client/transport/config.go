@@ -52,9 +52,9 @@ type Config struct {
 	// LeaderCheckInterval is how often a cluster client checks whether its node is still the leader.
 	LeaderCheckInterval time.Duration
 
-	// FindStored looks for appends among the last events of their stream, which is the same for all. The credentials are
-	// those of the first append.
-	FindStored func(ctx context.Context, credentials []byte, appends []*Write) []Found
+	// FindStored looks for appends among the last events of their stream, which is the same for all. It returns a Found
+	// for each of them, also with an error. hasAll says that none is missing that the server may have stored.
+	FindStored func(ctx context.Context, credentials []byte, appends []*Write) (found []Found, hasAll bool, err error)
 
 	Observer Observer
 	Errors   Errors

@@ -3,6 +3,9 @@ package transport
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,17 +31,20 @@ type repeated struct {
 // expectNoStream is the lowest exact version. Any and StreamExists are lower.
 const expectNoStream = -1
 
-// maxComparisons bounds how often an append is compared before it is sent, because the read itself may be why the
-// connections are lost.
-const maxComparisons = 3
+// needsComparison reports whether the server may have stored the append, and would store it again. It is called with mu
+// held.
+func (w *Write) needsComparison() bool {
+	return w.outcomeUnknown && w.Append.Expected < expectNoStream && len(w.Append.Events) > 0
+}
 
 // hold keeps a call that must not be sent yet, and returns true. It is called with the lock of the call held.
 func (t *Transport) hold(c *Write, on *conn.Conn) bool {
-	isCompared, isNext := c.comparedOn == on || c.comparisons >= maxComparisons, c.released
-	if c.released = false; isCompared && isNext {
+	isCompared, isNext := c.comparedOn == on, c.released
+	c.released = false
+	if isCompared && isNext {
 		return false
 	}
-	compare := !isCompared && c.outcomeUnknown && c.Append.Expected < expectNoStream && len(c.Append.Events) > 0
+	compare := !isCompared && c.needsComparison()
 	if !compare && t.repeated.streams.Load() == 0 {
 		return false
 	}
@@ -73,36 +79,79 @@ func (t *Transport) compareAppends(stream string) {
 		r.waiting[stream] = nil
 		r.mu.Unlock()
 		slices.SortFunc(calls, func(a, b *Write) int { return cmp.Compare(a.sequence, b.sequence) })
-		live := t.live.Load()
-		for i, found := range t.findStored(calls) {
-			c := calls[i]
-			// Only new ids show that a request was cut. Others may be those of an earlier append.
-			if missing := len(c.Append.Events) - found.Events; found.Events > 0 && (missing == 0 || c.IDs == appendqueue.NewIDs) {
-				// The positions are those in the reply of a server that recognizes an append.
-				last := found.First + int64(found.Events) - 1
-				c.Completed = messages.AppendCompleted{Result: messages.Success, First: found.First, Last: last, Commit: -1, Prepare: -1}
-				c.missing = missing
-				c.finish(nil)
-				continue
-			}
-			c.mu.Lock()
-			c.comparisons++
-			c.released = true
-			c.comparedOn = live // if the connection was lost meanwhile, the next one begins with another comparison
-			c.mu.Unlock()
-			t.submit(&c.Call)
+		found, on, err := t.findStored(calls)
+		for i, c := range calls {
+			c.resume(found[i], on, err)
 		}
 	}
 }
 
-// findStored calls Config.FindStored. It takes no longer than an attempt, because the server may recognize the appends
-// even if it is too slow for this read.
+// findStored calls Config.FindStored, and also returns the connection on which the appends that it has not found may be
+// sent. Its time is limited, because the callers may give up, and grows with each try, because the read may be long.
 //
 //nolint:contextcheck,nolintlint // the read serves several calls, so it has the context of the transport
-func (t *Transport) findStored(calls []*Write) []Found {
-	ctx, cancel := context.WithTimeout(t.running, t.Timeout)
+func (t *Transport) findStored(calls []*Write) (found []Found, on *conn.Conn, err error) {
+	first := calls[0]
+	first.mu.Lock()
+	limit := time.Duration(1+first.comparisons) * t.Timeout
+	first.mu.Unlock()
+	ctx, cancel := context.WithTimeout(t.running, limit)
 	defer cancel()
-	return t.FindStored(ctx, calls[0].credentials, calls)
+	var hasAll bool
+	search := func() (err error) {
+		found, hasAll, err = t.FindStored(ctx, first.credentials, calls)
+		on = t.live.Load()
+		return err
+	}
+	err = search()
+	switch isCluster := t.members != nil || t.hasCluster.Load(); {
+	case err == nil && !hasAll: // only a miss needs a proof
+		err = t.ReadUpToDate(ctx, first.credentials, first.Append.Stream, first.Append.RequireLeader, search)
+	case errors.Is(err, ErrAccessDenied) && !isCluster: // a single node forgets ids only when it restarts
+		t.Logger.Warn("resending an append to a stream that the user cannot read: it is stored twice if the server has restarted",
+			slog.String("stream", first.Append.Stream))
+		err = nil
+	}
+	if errors.Is(err, context.DeadlineExceeded) { // it is not the deadline of a caller
+		err = &shortError{err.Error(), conn.ErrTimeout}
+	}
+	if err != nil {
+		return found, nil, fmt.Errorf("looking for the events of an earlier attempt: %w", err)
+	}
+	return found, on, nil
+}
+
+// resume settles a held append or submits it, after a comparison that has ended with err.
+func (w *Write) resume(found Found, on *conn.Conn, err error) {
+	missing := len(w.Append.Events) - found.Events
+	isCut := err == nil && w.IDs == appendqueue.NewIDs // other ids may be those of an earlier append
+	if found.Events > 0 && (missing == 0 || isCut) {
+		// The positions are those in the reply of a server that recognizes an append.
+		last := found.First + int64(found.Events) - 1
+		w.Completed = messages.AppendCompleted{Result: messages.Success, First: found.First, Last: last, Commit: -1, Prepare: -1}
+		w.missing = missing
+		w.finish(nil)
+		return
+	}
+	w.mu.Lock()
+	w.comparisons++
+	w.released, w.comparedOn = true, on // on any other connection, it is compared again
+	failed := err != nil && w.needsComparison()
+	if failed {
+		w.lastErr = err
+	}
+	exhausted := w.t.MaxAttempts > 0 && w.comparisons >= w.t.MaxAttempts
+	w.mu.Unlock()
+	switch {
+	case !failed, w.t.running.Err() != nil: // after Close, submit settles it
+		w.t.submit(&w.Call)
+	case !errors.Is(err, conn.ErrTimeout), errors.Is(err, ErrRetriesExhausted):
+		w.finish(err)
+	case exhausted:
+		w.finish(fmt.Errorf("%w: %w", ErrRetriesExhausted, err))
+	default:
+		w.t.submit(&w.Call)
+	}
 }
 
 // close makes hold return false from now on.

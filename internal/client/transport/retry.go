@@ -90,8 +90,9 @@ func (c *Call) retry(cause error, unknown, wait bool) {
 	c.mu.Lock()
 	c.awaitsReply, c.replied, c.renewed = false, false, false
 	c.lastErr = cause
+	c.comparedOn, c.comparisons = nil, 0 // also after NotHandled, because the node may have lost the lead meanwhile
 	if unknown {
-		c.outcomeUnknown, c.comparedOn, c.comparisons = true, nil, 0
+		c.outcomeUnknown = true
 		if c.sentAfter.IsZero() {
 			c.sentAfter = time.Now().Add(-time.Duration(1+c.extensions) * c.t.Timeout)
 		}
