@@ -127,8 +127,10 @@ func (c *Conn) expireCalls(now time.Duration) time.Duration {
 			return next
 		}
 		for _, ticket := range due {
+			bridge, isBridge := c.nc.(interface{ Holds(id messages.ID) bool }) // it may have read a request that it has not sent
+			isHeld := isBridge && bridge.Holds(c.table.id(ticket))
 			c.mu.Lock()
-			w, cause := c.table.expire(ticket, now, c.cfg.Timeout, c.written.Load(), c.received.Load())
+			w, cause := c.table.expire(ticket, now, c.cfg.Timeout, c.written.Load(), c.received.Load(), isHeld)
 			c.mu.Unlock()
 			if w == nil {
 				continue

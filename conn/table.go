@@ -241,14 +241,17 @@ func (t *table) due(now, before time.Duration) (due []Ticket, next time.Duration
 //
 // A Patient waiter stays in the table while its request is not written, and gets a new deadline. expire then returns an
 // UnsentError, and the caller must call Unsent. After the request is written, the server has the whole timeout to
-// reply.
-func (t *table) expire(k Ticket, now, more time.Duration, written, received int64) (w Waiter, cause error) {
+// reply. isHeld says that the request waits beyond the connection, which counts as not written.
+func (t *table) expire(k Ticket, now, more time.Duration, written, received int64, isHeld bool) (w Waiter, cause error) {
 	e := t.find(k)
 	if e == nil {
 		return nil, nil
 	}
 	w = e.waiter
 	left := e.endOffset - written
+	if isHeld {
+		left = int64(e.size)
+	}
 	if _, patient := w.(Patient); patient && (left > 0 || e.unsent) {
 		e.deadline, e.unsent = now+more, left > 0
 		if left > 0 {

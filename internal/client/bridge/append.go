@@ -53,10 +53,11 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 	}
 	s := sender{authorization: authorization, needsLeader: m.RequireLeader, chain: b.chainOf(f.Body)}
 	s.onlyChecks = b.cfg.OwnClient && s.chain == 0 && len(m.Events) == 0
-	c, number, err := b.enterBatch(s, pendingAppend{f.ID, int64(len(m.Events))}, size+len(m.Stream)+partOverhead)
-	if err != nil {
-		return err
+	a := pendingAppend{id: f.ID, events: int64(len(m.Events))}
+	for i := range m.Events {
+		a.bytes += len(m.Events[i].Type) + len(m.Events[i].Data) + len(m.Events[i].Metadata)
 	}
+	c, number := b.enterBatch(s, a, size+len(m.Stream)+partOverhead)
 	first.ID = correlationID(number)
 	c.requests.add(func(out []byte) []byte { return appendParts(out, first, m.Events) })
 	b.announce(c.requests)

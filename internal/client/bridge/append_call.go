@@ -25,8 +25,6 @@ const (
 	// callAge is how long a call takes appends. Envoy allows 15 s, which leaves Config.Timeout for the last reply. A node
 	// checks credentials only when a call begins, so this is also how long an old password or token works.
 	callAge = 5 * time.Second
-	// maxCallsInLine is how many calls of a sender may have appends. The read loop waits instead of adding another one.
-	maxCallsInLine = 8
 	// maxSenders is the number of senders from which the bridge forgets those that are idle.
 	maxSenders = 32
 	// leaderTime is how long the bridge relies on a node that has taken appends, without asking whether it leads.
@@ -41,11 +39,12 @@ type batchCall struct {
 	goAways  int64         // Bridge.goAways when it was made
 	settled  chan struct{} // closed when it is sealed and has no pending append
 
-	mu      sync.Mutex // guards the fields below
-	last    uint64     // the number of the last append; it is the correlation id over gRPC
-	size    int        // at least the bytes of all requests
-	pending map[uint64]pendingAppend
-	sealed  bool
+	mu       sync.Mutex // guards the fields below
+	last     uint64     // the number of the last append; it is the correlation id over gRPC
+	size     int        // at least the bytes of all requests
+	pending  map[uint64]pendingAppend
+	sealed   bool
+	hasBegun bool // the previous call is settled
 	handover
 }
 
@@ -59,41 +58,28 @@ type handover struct {
 type pendingAppend struct {
 	id     messages.ID
 	events int64
+	bytes  int // as Config.AppendBytes counts them
 }
 
-// enterBatch makes an append pending in a call of its sender, and returns its number there.
-func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (c *batchCall, number uint64, err error) {
-	if line := b.loop.batches[s]; len(line) > 0 {
-		c = line[len(line)-1]
-		if number = c.enter(a, size); number > 0 {
-			return c, number, nil
-		}
-	}
-	c, err = b.beginBatch(s, c, a, size)
-	return c, 1, err
-}
-
-// beginBatch adds a call with its first append after the previous one, which may be nil.
-func (b *Bridge) beginBatch(s sender, previous *batchCall, a pendingAppend, size int) (*batchCall, error) {
-	line := b.loop.batches[s]
-	if len(line) == maxCallsInLine {
-		b.announce(nil)
-		select {
-		case <-line[0].settled:
-		case <-b.ctx.Done():
-			return nil, errNoReply
+// enterBatch makes an append pending in the last call of its sender, or in a new one after it. It returns its number there.
+func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (c *batchCall, number uint64) {
+	previous := b.loop.batches[s]
+	if previous != nil {
+		if number := previous.enter(a, size); number > 0 {
+			return previous, number
 		}
 	}
 	if len(b.loop.batches) >= maxSenders {
-		maps.DeleteFunc(b.loop.batches, func(_ sender, line []*batchCall) bool { return line[len(line)-1].sealIfIdle() })
+		maps.DeleteFunc(b.loop.batches, func(_ sender, last *batchCall) bool { return last.sealIfIdle() })
 	}
-	c := &batchCall{
+	c = &batchCall{
 		b: b, sender: s, requests: newQueue(), goAways: b.goAways.Load(), settled: make(chan struct{}),
 		last: 1, size: size, pending: map[uint64]pendingAppend{1: a},
 	}
-	b.loop.batches[s] = append(slices.DeleteFunc(line, (*batchCall).isSettled), c)
+	b.loop.batches[s] = c
+	b.hold(a)
 	b.goroutines.Go(func() { c.run(previous) })
-	return c, nil
+	return c, 1
 }
 
 // enter returns the number of an append. If the call does not take it, enter seals the call and returns 0.
@@ -106,6 +92,9 @@ func (c *batchCall) enter(a pendingAppend, size int) uint64 {
 	}
 	c.last, c.size = c.last+1, c.size+size
 	c.pending[c.last] = a
+	if !c.hasBegun {
+		c.b.hold(a)
+	}
 	return c.last
 }
 
@@ -143,6 +132,7 @@ func (c *batchCall) run(previous *batchCall) {
 		<-previous.settled // the end of the bridge ends that call too
 		before = previous.handover
 	}
+	c.begin()
 	if before.failed && c.sender.chain != 0 {
 		c.end(errChainBroken, false)
 		return

@@ -31,6 +31,9 @@ type Config struct {
 	// MaxCalls is optional. The bridge stops reading frames while it serves this many requests, each of which may hold
 	// a page. Appends and subscriptions do not count.
 	MaxCalls int
+	// AppendBytes is optional. It is how many bytes of types, data and metadata the client may have in flight, if that is
+	// more than a frame.
+	AppendBytes int
 	// CallBuffer is optional. It is how many bytes of a call the node may send before the bridge reads them. The
 	// default is 4 MiB.
 	CallBuffer int
@@ -74,9 +77,10 @@ type Bridge struct {
 	goAways   atomic.Int64 // how many connections have had a GOAWAY
 	callBytes atomic.Int64 // the constant, or less after a proxy has refused a call with several appends
 
-	loop   readLoop
-	leads  leadership
-	health health
+	loop    readLoop
+	leads   leadership
+	health  health
+	waiting waitingAppends
 
 	mu            sync.Mutex // guards the fields below
 	subscriptions map[messages.ID]*subscription
@@ -89,8 +93,8 @@ type readLoop struct {
 	names       messages.Names
 	append      messages.Append
 	ack         messages.PersistentAck
-	batches     map[sender][]*batchCall // the last call, after those that may not be settled
-	unannounced *queue                  // has new requests, and has not been told yet
+	batches     map[sender]*batchCall // the last call
+	unannounced *queue                // has new requests, and has not been told yet
 
 	credentials, authorization string // of the last frame that had some
 	login                      string // the authorization for frames without credentials, set by Authenticate
@@ -104,7 +108,8 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b := &Bridge{cfg: cfg, turn: make(chan struct{}, 1), subscriptions: make(map[messages.ID]*subscription)}
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	b.cursors, b.logEnd = make(map[int64]*cursor), endOfAll
-	b.begun, b.loop.batches = time.Now(), make(map[sender][]*batchCall)
+	b.begun, b.loop.batches = time.Now(), make(map[sender]*batchCall)
+	b.waiting.ids = make(map[messages.ID]struct{})
 	b.health.wake, b.health.compared = make(chan struct{}, 1), 1 // connect gets the version
 	b.health.next.Store(&probe{done: make(chan struct{})})
 	b.doubt()
@@ -219,7 +224,7 @@ func (p pipeEnd) Write(b []byte) (int, error) {
 	return n, p.explain(err)
 }
 
-// Close also ends a read loop that waits for the node, and would not notice the end of the pipe.
+// Close also ends a read loop that waits for a slot, and would not notice the end of the pipe.
 func (p pipeEnd) Close() error {
 	p.b.fail(net.ErrClosed)
 	return p.Conn.Close()

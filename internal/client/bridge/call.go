@@ -58,6 +58,7 @@ type call struct {
 	isLong bool  // the buffer may grow to longBuffer
 
 	heardAt atomic.Int64 // Bridge.now at the last bytes of the reply
+	closing sync.Once
 }
 
 const (
@@ -91,7 +92,11 @@ func (b *Bridge) open(ctx context.Context, s sender, method string, m proto.Mess
 // must get its requests from another goroutine, or have them already. The caller must close the call.
 func (b *Bridge) openTwoWay(ctx context.Context, s sender, method string, requests *queue) (*call, error) {
 	context.AfterFunc(ctx, func() { _ = requests.Close() }) // net/http does not watch ctx while it waits for a request
-	return b.openWith(ctx, s, method, requests)
+	c, err := b.openWith(ctx, s, method, requests)
+	if err == nil {
+		context.AfterFunc(ctx, c.closeBody) // nor while flow control holds a request back
+	}
+	return c, err
 }
 
 // openWith begins any call. A proxy chooses the node when a call begins. So after a doubt, the first reply of a call waits
@@ -280,9 +285,12 @@ func (c *call) end() error {
 	return c.ended(s)
 }
 
+// closeBody may be called from any goroutine.
+func (c *call) closeBody() { c.closing.Do(func() { _ = c.reply.Body.Close() }) }
+
 // close cancels the call if it has not ended.
 func (c *call) close() {
-	_ = c.reply.Body.Close()
+	c.closeBody()
 	if c.pooled != nil {
 		replyBuffers.Put(c.pooled)
 	}

@@ -261,6 +261,9 @@ func (b *Bridge) nack(f *messages.Frame) error {
 	})
 }
 
+// maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
+const maxAnswers = 16 << 20
+
 // sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
 // that has ended, as servers do.
 func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte) []byte) error {
@@ -272,10 +275,9 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 	if acks == nil {
 		return nil
 	}
-	if err := acks.waitForRoom(b.ctx); err != nil {
-		return err
+	if acks.add(encode) > maxAnswers { // the client joins again, and the node delivers the messages again
+		s.cancel()
 	}
-	acks.add(encode)
 	b.announce(acks)
 	return nil
 }

@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// maxQueued is the size from which a queue takes no further request until it has sent some.
-const maxQueued = 4 << 20
-
 // queue is the body of a two-way call. The read loop adds requests, and net/http reads them.
 //
 // It returns io.EOF only after end. A server that sees the end of the requests stores the remaining appends without replies.
@@ -31,13 +28,14 @@ type queue struct {
 
 func newQueue() *queue { return &queue{more: make(chan struct{}, 1)} }
 
-// add lets encode append requests. The caller must call announce later.
-func (q *queue) add(encode func([]byte) []byte) {
+// add lets encode append requests, and returns how many bytes wait. The caller must call announce later.
+func (q *queue) add(encode func([]byte) []byte) int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if !q.closed {
 		q.added, q.busy = encode(q.added), true
 	}
+	return len(q.added)
 }
 
 func (q *queue) announce() {
@@ -110,41 +108,24 @@ func (q *queue) notify() {
 	}
 }
 
-// waitForRoom waits until the queue may take a request.
-func (q *queue) waitForRoom(ctx context.Context) error {
-	return q.waitUntil(ctx, func() bool { return len(q.added) < maxQueued })
-}
-
 // flush waits until all requests are written to the connection, and returns when the last one was. q may be nil.
 func (q *queue) flush(ctx context.Context) (written time.Time, err error) {
-	if q == nil {
-		return written, nil
-	}
-	err = q.waitUntil(ctx, func() bool {
-		written = q.idleAt
-		return !q.busy
-	})
-	return written, err
-}
-
-// waitUntil waits until done returns true. It calls done with mu held.
-func (q *queue) waitUntil(ctx context.Context, done func() bool) error {
-	for {
+	for q != nil {
 		q.mu.Lock()
-		if done() {
-			q.mu.Unlock()
-			return nil
-		}
-		if q.changed == nil {
+		if q.busy && q.changed == nil {
 			q.changed = make(chan struct{})
 		}
-		changed := q.changed
+		busy, idleAt, changed := q.busy, q.idleAt, q.changed
 		q.mu.Unlock()
+		if !busy {
+			return idleAt, nil
+		}
 		q.announce()
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return errNoReply
+			return written, errNoReply
 		}
 	}
+	return written, nil
 }
