@@ -84,6 +84,7 @@ type Bridge struct {
 
 	mu            sync.Mutex // guards the fields below
 	subscriptions map[messages.ID]*subscription
+	leavers       map[*subscription]struct{} // those that the client has unsubscribed from
 	cursors       map[int64]*cursor
 	logEnd        Position // the latest event that was the last one of the log; endOfAll before the first
 }
@@ -109,7 +110,7 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.ctx, b.fail = context.WithCancelCause(context.WithoutCancel(ctx))
 	b.cursors, b.logEnd = make(map[int64]*cursor), endOfAll
 	b.begun, b.loop.batches = time.Now(), make(map[sender]*batchCall)
-	b.waiting.ids = make(map[messages.ID]struct{})
+	b.waiting.ids, b.leavers = make(map[messages.ID]struct{}), make(map[*subscription]struct{})
 	b.health.wake, b.health.compared = make(chan struct{}, 1), 1 // connect gets the version
 	b.health.next.Store(&probe{done: make(chan struct{})})
 	b.doubt()

@@ -58,7 +58,10 @@ type call struct {
 	isLong bool  // the buffer may grow to longBuffer
 
 	heardAt atomic.Int64 // Bridge.now at the last bytes of the reply
-	closing sync.Once
+
+	pool      *pool
+	transport *http.Transport // taken from pool
+	closing   sync.Once
 }
 
 const (
@@ -117,11 +120,14 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 			return nil, err
 		}
 	}
-	transport := b.node.transport
+	c.pool = &b.node.usual
 	if s.wide {
-		transport = b.node.wide
+		c.pool = &b.node.wide
 	}
-	if c.reply, err = transport.RoundTrip(request); err != nil { //nolint:bodyclose // close does it
+	c.transport = c.pool.take()
+	c.reply, err = c.transport.RoundTrip(request) //nolint:bodyclose // close does it
+	if err != nil {
+		c.pool.put(c.transport)
 		return nil, c.failed(errorOfTransport(err))
 	}
 	err = c.checkHeaders()
@@ -286,7 +292,12 @@ func (c *call) end() error {
 }
 
 // closeBody may be called from any goroutine.
-func (c *call) closeBody() { c.closing.Do(func() { _ = c.reply.Body.Close() }) }
+func (c *call) closeBody() {
+	c.closing.Do(func() {
+		_ = c.reply.Body.Close()
+		c.pool.put(c.transport)
+	})
+}
 
 // close cancels the call if it has not ended.
 func (c *call) close() {

@@ -15,7 +15,7 @@ import (
 // callWith returns a call whose reply has this body.
 func callWith(t *testing.T, body io.Reader) *call {
 	t.Helper()
-	c := &call{b: new(Bridge), ctx: t.Context(), reply: &http.Response{Body: io.NopCloser(body)}}
+	c := &call{pool: new(pool), b: new(Bridge), ctx: t.Context(), reply: &http.Response{Body: io.NopCloser(body)}}
 	t.Cleanup(c.close)
 	return c
 }

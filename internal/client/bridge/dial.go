@@ -21,14 +21,14 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 )
 
-// node has the connections to the node. A connection carries 100 calls, and net/http opens another one for more.
+// node has the connections to the node.
 type node struct {
-	cfg       *Config
-	url       string
-	transport *http.Transport
-	wide      *http.Transport // for the large read of Config.ExactPages; it connects at its first call
-	version   version
-	addr      string // for further connections
+	cfg     *Config
+	url     string
+	usual   pool
+	wide    pool // for the large read of Config.ExactPages
+	version version
+	addr    string // for further connections
 
 	mu      sync.Mutex // guards the fields below
 	first   net.Conn   // the connection that connect has made, until net/http takes it
@@ -40,7 +40,7 @@ type node struct {
 func newNode(b *Bridge) *node {
 	cfg := &b.cfg
 	n := &node{cfg: cfg, addr: cfg.Addr, sockets: make(map[*socket]struct{})}
-	n.transport = &http.Transport{
+	t := &http.Transport{
 		Protocols:          new(http.Protocols),
 		DisableCompression: true,
 		MaxConnsPerHost:    1, // it limits the dials at a time; without it, each call that finds no room dials
@@ -58,16 +58,14 @@ func newNode(b *Bridge) *node {
 		return newLink(b, nc), nil
 	}
 	// net/http treats a link as unencrypted, because it is not a *tls.Conn. The URL keeps https, because nodes check the scheme.
-	n.transport.Protocols.SetUnencryptedHTTP2(true)
-	n.transport.DialContext, n.transport.DialTLSContext = dial, dial
+	t.Protocols.SetUnencryptedHTTP2(true)
+	t.DialContext, t.DialTLSContext = dial, dial
 	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {
 		n.url = "https://" + escapeZone(cfg.Addr)
 	}
 	// A call gets one buffer of bytes in a round trip, and all calls of a connection have the same size of buffer.
-	if cfg.ExactPages {
-		n.wide = n.transport.Clone()
-		n.wide.HTTP2.MaxReceiveBufferPerStream = StreamingBuffer
-	}
+	n.usual.model, n.wide.model = t, t.Clone()
+	n.wide.model.HTTP2.MaxReceiveBufferPerStream = StreamingBuffer
 	return n
 }
 
@@ -149,10 +147,6 @@ func (n *node) close() {
 	n.mu.Unlock()
 	for s := range sockets {
 		_ = s.Conn.Close()
-	}
-	n.transport.CloseIdleConnections()
-	if n.wide != nil {
-		n.wide.CloseIdleConnections()
 	}
 }
 

@@ -11,6 +11,7 @@
 //	bridge.go     Bridge: its settings, its read loop and its end
 //	commands.go   the table of commands, and the small ones
 //	dial.go       the connections to the node, its version, and what a wrong port speaks
+//	pool.go       which connection a call uses
 //	link.go       the HTTP/2 frames of a connection: GOAWAY, and resets
 //	monitor.go    whether the node is lost
 //	relay.go      how tests see the frames of a client

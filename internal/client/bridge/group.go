@@ -173,7 +173,10 @@ func (r *request) joinGroup(ctx context.Context) error {
 // openGroup joins a group and waits for the confirmation. The caller must close the call.
 func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
 	s := r.subscription
-	if r.waitForLeavers(ctx); s.confirmed {
+	if err := r.waitForLeavers(ctx); err != nil { // a group may have no room for another consumer before
+		return nil, err
+	}
+	if s.confirmed {
 		_ = waitForNode(ctx, time.Now()) // it removes the consumer of the last call. If ctx ends, so does the next one
 	}
 	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
@@ -201,20 +204,19 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 	return c, err
 }
 
-// waitForLeavers waits for the end of the consumers that the client has closed, because a group may have no room for
-// another one before.
-func (r *request) waitForLeavers(ctx context.Context) {
-	r.mu.Lock()
-	all := slices.Collect(maps.Values(r.subscriptions))
-	r.mu.Unlock()
+// waitForLeavers waits for the end of the subscriptions that the client has closed.
+func (b *Bridge) waitForLeavers(ctx context.Context) error {
+	b.mu.Lock()
+	all := slices.Collect(maps.Keys(b.leavers))
+	b.mu.Unlock()
 	for _, s := range all {
-		if s.joined.Load() && s.leaving.Load() {
-			select {
-			case <-s.done:
-			case <-ctx.Done():
-			}
+		select {
+		case <-s.done:
+		case <-ctx.Done():
+			return errNoReply
 		}
 	}
+	return nil
 }
 
 // ackCount is how many ids one request has at most, so that it stays below the limits of servers.
@@ -318,13 +320,9 @@ func (b *Bridge) waitForGroups(ctx context.Context) error {
 		if written.After(last) {
 			last = written
 		}
-		if s.leaving.Load() {
-			select {
-			case <-s.done:
-			case <-ctx.Done():
-				return errNoReply
-			}
-		}
+	}
+	if err := b.waitForLeavers(ctx); err != nil {
+		return err
 	}
 	return waitForNode(ctx, last)
 }

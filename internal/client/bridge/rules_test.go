@@ -229,13 +229,13 @@ func TestAThousandSubscriptionsDelayNoAppend(t *testing.T) {
 		for i := range 1000 {
 			p.send(i, subscribeTo("a"))
 		}
-		time.Sleep(time.Second)
-		require.EqualValues(t, 1000, open.Load())
+		time.Sleep(2 * time.Millisecond)
+		require.EqualValues(t, 1000, open.Load(), "each call waits for one dial")
 		begun := time.Now()
 		p.send(1000, anAppend(true))
 		require.Equal(t, messages.Success, p.appendResult())
 		require.Less(t, time.Since(begun), 10*time.Millisecond)
-		require.Less(t, dials.Load(), int32(30), "MaxConnsPerHost makes net/http dial one connection at a time")
+		require.EqualValues(t, 11, dials.Load())
 	})
 }
 

@@ -47,6 +47,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 		}
 		close(s.done)
 		r.mu.Lock()
+		delete(r.leavers, s)
 		current := r.subscriptions[r.id] == s
 		if current {
 			delete(r.subscriptions, r.id)
@@ -102,7 +103,11 @@ func (b *Bridge) findSubscription(id messages.ID) *subscription {
 
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
-	if s := b.findSubscription(f.ID); s != nil && !s.leaving.Swap(true) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if s := b.subscriptions[f.ID]; s != nil && !s.leaving.Load() {
+		s.leaving.Store(true)
+		b.leavers[s] = struct{}{}
 		b.goroutines.Go(func() {
 			ctx, cancel := context.WithTimeout(b.ctx, b.cfg.Timeout)
 			defer cancel()
