@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
 // CreateAndJoin creates a group if it does not exist, and joins it. Every instance of a service can call it at startup.
@@ -73,7 +74,7 @@ func (c *Config) takeFrom(client *eventstore.Client, s *Settings) error {
 func (t target) compare(ctx context.Context, want *Settings, links bool) error {
 	g, knowsFilter, err := t.settingsWithFilter(ctx)
 	switch {
-	case errors.Is(err, eventstore.ErrAccessDenied):
+	case transport.IsDeniedByNode(err):
 		t.logger().WarnContext(ctx, "group settings were not compared", slog.Any("err", err))
 		return nil
 	case err != nil:
@@ -100,7 +101,7 @@ func (t target) settingsWithFilter(ctx context.Context) (g *groupconfig.Group, k
 		// Another process may have created the group a moment ago, and the server has not stored it yet.
 		if g, err = groupconfig.Find(ctx, t.client, t.stream, t.group, t.opts...); g != nil {
 			return g, true, nil
-		} else if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+		} else if err != nil && !transport.IsDeniedByNode(err) {
 			return nil, false, err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
 // A server stores End as -1. Until the first checkpoint, it starts such a group at the new end whenever it loads it, and
@@ -18,7 +19,7 @@ import (
 func (t target) end(ctx context.Context) (eventstore.Checkpoint, error) {
 	page, err := t.client.ReadPage(ctx, t.stream, eventstore.End, 1, append(groupconfig.ReadOptions(t.opts), eventstore.Backward())...)
 	switch {
-	case errors.Is(err, eventstore.ErrAccessDenied):
+	case transport.IsDeniedByNode(err):
 		return eventstore.End, nil
 	case errors.Is(err, eventstore.ErrStreamDeleted): // it gets no more events
 		return eventstore.Start, nil
@@ -75,7 +76,7 @@ func (t target) updateInPlace(ctx context.Context, s Settings) error {
 	g, err := groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
 	why := "it was created with End by another client or an earlier release"
 	switch {
-	case errors.Is(err, eventstore.ErrAccessDenied):
+	case transport.IsDeniedByNode(err):
 		why = "the user has no permission to read where it starts"
 	case err != nil:
 		return fmt.Errorf("read where the group starts: %w", err)

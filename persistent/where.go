@@ -2,7 +2,6 @@ package persistent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/groupconfig"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
@@ -79,14 +79,14 @@ func (t target) warnIfFiltered(ctx context.Context) {
 func (t target) needsRawLinks(ctx context.Context) (bool, error) {
 	g, err := groupconfig.Find(ctx, t.client, t.stream, t.group, t.opts...)
 	filtered := g != nil && g.Filter != nil
-	if errors.Is(err, eventstore.ErrAccessDenied) {
+	if transport.IsDeniedByNode(err) {
 		g, err = groupconfig.Current(ctx, t.client, t.stream, t.group, t.opts...)
 		if filtered = g != nil && !g.ResolveLinks; filtered {
 			t.logger().WarnContext(ctx, "a group keeps RawLinks", slog.String("why",
 				"a server-side filter requires it, and the user has no permission to check whether the group has one; update it as an administrator"))
 		}
 	}
-	if err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+	if err != nil && !transport.IsDeniedByNode(err) {
 		return false, fmt.Errorf("read the group's filter: %w", err)
 	}
 	return filtered, nil

@@ -43,8 +43,8 @@ type sender struct {
 // call is a gRPC call whose replies are being read. Its functions return one of these errors:
 //
 //	io.EOF       the call has ended with the status OK
-//	*rpc.Status  it has ended with another status
-//	*httpError   it has ended without a status, or this is the cause of its context
+//	*rpc.Status  the node has ended it with another status
+//	*httpError   it has ended without such a status, or this is the cause of its context
 //	errNoReply   its context has ended
 type call struct {
 	b      *Bridge
@@ -131,8 +131,7 @@ func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.
 		return nil, c.failed(errorOfTransport(err))
 	}
 	err = c.checkHeaders()
-	isFromNode := asHTTPError(err) == nil && !isInterrupted(err)
-	if isFromNode && !s.isProbe && b.health.waitForProbe(ctx, true) != nil {
+	if asHTTPError(err) == nil && !s.isProbe && b.health.waitForProbe(ctx, true) != nil {
 		err = c.canceled()
 	}
 	if err != nil {
@@ -186,18 +185,21 @@ func (c *call) ended(s *rpc.Status) error {
 	if s.Code == rpc.OK {
 		return io.EOF
 	}
-	if isInterrupted(s) {
+	if e := errorOfProxy(s); e != nil {
+		return c.failed(e)
+	}
+	if kind, _ := kindOf(s); kind == notReady { // the node may be starting
 		c.b.doubt()
 	}
 	return s
 }
 
-// failed returns the error for a call that has ended without a status.
+// failed returns the error for a call that has ended without a status of the node.
 func (c *call) failed(e *httpError) error {
 	if c.ctx.Err() != nil {
 		return c.canceled()
 	}
-	if e.kind == undecided || e.kind == notReady {
+	if !e.untouched && e.kind != tooLarge { // the proxy may have lost the node
 		c.b.doubt()
 	}
 	return e

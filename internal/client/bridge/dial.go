@@ -203,7 +203,9 @@ func (b *Bridge) connect(ctx context.Context) error {
 	case kind == denied, kind == forbidden:
 		return &refusedError{fmt.Sprintf("%v: get the server version: %v", ErrAccessDenied, err), ErrAccessDenied}
 	case e == nil && status.Code == rpc.Unimplemented:
-		return &refusedError{text: "the server is not EventStoreDB, or is older than 22.10, which gRPC requires; " + textUseTCP}
+		return &refusedError{text: textTooOld}
+	case status.Code == rpc.Unimplemented && e.httpStatus == http.StatusOK:
+		return &refusedError{err.Error() + ". Without a proxy, " + textTooOld, err}
 	case e != nil && e.httpStatus == http.StatusRequestHeaderFieldsTooLarge:
 		return &refusedError{"get the server version: " + err.Error(), err}
 	case e != nil && kind == failed && (e.untouched || e.httpStatus == 0):
@@ -226,6 +228,7 @@ func sameNode(addr string, remote net.Addr) string {
 
 const (
 	textUseTCP  = "connect to its TCP port with tcp://"
+	textTooOld  = "the server is not EventStoreDB, or is older than 22.10, which gRPC requires; " + textUseTCP
 	textNoHTTP2 = "this port does not speak gRPC, because it does not support HTTP/2; servers before 20.6 support only TCP, usually on port 1113"
 )
 

@@ -104,7 +104,7 @@ func TestAFollowerDoesNotReportTheLastNumberOfItsLeader(t *testing.T) {
 		c := connect(t, startScripted(t, "23.10.6", script{
 			"Read": func(c scriptedCall) *rpc.Status {
 				if string(c.readOptions().GetStream().GetName().GetName()) == "$$a" {
-					return rpc.NewStatus(rpc.PermissionDenied, "Access Denied")
+					return accessDenied
 				}
 				c.send(notFound)
 				return nil

@@ -203,6 +203,7 @@ func serveHTTP(t *testing.T, n *memnet.Network, http2 bool, h http.HandlerFunc) 
 var (
 	notFound     = &rpcpb.ReadReply{Content: &rpcpb.ReadReply_NotFound{}}
 	confirmation = &rpcpb.ReadReply{Content: &rpcpb.ReadReply_Confirmation_{}}
+	accessDenied = rpc.NewStatus(rpc.PermissionDenied, "Access Denied", "exception", "access-denied")
 	notLeader    = rpc.NewStatus(rpc.NotFound, "Leader info available", "exception", "not-leader", "leader-endpoint-host", "other", "leader-endpoint-port", "2113")
 )
 

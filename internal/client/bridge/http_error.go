@@ -7,14 +7,15 @@ import (
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 )
 
-// httpError is the end of a call without a gRPC status: an HTTP status, a reset stream, or a reply that is not valid.
-// It usually comes from a proxy. Its status has the code that the gRPC specification gives it.
+// httpError is the end of a call without a gRPC status of the node: an HTTP status, a gRPC status that a proxy may have
+// made, a reset stream, or a reply that is not valid. Its status has the code that the gRPC specification gives it.
 type httpError struct {
 	kind       kind
 	status     rpc.Status
-	httpStatus int  // 0 if the reply had none, or had 200
+	httpStatus int  // 200 with a gRPC status; 0 if the reply had none, or had 200 and was not gRPC
 	untouched  bool // the node has certainly not carried out the request
 }
 
@@ -54,7 +55,7 @@ func errorOfStatus(reply *http.Response) *httpError {
 	case http.StatusForbidden:
 		e.kind, code = forbidden, rpc.PermissionDenied
 	case http.StatusNotFound:
-		code, advice = rpc.Unimplemented, "; check that the proxy routes all gRPC methods to the server"
+		code, advice = rpc.Unimplemented, adviceRoute
 	case http.StatusRequestEntityTooLarge: // the earlier requests of a two-way call may have passed
 		e.kind, e.untouched, code, advice = tooLarge, false, rpc.ResourceExhausted, "; raise the proxy's limit for request bodies"
 	case http.StatusRequestHeaderFieldsTooLarge:
@@ -75,6 +76,33 @@ func errorOfStatus(reply *http.Response) *httpError {
 	e.status = rpc.Status{Code: code, Message: "the server or a proxy replied with HTTP status " + name + advice}
 	return e
 }
+
+// errorOfProxy returns the error for a status that a proxy may have made, or nil for one of the node. Envoy sends its own
+// replies as gRPC statuses. Those of a node have the trailer "exception", details, or a known text or code. Unauthenticated
+// means the same from both.
+func errorOfProxy(s *rpc.Status) *httpError {
+	e := interruption(s.Code, "the server or a proxy replied with "+strings.TrimSuffix(s.Error(), ": "))
+	e.httpStatus = http.StatusOK
+	switch kind, _ := kindOf(s); {
+	case s.Trailer("exception") != "", len(s.Details) > 0, servertext.IsFailureOfNode(s.Message):
+		return nil
+	case kind == denied:
+		e.kind, e.untouched = forbidden, true
+	case kind == undecided && s.Code != rpc.Aborted, s.Code == rpc.Internal:
+	case s.Code == rpc.Unimplemented:
+		e.kind, e.untouched = failed, true
+		e.status.Message += adviceRoute
+	case s.Code == rpc.Unknown && s.Message == "Payload Too Large":
+		e.kind = tooLarge
+	case s.Code == rpc.Unknown && kind == failed: // like the HTTP status 500
+		e.kind = failed
+	default:
+		return nil
+	}
+	return e
+}
+
+const adviceRoute = "; check that the proxy routes all gRPC methods to the server"
 
 // statusClientClosed is what some proxies reply for a call that was canceled on its way.
 const statusClientClosed = 499
@@ -97,17 +125,10 @@ func errorOfTransport(err error) *httpError {
 	return e
 }
 
-// isInterrupted reports whether the way to the node has ended a call, so that the same call may work again. Some proxies
-// say this with a gRPC status. The errors of a node have the trailer "exception".
+// isInterrupted reports whether the way to the node has ended a call, so that the same call may work again.
 func isInterrupted(err error) bool {
-	kind, s := kindOf(err)
-	switch {
-	case asHTTPError(err) != nil:
-		return kind == undecided || kind == busy || kind == notReady
-	case kind != undecided && kind != failed, s.Trailer("exception") != "":
-		return false
-	}
-	return s.Code == rpc.Unavailable || s.Code == rpc.DeadlineExceeded || s.Code == rpc.Canceled || s.Code == rpc.Internal
+	e := asHTTPError(err)
+	return e != nil && (e.kind == undecided || e.kind == busy || e.kind == notReady)
 }
 
 // mayBeApplied reports whether a proxy has failed on a request that it may have passed on, as with the status 500.

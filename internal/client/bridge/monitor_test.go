@@ -19,7 +19,10 @@ import (
 	"github.com/goeventstore/eventstore/subscription"
 )
 
-const callGossip = "Gossip/Read"
+const (
+	callGossip   = "Gossip/Read"
+	callFeatures = "ServerFeatures/GetSupportedMethods"
+)
 
 // onGossip makes the proxy call rule for each call of gossip.
 func onGossip(p *grpcproxy.Proxy, rule func(*grpcproxy.Call)) {
@@ -56,7 +59,7 @@ func TestNoCallOutrunsTheProbe(t *testing.T) {
 					switch {
 					case call.Method == callGossip:
 						slowly(call)
-					case call.Method != callRead && call.Method != "ServerFeatures/GetSupportedMethods" && c.Stats().Reconnects == 0:
+					case call.Method != callRead && call.Method != callFeatures && c.Stats().Reconnects == 0:
 						changed.Store(true)
 					}
 				})

@@ -168,8 +168,12 @@ func TestAChangeMayBeAppliedAfterTheStatus500(t *testing.T) {
 		write(t, w.tcp, "a", 1)
 		p := w.proxy(t, grpcproxy.Limits{})
 		c := behind(t, p, es.WithMaxAttempts(1))
-		refuse(p, http.StatusInternalServerError, 1000)
 		for _, name := range changes {
+			p.OnCall(func(c *grpcproxy.Call) {
+				if c.Method != callGossip && c.Method != callFeatures && c.Method != callRead {
+					c.End(http.StatusInternalServerError)
+				}
+			})
 			err := operations[name](t.Context(), c)
 			require.ErrorContains(t, err, "HTTP status 500")
 			require.True(t, es.MaybeApplied(err), err)

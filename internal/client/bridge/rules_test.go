@@ -142,7 +142,7 @@ func TestADeletedStreamNeverLooksNew(t *testing.T) {
 				}
 				return nil
 			},
-			"Append": func(scriptedCall) *rpc.Status { return rpc.NewStatus(rpc.PermissionDenied, "Access Denied") },
+			"Append": func(scriptedCall) *rpc.Status { return accessDenied },
 		}), scriptedTarget)
 		_, err := c.ReadPage(t.Context(), "a", es.Start, 10)
 		require.ErrorIs(t, err, errors.ErrUnsupported)

@@ -38,6 +38,12 @@ var (
 // ErrBadRequest matches the errors that Errors.Refused returns.
 var ErrBadRequest = errors.New("bad request")
 
+// IsDeniedByNode reports whether the user lacks a permission. A proxy's denial matches ErrAccessDenied too, but says nothing
+// about the user, so a caller must not go on without what it has asked for.
+func IsDeniedByNode(err error) bool {
+	return errors.Is(err, ErrAccessDenied) && !errors.Is(err, ErrBadRequest)
+}
+
 // ErrMayPass matches the ErrBadRequest of a subscription that failed for a reason other than its request, so that a
 // retry may succeed.
 var ErrMayPass = errors.New("the failure may be temporary")

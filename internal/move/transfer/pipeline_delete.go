@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -76,7 +77,7 @@ func (t *serverSink) deleteInOrder(ctx context.Context, p *plan, s *stream) erro
 		return p.tolerate(s, err)
 	}
 	to := noStream
-	if err := t.readMetadata(ctx, s.name, &to); err != nil && !errors.Is(err, eventstore.ErrAccessDenied) {
+	if err := t.readMetadata(ctx, s.name, &to); err != nil && !transport.IsDeniedByNode(err) {
 		return p.tolerate(s, err)
 	}
 	if to.soft {

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -27,7 +28,7 @@ func (t *serverSink) readOn(ctx context.Context, p *plan, name string) error {
 	step := p.begin(name)
 	if !p.blind {
 		part, err := t.next(ctx, t.part)
-		if p.blind = errors.Is(err, eventstore.ErrAccessDenied); !p.blind {
+		if p.blind = transport.IsDeniedByNode(err); !p.blind {
 			if t.part = part; err != nil {
 				return err
 			}
@@ -80,7 +81,7 @@ func (t *serverSink) readStream(ctx context.Context, p *plan, s *stream) error {
 	if err != nil {
 		return err
 	}
-	if err = t.readMetadata(ctx, s.name, &s.to); errors.Is(err, eventstore.ErrAccessDenied) && len(s.from.metadata) == 0 {
+	if err = t.readMetadata(ctx, s.name, &s.to); transport.IsDeniedByNode(err) && len(s.from.metadata) == 0 {
 		return nil // there are none to copy
 	}
 	return err

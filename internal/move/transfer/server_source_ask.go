@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 )
 
@@ -99,7 +100,7 @@ func (f *serverSource) ask(ctx context.Context, s *stream, a *answer) error {
 	var refused *eventstore.ServerError
 	switch {
 	case errors.Is(err, eventstore.ErrStreamDeleted):
-	case errors.Is(err, eventstore.ErrAccessDenied) && rulesOf(s.from.metadata).MaxAge == 0: // $all has the rest
+	case transport.IsDeniedByNode(err) && rulesOf(s.from.metadata).MaxAge == 0: // $all has the rest
 	case errors.Is(err, eventstore.ErrAccessDenied):
 		s.fail("%w", err)
 	case errors.As(err, &refused):

@@ -49,6 +49,13 @@ func RefusesPattern(text string) bool { return strings.Contains(text, PatternRef
 // from 23.10.6 and 26.1.0.
 func IsUnhandledException(text string) bool { return text == "Exception was thrown by handler." }
 
+// IsFailureOfNode matches the statuses Unknown and Unimplemented of a node, which have no trailer that tells them from those
+// of a proxy: "Unexpected ReadAllResult: Error" or "Method is unimplemented.". Recorded from 22.10.5 to 26.1.0.
+func IsFailureOfNode(text string) bool {
+	return IsUnhandledException(text) || strings.HasPrefix(text, "Unexpected ") || strings.HasPrefix(text, "Envelope callback ") ||
+		strings.HasSuffix(text, " is unimplemented.")
+}
+
 // CannotCheckLogin reports whether a node could not check credentials, as when the user's record has another login name.
 // Over TCP that is NotAuthenticated. See TestUserEvents in docs/maintainers/real-servers.md.
 func CannotCheckLogin(text string) bool { return text == "Internal server error" }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ type Call struct {
 	Header http.Header
 
 	cancel                      context.CancelFunc
+	refusal                     http.Header
 	status                      atomic.Int64 // for the client, if the proxy has ended the call
 	dropsRequests, dropsReplies atomic.Bool
 	received                    atomic.Int64
@@ -25,6 +27,11 @@ type Call struct {
 func (c *Call) End(status int) {
 	c.status.CompareAndSwap(0, int64(status))
 	c.cancel()
+}
+
+// Refuse replies as Envoy does, with the HTTP status 200 and a gRPC status. Only a rule of OnCall may call it.
+func (c *Call) Refuse(code int, message string) {
+	c.refusal = http.Header{"Content-Type": {"application/grpc"}, "Grpc-Status": {strconv.Itoa(code)}, "Grpc-Message": {message}}
 }
 
 // Silence drops all further bytes of the call, like a half-open connection to the server.
@@ -54,6 +61,10 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	}()
 	if rule != nil {
 		rule(c)
+	}
+	if c.refusal != nil {
+		maps.Copy(w.Header(), c.refusal)
+		return
 	}
 	idle := c.endAfter(p.limits.Idle)
 	defer idle.stop()
