@@ -13,7 +13,7 @@
 //	dial.go       the connections to the node, its version, and what a wrong port speaks
 //	pool.go       which connection a call uses
 //	link.go       the HTTP/2 frames of a connection: GOAWAY, and resets
-//	monitor.go    whether the node is lost
+//	monitor.go    whether the node is lost or replaced
 //	relay.go      how tests see the frames of a client
 //	call.go       one gRPC call
 //	queue.go      the requests of a two-way call
@@ -39,7 +39,7 @@
 //
 // # Goroutines
 //
-// The read loop serves appends and acks itself, so that they stay in order. Each other request has a goroutine, and so
-// has each call of BatchAppend. These goroutines write their replies themselves, in turn. While the client does not
-// read, they wait, and the flow control of HTTP/2 stops the node.
+// The read loop serves appends and acks itself, so that they stay in order, but only queues them and never waits for
+// their call. Each other request has a goroutine, and so has each call of BatchAppend. These goroutines write their replies
+// themselves, in turn. While the client does not read, they wait, and the flow control of HTTP/2 stops the node.
 package bridge
