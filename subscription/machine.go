@@ -366,7 +366,10 @@ func (s *Subscription) skipFiltered(r messages.Reply) error {
 	if err := r.Unmarshal(&m); err != nil {
 		return fmt.Errorf("%w: %w", eventstore.ErrProtocol, err)
 	}
-	if at := (eventstore.Position{Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition()}); at.Commit >= 0 && at.Prepare >= 0 {
+	switch at := (eventstore.Position{Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition()}); {
+	case at.Commit > 0 && at.Prepare == 0: // over gRPC, a server that catches up names the start of its last page
+		s.skipTo(eventstore.AtPosition(at))
+	case at.Commit >= 0 && at.Prepare >= 0:
 		s.skipTo(eventstore.AfterPosition(at))
 	}
 	return nil

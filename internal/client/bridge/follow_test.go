@@ -251,3 +251,37 @@ func TestAMessageThatIsNeverAnsweredKeepsNoConnectionForever(t *testing.T) {
 		require.Equal(t, 1, p.Connections())
 	})
 }
+
+// While a node catches up, its checkpoints have the form (C, 0).
+func TestTheCheckpointOfAFilterMovesWhileTheNodeCatchesUp(t *testing.T) {
+	onServers(t, func(t *testing.T, w *world) {
+		p := w.proxy(t, grpcproxy.Limits{})
+		c, filter := behind(t, p), es.StreamPrefix("rare")
+		open := func(c *es.Client, from es.Checkpoint) *subscription.Subscription {
+			s, err := subscription.Open(t.Context(), c, subscription.Config{Stream: es.AllStreams, From: from, Filter: &filter})
+			require.NoError(t, err)
+			return s
+		}
+		drain := func(s *subscription.Subscription) {
+			_, err := s.Recv(within(t, 3*time.Second))
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+		s := open(c, es.End)
+		drain(s)
+		old := openCalls(p, callRead)[0]
+		old.Silence()
+		passed := write(t, w.tcp, "noise", 100).Position
+		write(t, w.tcp, "noise", 300)
+		old.End(http.StatusBadGateway)
+		drain(s)
+		at, _ := s.Checkpoint().Position()
+		require.Positive(t, at.Compare(passed))
+
+		write(t, w.tcp, "rare", 1)
+		for _, s := range []*subscription.Subscription{open(c, s.Checkpoint()), open(w.tcp, s.Checkpoint()), s} {
+			e, err := s.Recv(within(t, time.Minute))
+			require.NoError(t, err)
+			require.Equal(t, "rare", e.Event.Stream)
+		}
+	})
+}

@@ -304,8 +304,12 @@ func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcp
 			if !ok || !next.Before(after) {
 				break
 			}
-			if next = after; got.Commit == got.Prepare { // others name no event
+			next = after
+			isEvent := got.Commit == got.Prepare // otherwise it is (C, 0), which a TCP server never sends
+			if isEvent {
 				f.end.Store(got.Commit)
+			}
+			if isEvent || r.cfg.OwnClient {
 				r.pushFrame(messages.CheckpointReached, func(b []byte) []byte { return wire.AppendInt(wire.AppendInt(b, 1, got.Commit), 2, got.Prepare) })
 			}
 		}
