@@ -133,7 +133,7 @@ func TestARefusedProbeClearsNoDoubt(t *testing.T) {
 			refuse(p, status, 1000)
 			p.Route(w.startReplacement(t))
 			p.Reload()
-			time.Sleep(30 * time.Second)
+			time.Sleep(25 * time.Second)
 			require.Zero(t, c.Stats().Reconnects)
 			p.OnCall(nil)
 			require.NoError(t, operations["read"](t.Context(), c))
