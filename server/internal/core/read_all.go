@@ -154,7 +154,7 @@ func (r *allReader) forward(from store.Position) error {
 	if err := cmp.Or(r.source().Log(from, r.At, r.add), r.err); err != nil || !r.any {
 		return err
 	}
-	behind, err := r.begin(r.last.Prepare + 1)
+	behind, err := r.endOfLast()
 	r.page.NextCommit, r.page.NextPrepare = behind, 0
 	switch {
 	case r.last.Commit != r.last.Prepare: // the last event is part of a transaction
@@ -163,6 +163,21 @@ func (r *allReader) forward(from store.Position) error {
 		r.page.NextPrepare = behind
 	}
 	return err
+}
+
+// endOfLast returns where the page's last event ends, at the place where it was written. That is not where the next record
+// begins if a scavenge has removed some.
+func (r *allReader) endOfLast() (int64, error) {
+	next, err := r.begin(r.last.Prepare + 1)
+	if err != nil {
+		return 0, err
+	}
+	e, err := r.lastBefore(r.last.Next())
+	if e == nil || e.Position() != r.last { // a scavenge has just removed it too
+		return next, err
+	}
+	size, err := storedSize(e)
+	return min(e.Prepare+size, next), err
 }
 
 // backward reads the events that end at or before a position. A record has to end at its commit position.
@@ -189,9 +204,9 @@ func (r *allReader) backward(end store.Position) error {
 	}
 	r.page.NextCommit, r.page.NextPrepare = r.last.Commit, r.last.Prepare
 	if r.last.Commit != r.last.Prepare { // the last event is part of a transaction: the next page begins after its commit
-		r.page.NextCommit, err = r.begin(r.last.Commit + 1)
+		r.page.NextCommit += commitSize
 	}
-	return err
+	return nil
 }
 
 // before returns the position of the first record that is not on a page that reads backward from end. If end is inside
@@ -201,15 +216,13 @@ func (r *allReader) before(end store.Position) (store.Position, error) {
 	if end.Prepare >= end.Commit {
 		return before, nil
 	}
-	last, err := r.lastBefore(end.Commit)
-	if err != nil || last == nil || last.Kind != store.Event {
-		return before, err
-	}
-	if ends, err := recordEnd(last); err != nil || ends != end.Commit {
+	last, err := r.eventEndingAt(end.Commit)
+	if last == nil {
 		return before, err
 	}
 	before.Commit = last.Commit
-	if last, err = r.lastBefore(end.Prepare + 1); last != nil {
+	last, err = r.lastBefore(store.Position{Commit: end.Prepare + 1})
+	if last != nil {
 		before.Prepare = last.Commit
 	}
 	return before, err
@@ -269,11 +282,27 @@ func (v View) CanReadFrom(commit int64) (bool, error) {
 	return begins || commit == 0, err
 }
 
-// isPlace reports whether a record begins at a position. In the part of the log that was scavenged every position is
-// accepted, as on a real server, because the record may have been removed.
+// isPlace reports whether a record begins at a position, or an event ends there. The two differ before a large append. In the
+// part of the log that was scavenged every position is accepted, as on a real server, because the record may have been removed.
 func (v View) isPlace(position int64) (bool, error) {
 	begin, err := v.begin(position)
-	return begin == position || position <= v.Store.ScavengedTo(), err
+	if err != nil || begin == position || position <= v.Store.ScavengedTo() {
+		return true, err
+	}
+	last, err := v.eventEndingAt(position)
+	return last != nil, err
+}
+
+// eventEndingAt returns the event that ends at a position, or the last one of the transaction that does. It is nil if there is none.
+func (v View) eventEndingAt(position int64) (*store.Record, error) {
+	last, err := v.lastBefore(store.Position{Commit: position})
+	if err != nil || last == nil || last.Kind != store.Event {
+		return nil, err
+	}
+	if end, err := recordEnd(last); err != nil || end != position {
+		return nil, err
+	}
+	return last, nil
 }
 
 // begin returns the first position at or after the given one where a record begins, or the end of the log.
@@ -286,9 +315,9 @@ func (v View) begin(position int64) (int64, error) {
 	return begin, err
 }
 
-// lastBefore returns the last record that begins before a position, nil if there is none.
-func (r *allReader) lastBefore(position int64) (last *store.Record, err error) {
-	err = r.Store.LogBackward(store.Position{Commit: position}, r.End-1, func(e *store.Record) bool {
+// lastBefore returns the last record before a position, nil if there is none.
+func (v View) lastBefore(p store.Position) (last *store.Record, err error) {
+	err = v.Store.LogBackward(p, v.End-1, func(e *store.Record) bool {
 		last = e
 		return false
 	})

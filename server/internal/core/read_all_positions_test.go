@@ -19,9 +19,11 @@ func TestReadAllTransaction(t *testing.T) {
 	m := store.NewMemory(before)
 	event := func(stream string, number, commit, prepare, end int64) {
 		e := messages.EventRecord{Stream: stream, Number: number}
-		if commit == prepare {
-			e.Data = make([]byte, end-commit-recordSize(stream, &messages.NewEvent{})) // with the size in the recording
+		size := end - commit // as in the recording
+		if commit != prepare {
+			size = two - one
 		}
+		e.Data = make([]byte, size-recordSize(stream, &messages.NewEvent{}))
 		require.NoError(t, m.Stage(end, store.Record{Stream: stream, Number: number, Commit: commit, Prepare: prepare, Encoded: e.AppendTo(nil)}))
 	}
 	pending := func(at, end int64) {

@@ -388,9 +388,15 @@ func recordEnd(r *store.Record) (int64, error) {
 	if r.Commit != r.Prepare {
 		return r.Commit + commitSize, nil
 	}
+	size, err := storedSize(r)
+	return r.Commit + size, err
+}
+
+// storedSize is recordSize for a stored event.
+func storedSize(r *store.Record) (int64, error) {
 	var e messages.EventRecord
 	err := e.Decode(r.Encoded, nil)
-	return r.Commit + recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
+	return recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
 }
 
 // prefixedSize returns the size of a text of n bytes and its length, which takes a byte for each 7 bits.
