@@ -262,8 +262,8 @@ func defaultBackoff() backoff.BackOff {
 //   - the events before the checkpoint differ from those that the listener handled ([eventstore.ErrHistoryChanged]),
 //   - the handler fails and [Config.OnFailure] allows no more attempts ([*HandlerError]),
 //   - the client is closed ([eventstore.ErrClosed]), which in any state also cancels the handler's context,
-//   - the subscription ends because the stream was hard-deleted, access was denied, or the server rejected the
-//     credentials for 10 minutes.
+//   - the subscription ends because the stream was hard-deleted, access was denied, the server rejected the
+//     credentials for 10 minutes, or the index was missing for 20 seconds.
 //
 // Run retries all other server and store errors with backoff, and reports them in [Status.LastError]. It logs a warning
 // when such a problem begins, and reminders at intervals that grow from a minute to an hour.

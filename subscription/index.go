@@ -2,8 +2,10 @@ package subscription
 
 import (
 	"context"
+	"errors"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/client/transport"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
@@ -21,4 +23,23 @@ func (s *Subscription) openIndex(ctx context.Context, session transport.Session)
 	}
 	s.serverFilters = true
 	return s.openOnce(ctx, session)
+}
+
+// subscribeFirst is subscribe for Open. A caller with a position has followed the index before, so a node that lacks it may
+// still be loading it. For other callers, the name is probably wrong.
+func (s *Subscription) subscribeFirst(ctx context.Context) error {
+	defer s.trouble.Over()
+	_, resumes := s.from.Position()
+	for {
+		err := s.subscribe(ctx)
+		if !resumes || !resubscribe.IsNoIndex(err) {
+			return err
+		}
+		if !s.trouble.MayPass(err) {
+			return resubscribe.Explain(err)
+		}
+		if ended := s.retries.Wait(ctx); ended != nil {
+			return errors.Join(ended, err)
+		}
+	}
 }

@@ -67,7 +67,7 @@ func (s *Subscription) readNextPage(ctx context.Context) error {
 	p, err := s.requestPage(ctx)
 	last := afterNumber(p.Last)
 	switch {
-	case errors.Is(err, eventstore.ErrStreamNotFound):
+	case errors.Is(err, eventstore.ErrStreamNotFound) && !s.all: // in $all, an index is missing
 		if ordering.Before(s.next, last) && !s.rechecked {
 			// The first new event of a soft-deleted stream is written shortly before the metadata that makes the stream
 			// readable again. Read once more.

@@ -99,11 +99,12 @@ const (
 //	any         -> ended        the subscription or the client was closed, the
 //	                            stream was hard-deleted, access was denied, the
 //	                            server rejected the credentials for 10 minutes,
+//	                            the index was missing for 20 seconds,
 //	                            a reply or the position was invalid, or the
 //	                            retry limit was reached
 //
 // The subscription also retries when the server replies that it temporarily cannot read the stream. [Open] does not
-// retry rejected credentials.
+// retry rejected credentials, and waits for a missing index only if Config.From is a position.
 //
 // [Config.OnNotice] is called at these points:
 //
@@ -185,7 +186,7 @@ func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		return nil, s.wrap(err)
 	}
 	s.useTrail(history.TrailOf(ctx))
-	if err := s.subscribe(ctx); err != nil {
+	if err := s.subscribeFirst(ctx); err != nil {
 		_ = s.Close()
 		return nil, s.wrap(err)
 	}

@@ -10,8 +10,11 @@ import (
 // retryLater waits and returns nil if the subscription is to try again after this error. Otherwise it returns the
 // error.
 func (s *Subscription) retryLater(ctx context.Context, err error) error {
-	if ctx.Err() != nil || !s.wasConfirmed || !s.trouble.MayPass(err) {
+	if ctx.Err() != nil || !s.wasConfirmed {
 		return err
+	}
+	if !s.trouble.MayPass(err) {
+		return resubscribe.Explain(err)
 	}
 	due, since := s.reminder.Due()
 	if due {

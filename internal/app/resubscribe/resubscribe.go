@@ -5,6 +5,7 @@ package resubscribe
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -16,29 +17,56 @@ import (
 // all credentials for some seconds.
 const renewalTime = 10 * time.Minute
 
+// indexLoadTime is how long a subscription waits for an index that it has followed before. A node that has just started
+// reports its user-defined indexes as missing until it has loaded them, which took up to 2 s on 26.1.0.
+const indexLoadTime = 20 * time.Second
+
+// errIndexGone is added to the error of a subscription that has waited in vain, so that its listener does not wait again.
+var errIndexGone = fmt.Errorf("it has been missing for %v; check its name, and that it was not stopped or deleted", indexLoadTime)
+
+// IsNoIndex reports whether the server has said that an index does not exist.
+func IsNoIndex(err error) bool {
+	return errors.Is(err, eventstore.ErrStreamNotFound) && errors.As(err, new(*eventstore.ServerError))
+}
+
 // Trouble decides whether a subscription retries after an error reply from the server. The zero value is ready to use.
 // It is not safe for concurrent use.
-type Trouble struct{ rejected time.Time }
+type Trouble struct{ rejected, indexMissed time.Time }
 
-// MayPass reports whether the error may be temporary. That is true of ErrNotAuthenticated for the first 10 minutes, and
-// of any ServerError except BadRequest, which means that the server could not read its own data. Over gRPC it is also
-// true when a proxy refused the call or the server failed while handling it.
+// MayPass reports whether the error may be temporary. That is true of ErrNotAuthenticated for the first 10 minutes, of a
+// missing index for the first 20 seconds, and of any ServerError except BadRequest, which means that the server could not
+// read its own data. Over gRPC it is also true when a proxy refused the call or the server failed while handling it.
 func (t *Trouble) MayPass(err error) bool {
-	if errors.Is(err, eventstore.ErrArgument) { // such as a pattern that is too slow
+	switch {
+	case errors.Is(err, eventstore.ErrArgument): // such as a pattern that is too slow
 		return false
-	}
-	if errors.Is(err, eventstore.ErrNotAuthenticated) {
-		if t.rejected.IsZero() {
-			t.rejected = time.Now()
-		}
-		return time.Since(t.rejected) < renewalTime
+	case errors.Is(err, eventstore.ErrNotAuthenticated):
+		return lasted(&t.rejected) < renewalTime
+	case IsNoIndex(err):
+		return !errors.Is(err, errIndexGone) && lasted(&t.indexMissed) < indexLoadTime
 	}
 	var refused *eventstore.ServerError
 	return errors.As(err, &refused) && refused.Command.String() != "BadRequest" || errors.Is(err, transport.ErrMayPass)
 }
 
+// lasted returns how long a problem has lasted. If began is zero, the problem begins now.
+func lasted(began *time.Time) time.Duration {
+	if began.IsZero() {
+		*began = time.Now()
+	}
+	return time.Since(*began)
+}
+
+// Explain returns the error that ends a subscription when MayPass has returned false for err.
+func Explain(err error) error {
+	if IsNoIndex(err) {
+		return fmt.Errorf("%w: %w", err, errIndexGone)
+	}
+	return err
+}
+
 // Over records that a request has succeeded.
-func (t *Trouble) Over() { t.rejected = time.Time{} }
+func (t *Trouble) Over() { *t = Trouble{} }
 
 // renewTimeout is how long the source of the credentials may take. It can hang.
 const renewTimeout = 30 * time.Second
