@@ -48,9 +48,10 @@ func StreamPrefix(prefixes ...string) Filter {
 // "account". It excludes links and other events whose types start with $. The name must not contain a hyphen or start
 // with $.
 //
-// It selects the same events on every server version, so its checkpoints remain valid after an upgrade. On servers from
+// It works on every server version, and its checkpoints remain valid after an upgrade. On servers from
 // 26.1 on, forward reads and subscriptions use the index of the category to avoid scanning the log. They continue in the
-// log where the index ends, so it does not matter how far the index lags.
+// log where the index ends, so it does not matter how far the index lags. The index can miss events of explicit
+// transactions, so use [StreamPrefix] for streams that have those.
 func Category(name string) Filter {
 	f := prefixFilter(false, []string{name + "-"})
 	if f.category = true; name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
