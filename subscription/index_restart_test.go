@@ -39,7 +39,7 @@ func TestAnIndexIsWaitedForAfterARestart(t *testing.T) {
 				defer cancel()
 				sub, err := subscription.Open(ctx, c, cfg)
 				require.NoError(t, err)
-				defer sub.Close()
+				defer func() { _ = sub.Close() }()
 				write(t, c, "a-1", 0, 1)
 				_, err = sub.Recv(ctx)
 				require.NoError(t, err)

@@ -41,7 +41,7 @@ func testGapsInIndexes(t *testing.T) {
 	ctx, srv := t.Context(), serve(t)
 	client, err := eventstore.Connect(ctx, srv.GRPCURL(), eventstore.WithDialer(srv.Dial))
 	require.NoError(t, err)
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	category := "gaps" + strings.ReplaceAll(uuid.NewString(), "-", "")
 	written := 0
 	write := func(n int) {
@@ -137,7 +137,7 @@ func callGRPC(t *testing.T, srv *eventstoretest.Server, method string, body []by
 	request.Header.Set("Content-Type", rpc.ContentType)
 	reply, err := (&http.Client{Transport: transport}).Do(request)
 	require.NoError(t, err)
-	defer reply.Body.Close()
+	defer func() { _ = reply.Body.Close() }()
 	replies, err := io.ReadAll(reply.Body)
 	require.NoError(t, err)
 	require.Equal(t, rpc.OK, rpc.FinalStatus(reply).Code)
