@@ -3,6 +3,7 @@ package eventsrc_test
 import (
 	"bytes"
 	"encoding/json"
+	"os"
 	"testing"
 
 	"github.com/google/uuid"
@@ -109,4 +110,27 @@ func TestStoredDataWithChecksums(t *testing.T) {
 			require.EqualValues(t, 100, stored.Value.Cents, key)
 		}
 	})
+}
+
+// The sample has the events of a transaction that moved 70 of 100 cents. A repeat must find its receipt, and store nothing.
+func TestTheSampleOfATransaction(t *testing.T) {
+	sample, err := os.ReadFile("../testdata/formats/c3d9a2b7/transaction/events.jsonl")
+	require.NoError(t, err)
+	storage := eventsrc.Memory()
+	for line := range bytes.Lines(sample) {
+		var e struct {
+			ID                           uuid.UUID
+			Stream, Type, Data, Metadata string
+		}
+		require.NoError(t, json.Unmarshal(line, &e))
+		event := eventstore.EventData{ID: e.ID, Type: e.Type, JSON: true, Data: []byte(e.Data), Metadata: []byte(e.Metadata)}
+		_, err := storage.Append(t.Context(), e.Stream, eventstore.Any, []eventstore.EventData{event})
+		require.NoError(t, err)
+	}
+	_, accounts := newAccounts(storage, accountConfig{})
+	result, err := eventsrc.Transact(t.Context(), storage, moveMoney(accounts, "1", "2", 70), eventsrc.RequestID("pay"))
+	require.NoError(t, err)
+	tokens := []eventsrc.Token{{Stream: "account-1", Sequence: 1}, {Stream: "account-2", Sequence: 0}}
+	require.Equal(t, eventsrc.TxResult{Tokens: tokens, Repeated: true}, result)
+	requireBalances(t, storage, 30, 70)
 }

@@ -30,6 +30,28 @@ func TestImportOfTheSampleWithParkedLinks(t *testing.T) {
 	}
 }
 
+// This sample has a line of each kind except more.
+func TestImportOfTheSampleWithSettings(t *testing.T) {
+	to := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
+	code, _, stderr := runWith(t, "", "import", "../../testdata/formats/c3d9a2b7/export/export.jsonl", "--connect="+to.GRPCURL())
+	require.Zero(t, code, stderr)
+	require.Contains(t, stderr, "$settings")
+	c := to.Client(t)
+	_, err := c.LastEvent(t.Context(), "account-gone")
+	require.ErrorIs(t, err, eventstore.ErrStreamDeleted)
+	parked, err := to.Admin(t).Parked(t.Context(), "$ce-account", "mail", 10)
+	require.NoError(t, err)
+	require.Len(t, parked, 1)
+	require.Equal(t, "odd", parked[0].Reason)
+	for stream, name := range map[string]string{"$ce-account": "mail", eventstore.AllStreams: "audit"} {
+		g, err := groupconfig.Find(t.Context(), c, stream, name)
+		require.NoError(t, err)
+		next, err := c.ReadPage(t.Context(), stream, g.From, 1)
+		require.NoError(t, err)
+		require.Equal(t, "paid", next.Events[0].Event.Type, stream)
+	}
+}
+
 func TestTheDryRunAsksTheTargetForItsProjections(t *testing.T) {
 	from := eventstoretest.Run(t, eventstoretest.ForceEmbedded(), eventstoretest.Projections())
 	settings := persistent.DefaultSettings()

@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -28,9 +29,9 @@ import (
 
 // The files of commands have command lines of cmd/eventstore. Together with those of earlier commits, they use every
 // command, flag and variable of the commit that the file is named after. The test replaces the words in capitals. NODE is
-// the host and port for HTTP and gRPC. A line can begin with variables, as in a shell. After a tab, it can have a regular
-// expression that the output must match, and after another tab the standard input. The first line can name a dialect.
-// The server then also runs projections.
+// the host and port for HTTP and gRPC, and NUMBER is that port. A line can begin with variables, as in a shell, or with
+// "exit" and the exit code if that is not 0. After a tab, it can have a regular expression that the output must match, and
+// after another tab the standard input. The first line can name a dialect. The server then also runs projections.
 func TestCommandLines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -57,24 +58,30 @@ func TestCommandLines(t *testing.T) {
 			defer func() { require.NoError(t, srv.Close()) }()
 			other, _ := connect(t)
 			admin := strings.NewReplacer("//", "//admin:changeit@").Replace
-			words := strings.NewReplacer("DIR", t.TempDir(), "CERT", cert, "KEY", key, "NODE", strings.TrimPrefix(srv.HTTPURL(), "http://"),
+			node := strings.TrimPrefix(srv.HTTPURL(), "http://")
+			_, port, err := net.SplitHostPort(node)
+			require.NoError(t, err)
+			words := strings.NewReplacer("DIR", t.TempDir(), "CERT", cert, "KEY", key, "NODE", node, "NUMBER", port,
 				"SERVER", admin(srv.URL()), "WEB", admin(srv.HTTPURL()), "OTHER", admin(other.URL()))
 			for _, line := range commands {
 				line, want, _ := strings.Cut(line, "\t")
 				want, input, _ := strings.Cut(want, "\t")
-				args := strings.Fields(line)
+				args, wantCode := strings.Fields(line), "0"
+				if args[0] == "exit" {
+					args, wantCode = args[2:], args[1]
+				}
 				for i := range args {
 					args[i] = words.Replace(args[i])
 				}
 				first := slices.IndexFunc(args, func(arg string) bool { return !strings.Contains(arg, "=") })
 				variables, args := args[:first], args[first:]
 				runs := slices.ContainsFunc(args, func(arg string) bool { return arg == "-f" || arg == "--follow" })
-				if slices.Contains([]string{"serve", "gateway", "page"}, args[0]) && args[1] != "--help" || runs {
+				if slices.Contains([]string{"dev", "serve", "gateway", "page"}, args[0]) && args[1] != "--help" || runs {
 					require.Regexp(t, want, firstLine(t, program, variables, args), "eventstore %s", line)
 					continue
 				}
 				code, output := run(t, program, variables, args, cmp.Or(input, `{"by":"hand"}`))
-				require.Equal(t, 0, code, "eventstore %s\n%s", line, output)
+				require.Equal(t, wantCode, strconv.Itoa(code), "eventstore %s\n%s", line, output)
 				require.Regexp(t, want, output, "eventstore %s", line)
 			}
 		})
@@ -103,6 +110,8 @@ func firstLine(t *testing.T, program string, variables, args []string) string {
 	var stderr bytes.Buffer
 	cmd.Env, cmd.Stderr = append(os.Environ(), variables...), &stderr
 	stdout, err := cmd.StdoutPipe()
+	require.NoError(t, err)
+	_, err = cmd.StdinPipe() // it stays open, for --exit-with-stdin
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	output := bufio.NewScanner(stdout)

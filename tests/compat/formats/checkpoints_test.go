@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/boltstore"
 	"github.com/goeventstore/eventstore/tests/internal/samples"
@@ -66,4 +68,23 @@ func TestCheckpointsWithIDs(t *testing.T) {
 			return err
 		}))
 	})
+}
+
+// No key of a record of StreamStore is renamed or removed. No listener writes all keys at once, so the samples are followed by
+// a text that has them all, and that never changes.
+func TestTheDescriptionOfAListener(t *testing.T) {
+	requireSameKeys := func(t *testing.T, stored string) {
+		t.Helper()
+		var record checkpoints.Record
+		require.NoError(t, json.Unmarshal([]byte(stored), &record))
+		again, err := json.Marshal(record)
+		require.NoError(t, err)
+		require.JSONEq(t, stored, string(again))
+	}
+	samples.Each(t, root, "ids", func(t *testing.T, folder string, _ []samples.Checkpoint) {
+		requireSameKeys(t, read(t, filepath.Join(folder, recordFile)))
+	})
+	requireSameKeys(t, `{"listener":{"name":"n","stream":"$all","from":"end","picks":true,
+		"filter":{"byType":true,"regexp":"^a","prefixes":["a"],"category":"a"},"state":"paused","problem":"the handler fails",
+		"handled":"after C:5/P:5","furthest":"after C:7/P:7","advancedAt":"2026-01-02T03:04:05Z"}}`)
 }

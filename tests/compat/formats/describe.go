@@ -113,9 +113,18 @@ func describeLog(ctx context.Context, r *running) (string, error) {
 		if err != nil {
 			return "", err
 		}
+		if isNewCheckpoint(e.Original()) {
+			continue
+		}
 		_, _ = fmt.Fprintf(&b, "%v %s %v %s\n", e.Position, line(e.Original()), e.Original().ID, e.Original().Created.UTC().Format(time.RFC3339Nano))
 	}
 	return b.String(), nil
+}
+
+// isNewCheckpoint reports whether an event is a checkpoint of a group that is not part of the sample. A filtered group on
+// $all writes one at some time after the server has started.
+func isNewCheckpoint(e *eventstore.Event) bool {
+	return e.Type == "SubscriptionCheckpoint" && e.Created.Equal(opened)
 }
 
 // line describes an event.
@@ -161,6 +170,7 @@ func describeStream(ctx context.Context, b *strings.Builder, c *eventstore.Clien
 			_, _ = fmt.Fprintln(b, "  not found")
 		case err != nil:
 			_, _ = fmt.Fprintln(b, "  error:", err)
+		case isNewCheckpoint(e.Original()):
 		case e.Link != nil:
 			_, _ = fmt.Fprintf(b, "  %d -> %s\n", e.Link.Number, line(e.Event))
 		default:

@@ -90,6 +90,10 @@ func TestTheLogWithAnUnfinishedAppend(t *testing.T) {
 
 func TestTheLogWithGroupsOnAll(t *testing.T) {
 	samples.Each(t, root, "all", func(t *testing.T, folder string, _ []samples.Checkpoint) {
+		if strings.Contains(read(t, filepath.Join(folder, logText)), "lossy") {
+			goOnWithLossyGroups(t, folder)
+			return
+		}
 		openTwice(t, folder, func(t *testing.T, r *running) {
 			for group, want := range map[string][2]string{"finished": {"orders-1", "noted"}, "late": {"orders-2", "placed"}} {
 				got, err := r.consumeAll(t.Context(), group, 1)
@@ -100,6 +104,23 @@ func TestTheLogWithGroupsOnAll(t *testing.T) {
 		}, func(t *testing.T, r *running) {
 			requireLast(t, r, "orders-1", 1, "noted")
 		})
+	})
+}
+
+// goOnWithLossyGroups opens a sample whose groups have moved their checkpoints past the undelivered events, as filtered groups
+// of real servers do. They continue with the next event that matches their filters.
+func goOnWithLossyGroups(t *testing.T, folder string) {
+	t.Helper()
+	openTwice(t, folder, func(t *testing.T, r *running) {
+		require.NoError(t, add("other-1", eventstore.NoStream, event("noted", `"filtered out"`))(t.Context(), r))
+		require.NoError(t, add("orders-1", 1, event("placed", `"after the restart"`))(t.Context(), r))
+		for _, group := range []string{"finished", "late"} {
+			got, err := r.consumeAll(t.Context(), group, 1)
+			require.NoError(t, err)
+			require.Contains(t, string(got[0]), "after the restart", group)
+		}
+	}, func(t *testing.T, r *running) {
+		requireLast(t, r, "orders-1", 2, "placed")
 	})
 }
 
