@@ -62,7 +62,7 @@ type pendingAppend struct {
 }
 
 // enterBatch makes an append pending in the last call of its sender, or in a new one after it. It returns its number there.
-func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (c *batchCall, number uint64) {
+func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (*batchCall, uint64) {
 	previous := b.loop.batches[s]
 	if previous != nil {
 		if number := previous.enter(a, size); number > 0 {
@@ -72,7 +72,7 @@ func (b *Bridge) enterBatch(s sender, a pendingAppend, size int) (c *batchCall, 
 	if len(b.loop.batches) >= maxSenders {
 		maps.DeleteFunc(b.loop.batches, func(_ sender, last *batchCall) bool { return last.sealIfIdle() })
 	}
-	c = &batchCall{
+	c := &batchCall{
 		b: b, sender: s, requests: newQueue(), goAways: b.goAways.Load(), settled: make(chan struct{}),
 		last: 1, size: size, pending: map[uint64]pendingAppend{1: a},
 	}
