@@ -2,7 +2,6 @@ package subscription
 
 import (
 	"context"
-	"errors"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
@@ -25,21 +24,9 @@ func (s *Subscription) openIndex(ctx context.Context, session transport.Session)
 	return s.openOnce(ctx, session)
 }
 
-// subscribeFirst is subscribe for Open. A caller with a position has followed the index before, so a node that lacks it may
-// still be loading it. For other callers, the name is probably wrong.
-func (s *Subscription) subscribeFirst(ctx context.Context) error {
-	defer s.trouble.Over()
-	_, resumes := s.from.Position()
-	for {
-		err := s.subscribe(ctx)
-		if !resumes || !resubscribe.IsNoIndex(err) {
-			return err
-		}
-		if !s.trouble.MayPass(err) {
-			return resubscribe.Explain(err)
-		}
-		if ended := s.retries.Wait(ctx); ended != nil {
-			return errors.Join(ended, err)
-		}
-	}
+// resumesIndex reports whether err is about a missing index that the caller has followed before, because it has a position. The
+// node may still be loading that index. For other callers, the name is probably wrong.
+func (s *Subscription) resumesIndex(err error) bool {
+	_, isPosition := s.from.Position()
+	return isPosition && resubscribe.IsNoIndex(err)
 }

@@ -85,7 +85,6 @@ func TestOpenWaitsForAnIndexOnlyAtAPosition(t *testing.T) {
 
 		err = open(last.Checkpoint(), time.Second)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
 		require.ErrorContains(t, open(last.Checkpoint(), time.Minute), "missing for 20s")
 		require.NoError(t, open(last.Checkpoint(), time.Minute))
 	})

@@ -186,9 +186,11 @@ func Open(ctx context.Context, c *eventstore.Client, cfg Config) (*Subscription,
 		return nil, s.wrap(err)
 	}
 	s.useTrail(history.TrailOf(ctx))
-	if err := s.subscribeFirst(ctx); err != nil {
-		_ = s.Close()
-		return nil, s.wrap(err)
+	for !s.wasConfirmed {
+		if err := s.retryLater(ctx, s.subscribe(ctx)); err != nil {
+			_ = s.Close()
+			return nil, s.wrap(err)
+		}
 	}
 	return s, nil
 }

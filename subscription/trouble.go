@@ -2,6 +2,7 @@ package subscription
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
@@ -10,21 +11,24 @@ import (
 // retryLater waits and returns nil if the subscription is to try again after this error. Otherwise it returns the
 // error.
 func (s *Subscription) retryLater(ctx context.Context, err error) error {
-	if ctx.Err() != nil || !s.wasConfirmed {
+	switch mayRetry := s.wasConfirmed || s.resumesIndex(err); {
+	case err == nil, ctx.Err() != nil, !mayRetry:
 		return err
-	}
-	if !s.trouble.MayPass(err) {
-		return resubscribe.Explain(err)
+	case s.trouble.MayPass(err):
+	case resubscribe.IsNoIndex(err):
+		return fmt.Errorf("%w: %w", err, resubscribe.ErrIndexGone)
+	default:
+		return err
 	}
 	due, since := s.reminder.Due()
 	if due {
 		s.client.Logger().LogAttrs(ctx, slog.LevelWarn, "subscription failed, retrying",
 			slog.String("stream", s.cfg.Stream), slog.Time("since", since), slog.Any("err", err))
 	}
-	if !s.retrying {
-		s.retrying = true
+	if !s.retrying && s.wasConfirmed { // Open sends no notices
 		s.notify(NoticeRetrying, err)
 	}
+	s.retrying = true
 	ctx, cancel, ended := s.makeCancelable(ctx)
 	if ended != nil {
 		return ended

@@ -21,8 +21,8 @@ const renewalTime = 10 * time.Minute
 // reports its user-defined indexes as missing until it has loaded them, which took up to 2 s on 26.1.0.
 const indexLoadTime = 20 * time.Second
 
-// errIndexGone is added to the error of a subscription that has waited in vain, so that its listener does not wait again.
-var errIndexGone = fmt.Errorf("it has been missing for %v; check its name, and that it was not stopped or deleted", indexLoadTime)
+// ErrIndexGone is added to the error of a subscription that has waited in vain, so that its listener does not wait again.
+var ErrIndexGone = fmt.Errorf("it has been missing for %v; check its name, and that it was not stopped or deleted", indexLoadTime)
 
 // IsNoIndex reports whether the server has said that an index does not exist.
 func IsNoIndex(err error) bool {
@@ -43,7 +43,7 @@ func (t *Trouble) MayPass(err error) bool {
 	case errors.Is(err, eventstore.ErrNotAuthenticated):
 		return lasted(&t.rejected) < renewalTime
 	case IsNoIndex(err):
-		return !errors.Is(err, errIndexGone) && lasted(&t.indexMissed) < indexLoadTime
+		return !errors.Is(err, ErrIndexGone) && lasted(&t.indexMissed) < indexLoadTime
 	}
 	var refused *eventstore.ServerError
 	return errors.As(err, &refused) && refused.Command.String() != "BadRequest" || errors.Is(err, transport.ErrMayPass)
@@ -55,14 +55,6 @@ func lasted(began *time.Time) time.Duration {
 		*began = time.Now()
 	}
 	return time.Since(*began)
-}
-
-// Explain returns the error that ends a subscription when MayPass has returned false for err.
-func Explain(err error) error {
-	if IsNoIndex(err) {
-		return fmt.Errorf("%w: %w", err, errIndexGone)
-	}
-	return err
 }
 
 // Over records that a request has succeeded.
