@@ -168,16 +168,13 @@ func (r *allReader) forward(from store.Position) error {
 // endOfLast returns where the page's last event ends, at the place where it was written. That is not where the next record
 // begins if a scavenge has removed some.
 func (r *allReader) endOfLast() (int64, error) {
-	next, err := r.begin(r.last.Prepare + 1)
-	if err != nil {
-		return 0, err
-	}
+	next, nextErr := r.begin(r.last.Prepare + 1)
 	e, err := r.lastBefore(r.last.Next())
 	if e == nil || e.Position() != r.last { // a scavenge has just removed it too
-		return next, err
+		return next, cmp.Or(nextErr, err)
 	}
-	size, err := storedSize(e)
-	return min(e.Prepare+size, next), err
+	end, err := prepareEnd(e)
+	return min(end, next), cmp.Or(nextErr, err)
 }
 
 // backward reads the events that end at or before a position. A record has to end at its commit position.
@@ -299,7 +296,11 @@ func (v View) eventEndingAt(position int64) (*store.Record, error) {
 	if err != nil || last == nil || last.Kind != store.Event {
 		return nil, err
 	}
-	if end, err := recordEnd(last); err != nil || end != position {
+	end, err := prepareEnd(last)
+	if last.Commit != last.Prepare {
+		end = last.Commit + commitSize
+	}
+	if err != nil || end != position {
 		return nil, err
 	}
 	return last, nil

@@ -383,20 +383,11 @@ func recordSize(stream string, e *messages.NewEvent) int64 {
 // commitSize is the size of the record that commits a transaction.
 const commitSize = 66
 
-// recordEnd returns where an event ends. For an event of a transaction, that is the end of the commit record.
-func recordEnd(r *store.Record) (int64, error) {
-	if r.Commit != r.Prepare {
-		return r.Commit + commitSize, nil
-	}
-	size, err := storedSize(r)
-	return r.Commit + size, err
-}
-
-// storedSize is recordSize for a stored event.
-func storedSize(r *store.Record) (int64, error) {
+// prepareEnd returns where an event ends, at the place where it was written.
+func prepareEnd(r *store.Record) (int64, error) {
 	var e messages.EventRecord
 	err := e.Decode(r.Encoded, nil)
-	return recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
+	return r.Prepare + recordSize(r.Stream, &messages.NewEvent{Type: e.Type, Data: e.Data, Metadata: e.Metadata}), err
 }
 
 // prefixedSize returns the size of a text of n bytes and its length, which takes a byte for each 7 bits.

@@ -112,9 +112,7 @@ const (
 // New returns a server. The caller registers Committed with the node.
 func New(cfg *Config) *Server {
 	s := &Server{Config: *cfg, byPath: make(map[string]*method), indexes: indexes.New(cfg.Node.Store), ending: make(chan struct{})}
-	if cfg.Node.Dialect.Generation == core.Generation260 {
-		s.indexes.SkipLike260()
-	}
+	s.indexes.SkipsLike260 = cfg.Node.Dialect.Generation == core.Generation260
 	s.methods = slices.Concat(s.streamMethods(), s.severalMethods(), s.groupMethods(), s.nodeMethods())
 	for i := range s.methods {
 		m := &s.methods[i]

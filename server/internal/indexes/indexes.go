@@ -30,12 +30,13 @@ func Exists(name string) bool {
 
 // Set is the indexes of one log. Any goroutine may call its methods.
 type Set struct {
-	log   store.Store // may lend its records
-	holds store.Holds
+	// SkipsLike260 turns on the bug of KurrentDB 25.1.0 to 26.0.3: a forward lookup takes up to its limit from the file, and
+	// then up to its limit from memory, even if the file has more. Set it before the first call.
+	SkipsLike260 bool
 
-	// See SkipLike260.
-	skips     bool
-	startedAt int64 // the last commit when the server started
+	log       store.Store // may lend its records
+	startedAt int64       // the last commit when the server started
+	holds     store.Holds
 
 	mu          sync.Mutex
 	next        store.Position // the records before it are examined
@@ -50,7 +51,7 @@ func New(log store.Store) *Set {
 	if l, ok := log.(store.Lender); ok {
 		log = l.Lend()
 	}
-	return &Set{log: log, scavengedTo: math.MinInt64}
+	return &Set{log: log, startedAt: log.Tip().Commit, scavengedTo: math.MinInt64}
 }
 
 // Hold keeps the events that are committed from now on out of the indexes, until release is called. Further calls of
@@ -70,7 +71,7 @@ func (s *Set) Last(ctx context.Context) (commit int64, err error) {
 
 // Page returns up to limit positions of an index, from a prepare position on in either direction. The start is
 // included. Like a real server, it takes the first ones in the order of the log, and sorts them by prepare position.
-// The two orders differ only for events of transactions. After SkipLike260, a forward page can be up to twice as long.
+// The two orders differ only for events of transactions. With SkipsLike260, a forward page can be up to twice as long.
 func (s *Set) Page(ctx context.Context, name string, prepare int64, backward bool, limit int) (page []store.Position, err error) {
 	err = s.look(ctx, name, func(l *list) {
 		if backward {
@@ -80,6 +81,23 @@ func (s *Set) Page(ctx context.Context, name string, prepare int64, backward boo
 		}
 	})
 	return page, err
+}
+
+// fileBatch is how many entries a real server collects in memory before it moves them to the file of its indexes. It also
+// moves them when it stops.
+const fileBatch = 50_000
+
+// skip returns what the server makes of a complete forward page of l. The caller has the lock.
+func (s *Set) skip(l *list, page []store.Position, limit int) []store.Position {
+	if !s.SkipsLike260 || len(page) < limit {
+		return page
+	}
+	added := s.all.from(func(p store.Position) bool { return p.Commit > s.startedAt })
+	inMemory := added[len(added)/fileBatch*fileBatch:]
+	if len(inMemory) == 0 || page[limit-1].Prepare >= inMemory[0].Prepare {
+		return page
+	}
+	return append(page, l.forward(inMemory[0].Prepare, limit)...)
 }
 
 // After returns up to limit positions of an index that follow a position, in the order of the log.
