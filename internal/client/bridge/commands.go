@@ -78,6 +78,7 @@ type request struct {
 	temporary    cursor
 	part         tcpext.Part
 	isPartOfRead bool       // the request is a PageRequest
+	hasNewCall   bool       // the page does not only come from the call of its cursor
 	exact        *exactRead // nil without Config.ExactPages
 
 	names       messages.Names

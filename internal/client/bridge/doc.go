@@ -27,7 +27,8 @@
 //	read_all.go   pages of $all, and their positions
 //	filter.go     filtered pages
 //	index.go      what differs for an index
-//	cursor.go     the call that a page is filled from, and that can stay open for the next
+//	fill.go       the call that a page is filled from
+//	cursor.go     keeping that call open for the next page
 //	subscribe.go  subscriptions
 //	follow.go     replacing the call of a subscription
 //	group.go      persistent subscriptions

@@ -64,7 +64,7 @@ func (r *request) attempt(slots chan struct{}, serve func(*request, context.Cont
 	defer cancel(nil)
 	r.exact = &exactRead{isSmall: slots == r.reads.small, silence: time.AfterFunc(r.cfg.Timeout, func() { cancel(errSilent) })}
 	defer r.exact.silence.Stop()
-	r.temporary, r.cursor = cursor{}, &r.temporary
+	r.temporary, r.cursor = cursor{ctx: ctx}, &r.temporary
 	err := serve(r, ctx)
 	r.returnCursor()
 	r.out, r.event, r.link, r.got = nil, nil, nil, rpc.ReadReply{}

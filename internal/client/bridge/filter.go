@@ -90,26 +90,31 @@ func (r *request) readFiltered(ctx context.Context) error {
 // reports no progress, so it would time out again and again in a long part of the log without a match. There the bridge
 // subscribes instead, and gets checkpoints.
 func (r *request) readMatches(ctx context.Context, p *allPage) (err error) {
-	c, canSearch := r.cursor, r.Since(23, 10, 0)                   // earlier nodes have no caught_up
-	if c.searches || canSearch && p.Prepare == 0 && p.Commit > 0 { // the form of most checkpoints
+	canSearch := r.Since(23, 10, 0)                // earlier nodes have no caught_up
+	isCheckpoint := p.Prepare == 0 && p.Commit > 0 // the form of most checkpoints
+	prefersSearch := canSearch && isCheckpoint
+	if r.cursor.searches || prefersSearch {
 		return r.searchForward(ctx, p)
 	}
-	if c.call == nil || !r.continues(p.from) {
-		// A caller of a single page may poll from its Next, which should not stay at the last match.
-		if c.logEnd = r.knownLogEnd(); !r.isPartOfRead {
-			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
-				return err
-			}
-		}
+	logEnd := r.cursor.logEnd
+	switch {
+	case !r.isPartOfRead: // a caller of a single page may poll from its Next, which should not stay at the last match
+		logEnd, err = r.lastOf(ctx, nil)
+	case r.cursor.call == nil:
+		logEnd = r.knownLogEnd()
 	}
-	switch err := r.readEventsOfAll(ctx, p, false); {
+	if err != nil {
+		return err
+	}
+	err = r.readEventsOfAll(ctx, p, false)
+	r.cursor.logEnd = logEnd
+	switch {
 	case !errors.Is(err, errSparse):
-		if p.end && c.logEnd != endOfAll {
-			p.moveTo(c.logEnd.Marker())
+		if p.end && logEnd != endOfAll {
+			p.moveTo(logEnd.Marker())
 		}
 		return err
 	case p.events > 0:
-		c.searches = canSearch
 		return nil
 	case !canSearch:
 		return errNoSearch
@@ -148,11 +153,9 @@ func (r *request) afterCheckpoint() (next Position, ok bool) {
 func (r *request) searchForward(ctx context.Context, p *allPage) error {
 	c := r.cursor
 	if !c.searches {
-		c.closeCall()
+		c.reset()
 	}
-	c.searches = true
-	_, err := r.fill(ctx, &pageSource{
-		from:     p.from,
+	_, err := r.fill(ctx, &filler{
 		hasMoved: func() bool { return p.next != p.from },
 		options: func() (o *readOptions, count int64, err error) {
 			if c.logEnd, err = r.lastOf(ctx, nil); err != nil {
@@ -186,7 +189,7 @@ func (r *request) searchForward(ctx context.Context, p *allPage) error {
 		p.end, err = true, nil
 	}
 	if p.end {
-		c.closeCall()
+		c.reset()
 	}
 	return err
 }

@@ -98,7 +98,8 @@ func (r *request) readIndex(ctx context.Context, p *allPage) error {
 	if err != nil || edge == endOfAll || !rest.wants(edge) {
 		return err
 	}
-	if p.end = false; p.events > 0 {
+	p.end = false
+	if p.events > 0 {
 		return nil
 	}
 	if err := r.readEventsOfAll(ctx, p, true); err != nil || p.events > 0 {
@@ -124,6 +125,6 @@ func (r *request) endsIndexPage(p *allPage, at Position) bool {
 		p.hasTransaction = true
 		return false
 	}
-	c.left = -1 // the call has passed the end of the page
+	p.isPassed = true
 	return true
 }

@@ -19,14 +19,19 @@ import (
 // interrupted call, and when it has heard nothing for Config.PingInterval. Calls then wait in openWith until a probe has
 // cleared the doubt. The bridge ends if no call gets a reply for Config.PingTimeout. It also ends if the node was replaced:
 // it may run on a backup now, and the client checks its checkpoints and caches only after a new connection.
+//
+// A node can also be replaced without a sign while no call is open. So a read that continues on a new call asks for a probe,
+// and only that read waits for it.
 
 // health is what the bridge knows about its node.
 type health struct {
-	heardAt atomic.Int64          // Bridge.now at the last reply
-	doubts  atomic.Int64          // how often there was a reason for a probe
-	cleared atomic.Int64          // the value of doubts before the last probe that has succeeded
-	next    atomic.Pointer[probe] // the probe that ends next
-	wake    chan struct{}         // has room for one value, which tells monitor to look at doubts
+	heardAt  atomic.Int64          // Bridge.now at the last reply
+	doubts   atomic.Int64          // how often there was a reason for a probe
+	cleared  atomic.Int64          // the value of doubts before the last probe that has succeeded
+	asked    atomic.Int64          // how often a read has asked for a probe
+	answered atomic.Int64          // the value of asked before the last probe that has succeeded
+	next     atomic.Pointer[probe] // the probe that ends next
+	wake     chan struct{}         // has room for one value, which tells monitor to look at the counters
 
 	// Only for monitor:
 	compared  int64       // the value of doubts before the last comparison of the version
@@ -53,10 +58,28 @@ func (b *Bridge) since(now int64) time.Duration { return time.Duration(b.now() -
 // doubt makes the bridge probe its node.
 func (b *Bridge) doubt() {
 	b.health.doubts.Add(1)
+	b.health.wakeMonitor()
+}
+
+func (h *health) wakeMonitor() {
 	select {
-	case b.health.wake <- struct{}{}:
+	case h.wake <- struct{}{}:
 	default:
 	}
+}
+
+// confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its replies.
+func (h *health) confirmNode(ctx context.Context) error {
+	asked := h.asked.Add(1)
+	h.wakeMonitor()
+	for p := h.next.Load(); h.answered.Load() < asked; p = h.next.Load() {
+		select {
+		case <-p.done:
+		case <-ctx.Done():
+			return errNoReply
+		}
+	}
+	return nil
 }
 
 // waitForProbe waits until the doubts so far are cleared. If a probe fails before the request is sent, it returns an error.
@@ -83,6 +106,12 @@ func (b *Bridge) monitor() {
 	for b.ctx.Err() == nil {
 		if h.cleared.Load() < h.doubts.Load() {
 			b.waitForReply()
+			continue
+		}
+		if h.answered.Load() < h.asked.Load() {
+			if b.probe(b.cfg.Timeout) != nil {
+				b.doubt()
+			}
 			continue
 		}
 		select {
@@ -125,7 +154,7 @@ func (b *Bridge) probe(limit time.Duration) (err error) {
 	ctx, cancel := context.WithTimeout(b.ctx, min(limit, b.cfg.Timeout))
 	defer cancel()
 	h := &b.health
-	doubts := h.doubts.Load()
+	doubts, asked := h.doubts.Load(), h.asked.Load()
 	if h.compared < doubts { // so a rate limit need not let two calls in a row pass
 		err = b.compareVersion(ctx)
 	}
@@ -138,6 +167,7 @@ func (b *Bridge) probe(limit time.Duration) (err error) {
 	switch {
 	case err == nil:
 		h.cleared.Store(doubts)
+		h.answered.Store(asked)
 	case errors.Is(err, errReplaced), isDown && h.cleared.Load() > 0 && len(h.instances) == 0: // without gossip, any outage may be a restore
 		b.fail(err)
 	}

@@ -51,6 +51,7 @@ const subscribing = 0
 
 // openRead begins a read of count events, or a subscription. The caller must close the call.
 func (r *request) openRead(ctx context.Context, o *readOptions, count int64) (*call, error) {
+	r.hasNewCall = true
 	s := r.sender
 	s.wide = r.exact != nil && !r.exact.isSmall
 	o.Ids, o.Control, o.Extent = idsAsNumbers, withNumbers, &rpcpb.ReadRequest_Options_Count{Count: uint64(count)}
@@ -130,7 +131,12 @@ func (r *request) beginReply(c messages.Command) {
 }
 
 // sendReply sends the frame in r.out.
-func (r *request) sendReply() (err error) {
+func (r *request) sendReply(ctx context.Context) (err error) {
+	if r.part.Continues && r.hasNewCall {
+		if err := r.health.confirmNode(ctx); err != nil {
+			return err
+		}
+	}
 	r.returnCursor() // the next request may come at once
 	if r.out, err = messages.EndFrame(r.out, 0); err != nil {
 		return tcpext.TooLarge.Errorf("%w", err)
@@ -147,7 +153,14 @@ func (r *request) pageEnd() time.Time { return time.Now().Add(r.pageTime()) }
 
 // isFull reports whether the page in r.out must end. It reads the clock only if the next reply has not arrived yet.
 func (r *request) isFull(end time.Time) bool {
-	return len(r.out) >= pageBytes || r.part.AnySize && r.cursor.id != 0 && len(r.out) >= cursorPageBytes || !r.cursor.call.ready() && time.Until(end) <= 0
+	limit := pageBytes
+	if r.part.AnySize && r.cursor.id != 0 {
+		limit = cursorPageBytes
+	}
+	if len(r.out) >= limit {
+		return true
+	}
+	return !r.cursor.call.ready() && time.Until(end) <= 0
 }
 
 // tellsPosition reports whether the client gets the position of the event in r.got, where TCP has none. In a stream, nodes do not
@@ -201,7 +214,7 @@ func (r *request) readStream(ctx context.Context) error {
 	}
 	page.LastCommit = -1 // gRPC does not say it
 	r.out = page.AppendTo(r.out)
-	return r.sendReply()
+	return r.sendReply(ctx)
 }
 
 // streamPage leaves the events of a page in r.out, and returns its other fields.
@@ -227,8 +240,8 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	r.beginReply(r.command + 1)
 	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
 	following := int64(-1) // the number of the first event after the page, if that has ended the call
-	isEnd, err := r.fill(ctx, &pageSource{
-		from: Position{Commit: m.From},
+	r.beginPage("", Position{Commit: m.From})
+	isEnd, err := r.fill(ctx, &filler{
 		options: func() (*readOptions, int64, error) {
 			return inStream(m.Stream, m.From, m.Backward, m.ResolveLinks), int64(m.Count), nil
 		},
@@ -279,7 +292,7 @@ func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page 
 	default:
 		page.Next, page.EndOfStream = number+1, hasLast && number >= page.Last
 	}
-	r.endPage(Position{Commit: page.Next})
+	r.endPage("", Position{Commit: page.Next})
 	return page, nil
 }
 
@@ -346,5 +359,5 @@ func (r *request) readEvent(ctx context.Context) error {
 	} else {
 		r.out = messages.AppendEventRead(r.out, result, nil, nil, text)
 	}
-	return r.sendReply()
+	return r.sendReply(ctx)
 }

@@ -93,6 +93,7 @@ type allPage struct {
 
 	// For an index:
 	hasTransaction bool  // the first event is one of a transaction
+	isPassed       bool  // the call has sent an event that must begin the next page
 	disorder       error // the node has sent events in the wrong order
 }
 
@@ -143,25 +144,27 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 		}
 		r.out, p.next = r.out[:head], endOfAll
 	}
-	r.endPage(p.next)
-	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil // only an empty page can tell the client
+	r.endPage(p.index, p.next)
+	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
 	if p.filter == nil {
 		r.out = page.AppendTo(r.out)
-		return r.sendReply()
+		return r.sendReply(ctx)
 	}
 	r.out = appendFilteredTail(r.out, &page, p.end)
-	return r.sendReply()
+	return r.sendReply(ctx)
 }
 
 func (r *request) fillAll(ctx context.Context, p *allPage) error {
 	if err := cmp.Or(r.checkIndex(p.index), checkCount(p.Count)); err != nil {
 		return err
 	}
-	switch p.next = p.from; {
+	r.beginPage(p.index, p.from)
+	p.next = p.from
+	switch {
 	case p.from != endOfAll && (p.Commit < p.Prepare || p.Prepare < 0): // a node would throw an exception, which the client retries
 		return rpc.NewStatus(rpc.InvalidArgument, "Invalid position.")
-	case r.cursor.isAtEnd && r.continues(p.from):
+	case r.cursor.isAtEnd:
 		if p.Backward {
 			p.next = Position{}
 		}
@@ -186,15 +189,19 @@ func (r *request) fillAll(ctx context.Context, p *allPage) error {
 
 // readEventsOfAll fills a page from a read with a count, which is large if unlimited is true.
 func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited bool) (err error) {
-	s := pageSource{
-		from:     p.from,
+	f := filler{
 		hasMoved: func() bool { return p.events > 0 },
 		visit: func() bool {
 			if r.got.Content != rpc.HasEvent {
 				return true
 			}
-			at := r.position()
-			return (p.index == "" || !r.endsIndexPage(p, at)) && (!p.wants(at) || p.events < p.Count && r.add(p))
+			switch at := r.position(); {
+			case p.index != "" && r.endsIndexPage(p, at):
+				return false
+			case !p.wants(at):
+				return true
+			}
+			return p.events < p.Count && r.add(p)
 		},
 		options: func() (*readOptions, int64, error) {
 			start, count, err := r.startOfRead(ctx, p)
@@ -205,9 +212,13 @@ func (r *request) readEventsOfAll(ctx context.Context, p *allPage, unlimited boo
 		},
 	}
 	if p.filter != nil && p.index == "" && !p.Backward {
-		s.patience = r.pageTime() * 3 / 2
+		f.patience = r.pageTime() * 3 / 2
 	}
-	if p.end, err = r.fill(ctx, &s); err == nil && !p.end && p.events == 0 && p.disorder == nil && !unlimited {
+	p.end, err = r.fill(ctx, &f)
+	switch {
+	case p.isPassed:
+		r.cursor.reset()
+	case err == nil && !p.end && p.events == 0 && !unlimited:
 		return r.readEventsOfAll(ctx, p, true) // all events of the call were before the page
 	}
 	return err

@@ -12,9 +12,10 @@ const CloseCursor messages.Command = 0xE2
 
 // The fields of a Part. No version of the TCP protocol has them.
 const (
-	fieldCursor  = 1001
-	fieldAhead   = 1002
-	fieldAnySize = 1003
+	fieldCursor    = 1001
+	fieldAhead     = 1002
+	fieldAnySize   = 1003
+	fieldContinues = 1004
 )
 
 // PageRequest is a request for a page that is part of a longer read.
@@ -25,9 +26,10 @@ type PageRequest struct {
 
 // Part has the further fields of a PageRequest.
 type Part struct {
-	Cursor  int64 // the same for all pages of the read, or 0 for none
-	Ahead   int64 // how many events a new call may read after the page
-	AnySize bool  // the count of the request is only an upper limit, because the caller has not chosen it
+	Cursor    int64 // the same for all pages of the read, or 0 for none
+	Ahead     int64 // how many events a new call may read after the page
+	AnySize   bool  // the count of the request is only an upper limit, because the caller has not chosen it
+	Continues bool  // the read has had earlier pages, so this one must come from the same node
 }
 
 // AppendTo implements messages.Request.
@@ -35,6 +37,9 @@ func (m *PageRequest) AppendTo(b []byte) ([]byte, error) {
 	b, err := m.Request.AppendTo(b)
 	if m.AnySize {
 		b = wire.AppendNumber(b, fieldAnySize, 1)
+	}
+	if m.Continues {
+		b = wire.AppendNumber(b, fieldContinues, 1)
 	}
 	return wire.AppendNumber(wire.AppendNumber(b, fieldCursor, m.Cursor), fieldAhead, m.Ahead), err
 }
@@ -54,6 +59,8 @@ func ParsePart(body []byte) (p Part, ok bool) {
 			p.Ahead = min(max(int64(f.Number), 0), math.MaxInt32)
 		case f.Is(fieldAnySize, wire.Varint):
 			p.AnySize = true
+		case f.Is(fieldContinues, wire.Varint):
+			p.Continues = true
 		}
 	}
 	return p, ok
