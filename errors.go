@@ -47,7 +47,7 @@ var (
 	ErrReadOnly = transport.ErrReadOnly
 	// ErrProtocol means that the server's reply does not match the request or cannot be decoded.
 	ErrProtocol = transport.ErrProtocol
-	// ErrHistoryChanged means that the events before the checkpoint of a subscription or a listener have been replaced
+	// ErrHistoryChanged means that events that a read, a subscription or a listener has passed have been replaced
 	// by different ones, because the database was restored from a backup or replaced, because a leader lost events,
 	// or because a projection was reset. Truncating, deleting and scavenging do not cause it.
 	ErrHistoryChanged = errors.New("the history before the checkpoint has changed")

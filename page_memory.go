@@ -26,12 +26,14 @@ type pageMemory struct {
 	events slab
 	names  *messages.Names
 
+	hasReply bool // the call has succeeded
+
 	stream messages.StreamPage
 	log    messages.AllPage
 }
 
-// useMemory gives the reader memory for its pages. The caller must call release at the end.
-func (r *pageReader) useMemory(reused bool, use paging.Use) {
+// useMemory gives the reader memory for its pages. toEnd is for paging.Query. The caller must call release at the end.
+func (r *pageReader) useMemory(reused, toEnd bool) {
 	r.memory = &r.own
 	if reused {
 		r.memory = reusedMemory.Get().(*pageMemory)
@@ -40,7 +42,7 @@ func (r *pageReader) useMemory(reused bool, use paging.Use) {
 	o := &r.options
 	r.memory.pages.Begin(r.c.paging, paging.Query{
 		Stream: r.stream, ResolveLinks: !o.rawLinks, RequireLeader: !o.anyNode, Credentials: o.credentials, Nested: o.nested,
-		Filter: o.filter.describe(), PageSize: o.pageSize, Reuse: reused, Use: use,
+		Filter: o.filter.describe(), PageSize: o.pageSize, Reuse: reused, ToEnd: toEnd, Continues: !r.trail.mark.IsZero(),
 	})
 }
 
@@ -58,7 +60,7 @@ const maxKeptPages = 8 << 20
 // memory is not reused.
 func (m *pageMemory) release(ended bool) {
 	m.pages.Close()
-	m.setPage(nil)
+	m.setPage(nil, false)
 	names.Put(m.names)
 	m.names = nil
 	if ended && m.reused && m.pages.Kept() <= maxKeptPages {
@@ -67,8 +69,8 @@ func (m *pageMemory) release(ended bool) {
 }
 
 // setPage makes the reply of a call the current page.
-func (m *pageMemory) setPage(call *transport.Call) {
-	m.call, m.rest, m.left = call, messages.Events{}, 0
+func (m *pageMemory) setPage(call *transport.Call, hasReply bool) {
+	m.call, m.hasReply, m.rest, m.left = call, hasReply, messages.Events{}, 0
 }
 
 // wrapError returns the error of a read whose reply is the current page, and nil for nil.

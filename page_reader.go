@@ -11,7 +11,8 @@ import (
 )
 
 // pageReader reads a stream or AllStreams, page by page. It turns checkpoints into the places of pages, and replies into
-// events: for streams here, and for AllStreams in page_reader_all.go. Package paging decides about the requests.
+// events: for streams here, and for AllStreams in page_reader_all.go. page_reader_history.go keeps the pages within one
+// history, and package paging decides about the requests.
 type pageReader struct {
 	c       *Client
 	stream  string
@@ -20,6 +21,8 @@ type pageReader struct {
 	own     pageMemory
 	next    Checkpoint // where the next page begins. For a stream it is At, or End for a backward read
 	nothing bool       // there cannot be an event in this direction, so that no request is necessary
+	count   int32      // the size of a page that stands alone; 0 in a sequence
+	trail   trail
 
 	// About the current page:
 	end   bool  // there are no further events in this direction
@@ -30,8 +33,9 @@ type pageReader struct {
 	before        *Position           // the read began after this position, but returns only the events before it
 	keep          func(Position) bool // selects the events of the current page that are returned. nil: all
 	serverFilter  *pb.Filter          // nil without a filter, and when the server cannot apply it
-	triesIndex    bool                // serverFilter is the index of a Category
+	category      *categoryIndex      // not nil while serverFilter is the index of a Category
 	clientFilters bool                // the current page may have events that the filter does not select
+	isSeeking     bool                // the filter has left out all events that the current page has examined
 	first         ResolvedEvent       // the first event of a filtered page, until the caller has it
 }
 
@@ -45,13 +49,9 @@ func (c *Client) newPageReader(stream string, from Checkpoint, opts []ReadOption
 	if err != nil {
 		return nil, err
 	}
-	r := &pageReader{c: c, stream: stream, options: o, next: next, nothing: nothing, last: -1}
-	switch {
-	case o.filter == nil:
-	case o.filter.category && !o.backward && c.transport.HasIndexes():
-		r.serverFilter, r.triesIndex = o.filter.indexMessage(), true
-	default:
-		r.serverFilter = o.filter.message()
+	r := &pageReader{c: c, stream: stream, options: o, next: next, nothing: nothing, last: -1, trail: trail{resume: next}}
+	if o.filter != nil {
+		r.chooseFilter()
 	}
 	return r, nil
 }
@@ -94,8 +94,9 @@ func (c Checkpoint) number() int64 {
 	return c.position.Commit
 }
 
-// read makes the next page the current one. left is how many events the caller still wants, or 0 for all.
-func (r *pageReader) read(ctx context.Context, left int64) error {
+// readPage is read without regard to the connection.
+func (r *pageReader) readPage(ctx context.Context, left int64) error {
+	r.memory.setPage(nil, false)
 	if r.stream == AllStreams {
 		return r.readAllPage(ctx, left)
 	}
@@ -106,18 +107,19 @@ func (r *pageReader) read(ctx context.Context, left int64) error {
 	if err := r.openStreamPage(at.Commit); err != nil {
 		return r.memory.wrapError(r.stream, err)
 	}
-	r.memory.pages.Opened(r.memory.left, true)
+	r.memory.pages.Opened(r.memory.left, false)
 	return nil
 }
 
 func (r *pageReader) streamPlace() paging.Place {
-	return paging.Place{Commit: r.next.number(), Backward: r.options.backward}
+	return paging.Place{Commit: r.next.number(), Backward: r.options.backward, Count: r.count}
 }
 
 // fetch waits for the reply with a page.
 func (r *pageReader) fetch(ctx context.Context, at paging.Place, left int64) error {
 	call, err := r.memory.pages.Fetch(ctx, at, left)
-	if r.memory.setPage(call); call == nil {
+	r.memory.setPage(call, err == nil)
+	if call == nil {
 		return &OpError{Op: "read", Stream: r.stream, Err: err}
 	}
 	return r.memory.wrapError(r.stream, err)
@@ -129,7 +131,8 @@ func (r *pageReader) readAhead(ctx context.Context, left int64) {
 		return
 	}
 	if left > 0 {
-		if left -= int64(r.memory.left); r.first.All {
+		left -= int64(r.memory.left)
+		if r.first.All {
 			left--
 		}
 		if left <= 0 {
@@ -137,21 +140,31 @@ func (r *pageReader) readAhead(ctx context.Context, left int64) {
 		}
 	}
 	if r.stream != AllStreams {
-		r.memory.pages.ReadAhead(ctx, r.streamPlace(), left, r.last)
+		r.memory.pages.ReadAhead(ctx, r.streamPlace(), left)
 	} else if at, isPlain := r.allPlace(); isPlain {
-		r.memory.pages.ReadAhead(ctx, at, left, -1)
+		r.memory.pages.ReadAhead(ctx, at, r.limitFor(at, left))
 	}
 }
 
 // hasEvents reports whether the current page may have further events.
 func (r *pageReader) hasEvents() bool { return r.memory.left > 0 || r.first.All }
 
-// event decodes the next event of the current page into e. It returns false after the last event or with an error.
+// event gets the next event of the current page for the caller. It returns false after the last event or with an error.
 func (r *pageReader) event(e *ResolvedEvent) (bool, error) {
 	if r.first.All {
 		*e, r.first = r.first, ResolvedEvent{}
-		return true, nil
+	} else if ok, err := r.decode(e); !ok {
+		return false, err
 	}
+	r.trail.mark = markOf(e)
+	if e.All {
+		r.trail.resume = AfterPosition(e.Position)
+	}
+	return true, nil
+}
+
+// decode decodes the next event that the caller wants into e.
+func (r *pageReader) decode(e *ResolvedEvent) (bool, error) {
 	for {
 		if ok, err := r.memory.next(e); !ok {
 			return false, r.memory.wrapError(r.stream, err)
@@ -217,8 +230,10 @@ func (r *pageReader) openStreamPage(from int64) error {
 	if page.Next >= 0 {
 		r.next = At(page.Next)
 	}
-	backward := r.options.backward
-	moves := backward && page.Next >= 0 && (from < 0 || page.Next < from) || !backward && page.Next > from
+	moves := page.Next > from
+	if r.options.backward && from >= 0 {
+		moves = page.Next >= 0 && page.Next < from
+	}
 	if !r.end && !moves { // otherwise the read would never end
 		r.stuck = noProgressError(from, page.Next)
 	}

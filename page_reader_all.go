@@ -2,7 +2,6 @@ package eventstore
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/goeventstore/eventstore/internal/client/paging"
@@ -27,7 +26,8 @@ func (r *pageReader) readAllPage(ctx context.Context, left int64) error {
 	case isPlain:
 	case !r.next.Exclusive():
 		r.keep = func(p Position) bool { return p == from }
-		if at.Backward, at.Count = false, 1; !r.readsIndex() {
+		at.Backward, at.Count = false, 1
+		if !r.readsIndex() {
 			at.Filter = nil // the server would search on for a match
 		}
 		if err := r.fetchAll(ctx, at, 0); err != nil {
@@ -49,7 +49,7 @@ func (r *pageReader) readAllPage(ctx context.Context, left int64) error {
 func (r *pageReader) allPlace() (at paging.Place, isPlain bool) {
 	p, isPosition := r.next.Position()
 	byMarkers := !r.c.transport.Protocol().RecordPositions
-	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter}, true
+	at, isPlain = paging.Place{Backward: r.options.backward, Filter: r.serverFilter, Count: r.count}, true
 	switch {
 	case r.next.IsEnd():
 		p = Position{Commit: -1, Prepare: -1}
@@ -84,9 +84,9 @@ func (r *pageReader) isWanted(e *ResolvedEvent) bool {
 // event after the transaction, and isWanted leaves out the events in between.
 func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Position, error) {
 	plain := r.options
-	plain.filter, plain.pageSize = nil, MaxPageSize
+	plain.filter = nil
 	forward := pageReader{c: r.c, stream: AllStreams, options: plain}
-	forward.useMemory(false, paging.OnePage)
+	forward.useMemory(false, false)
 	defer forward.memory.release(false)
 	var e ResolvedEvent
 	for next := at; ; next, _ = forward.next.Position() {
@@ -94,7 +94,7 @@ func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Positio
 			return Position{}, err
 		}
 		for {
-			ok, err := forward.event(&e)
+			ok, err := forward.decode(&e)
 			if err != nil {
 				return Position{}, err
 			}
@@ -115,7 +115,7 @@ func (r *pageReader) afterTransaction(ctx context.Context, at Position) (Positio
 // read. That is not possible for an index.
 func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) error {
 	switch {
-	case r.triesIndex:
+	case r.category != nil:
 		return r.fetchCategory(ctx, at, left)
 	case r.readsIndex() && !r.c.transport.Protocol().Indexes:
 		return &OpError{Op: "read", Stream: AllStreams, Err: index.NeedsGRPC(r.options.filter.indexName())}
@@ -130,25 +130,22 @@ func (r *pageReader) fetchAll(ctx context.Context, at paging.Place, left int64) 
 	})
 }
 
-// fetchCategory requests a page of a Category from its index. The read continues in the log where the index ends, and if the
-// server cannot read it. It also does so at a transaction, whose events an index can have in the wrong order.
-func (r *pageReader) fetchCategory(ctx context.Context, at paging.Place, left int64) error {
-	from := r.next
-	err := r.fetchAllOnce(ctx, at, left)
-	isUsable := err == nil && r.first.Position.Commit == r.first.Position.Prepare
-	if isUsable && !r.end || err != nil && !errors.As(err, new(*ServerError)) {
-		return err
+// scans reports whether the count of a page includes the events that the filter leaves out.
+func (r *pageReader) scans(at paging.Place) bool {
+	serverFills := at.Filter != nil && r.c.transport.Protocol().FillsFilteredPages
+	return r.options.filter != nil && !serverFills
+}
+
+// limitFor returns the most events that a page needs if the caller wants left more, or 0 for any number.
+func (r *pageReader) limitFor(at paging.Place, left int64) int64 {
+	if r.scans(at) {
+		return 0
 	}
-	r.serverFilter, r.triesIndex, r.end = r.options.filter.message(), false, false
-	if isUsable && r.hasEvents() {
-		return nil
-	}
-	r.next, r.first, at.Filter = from, ResolvedEvent{}, r.serverFilter
-	return r.fetchAll(ctx, at, left)
+	return left
 }
 
 func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int64) error {
-	if err := r.fetch(ctx, at, left); err != nil {
+	if err := r.fetch(ctx, at, r.limitFor(at, left)); err != nil {
 		return err
 	}
 	m, filter := r.memory, r.options.filter
@@ -162,15 +159,23 @@ func (r *pageReader) fetchAllOnce(ctx context.Context, at paging.Place, left int
 	if err != nil {
 		return m.wrapError(AllStreams, err)
 	}
-	events, hasMatch := m.left, true
+	events := m.left
+	if r.scans(at) && at.Filter != nil {
+		events = m.pages.Asked()
+	}
 	if filter != nil {
 		var e ResolvedEvent
-		if hasMatch, err = r.event(&e); hasMatch {
+		hasMatch, err := r.decode(&e)
+		if err != nil {
+			return err
+		}
+		if hasMatch {
 			r.first = e
 		}
 	}
-	m.pages.Opened(events, hasMatch)
-	return err
+	r.isSeeking = r.scans(at) && !r.first.All
+	m.pages.Opened(events, r.isSeeking)
+	return nil
 }
 
 // openAllPage decodes the reply to the request for the page at a place.

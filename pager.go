@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/goeventstore/eventstore/internal/client/mark"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
@@ -17,19 +18,23 @@ func (c *Client) Pager(stream string, expected int64, opts ...ReadOption) paging
 	return &pager{c: c, stream: stream, expected: expected, opts: opts}
 }
 
-// pager implements paging.Pager. It returns a page that has grown in parts of the usual size.
+// pager implements paging.Pager and mark.Checker. It returns a page that has grown in parts of the usual size.
 type pager struct {
 	c        *Client
 	stream   string
 	opts     []ReadOption
 	expected int64 // less the events that were read
+	resumed  trail // for the first read
 
 	r    *pageReader // nil between two reads
 	next Checkpoint  // the Next of the last part
 }
 
+// lateEvents is how many events a pager asks for beyond those that are expected, because the stream may grow meanwhile.
+const lateEvents = 10
+
 func (p *pager) Read(ctx context.Context, from Checkpoint) (Page, error) {
-	if p.r != nil && (from != p.next || p.r.hasEvents() && p.r.memory.pages.IsStale()) {
+	if from != p.next {
 		p.Close()
 	}
 	if p.r == nil {
@@ -40,12 +45,13 @@ func (p *pager) Read(ctx context.Context, from Checkpoint) (Page, error) {
 		if r.nothing {
 			return Page{Stream: p.stream, End: true, Last: -1}, nil
 		}
-		r.useMemory(false, paging.CatchUp)
-		p.r, p.next = r, from
+		r.trail.mark, r.trail.connection = p.resumed.mark, p.resumed.connection
+		r.useMemory(false, true)
+		p.r, p.next, p.resumed = r, from, trail{}
 	}
 	page, err := p.readPart(ctx)
 	switch {
-	case ctx.Err() != nil && errors.Is(err, ctx.Err()): // the caller may come back for the pages that are on their way
+	case ctx.Err() != nil && errors.Is(err, ctx.Err()): // the caller may come back for the page that is on its way
 	case err != nil || page.End:
 		p.Close()
 	default:
@@ -56,10 +62,13 @@ func (p *pager) Read(ctx context.Context, from Checkpoint) (Page, error) {
 
 func (p *pager) readPart(ctx context.Context) (Page, error) {
 	r := p.r
+	if r.hasEvents() && r.trail.connection != p.c.transport.Connection() { // the server may have lost the rest of the page
+		r.dropPage(p.next)
+	}
 	if !r.hasEvents() {
 		var left int64
-		if r.options.pageSize == 0 {
-			left = max(p.expected, 0)
+		if p.expected > 0 && r.options.pageSize == 0 {
+			left = p.expected + lateEvents
 		}
 		if err := r.read(ctx, left); err != nil {
 			return Page{Stream: p.stream, Last: r.last}, err
@@ -75,4 +84,16 @@ func (p *pager) Close() {
 		p.r.memory.release(false)
 		p.r = nil
 	}
+}
+
+func (p *pager) Check(ctx context.Context, m recordMark) (mark.Verdict, error) {
+	o, err := p.c.readOptions(p.stream, p.opts)
+	if err != nil {
+		return mark.Unknown, &OpError{Op: "read", Stream: p.stream, Err: err}
+	}
+	return historyCheck{p.c, p.stream, o.callOptions}.compare(ctx, m)
+}
+
+func (p *pager) Resume(m recordMark, connection int64) {
+	p.resumed = trail{mark: m, connection: connection}
 }

@@ -6,7 +6,6 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/goeventstore/eventstore/internal/client/paging"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -23,6 +22,10 @@ import (
 // If a page exceeds 64 MiB, arrives too slowly or is interrupted by a lost connection, the client requests it again
 // with fewer events. Later pages grow back to about 4 MiB. If a single event is too large, the error is [ErrTooLarge].
 //
+// When the read continues on a new connection, it first checks that the server still has the last event that it returned. If
+// that was replaced, or is still missing after 10 seconds, the error is [ErrHistoryChanged]. So the events of one loop never
+// come from both sides of a restore.
+//
 // Events remain valid after the loop, but those of one page share memory, so retaining one event retains its whole
 // page. Use [ResolvedEvent.Clone] or [Borrowed] to avoid that.
 func (c *Client) ReadStream(ctx context.Context, stream string, from Checkpoint, opts ...ReadOption) iter.Seq2[ResolvedEvent, error] {
@@ -33,7 +36,7 @@ func (c *Client) ReadStream(ctx context.Context, stream string, from Checkpoint,
 			fail(err)
 			return
 		}
-		r.useMemory(r.options.borrowed, paging.Unknown)
+		r.useMemory(r.options.borrowed, false)
 		ended := r.nothing
 		defer func() { r.memory.release(ended) }()
 		var e ResolvedEvent
@@ -79,9 +82,9 @@ type Page struct {
 	Next   Checkpoint // where the next page in this direction starts
 	End    bool       // there are currently no more events in this direction; an empty page alone does not mean that
 	Last   int64      // the number of the stream's last event, or -1 for an empty stream and for AllStreams
-	// NextCount is the largest count to request for the next page. It is lower than this page's count if that many
-	// events exceed 4 MiB, if the request timed out twice, or if the server closed the connection. It grows after pages
-	// that are small and arrive quickly.
+	// NextCount is the count to request for the next page, by the rule that ReadStream follows. It grows after pages that
+	// arrive quickly. It is lower than this page's count if that many events would exceed 4 MiB or put the connection at
+	// risk, or if this page had to shrink.
 	NextCount int
 }
 
@@ -91,6 +94,7 @@ func (p Page) Version() ExpectedVersion { return ExpectedVersion(p.Last) }
 
 // ReadPage reads one page of up to count events, where count is between 1 and [MaxPageSize]. It returns the same errors
 // as [Client.ReadStream]. To get the next page, call it again with [Page.Next] and a count of at most [Page.NextCount].
+// Separate calls do not notice if the server is restored between them.
 func (c *Client) ReadPage(ctx context.Context, stream string, from Checkpoint, count int, opts ...ReadOption) (Page, error) {
 	page, _, err := c.readPage(ctx, stream, from, count, opts)
 	return page, err
@@ -108,8 +112,8 @@ func (c *Client) readPage(ctx context.Context, stream string, from Checkpoint, c
 	if r.nothing {
 		return Page{Stream: stream, End: true, Last: -1, NextCount: count}, 0, nil
 	}
-	r.options.pageSize = int32(count)
-	r.useMemory(false, paging.OnePage)
+	r.count, r.options.pageSize = int32(count), 0
+	r.useMemory(false, false)
 	defer r.memory.release(false)
 	for searched := 0; ; {
 		if err := r.read(ctx, 0); err != nil {
@@ -118,9 +122,13 @@ func (c *Client) readPage(ctx context.Context, stream string, from Checkpoint, c
 		page, err := r.page(count)
 		asked = r.memory.pages.Asked()
 		searched += asked
-		again := r.before != nil || r.memory.pages.IsSearching() && searched < MaxPageSize
-		if err != nil || len(page.Events) > 0 || page.End || !again {
+		switch {
+		case err != nil || len(page.Events) > 0 || page.End:
 			return page, asked, err
+		case r.isSeeking && searched < MaxPageSize:
+			r.count = int32(page.NextCount)
+		case r.before == nil:
+			return page, asked, nil
 		}
 	}
 }

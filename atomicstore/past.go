@@ -85,7 +85,8 @@ func (s *scopes[E, S]) upTo(ctx context.Context, scope string, known *past[S], u
 			continue
 		}
 		p, err := s.advance(ctx, scope, start, until)
-		if attempt > 3 || !errors.Is(err, engine.ErrOtherEvents) && !errors.Is(err, ErrTruncated) {
+		isBadStart := errors.Is(err, engine.ErrOtherEvents) || errors.Is(err, ErrTruncated)
+		if attempt > 3 || !isBadStart || errors.Is(err, eventstore.ErrHistoryChanged) {
 			if found.isPersonal && (err == nil || errors.Is(err, eventstore.ErrStreamDeleted)) { // the scope does not need it
 				s.removeSnapshots(ctx, scope)
 			}

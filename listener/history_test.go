@@ -317,6 +317,31 @@ func TestRemovedEventsAreNoChangedHistory(t *testing.T) {
 	}
 }
 
+// After a scavenge, a read in the middle of a record returns the next one, as it does for a record that was removed.
+func TestAScavengeDoesNotHideARestore(t *testing.T) {
+	for _, source := range []string{"all", "filter"} {
+		restore.Run(t, func(t *testing.T, p *restore.Pair) {
+			var got texts
+			cfg := sources[source]
+			cfg.Store = listener.FileStore(t.TempDir())
+			p.Original.Write(t, "account-1", restore.Texts("old", 5)...)
+			require.NoError(t, runFor(t, newOfKind(t, "plain", p.Original.Direct, cfg, got.handle), time.Minute))
+			require.Len(t, got.take(), 5)
+
+			p.Backup.Write(t, "account-1", restore.Texts("longer than before", 10)...)
+			p.Backup.Write(t, "other-1", "removed")
+			_, err := p.Backup.Direct.HardDelete(t.Context(), "other-1", eventstore.Any)
+			require.NoError(t, err)
+			_, err = p.Backup.Direct.Scavenge(t.Context())
+			require.NoError(t, err)
+			err = runFor(t, newOfKind(t, "plain", p.Backup.Direct, cfg, got.handle), time.Minute)
+			require.ErrorIs(t, err, eventstore.ErrHistoryChanged, source)
+			require.ErrorContains(t, err, "but the event before this position is from")
+			require.Empty(t, got.take())
+		})
+	}
+}
+
 // The client moves to a follower that gets the same events a few seconds later.
 func TestALaggingFollowerIsNoChangedHistory(t *testing.T) {
 	for _, source := range []string{"stream", "all", "filter"} {

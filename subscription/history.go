@@ -69,7 +69,11 @@ func (s *Subscription) checkHistory(ctx context.Context) error {
 // be one of another history.
 func (s *Subscription) checkPage(ctx context.Context, err error) error {
 	isRefused := s.all && errors.As(err, new(*eventstore.ServerError))
-	if !s.trail.IsCut() {
+	isChanged := errors.Is(err, eventstore.ErrHistoryChanged)
+	if isChanged { // the checkpoint can be another one than the reader's, so the trail decides
+		s.trail.Doubt()
+	}
+	if !s.trail.IsCut() && !isChanged {
 		if len(s.events) > 0 {
 			s.doubtIfUnreached()
 		}
@@ -89,7 +93,7 @@ func (s *Subscription) checkPage(ctx context.Context, err error) error {
 		s.trail.Doubt()
 	}
 	_ = s.exchange.Close()
-	if ended := s.resubscribe(eventstore.ErrConnectionLost); ended != nil || isRefused {
+	if ended := s.resubscribe(eventstore.ErrConnectionLost); ended != nil || isRefused || isChanged {
 		return ended
 	}
 	return err

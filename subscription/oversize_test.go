@@ -18,7 +18,7 @@ import (
 )
 
 // The stream begins with large events: a page with more than 70 of them exceeds the limit of a frame, and the
-// connection is lost. The subscription therefore keeps the page size that worked, until pages are small again.
+// connection is lost. The subscription therefore keeps its pages small.
 func TestPagesLargerThanAFrame(t *testing.T) {
 	const events, heavy, most = 3000, 200, 70
 	synctest.Test(t, func(t *testing.T) {
@@ -79,6 +79,6 @@ func TestPagesLargerThanAFrame(t *testing.T) {
 		// A page of 62 events fills a third of a frame, and 13 events have about 4 MiB.
 		require.Equal(t, []int32{500, 250, 125, 62, 13}, requested[:5])
 		requested = slices.Compact(requested)
-		require.Equal(t, []int32{13, 500}, requested[4:6], "the client knows how many of the smaller events fit")
+		require.Equal(t, []int32{13, 32}, requested[4:], "three lost connections have narrowed the window")
 	})
 }

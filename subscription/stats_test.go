@@ -36,9 +36,9 @@ func TestTheLag(t *testing.T) {
 		write(t, c, "s", 100, 10)
 		synctest.Wait()
 		lag(85, eventstore.After(99), false)
-		want(t, s, 15, 20) // the next page contains the new end of the stream
-		lag(75, eventstore.After(109), false)
-		want(t, s, 35, 70)
+		want(t, s, 15, 30) // the page after the one that was read ahead contains the new end of the stream
+		lag(65, eventstore.After(109), false)
+		want(t, s, 45, 60)
 		lag(5+10, eventstore.After(109), false) // of the last page, and new events since the confirmation
 		want(t, s, 105, 5)
 		silent(t, s)

@@ -79,7 +79,7 @@ func TestHooksSeeThePagesThatAreReadAhead(t *testing.T) {
 			require.Len(t, hook.ended, 5, "%s: also the page that was not needed", protocol)
 			for _, call := range hook.ended {
 				require.Equal(t, []any{messages.ReadStreamEventsForward, stream, nil}, []any{call.Command, call.Stream, call.Err}, protocol)
-				require.LessOrEqual(t, call.Took, roundTrip, protocol)
+				require.LessOrEqual(t, call.Took, 2*roundTrip, "%s: a page, and a probe for a new call", protocol)
 			}
 		}
 	})

@@ -139,11 +139,11 @@ func TestReadersGiveBackWhatTheyShare(t *testing.T) {
 		c := w.far(t, w.AdminURL())
 		timeOfRead := func() time.Duration {
 			begun := time.Now()
-			take(t, c.ReadStream(t.Context(), stream, es.Start, es.PageSize(50)), n, nil)
+			take(t, c.ReadStream(t.Context(), stream, es.Start, es.PageSize(50)), n, func(int64) { time.Sleep(roundTrip / 50) })
 			return time.Since(begun)
 		}
 		want := timeOfRead()
-		require.LessOrEqual(t, want, n/50*roundTrip/2, "pages overlap")
+		require.LessOrEqual(t, want, (n/50+2)*roundTrip, "pages arrive while the caller works")
 		for range 12 {
 			take(t, c.ReadStream(t.Context(), stream, es.Start), 300, nil)
 			take(t, subscribed(t.Context(), c, subscription.Config{Stream: stream}), 300, nil)
@@ -151,5 +151,24 @@ func TestReadersGiveBackWhatTheyShare(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		require.Equal(t, want, timeOfRead())
+	})
+}
+
+// The first read has a call that searches. The second one has the same cursor, after the client has taken over the filter.
+func TestANewCallForgetsTheSearchOfItsCursor(t *testing.T) {
+	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
+		w.write(t, stream, 20, 1)
+		onlyInGo := es.StreamRegexp(`^(?P<category>account)-`)
+		page, err := w.writer.ReadPage(t.Context(), es.AllStreams, es.Start, 15, onlyInGo)
+		require.NoError(t, err)
+		require.False(t, page.End)
+		sub, err := subscription.Open(t.Context(), w.far(t, w.grpc()), subscription.Config{Stream: es.AllStreams, Where: onlyInGo, From: page.Next})
+		require.NoError(t, err)
+		defer func() { _ = sub.Close() }()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		e, err := sub.Recv(ctx)
+		require.NoError(t, err)
+		require.EqualValues(t, len(page.Events), e.Event.Number)
 	})
 }

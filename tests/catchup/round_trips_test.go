@@ -32,28 +32,29 @@ func listened(ctx context.Context, c *es.Client, cfg listener.Config) events {
 	}
 }
 
-// The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over gRPC, a call gets 16 MiB in a round trip.
-// Over TCP, a page has 4,096 events, and only those of a stream overlap.
+// The limits are for a new client, with hooks, that reads 100,000 events of 256 bytes. Over gRPC, a call gets 16 MiB in a round trip,
+// and each further call needs one more to confirm the node.
+// Over TCP, the window has room for 2,048 events.
 func TestRoundTripsOfACatchUp(t *testing.T) {
-	const n = 100_000
+	const n, overTCP = 100_000, 55
 	inWorld(t, server.Dialect261(), func(t *testing.T, w *world) {
 		w.write(t, stream, n, eventSize)
 		ctx, where := t.Context(), es.StreamPrefix("account-")
 		for _, tt := range []struct {
-			name      string
-			read      func(*es.Client) events
-			tcp, grpc int
+			name string
+			read func(*es.Client) events
+			grpc int
 		}{
-			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 14, 6},
-			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 27, 6},
-			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 13, 6},
-			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 14, 8},
-			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 27, 8},
+			{"ReadStream", func(c *es.Client) events { return c.ReadStream(ctx, stream, es.Start) }, 7},
+			{"ReadAll", func(c *es.Client) events { return c.ReadAll(ctx, es.Start) }, 7},
+			{"an aggregate", func(c *es.Client) events { return engine.Events(ctx, engine.OnServer(c), stream, 0) }, 7},
+			{"a subscription to a stream", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: stream}) }, 8},
+			{"a subscription to $all", func(c *es.Client) events { return subscribed(ctx, c, subscription.Config{Stream: es.AllStreams}) }, 8},
 			{"a listener with a filter", func(c *es.Client) events {
 				return listened(ctx, c, listener.Config{Stream: es.AllStreams, Where: where})
-			}, 27, 8},
+			}, 8},
 		} {
-			for target, most := range map[string]int{w.AdminURL(): tt.tcp, w.grpc(): tt.grpc} {
+			for target, most := range map[string]int{w.AdminURL(): overTCP, w.grpc(): tt.grpc} {
 				c := w.far(t, target, es.WithHooks(new(calls)))
 				begun, trips := time.Now(), 0
 				take(t, tt.read(c), n, func(int64) { trips = int(time.Since(begun) / roundTrip) })
@@ -82,10 +83,10 @@ func TestRoundTripsOfShortReads(t *testing.T) {
 			}
 			ctx := t.Context()
 			require.Equal(t, 1, trips(engine.Events(ctx, engine.OnServer(c), "account-2", 0), 400), protocol)
-			require.Equal(t, 2, trips(engine.Events(ctx, engine.OnServer(c), stream, 0), 3000), protocol)
+			require.Equal(t, 3, trips(engine.Events(ctx, engine.OnServer(c), stream, 0), 3000), protocol)
 			require.Equal(t, 1, trips(c.ReadStream(ctx, "account-2", es.Start), 400), protocol)
 			require.Equal(t, 1, trips(c.ReadStream(ctx, stream, es.End, es.Backward(), es.Limit(1)), 1), protocol)
-			require.Equal(t, 2, trips(c.ReadStream(ctx, stream, es.End, es.Backward()), 3000), protocol)
+			require.Equal(t, 3, trips(c.ReadStream(ctx, stream, es.End, es.Backward()), 3000), protocol)
 		}
 	})
 }

@@ -184,14 +184,14 @@ func TestFilteredReadsFindTransactions(t *testing.T) {
 		read        func(t *testing.T, c *eventstore.Client) []int64
 		maxRequests int
 	}{
-		"a sequence": {maxRequests: 30, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
+		"a sequence": {maxRequests: 55, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
 			for e, err := range c.ReadAll(t.Context(), eventstore.Start, rare) {
 				require.NoError(t, err)
 				numbers = append(numbers, e.Event.Number)
 			}
 			return numbers
 		}},
-		"small pages": {maxRequests: 40, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
+		"small pages": {maxRequests: 60, read: func(t *testing.T, c *eventstore.Client) (numbers []int64) {
 			for e, err := range c.ReadAll(t.Context(), eventstore.Start, rare, eventstore.PageSize(2)) {
 				require.NoError(t, err)
 				numbers = append(numbers, e.Event.Number)

@@ -37,6 +37,8 @@ type heavy struct {
 	asked        []int // the count of each request
 }
 
+var heavyID = uuid.New()
+
 // page replies to a read. It returns false if the page was too large, so that the connection is lost.
 func (h *heavy) page(p *scripted.Peer, f messages.Frame) bool {
 	var from, count int64
@@ -48,6 +50,14 @@ func (h *heavy) page(p *scripted.Peer, f messages.Frame) bool {
 			return false
 		}
 		from, count = m.From, int64(m.Count)
+	case messages.ReadEvent: // the check of the history
+		var m messages.EventRead
+		if m.Decode(f.Body, nil) != nil {
+			return false
+		}
+		record := messages.EventRecord{Stream: "s", ID: heavyID, Type: "t", Number: m.Number}
+		p.SendRequest(f.ID, messages.Raw(f.Command+1, messages.AppendEventRead(nil, messages.ReadEventSuccess, record.AppendTo(nil), nil, "")))
+		return true
 	case messages.ReadAllEventsForward:
 		var m messages.AllRead
 		if m.Decode(f.Body) != nil {
@@ -70,7 +80,7 @@ func (h *heavy) page(p *scripted.Peer, f messages.Frame) bool {
 		return false
 	}
 	next := min(from+count, int64(h.events))
-	record := messages.EventRecord{Stream: "s", ID: uuid.New(), Type: "t"}
+	record := messages.EventRecord{Stream: "s", ID: heavyID, Type: "t"}
 	end := next == int64(h.events)
 	if f.Command == messages.ReadStreamEventsForward {
 		for record.Number = from; record.Number < next; record.Number++ {
@@ -97,7 +107,7 @@ func (h *heavy) serve(p *scripted.Peer) {
 }
 
 // A page of 500 events is larger than a frame. The server sends it, and the connection is lost. The client requests
-// half as many events until the page fits. When the events are smaller again, the pages grow.
+// half as many events until the page fits. After three such losses, the window has room for 32 events.
 func TestPageLargerThanAFrameIsHalved(t *testing.T) {
 	for name, read := range map[string]func(t *testing.T, c *eventstore.Client) []int64{
 		"a stream": func(t *testing.T, c *eventstore.Client) (numbers []int64) {
@@ -137,7 +147,8 @@ func TestPageLargerThanAFrameIsHalved(t *testing.T) {
 				for i, n := range numbers {
 					require.EqualValues(t, i, n)
 				}
-				require.Equal(t, []int{500, 250, 125, 62, 62, 124, 62, 62, 124, 248, 496, 500}, stream.asked[:12])
+				require.Equal(t, []int{500, 250, 125, 62, 32, 32, 32}, stream.asked[:7])
+				require.EqualValues(t, 3, c.Stats().Reconnects)
 			})
 		})
 	}
@@ -150,13 +161,13 @@ func TestAPageSaysHowManyEventsToRequestNext(t *testing.T) {
 		slice, err := c.ReadPage(t.Context(), "s", eventstore.Start, 500)
 		require.NoError(t, err)
 		require.Len(t, slice.Events, 62)
-		require.Equal(t, 62, slice.NextCount)
+		require.Equal(t, 32, slice.NextCount)
 		require.Equal(t, eventstore.At(62), slice.Next)
 		require.False(t, slice.End)
 		all, err := c.ReadPage(t.Context(), eventstore.AllStreams, eventstore.Start, 100)
 		require.NoError(t, err)
 		require.Len(t, all.Events, 50)
-		require.Equal(t, 50, all.NextCount)
+		require.Equal(t, 32, all.NextCount)
 	})
 }
 

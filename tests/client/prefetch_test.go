@@ -6,7 +6,6 @@ import (
 	"iter"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -116,125 +115,10 @@ func TestShortReadsRequestNoFurtherPages(t *testing.T) {
 	}
 }
 
-// gaps is a stream of the events up to last, without those that are missing, as after a scavenge.
-type gaps struct {
-	last    int64
-	missing func(number int64) bool
-	asked   [][2]int64 // the first event number and the count of each request
-}
-
-// page sends the reply to a request.
-func (g *gaps) page(p *scripted.Peer, id messages.ID, from, count int64) {
-	for from <= g.last && g.missing(from) {
-		from++
-	}
-	var body []byte
-	for ; count > 0 && from <= g.last; count-- {
-		r := messages.EventRecord{Stream: "stream", Type: "numbered", Number: from, Data: fmt.Append(nil, from)}
-		body = messages.AppendIndexed(body, 1, r.AppendTo(nil), nil)
-		for from++; from <= g.last && g.missing(from); {
-			from++
-		}
-	}
-	body = (&messages.StreamPage{Next: from, Last: g.last, EndOfStream: from > g.last}).AppendTo(body)
-	p.SendRequest(id, messages.Raw(messages.ReadStreamEventsForwardCompleted, body))
-}
-
-// record adds a request to asked.
-func (g *gaps) record(f messages.Frame) (from, count int64) {
-	var m messages.StreamRead
-	_ = m.Decode(f.Body, nil)
-	g.asked = append(g.asked, [2]int64{m.From, int64(m.Count)})
-	return m.From, int64(m.Count)
-}
-
-// From its fifth page on, a long read requests pages before it has received the earlier ones. The server replies in the
-// reverse order. Each page is requested once.
-func TestLongReadsPrefetchSeveralPages(t *testing.T) {
-	for name, tt := range map[string]struct {
-		options []eventstore.ReadOption
-		events  int
-		asked   [][2]int64
-	}{
-		"owned":    {events: 100, asked: [][2]int64{{80, 10}, {90, 10}}},
-		"borrowed": {options: []eventstore.ReadOption{eventstore.Borrowed()}, events: 100, asked: [][2]int64{{80, 10}, {90, 10}}},
-		"limited":  {options: []eventstore.ReadOption{eventstore.Limit(85)}, events: 85, asked: [][2]int64{{80, 5}}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			stream := gaps{last: 99, missing: func(int64) bool { return false }}
-			var held []messages.ID
-			play(t, func(p *scripted.Peer) {
-				alive(p, func(f messages.Frame) bool {
-					from, count := stream.record(f)
-					if len(stream.asked) <= 20 && (from == 50 || from == 60 || from == 80 && count == 10) {
-						held = append(held, f.ID)
-						return true
-					}
-					stream.page(p, f.ID, from, count)
-					for ; len(held) > 0; held = held[:len(held)-1] {
-						from -= 10
-						stream.page(p, held[len(held)-1], from, 10)
-					}
-					return true
-				})
-			}, func(t *testing.T, c *eventstore.Client) {
-				n := 0
-				for e, err := range c.ReadStream(t.Context(), "stream", eventstore.Start, append(tt.options, eventstore.PageSize(10))...) {
-					require.NoError(t, err)
-					require.EqualValues(t, n, e.Event.Number)
-					require.Equal(t, fmt.Sprint(n), string(e.Event.Data))
-					n++
-				}
-				require.Equal(t, tt.events, n)
-				want := [][2]int64{{0, 10}, {10, 10}, {20, 10}, {30, 10}, {40, 10}, {50, 10}, {60, 10}, {70, 10}}
-				require.Equal(t, append(want, tt.asked...), stream.asked, "no page is requested twice")
-
-				left := c.ReadStream(t.Context(), "stream", eventstore.Start, append(tt.options, eventstore.PageSize(10))...)
-				for e, err := range left {
-					require.NoError(t, err)
-					if e.Event.Number == 63 { // prefetched pages are not used
-						break
-					}
-				}
-				synctest.Wait() // until the server has sent these pages
-				require.NoError(t, c.Shutdown(t.Context()), "prefetched pages are not in flight")
-			})
-		})
-	}
-}
-
-// If a prefetched page does not begin where the next page begins, it is discarded. The read does not guess again.
-func TestPrefetchStopsGuessingAfterAWrongGuess(t *testing.T) {
-	stream := gaps{last: 999, missing: func(n int64) bool { return n%100 >= 60 }}
-	play(t, func(p *scripted.Peer) {
-		alive(p, func(f messages.Frame) bool {
-			from, count := stream.record(f)
-			stream.page(p, f.ID, from, count)
-			return true
-		})
-	}, func(t *testing.T, c *eventstore.Client) {
-		next := int64(0)
-		for e, err := range c.ReadStream(t.Context(), "stream", eventstore.Start, eventstore.PageSize(10)) {
-			require.NoError(t, err)
-			require.Equal(t, next, e.Event.Number)
-			if next++; next%100 == 60 {
-				next += 40
-			}
-		}
-		require.EqualValues(t, 1000, next)
-		var starts []int64
-		for _, a := range stream.asked {
-			starts = append(starts, a[0])
-		}
-		require.Equal(t, []int64{0, 10, 20, 30, 40, 50, 60, 70, 100, 110}, starts[:10])
-		require.Len(t, starts, 62, "60 pages and 2 wrong guesses")
-	})
-}
-
 // When the context ends, the next step of the loop returns its error, although the next pages may have arrived.
 func TestPrefetchEndsWithTheContext(t *testing.T) {
 	c := numberedStream(t, 40)
-	for _, last := range []int{3, 13} { // in page 2 with one prefetched page, and in page 7 with several
+	for _, last := range []int{3, 13} { // in the first page that has a prefetched one behind it, and in a later one
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		n := 0

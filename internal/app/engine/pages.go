@@ -1,29 +1,40 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/internal/client/paging"
 )
 
 type pager = paging.Pager[eventstore.Checkpoint, eventstore.Page]
 
-// pagerOf returns what reads the pages after the first one. A storage that wraps a Server must see each page, so it counts as
-// any other storage.
-func pagerOf(storage Storage, stream string, first *eventstore.Page, until int64) pager {
-	inner := storage
-	if s, ok := storage.(*Streams); ok {
-		inner = s.storage
+// pagerOf returns what reads the pages after the first one, which was requested when Connection had this result. A storage that
+// wraps a Server must see each page, so it counts as any other storage.
+func (s *Streams) pagerOf(stream string, first *eventstore.Page, connection, until int64) pager {
+	server, ok := s.storage.(interface{ server() Server })
+	if !ok {
+		p := &storagePager{streams: s, stream: stream, count: PageSize, last: Mark{Last: -1, Connection: connection}}
+		p.pass(first)
+		return p
 	}
-	if s, ok := inner.(interface{ server() Server }); ok {
-		next, _ := first.Next.Number()
-		return serverPager{s.server().Client.Pager(stream, max(min(first.Last, until)-next+1, 1), s.server().Calls)}
+	client := server.server().Client
+	next, _ := first.Next.Number()
+	pages := client.Pager(stream, max(min(first.Last, until)-next+1, 1), server.server().Calls)
+	if n := len(first.Events); n > 0 {
+		readOn := client.Transport().Connection()
+		if s.Connection() != connection {
+			readOn = 0 // no connection has this number
+		}
+		pages.(history.Checker).Resume(history.After(&first.Events[n-1]).Mark, readOn)
 	}
-	return &storagePager{storage: storage, stream: stream, count: paging.After(PageSize, first.NextCount)}
+	return serverPager{pages}
 }
 
 func (s Server) server() Server { return s }
@@ -39,24 +50,48 @@ func (p serverPager) Read(ctx context.Context, from eventstore.Checkpoint) (even
 	return page, err
 }
 
+// storagePager reads the pages of any storage. After a reconnect of a client behind it, it checks the last event of the page before.
 type storagePager struct {
-	storage Storage
+	streams *Streams
 	stream  string
 	count   int
+	last    Mark
 }
 
 func (p *storagePager) Read(ctx context.Context, from eventstore.Checkpoint) (eventstore.Page, error) {
 	number, _ := from.Number()
-	page, err := p.storage.ReadPage(ctx, p.stream, number, p.count)
-	p.count = paging.After(p.count, page.NextCount)
-	return page, err
+	for {
+		page, err := p.streams.ReadPage(ctx, p.stream, number, p.count)
+		connection := p.streams.Connection()
+		if err != nil || connection == p.last.Connection {
+			p.pass(&page)
+			return page, err
+		}
+		p.count = min(p.count, cmp.Or(page.NextCount, p.count))
+		page, err = p.streams.ReadPage(ctx, p.stream, max(p.last.Last, 0), 1)
+		if err != nil {
+			return page, err
+		}
+		if !p.last.in(&page).Holds() {
+			return page, fmt.Errorf("%w: %q no longer has event %d with the id %v; read it again", eventstore.ErrHistoryChanged, p.stream, p.last.Last, p.last.ID)
+		}
+		p.last.Connection = connection
+	}
+}
+
+// pass moves behind a page. A storage that does not advise a size gets twice that of the last page.
+func (p *storagePager) pass(page *eventstore.Page) {
+	p.count = min(cmp.Or(page.NextCount, 2*p.count), eventstore.MaxPageSize)
+	if n := len(page.Events); n > 0 {
+		p.last.Last, p.last.ID = page.Events[n-1].Original().Number, page.Events[n-1].Original().ID
+	}
 }
 
 func (*storagePager) Close() {}
 
 // pagesFrom returns a page and those after it, up to the one with the event until. It gets the next page while the caller works
 // with the current one.
-func pagesFrom(ctx context.Context, storage Storage, stream string, first eventstore.Page, until int64) iter.Seq2[eventstore.Page, error] {
+func (s *Streams) pagesFrom(ctx context.Context, stream string, first eventstore.Page, connection, until int64) iter.Seq2[eventstore.Page, error] {
 	isLast := func(page *eventstore.Page) bool {
 		return page.End || len(page.Events) > 0 && page.Events[len(page.Events)-1].Original().Number >= until
 	}
@@ -65,7 +100,7 @@ func pagesFrom(ctx context.Context, storage Storage, stream string, first events
 			yield(first, nil)
 			return
 		}
-		pages := pagerOf(storage, stream, &first, until)
+		pages := s.pagerOf(stream, &first, connection, until)
 		defer pages.Close()
 		page, err := first, error(nil)
 		for more := true; err == nil && !isLast(&page); {

@@ -41,7 +41,15 @@ func (m Mark) isSame(other Mark) bool {
 
 // in compares the mark with a page that begins at its event.
 func (m Mark) in(page *eventstore.Page) history.Verdict {
-	return (&history.Mark{At: eventstore.At(m.Last), ID: m.ID}).In(page)
+	switch {
+	case page.Last < m.Last:
+		return history.Unreached
+	case len(page.Events) == 0 || m.ID == uuid.Nil || page.Events[0].Original().Number != m.Last:
+		return history.Gone
+	case page.Events[0].Original().ID != m.ID:
+		return history.Changed
+	}
+	return history.Same
 }
 
 // End is Span.Until for all events.
@@ -84,7 +92,10 @@ func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, a
 		}
 		next = first
 	}
-	for page, err := range pagesFrom(ctx, s, stream, page, span.Until) {
+	for page, err := range s.pagesFrom(ctx, stream, page, connection, span.Until) {
+		if errors.Is(err, eventstore.ErrHistoryChanged) {
+			return at, fmt.Errorf("%w: %w", ErrOtherEvents, err)
+		}
 		if err != nil {
 			return at, err
 		}
@@ -121,12 +132,17 @@ func (s *Streams) Read(ctx context.Context, stream string, at Mark, span Span, a
 // Events returns the events of a stream from an event number on, up to its current end.
 func Events(ctx context.Context, storage Storage, stream string, from int64) iter.Seq2[eventstore.ResolvedEvent, error] {
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		first, err := storage.ReadPage(ctx, stream, from, PageSize)
+		s, ok := storage.(*Streams)
+		if !ok {
+			s = NewStreams(storage)
+		}
+		connection := s.Connection()
+		first, err := s.ReadPage(ctx, stream, from, PageSize)
 		if err != nil {
 			yield(eventstore.ResolvedEvent{}, err)
 			return
 		}
-		for page, err := range pagesFrom(ctx, storage, stream, first, End) {
+		for page, err := range s.pagesFrom(ctx, stream, first, connection, End) {
 			if err != nil {
 				yield(eventstore.ResolvedEvent{}, err)
 				return

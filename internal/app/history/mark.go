@@ -7,35 +7,19 @@
 package history
 
 import (
-	"bytes"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/client/mark"
 )
 
 // Mark identifies a record of a stream or of $all. The zero value identifies none.
-type Mark struct {
-	At eventstore.Checkpoint // at the record
-	ID uuid.UUID             // of the record, also if it is a link
-	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
-	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
-	Target  uuid.UUID
-	IsLarge bool // see inTurn
-
-	Projection, Epoch int // of the record of a stream, if a projection has written it
-}
-
-// largeRecord is the size from which a record is large. Hundreds of smaller ones fit into the send queue of a server.
-const largeRecord = 16 << 10
-
-func isLarge(e *eventstore.Event) bool { return len(e.Data)+len(e.Metadata) >= largeRecord }
-
-// IsZero reports whether the mark identifies no record.
-func (m *Mark) IsZero() bool { return m.ID == uuid.Nil }
+type Mark = mark.Mark[eventstore.Checkpoint]
 
 // Point is a checkpoint with the mark of the history before it, if that is known.
 type Point struct {
@@ -46,21 +30,20 @@ type Point struct {
 // After returns the point after an event.
 func After(e *eventstore.ResolvedEvent) Point {
 	o := e.Original()
-	p := Point{e.Checkpoint(), Mark{At: eventstore.At(o.Number), ID: o.ID, IsLarge: isLarge(o)}}
-	p.Mark.Projection, p.Mark.Epoch = epochOf(e)
+	m := Mark{At: eventstore.At(o.Number), ID: o.ID, IsLarge: len(o.Data)+len(o.Metadata) >= mark.LargeRecord}
+	m.Projection, m.Epoch = epochOf(e)
 	if e.All {
-		p.Mark.At = eventstore.AtPosition(e.Position)
+		m.At, m.Created = eventstore.AtPosition(e.Position), o.Created.UnixMilli()
 	}
-	if e.Link != nil && e.Event != nil && !bytes.HasPrefix(bytes.TrimSpace(e.Link.Data), []byte("-")) { // -1 is the last event, which changes
-		p.Mark.Target = e.Event.ID
-		p.Mark.IsLarge = p.Mark.IsLarge || isLarge(e.Event)
+	if e.Link != nil && e.Event != nil {
+		m.SetTarget(e.Link.Data, e.Event.ID, len(e.Event.Data)+len(e.Event.Metadata))
 	}
-	return p
+	return Point{e.Checkpoint(), m}
 }
 
 // ID returns the text in which a store keeps the mark, or "" if there is none:
 //
-//	after 41,at 41,<id>[,<id of the target>][,large][,<projection>:<epoch>]
+//	after 41,at 41,<id>[,<id of the target>][,large][,<projection>:<epoch>][,ms=<time of a record of $all>]
 //
 // The text begins with the checkpoint, so that it has no effect after a person or an earlier release has changed only the
 // checkpoint.
@@ -79,8 +62,13 @@ func (p Point) ID() string {
 	if m.Projection != 0 {
 		fields = append(fields, fmt.Sprintf("%d:%d", m.Projection, m.Epoch))
 	}
+	if m.Created > 0 {
+		fields = append(fields, timeField+strconv.FormatInt(m.Created, 10))
+	}
 	return strings.Join(fields, ",")
 }
+
+const timeField = "ms="
 
 // Parse is the opposite of Point.ID. The point has no mark if id is malformed or belongs to another checkpoint. Unknown
 // fields at the end are ignored.
@@ -97,6 +85,9 @@ func Parse(at eventstore.Checkpoint, id string) Point {
 		}
 		if projection, epoch := parseEpoch([]byte(field)); projection != 0 {
 			m.Projection, m.Epoch = projection, epoch
+		}
+		if created, ok := strings.CutPrefix(field, timeField); ok {
+			m.Created, _ = strconv.ParseInt(created, 10, 64)
 		}
 		m.IsLarge = m.IsLarge || field == "large"
 	}

@@ -13,11 +13,15 @@ import (
 func TestTheTextsOfIDs(t *testing.T) {
 	const a, b = "0b1c2d3e-0000-4000-8000-00000000000a", "0b1c2d3e-0000-4000-8000-00000000000b"
 	id, target := uuid.MustParse(a), uuid.MustParse(b)
+	at := eventstore.Position{Commit: 70, Prepare: 70}
 	for text, p := range map[string]Point{
 		"after 41,at 41," + a:                      {eventstore.After(41), Mark{At: eventstore.At(41), ID: id}},
 		"after 41,at 41," + a + "," + b + ",large": {eventstore.After(41), Mark{At: eventstore.At(41), ID: id, Target: target, IsLarge: true}},
 		"at C:90/P:0,at C:70/P:50," + a: {
 			eventstore.AtPosition(eventstore.Position{Commit: 90}), Mark{At: eventstore.AtPosition(eventstore.Position{Commit: 70, Prepare: 50}), ID: id},
+		},
+		"after C:70/P:70,at C:70/P:70," + a + ",ms=1798000000123": {
+			eventstore.AfterPosition(at), Mark{At: eventstore.AtPosition(at), ID: id, Created: 1798000000123},
 		},
 		"": {Checkpoint: eventstore.After(41)},
 	} {

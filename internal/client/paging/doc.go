@@ -1,31 +1,28 @@
-// Package paging decides how a read is split into requests: how many events a page holds, how it shrinks after a
-// failure, and how much is read ahead. Every read of the client goes through a Reader. The root package decodes the
-// replies and tells the Reader where the next page begins.
+// Package paging decides how a read is split into requests. Every read of the client goes through a Reader. The root package
+// decodes the replies and tells the Reader where the next page begins.
+//
+// # States
+//
+//	short  the caller may stop at any time: pages have at most the usual 500 events, and nothing is read ahead
+//	long   pages grow, and the next one is requested while the caller handles the current one. Over gRPC, the bridge also
+//	       keeps its call open, and lets it run ahead by 16 times the events that the caller has taken
+//
+// A read becomes long when the caller has taken a usual page, or at once with Query.ToEnd. It becomes short again when the
+// caller needs more than two seconds for a page.
 //
 // # Page size
 //
-// A page has 500 events, or as many as fit into 4 MiB. Over TCP, the first page of an unknown category has 40, because a
-// server closes the connection if a reply is too large. Later pages grow to 4,096 events, as long as neither the network nor
-// the caller needs more than a second for one. A page size that the caller has set never grows.
+// One rule, sample.nextCount, derives each size from the page before: up to 16 times as many events, as long as they take
+// at most a second and 4 MiB and fit into the window. The first page goes by the last read of the same category. Over TCP it
+// has 40 events if there was none. A request that fails because of its size is repeated with fewer events.
 //
-// After a page that was too large or too slow, the count drops, and doubles again with each small page.
+// # Budgets
 //
-// # Read-ahead
+//	memory  32 MiB for the pages that have grown or are read ahead, until the caller is done with them. Without it, a
+//	        reader continues with one usual page at a time
+//	window  8 MiB for the pages that are on their way over TCP, because a server closes the connection when 10 MiB wait
+//	        to be sent. Readers wait for it, except for first pages that are expected to be small
 //
-// From its second page on, a Reader requests the next page before it returns the current one. A caller that stops within
-// the first page causes a single request.
-//
-// Over TCP, a long forward read of a stream keeps three pages in flight. The Reader has to guess where the later ones
-// start, and stops guessing after a wrong guess. In $all it cannot guess, because only a page tells where the next one
-// begins.
-//
-// Over gRPC, the bridge keeps its call open between pages. The call may run ahead by 16 times the number of events that
-// the caller has consumed, so that a reader that stops early wastes little. The count is reset when the caller takes
-// more than two seconds for a page.
-//
-// # Memory
-//
-// A Reader can always hold one page of the usual size. Larger pages and read-ahead draw on a budget of 32 MiB that all
-// readers of a client share. Over TCP, readers also wait while 8 MiB of pages are in flight. Page sizes are estimated
-// from the events of earlier pages.
+// All readers of a client share both. Events can become larger at any time, so the window counts each one as at least
+// 4 KiB, and as four times more after each connection that was lost with such pages on their way.
 package paging

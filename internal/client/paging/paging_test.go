@@ -2,6 +2,7 @@ package paging
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -10,49 +11,57 @@ import (
 	"github.com/goeventstore/eventstore/internal/client/transport"
 )
 
-func newTestRequest(count int32, fixed bool) *request {
-	q := &request{t: new(transport.Transport), fixed: fixed}
-	q.encode(&Query{Stream: "s"}, count)
-	return q
-}
-
-func TestPagesGrowOnlyWhileTheyAreFast(t *testing.T) {
+func TestTheSizeOfTheNextPage(t *testing.T) {
 	for name, tt := range map[string]struct {
-		eventBytes        int
-		arrival, handling time.Duration // of 500 events
-		want              int32
+		last sample
+		want int64
 	}{
-		"fast":           {eventBytes: 300, want: MaxCount},
-		"large events":   {eventBytes: 4 << 10, want: 1024},
-		"a slow network": {eventBytes: 300, arrival: time.Second / 2, want: 1000},
-		"a slow caller":  {eventBytes: 300, handling: 5 * time.Second, want: UsualCount},
+		"fast":                     {sample{count: 500, eventBytes: 300, mayGrow: true}, MaxCount},
+		"after the first 40":       {sample{count: 40, eventBytes: 300, mayGrow: true}, 640},
+		"large events":             {sample{count: 500, eventBytes: 4 << 10, mayGrow: true}, 1024},
+		"one event exceeds a page": {sample{count: 500, eventBytes: 15 << 20, mayGrow: true}, 1},
+		"a slow network":           {sample{count: 500, eventBytes: 300, eventTime: time.Millisecond, mayGrow: true}, 1000},
+		"a slow caller":            {sample{count: 4096, eventBytes: 300, eventTime: 10 * time.Millisecond, mayGrow: true}, UsualCount},
+		"a second of latency":      {sample{count: 40, eventBytes: 300, eventTime: time.Second / 40, mayGrow: true}, 80},
+		"after shrinking":          {sample{count: 10, eventBytes: 300}, 10},
 	} {
-		s := sizer{usual: UsualCount}
-		s.arrived(newTestRequest(500, false), 500, 500*tt.eventBytes, tt.arrival, 7*time.Second)
-		s.handled(500, tt.handling)
-		require.Equal(t, tt.want, s.count(true), name)
-		s.fixed = true
-		require.EqualValues(t, UsualCount, s.count(true), name)
+		require.Equal(t, tt.want, tt.last.nextCount(UsualCount, MaxCount), name)
 	}
 }
 
 func TestAPageThatHasGrownShrinksQuickly(t *testing.T) {
-	q := newTestRequest(MaxCount, false)
+	q := &request{plan: plan{count: MaxCount}, shared: NewShared(new(transport.Transport))}
+	q.encode(&Query{Stream: "s"})
 	var counts []int32
-	for q.Shrink(conn.ErrAnswerTooLarge) {
-		counts = append(counts, q.count())
+	for q.Shrink(conn.ErrAnswerTooLarge, 1) {
+		counts = append(counts, *q.size)
 	}
 	require.Equal(t, []int32{40, 10, 2, 1}, counts)
 }
 
-// The first events of a page can be small, and the later ones so large that the server closes the connection.
-func TestAWholePageIsNotRepeatedForever(t *testing.T) {
-	q := newTestRequest(500, true)
-	q.repeats = 2
-	for _, repeats := range []bool{true, true, false} {
-		require.False(t, q.Shrink(conn.ErrLost))
-		require.True(t, q.Shrink(conn.ErrLost))
-		require.EqualValues(t, 250, q.count())
-		require.Equal(t, repeats, q.Repeat(1000))
+func TestEachLostConnectionNarrowsTheWindowOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewShared(new(transport.Transport))
+		require.EqualValues(t, 4<<10, s.eventCost(300))
+		require.EqualValues(t, 5000, s.eventCost(5000))
+		for i, want := range []int64{16 << 10, 64 << 10, 256 << 10, 256 << 10} {
+			s.noteLoss(int64(i + 1))
+			s.noteLoss(int64(i + 1))
+			time.Sleep(lossTime)
+			require.Equal(t, want, s.eventCost(300))
+		}
+		time.Sleep(time.Second)
+		require.EqualValues(t, 4<<10, s.eventCost(300))
+	})
+}
+
+// The first events of a category can be small, and later ones so large that the server closes the connection before the reply.
+func TestASinglePageKeepsItsSizeThroughSomeLosses(t *testing.T) {
+	q := &request{plan: plan{count: 500}, at: Place{Count: 500}, isChosen: true}
+	q.encode(&Query{Stream: "s"})
+	for range 7 {
+		require.False(t, q.Shrink(conn.ErrLost, 1))
 	}
+	require.True(t, q.Shrink(conn.ErrLost, 1))
+	require.EqualValues(t, 250, *q.size)
 }

@@ -19,34 +19,33 @@ type Place struct {
 	Backward        bool       // the direction
 	Filter          *pb.Filter // for the server; nil for all events
 	Skips           bool       // the caller leaves out the first event, so the page has one more
-	Count           int32      // the size of a page for a special purpose; 0 lets the Reader decide
+	Count           int32      // the size of a page that stands alone; 0 lets the Reader decide
 }
 
-// request is the request for one page. Until its call is settled, only the methods of transport.Page may change it.
+// plan is the size of a page, with what it takes from the budgets.
+type plan struct{ count, memory, window int64 }
+
+// request is the request for one page. Until its call is settled, only Shrink may change it.
 type request struct {
-	t      *transport.Transport
+	plan
+	shared *Shared
 	at     Place
 	call   *transport.Call
-	failed bool  // Call.Do has returned an error
-	extra  int64 // the bytes that it has taken from the budget
+	buffer []byte // for the reply, with Query.Reuse
 
 	stream messages.StreamRead // for a stream
 	all    messages.AllRead    // for $all
 	paged  tcpext.PageRequest
 	size   *int32 // the count in stream or all
 
-	asked      int32 // the count of the first attempt
-	fixed      bool  // the caller has chosen it
-	timeouts   int   // attempts that timed out while much data arrived
-	losses     int   // attempts that ended with the connection, before the reply began to arrive
-	repeats    int   // how often a needless shrinking may be undone, because the caller expects asked events
-	suspected  bool  // the page has shrunk only because of losses
-	connection int64 // on which the reply has arrived
+	isChosen  bool // the caller has chosen the size
+	hasShrunk bool
+	failures  int // attempts that have ended without a reply
 }
 
-// encode prepares the request for so many events, and returns its message.
-func (q *request) encode(query *Query, count int32) messages.Request {
-	at := &q.at
+// encode returns the message of the request.
+func (q *request) encode(query *Query) messages.Request {
+	at, count := &q.at, int32(q.count)
 	if query.Stream != allStreams {
 		from := at.Commit
 		if !at.Backward { // the server adds from and count in 64 bits, which must not overflow
@@ -56,7 +55,7 @@ func (q *request) encode(query *Query, count int32) messages.Request {
 		q.stream = messages.StreamRead{
 			Stream: query.Stream, From: from, Count: count, ResolveLinks: query.ResolveLinks, RequireLeader: query.RequireLeader, Backward: at.Backward,
 		}
-		q.size, q.asked = &q.stream.Count, count
+		q.size = &q.stream.Count
 		return &q.stream
 	}
 	if at.Skips {
@@ -65,7 +64,7 @@ func (q *request) encode(query *Query, count int32) messages.Request {
 	q.all = messages.AllRead{
 		Commit: at.Commit, Prepare: at.Prepare, Count: count, ResolveLinks: query.ResolveLinks, RequireLeader: query.RequireLeader, Backward: at.Backward,
 	}
-	q.size, q.asked = &q.all.Count, count
+	q.size = &q.all.Count
 	if at.Filter == nil {
 		return &q.all
 	}
@@ -81,60 +80,45 @@ func (q *request) encode(query *Query, count int32) messages.Request {
 	})
 }
 
-// count returns how many events the last attempt asked for.
-func (q *request) count() int32 { return *q.size }
-
-func (q *request) hasShrunk() bool { return q.count() < q.asked }
-
-// Shrink implements transport.Page.
-func (q *request) Shrink(cause error) bool {
-	n := q.count()
+// Shrink implements transport.Page. A page that is too large for the network times out, and one that is too large for the
+// server loses the connection. Both can have other causes too.
+func (q *request) Shrink(cause error, connection int64) bool {
 	var cut *conn.CutError
+	isTooLarge := errors.Is(cause, messages.ErrFrameTooLarge) || errors.Is(cause, conn.ErrAnswerTooLarge)
+	isLost := isTooLarge || errors.Is(cause, conn.ErrLost)
+	if !isLost && !errors.As(cause, new(*conn.SlowError)) {
+		return false
+	}
+	wasInWindow := isLost && q.window > 0
+	if isTooLarge || wasInWindow {
+		q.shared.noteLoss(connection)
+	}
+	q.failures++
+	n := int64(*q.size)
+	smaller := n / 2
 	switch {
 	case n <= 1:
 		return false
-	case errors.Is(cause, messages.ErrFrameTooLarge), errors.Is(cause, conn.ErrAnswerTooLarge):
-		n, q.repeats = q.muchLess(), 0
 	case errors.As(cause, &cut):
-		n = int32(min(int64(n/2), int64(n)*pageBytes/int64(max(cut.Size, 1))))
-	case errors.As(cause, new(*conn.SlowError)):
-		if q.timeouts++; q.timeouts < 2 { // the request or the reply may just have been lost
-			return false
-		}
-		n /= 2
-	case errors.Is(cause, conn.ErrLost): // the server may have closed the connection because of the page
-		if q.losses++; q.losses < 2 && (q.fixed || q.t.Protocol().FlowControl) {
-			return false
-		}
-		n, q.suspected = q.muchLess(), true
-	default:
+		smaller = min(smaller, n*pageBytes/int64(max(cut.Size, 1)))
+	case !isTooLarge && q.failures <= q.patience(isLost):
 		return false
 	}
-	if !q.fixed {
-		n = min(n, UsualCount)
+	if !q.isChosen {
+		smaller = min(smaller, n/4, probeCount)
 	}
-	*q.size = max(n, 1)
+	*q.size, q.hasShrunk = int32(max(smaller, 1)), true
 	return true
 }
 
-// muchLess returns the count after a page that was too large by an unknown amount. Each attempt costs the client its connection.
-func (q *request) muchLess() int32 {
-	if q.fixed {
-		return q.count() / 2
+// patience returns how many failures without a sign of their cause leave the size as it is. The caller of a single page counts
+// on its size, and one that is expected to be small hardly closes a connection.
+func (q *request) patience(isLost bool) int {
+	switch {
+	case isLost && q.at.Count > 0 && q.window == 0:
+		return 7
+	case q.isChosen:
+		return 1
 	}
-	return min(q.count()/4, probeCount)
-}
-
-// maxRepeats ends the attempts for a page whose first events are small, and whose later ones do close the connection.
-const maxRepeats = 5
-
-// Repeat implements transport.Page. It requests the full page again if a smaller one shows that the page size probably
-// did not cause the connection losses.
-func (q *request) Repeat(size int) bool {
-	q.connection = q.t.Connection()
-	if !q.suspected || q.repeats == 0 || int64(size)*int64(q.asked) > pageBytes*int64(q.count()) {
-		return false
-	}
-	*q.size, q.repeats, q.losses, q.suspected = q.asked, q.repeats-1, 0, false
-	return true
+	return 0
 }

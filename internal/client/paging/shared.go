@@ -1,7 +1,6 @@
 package paging
 
 import (
-	"cmp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,73 +13,99 @@ import (
 type Shared struct {
 	t       *transport.Transport
 	cursors atomic.Int64 // the last id of a cursor
-	extra   atomic.Int64 // the bytes that readers have taken from the budget
+	memory  atomic.Int64 // the bytes that readers have taken from the memory budget
 
-	mu    sync.Mutex
-	kinds map[kind]*experience
+	mu       sync.Mutex
+	kinds    map[kind]*experience
+	lastLoss loss
 }
 
 // kind has what reads with similar pages have in common.
-type kind struct {
-	category, filter string
-	pageSize         int32 // that the caller of a catch-up has chosen
-}
+type kind struct{ category, filter string }
 
-func kindOf(q *Query) kind {
-	k := kind{category: categoryOf(q.Stream), filter: q.Filter}
-	if q.Use == CatchUp {
-		k.pageSize = q.PageSize
-	}
-	return k
-}
-
-// experience is what the last read of a kind has learned.
+// experience is the last page of a kind.
 type experience struct {
-	eventBytes int64
-	arrival    time.Duration // for each event
+	sample
+	bytes int64
+}
 
-	// A caller may begin a new read whenever the connection is lost. For some time after a page was too large, a catch-up
-	// therefore begins with the smallest count that was necessary.
-	limit     int32
-	limitedAt time.Time
+// loss is a connection that has ended while pages were in the window.
+type loss struct {
+	connection int64
+	at         time.Time
+	eventCost  int64 // the least that an event counts in the window since then
 }
 
 const (
-	// budget is how many bytes all readers together may have in pages that have grown or are read ahead.
-	budget = 32 << 20
-	// limitTime is how long experience.limit applies.
-	limitTime = time.Minute
+	memoryBudget = 32 << 20
 	// maxKinds is how many kinds are remembered before the map begins again.
 	maxKinds = 1000
+
+	// An event counts in the window with at least minEventCost. Losses raise that, up to maxEventCost, for lossTime.
+	minEventCost = 4 << 10
+	maxEventCost = 256 << 10
+	lossTime     = 10 * time.Minute
 )
 
 // NewShared returns the state for the readers of a transport.
 func NewShared(t *transport.Transport) *Shared { return &Shared{t: t} }
 
-// take takes n bytes from the budget, if it has them.
-func (s *Shared) take(n int64) bool {
-	for used := s.extra.Load(); used+n <= budget; used = s.extra.Load() {
-		if s.extra.CompareAndSwap(used, used+n) {
+// takeMemory takes n bytes from the budget, if it has them.
+func (s *Shared) takeMemory(n int64) bool {
+	for used := s.memory.Load(); used+n <= memoryBudget; used = s.memory.Load() {
+		if s.memory.CompareAndSwap(used, used+n) {
 			return true
 		}
 	}
 	return false
 }
 
-func (s *Shared) giveBack(n int64) { s.extra.Add(-n) }
+// eventCost returns with how many bytes an event of this size counts in the window. Over gRPC there is no window.
+func (s *Shared) eventCost(eventBytes int64) int64 {
+	if s.t.Protocol().Cursors {
+		return 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(eventBytes, s.lastLoss.currentCost())
+}
 
-// recall returns what is known about reads like this one, or zero.
-func (s *Shared) recall(q *Query) (e experience) {
+func (l *loss) currentCost() int64 {
+	if l.eventCost == 0 || time.Since(l.at) > lossTime {
+		return minEventCost
+	}
+	return l.eventCost
+}
+
+// noteLoss is called for each page in the window when its connection ends. The server may have closed it because of them.
+func (s *Shared) noteLoss(connection int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if connection != s.lastLoss.connection {
+		s.lastLoss = loss{connection, time.Now(), min(4*s.lastLoss.currentCost(), maxEventCost)}
+	}
+}
+
+// kindOf takes the name up to the first dash for the category. Each stream of the server, such as $ce-account, is one of its own.
+func kindOf(q *Query) kind {
+	if strings.HasPrefix(q.Stream, "$") {
+		return kind{q.Stream, q.Filter}
+	}
+	category, _, _ := strings.Cut(q.Stream, "-")
+	return kind{category, q.Filter}
+}
+
+// recall returns the last page of a read like this one, or zero.
+func (s *Shared) recall(q *Query) experience {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if known := s.kinds[kindOf(q)]; known != nil {
-		e = *known
+		return *known
 	}
-	return e
+	return experience{}
 }
 
-// learn changes what is known about reads like this one.
-func (s *Shared) learn(q *Query, change func(*experience)) {
+func (s *Shared) learn(q *Query, e experience) {
 	k := kindOf(q)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,27 +117,5 @@ func (s *Shared) learn(q *Query, change func(*experience)) {
 		known, k.category = new(experience), strings.Clone(k.category)
 		s.kinds[k] = known
 	}
-	change(known)
-}
-
-// currentLimit returns the limit for the first page of a catch-up, or 0.
-func (e *experience) currentLimit() int32 {
-	if e.limit == 0 || time.Since(e.limitedAt) > limitTime {
-		return 0
-	}
-	return e.limit
-}
-
-func (e *experience) lowerLimit(count int32) {
-	e.limit, e.limitedAt = min(count, cmp.Or(e.currentLimit(), count)), time.Now()
-}
-
-// categoryOf returns what streams with similar events have in common: the name up to the first dash. Each stream of the
-// server, such as $ce-account, is a category of its own.
-func categoryOf(stream string) string {
-	if strings.HasPrefix(stream, "$") {
-		return stream
-	}
-	category, _, _ := strings.Cut(stream, "-")
-	return category
+	*known = e
 }

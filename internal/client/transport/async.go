@@ -98,7 +98,7 @@ func (c *Call) finishAsync(err error) {
 		c.t.LeaveAppend(c.write)
 	} else {
 		c.t.Leave(false)
-		c.t.LeavePage(c.page.room)
+		c.t.leavePage(c.page.window)
 	}
 	if c.isTimed() {
 		c.took = time.Since(c.startedAt)

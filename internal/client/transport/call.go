@@ -159,7 +159,7 @@ func (c *Call) reset() bool {
 // Do sends the request and waits until the call is settled or ctx is done.
 func (c *Call) Do(ctx context.Context) (err error) {
 	t := c.t
-	defer t.LeavePage(c.page.room)
+	defer t.leavePage(c.page.window)
 	if t.ReadOnly && mayChange(c.request.Command()) {
 		return ErrReadOnly
 	}
@@ -282,6 +282,7 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 		}
 	}
 	c.conn, c.ticket, c.sentWith = on, on.NextTicket(), credentials
+	c.noteConnection(on)
 	c.attempts++
 	c.awaitsReply = true
 	err := on.Call(c.ticket, c.request, c.sentWith, c, c.Untimed)
@@ -377,10 +378,6 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 	}
 	if c.replyCommand != 0 && command != c.replyCommand && !refusesFilter(c.request.Command(), command) {
 		c.finishUnknown(fmt.Errorf("%w %s to %s", ErrProtocol, command, c.request.Command()))
-		return
-	}
-	if c.repeatsPage(len(body)) {
-		c.t.submit(c)
 		return
 	}
 	if c.write != nil {

@@ -5,64 +5,101 @@ import (
 	"context"
 	"time"
 
+	"github.com/goeventstore/eventstore/conn"
 	"github.com/goeventstore/eventstore/messages"
 )
 
 // Page adjusts the size of a page of events between attempts. The transport calls it while holding the call's lock, and
 // never after the call is abandoned, so it may modify the request.
 type Page interface {
-	// Shrink is called when an attempt has ended without a reply. It reports whether the next one asks for fewer events.
-	Shrink(cause error) bool
-	// Repeat is called with the size of the reply. If it returns true, the request is resent.
-	Repeat(size int) bool
+	// Shrink is called when an attempt on a connection has ended without a reply. It reports whether the next one asks for
+	// fewer events.
+	Shrink(cause error, connection int64) bool
 }
 
 // page has the additional fields of a call that reads a page of events.
 type page struct {
 	Page
-	buffer []byte // optional memory for the body of the reply
-	room   int64  // what the call has taken with EnterPage
+	buffer     []byte // optional memory for the body of the reply
+	window     int64  // what the call has taken with EnterPage
+	connection int64  // of the last attempt; guarded by Call.mu
 }
 
 // Page marks the call as a request for a page of events. buffer is optional memory for the body of the reply, which the
-// caller must not use until the call is settled. The call releases room, the bytes that the caller reserved with
+// caller must not use until the call is settled. The call releases window, the bytes that the caller reserved with
 // EnterPage.
-func (c *Call) Page(p Page, buffer []byte, room int64) { c.page = page{p, buffer, room} }
+func (c *Call) Page(p Page, buffer []byte, window int64) {
+	c.page = page{Page: p, buffer: buffer, window: window}
+}
 
 // shrinkPage reports whether the next attempt asks for fewer events.
 func (c *Call) shrinkPage(cause error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.abandoned && c.page.Page != nil && c.page.Shrink(cause)
+	return !c.abandoned && c.page.Page != nil && c.page.Shrink(cause, c.page.connection)
 }
 
-// repeatsPage reports whether a reply is of no use to the caller.
-func (c *Call) repeatsPage(size int) bool {
+// noteConnection is called with the lock of the call held, before an attempt on a connection.
+func (c *Call) noteConnection(on *conn.Conn) {
 	if c.page.Page == nil {
-		return false
+		return
 	}
+	c.page.connection = c.t.Connection()
+	if on == c.t.replaced.Load() { // the number may already be that of its successor
+		c.page.connection--
+	}
+}
+
+// Connection returns the result that Transport.Connection had while the last attempt for a page was sent.
+func (c *Call) Connection() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !c.abandoned && c.page.Repeat(size)
+	return c.page.connection
 }
 
-// pendingPageBytes is how many bytes of pages may be on their way. Over TCP, servers close a connection when a reply is due
-// while more than 10 MiB wait to be sent on it.
-const pendingPageBytes = 8 << 20
+// PageWindow is how many bytes of pages may be on their way. Over TCP, servers close a connection when a reply is due while
+// more than 10 MiB wait to be sent on it.
+const PageWindow = 8 << 20
 
-// EnterPage waits until a page of n bytes may be in flight, and reserves those bytes.
-func (t *Transport) EnterPage(ctx context.Context, n int64) error {
-	return slotError(ctx, t.pages.acquire(ctx, n))
+// EnterPage is Enter for a page that takes n bytes of the window. It waits for them first.
+func (t *Transport) EnterPage(ctx context.Context, n int64, nested bool) error {
+	if n > 0 {
+		if err := t.pages.acquire(ctx, n); err != nil {
+			return slotError(ctx, err)
+		}
+	}
+	err := t.Enter(ctx, nested)
+	if err != nil {
+		t.leavePage(n)
+	}
+	return err
 }
 
 // TryEnterPage is EnterPage without waiting.
-func (t *Transport) TryEnterPage(n int64) bool { return t.pages.tryAcquire(n) }
+func (t *Transport) TryEnterPage(n int64) bool {
+	if n > 0 && !t.pages.tryAcquire(n) {
+		return false
+	}
+	hasSlot := !t.draining.Load() && t.inFlight.tryAcquire(1)
+	if !hasSlot {
+		t.leavePage(n)
+	}
+	return hasSlot
+}
 
-// LeavePage releases the bytes of EnterPage, unless they were handed to a call.
-func (t *Transport) LeavePage(n int64) {
+func (t *Transport) leavePage(n int64) {
 	if n > 0 {
 		t.pages.release(n)
 	}
+}
+
+// EnterLargeRead waits until no other caller reads a large record to check a history. All readers do that after a reconnect,
+// so a few large records would otherwise end each new connection.
+func (t *Transport) EnterLargeRead(ctx context.Context) (done func(), err error) {
+	if err := t.largeReads.acquire(ctx, 1); err != nil {
+		return nil, slotError(ctx, err)
+	}
+	return func() { t.largeReads.release(1) }, nil
 }
 
 // Took returns how long a settled call for a page has taken.

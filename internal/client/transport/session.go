@@ -47,6 +47,11 @@ func (s Session) Connection() int64 { return s.t.Connection() }
 // NeedsLeader reports whether only the leader may serve the requests of the session.
 func (s Session) NeedsLeader() bool { return s.needsLeader }
 
+// EnterLargeRead is Transport.EnterLargeRead.
+func (s Session) EnterLargeRead(ctx context.Context) (done func(), err error) {
+	return s.t.EnterLargeRead(ctx)
+}
+
 // Batches reports whether appends may share a request.
 func (s Session) Batches() bool { return s.t.batches.Load() }
 

@@ -22,9 +22,6 @@ func (t *Transport) Enter(ctx context.Context, nested bool) error {
 	return slotError(ctx, t.inFlight.acquire(ctx, 1))
 }
 
-// TryEnter takes a slot if one is free, and does not wait.
-func (t *Transport) TryEnter() bool { return !t.draining.Load() && t.inFlight.tryAcquire(1) }
-
 // Leave releases the slot taken by Enter.
 func (t *Transport) Leave(nested bool) {
 	if !nested {

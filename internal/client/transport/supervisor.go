@@ -172,6 +172,7 @@ func (t *Transport) publish(c *conn.Conn) {
 	case <-t.hints: // drop a hint about the previous connection
 	default:
 	}
+	t.live.Store(nil) // a call that sees the new number must not use the previous connection
 	t.connection.Add(1)
 	t.queueDelayed()
 	for call := t.queue.first(); call != nil; call = t.queue.first() {

@@ -29,13 +29,14 @@ type Transport struct {
 	members     memberResolver              // the resolver of a cluster; nil for a single node
 	hints       chan hint                   // from calls to the supervisor; has room for the newest one
 
-	sequence atomic.Uint64 // number of the last call; calls are repeated in the order of their numbers
-	calls    sync.Pool     // of *Call; not global, since testing/synctest forbids sharing channels between tests
-	writes   sync.Pool     // of *Write
-	inFlight limiter       // operations
-	bytes    limiter       // bytes of appends
-	pages    limiter       // bytes of pages that are on their way
-	waiting  waitLimit     // calls that wait for one of the limiters, or for a connection
+	sequence   atomic.Uint64 // number of the last call; calls are repeated in the order of their numbers
+	calls      sync.Pool     // of *Call; not global, since testing/synctest forbids sharing channels between tests
+	writes     sync.Pool     // of *Write
+	inFlight   limiter       // operations
+	bytes      limiter       // bytes of appends
+	pages      limiter       // bytes of pages that are on their way
+	largeReads limiter       // see EnterLargeRead
+	waiting    waitLimit     // calls that wait for one of the limiters, or for a connection
 
 	streams     *streams           // pending appends
 	repeated    repeated           // appends that the server may have stored
@@ -135,7 +136,8 @@ func newTransport(cfg Config) (*Transport, error) {
 	}
 	t.inFlight.max = int64(t.MaxInFlight)
 	t.bytes.max = int64(t.MaxInFlightBytes)
-	t.pages.max, t.pages.waitLimit = pendingPageBytes, &waitLimit{max: -1}
+	t.pages.max, t.pages.waitLimit = PageWindow, &waitLimit{max: -1}
+	t.largeReads.max, t.largeReads.waitLimit = 1, t.pages.waitLimit
 	t.waiting.max = int64(t.MaxWaiting)
 	t.inFlight.waitLimit, t.bytes.waitLimit, t.queue.waiting = &t.waiting, &t.waiting, &t.waiting
 	t.calls.New = func() any { return &Call{t: t, done: make(chan struct{}, 1)} }

@@ -12,10 +12,12 @@ import (
 
 const (
 	prefix         = "$idx-"
-	all            = "$idx-all"
 	categoryPrefix = "$idx-ce-"
 	typePrefix     = "$idx-et-"
 )
+
+// All is the index of all events that any index has.
+const All = "$idx-all"
 
 // IsName reports whether a stream prefix is the name of an index.
 func IsName(name string) bool { return strings.HasPrefix(name, prefix) }
@@ -54,7 +56,7 @@ func Of(m *pb.Filter) string {
 
 // IsUserDefined reports whether only the server knows which events an index has.
 func IsUserDefined(name string) bool {
-	return name != all && !strings.HasPrefix(name, categoryPrefix) && !strings.HasPrefix(name, typePrefix)
+	return name != All && !strings.HasPrefix(name, categoryPrefix) && !strings.HasPrefix(name, typePrefix)
 }
 
 // MayHave reports whether an event belongs in an index. For a user-defined index it returns false only for events that

@@ -29,14 +29,9 @@ type Protocol struct {
 
 	// Reads.
 
-	// Cursors means that the pages of a long read share one call, see PageRequest, which replaces requesting several pages
-	// at once. Only the last page of the call reports the last event number of the stream.
+	// Cursors means that the pages of a long read share one call, see PageRequest. Only the last page of the call reports the
+	// last event number of the stream. A large or slow page ends early, and the node waits for a slow client.
 	Cursors bool
-	// BoundedPages means that a large or slow page ends early, so that the client need not start with a small one.
-	BoundedPages bool
-	// FlowControl means that the node waits for a slow client. Without it, the node closes the connection when too many
-	// replies are pending.
-	FlowControl bool
 	// FillsFilteredPages means that the count of a filtered page counts matches, and that the node searches until the
 	// page is full, however long that takes.
 	FillsFilteredPages bool
@@ -54,7 +49,7 @@ var (
 	overGRPC = Protocol{
 		AppendStreams: true, Indexes: true, Tokens: true, GroupsOnAll: true, GroupInfo: true, GroupPositions: true,
 		Chains: true, LimitsAppends: true,
-		Cursors: true, BoundedPages: true, FlowControl: true, FillsFilteredPages: true,
+		Cursors: true, FillsFilteredPages: true,
 	}
 )
 

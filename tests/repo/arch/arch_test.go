@@ -71,6 +71,7 @@ var table = []row{
 		"messages", "conn", "cluster", "internal/client/bridge", "internal/base/pause", "internal/client/appendqueue",
 		"internal/base/secure", "internal/base/throttle", "internal/base/linked", "internal/protocol/tcpext", "internal/base/addrtext",
 	}},
+	{pkg: "internal/client/mark"},
 	{pkg: "internal/client/paging", imports: []string{"messages", "conn", "internal/client/transport", "internal/base/pause", "internal/protocol/tcpext"}},
 	{
 		pkg: "internal/cli/gateway", imports: []string{
@@ -84,7 +85,7 @@ var table = []row{
 	{
 		pkg: ".", imports: []string{
 			"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "cluster", "internal/client/transport", "internal/client/target", "internal/base/pause", "internal/client/appendqueue", "internal/protocol/index", "internal/base/secure",
-			"internal/client/paging", "internal/protocol/access", "internal/protocol/streammeta", "internal/protocol/dotnet",
+			"internal/client/paging", "internal/client/mark", "internal/protocol/access", "internal/protocol/streammeta", "internal/protocol/dotnet",
 		},
 	},
 	// subscriptions and administration
@@ -97,7 +98,7 @@ var table = []row{
 	{pkg: "internal/app/sharedpages", imports: []string{".", "internal/client/paging"}},
 	{pkg: "internal/app/logtopic"},
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
-	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/base/pause", "internal/app/ordering", "internal/protocol/servertext"}},
+	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/client/mark", "internal/app/ordering", "internal/protocol/servertext"}},
 	{pkg: "subscription", imports: []string{
 		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
 		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",

@@ -1,0 +1,61 @@
+// Package mark has the types for the check of a history. The root package implements the check and runs it in its reader, and
+// internal/app/history runs it for checkpoints. C is always eventstore.Checkpoint, which this layer cannot import.
+package mark
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/google/uuid"
+)
+
+// Mark identifies a record of a stream or of $all. The zero value identifies none.
+type Mark[C any] struct {
+	At C         // at the record
+	ID uuid.UUID // of the record, also if it is a link
+	// Target is the ID of a link's target. It takes precedence over the link's own ID, because a projection that
+	// rewrites a lost link gives it a new ID, and a program may derive the ID of a link from its number.
+	Target uuid.UUID
+	// Created is the time of the record in Unix milliseconds, or 0. It decides about a record of $all that is gone.
+	Created int64
+	IsLarge bool // the record and its target have LargeRecord bytes
+
+	Projection, Epoch int // of the record of a stream, if a projection has written it; set only by package history
+}
+
+// LargeRecord is the size from which records are checked one at a time. Hundreds of smaller ones fit into the send queue of a server.
+const LargeRecord = 16 << 10
+
+// IsZero reports whether the mark identifies no record.
+func (m *Mark[C]) IsZero() bool { return m.ID == uuid.Nil }
+
+// SetTarget adds the target of a link with this data.
+func (m *Mark[C]) SetTarget(link []byte, id uuid.UUID, size int) {
+	if !bytes.HasPrefix(bytes.TrimSpace(link), []byte("-")) { // -1 is the last event, which changes
+		m.Target, m.IsLarge = id, m.IsLarge || size >= LargeRecord
+	}
+}
+
+// Verdict is the result of comparing a mark with the server.
+type Verdict int
+
+// The verdicts.
+const (
+	Unknown   Verdict = iota // the mark was not compared, or the read has failed
+	Same                     // the record of the mark
+	Gone                     // no record: it was truncated, has expired, or was deleted or scavenged. Also for the zero Mark
+	Unreached                // the stream ends before the mark. The node may be a follower that lags, so ask again later
+	Changed                  // another record, or the middle of one
+)
+
+// Holds reports whether a reader may continue after the mark.
+func (v Verdict) Holds() bool { return v == Same || v == Gone }
+
+// Checker is implemented by the result of Client.Pager.
+type Checker[C any] interface {
+	// Check compares a mark with the server. That takes one request if the record is there. With Changed, the error matches
+	// eventstore.ErrHistoryChanged. With any other error the verdict is Unknown. A mark without an ID only has its place checked.
+	Check(ctx context.Context, m Mark[C]) (Verdict, error)
+	// Resume makes the first Read the continuation of a read that has returned the record of m on a connection.
+	Resume(m Mark[C], connection int64)
+}
