@@ -119,7 +119,7 @@ func (s *search) run(ctx context.Context, most int, opts ...eventstore.ReadOptio
 			s.finish(page.Last)
 			return nil
 		}
-		from, size = page.Next, max(1, min(4*size, 512, page.NextCount))
+		from, size = page.Next, max(1, min(page.NextCount, most-s.read))
 	}
 	return nil
 }

@@ -150,11 +150,7 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 			b.IsLowerBound = true
 			return b, nil
 		}
-		if page.NextCount > size { // the events are small
-			size = min(max(8*size, firstPage), eventstore.MaxPageSize)
-		} else {
-			size = max(page.NextCount, 1)
-		}
+		size = page.NextCount
 	}
 }
 

@@ -150,9 +150,7 @@ func (k *check) readSpan(ctx context.Context, s *span, found func(stream string)
 			found(e.Stream)
 		}
 	}
-	if s.from, s.size = page.Next, max(page.NextCount, 1); s.size > size {
-		s.size = min(4*size, eventstore.MaxPageSize)
-	}
+	s.from, s.size = page.Next, page.NextCount
 	next, isPosition := page.Next.Position()
 	return page.End || isPosition && next.Compare(s.downTo) < 0, nil
 }

@@ -20,7 +20,6 @@ const (
 	maxSearched   = 10_000   // events that one request reads
 	maxReadBytes  = 64 << 20 // a scan reads no further page after so many bytes
 	maxPages      = 32       // that one scan reads. Pages of expired events are empty
-	pageBytes     = 4 << 20  // that a page should have
 )
 
 // scan reads a bounded part of a stream.
@@ -62,7 +61,7 @@ func (s *scan) run(ctx context.Context, q *request, visit func(eventstore.Resolv
 			}
 		}
 		s.next, s.end, total = page.Next, page.End, total+read
-		size = max(1, min(4*size, 1000, pageBytes/(read/max(len(page.Events), 1)+1)))
+		size = page.NextCount
 	}
 	return nil
 }

@@ -26,8 +26,8 @@ type cursor struct {
 	end  bool                       // there was none at the last read
 }
 
-// The pages of a cursor grow from the least to the largest size, because most cursors read only from one anchor to the next.
-const leastPage, largestPage = anchorEvery + 1, 4096
+// leastPage is the size of the first page, because most cursors read only from one anchor to the next.
+const leastPage = anchorEvery + 1
 
 func (s Server) cursor(stream string, at eventstore.Checkpoint) *cursor {
 	return &cursor{server: s, stream: stream, at: at, from: at, count: leastPage}
@@ -54,8 +54,9 @@ func (c *cursor) peek(ctx context.Context) (*eventstore.ResolvedEvent, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.page, c.end = page.Events, page.End; !page.End {
-			c.from, c.count = page.Next, max(min(2*c.count, largestPage, page.NextCount), 1)
+		c.page, c.end = page.Events, page.End
+		if !page.End {
+			c.from, c.count = page.Next, page.NextCount
 		} else if len(c.page) > 0 {
 			c.from = c.page[len(c.page)-1].Checkpoint()
 		}
