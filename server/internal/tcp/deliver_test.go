@@ -22,7 +22,7 @@ func TestTransactionIsDelivered(t *testing.T) {
 	pending := func(at, end int64) {
 		require.NoError(t, m.Stage(end, store.Record{Kind: store.Pending, Commit: at, Prepare: at}))
 	}
-	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput()}
+	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput(core.Generation41)}
 	c.version.Store(1)
 	deliver := func(sub *subscription) (places []store.Position) {
 		tip := m.Tip()
@@ -75,7 +75,7 @@ func TestAWriteLooksOnlyAtTheSubscriptionsThatItCarries(t *testing.T) {
 		looks++
 		return core.View{Store: m, At: m.Tip().Commit, End: m.Tip().End}
 	}
-	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput()}
+	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput(core.Generation41)}
 	subs := make([]subscription, 50)
 	for i := range subs {
 		subs[i] = subscription{session: c, stream: "s", live: true}
@@ -95,7 +95,7 @@ func TestAWriteLooksOnlyAtTheSubscriptionsThatItCarries(t *testing.T) {
 
 // The confirmation of such a subscription is in the next write, so its events must not be in this one.
 func TestAWriteLeavesOutSubscriptionsThatCameAfterItsBeginning(t *testing.T) {
-	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput()}
+	c := &session{server: &Server{dialect: new(core.Rules)}, out: newOutput(core.Generation41)}
 	early, late := &subscription{stream: "s", number: noNumber, live: true}, &subscription{stream: "s", number: noNumber, live: true}
 	c.out.markDirty(early)
 	var b batch

@@ -5,16 +5,21 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
-// What a client that does not read may leave unsent before its connection is closed, as on a real server.
+// What may wait to be sent when a further frame is due. Beyond that the connection is closed, as on a real server.
 const (
 	maxPendingBytes  = 10 << 20
 	maxPendingFrames = 50_000
+	// maxPendingBytesOf3 only protects this server's memory. Versions before 4.1 count frames alone.
+	maxPendingBytesOf3 = 512 << 20
+	// sendPiece is how many bytes stop counting as pending at a time.
+	sendPiece = 256 << 10
 )
 
 const (
@@ -37,6 +42,9 @@ type output struct {
 	// like wake.
 	room chan struct{}
 
+	maxBytes int
+	unsent   atomic.Int64 // the bytes of the current batch that the socket has not been given yet
+
 	mu          sync.Mutex
 	urgent      []byte   // heartbeats, which are written before everything else
 	chunks      [][]byte // complete frames, in their order
@@ -53,8 +61,12 @@ type output struct {
 	share       share
 }
 
-func newOutput() *output {
-	return &output{wake: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+func newOutput(generation core.Generation) *output {
+	o := &output{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), maxBytes: maxPendingBytes}
+	if generation < core.Generation41 {
+		o.maxBytes = maxPendingBytesOf3
+	}
+	return o
 }
 
 // send queues a copy of a frame. It fails if the client has left too much unread.
@@ -155,7 +167,7 @@ func (o *output) add(frame []byte) error {
 // addPending adds a frame to the pending ones, unless there are too many. As on a real server, the frame itself may
 // have any size. The caller has the lock.
 func (o *output) addPending(size int) error {
-	if o.bytes > maxPendingBytes || o.frames > maxPendingFrames {
+	if o.bytes+int(o.unsent.Load()) > o.maxBytes || o.frames > maxPendingFrames {
 		return errSlowReader
 	}
 	o.bytes += size
@@ -185,9 +197,7 @@ type batch struct {
 	endCause    error
 }
 
-// takeBatch moves everything that waits into b, and reports whether there was anything. From then on it does not count
-// as pending: a client may have read all of it, and asked for more, before the write goroutine learns that it is
-// written.
+// takeBatch moves everything that waits into b, and reports whether there was anything.
 func (o *output) takeBatch(b *batch) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -290,12 +300,35 @@ func (c *session) write(b *batch) error {
 		return nil
 	}
 	c.writes.Add(1)
-	if len(buffers) == 1 {
-		_, err := c.conn.Write(buffers[0])
-		return err
+	defer clear(buffers)
+	size := 0
+	for _, buffer := range buffers {
+		size += len(buffer)
+	}
+	if size > sendPiece || len(buffers) == 1 {
+		return c.writeInPieces(buffers, size)
 	}
 	b.rest = buffers
 	_, err := b.rest.WriteTo(c.conn)
-	clear(buffers)
 	return err
+}
+
+// writeInPieces writes buffers of this total size. A piece stops counting as pending before it is written, because a client may
+// have read it and asked for more before the write returns. In 4.1, a frame of any size is one piece.
+func (c *session) writeInPieces(buffers net.Buffers, size int) error {
+	for _, rest := range buffers {
+		for len(rest) > 0 {
+			n := len(rest)
+			if c.server.dialect.Generation > core.Generation41 {
+				n = min(n, sendPiece)
+			}
+			size -= n
+			c.out.unsent.Store(int64(size))
+			if _, err := c.conn.Write(rest[:n]); err != nil {
+				return err
+			}
+			rest = rest[n:]
+		}
+	}
+	return nil
 }

@@ -20,7 +20,7 @@ func pong(t *testing.T) []byte {
 // TestManyPendingFrames checks the limit for the number of frames. Frames that are being written do not count, because
 // a client may have read them and asked for more.
 func TestManyPendingFrames(t *testing.T) {
-	o := newOutput()
+	o := newOutput(core.Generation41)
 	f := pong(t)
 	for range maxPendingFrames + 1 {
 		require.NoError(t, o.send(f))
@@ -39,7 +39,7 @@ func TestManyPendingFrames(t *testing.T) {
 
 // TestHeartbeatsOvertake checks that the reply to a heartbeat is written before other frames.
 func TestHeartbeatsOvertake(t *testing.T) {
-	o := newOutput()
+	o := newOutput(core.Generation41)
 	require.NoError(t, o.send(pong(t)))
 	require.NoError(t, o.sendUrgent(messages.HeartbeatResponse, messages.ID{2}))
 	var b batch
@@ -61,7 +61,7 @@ func TestHeartbeatsOvertake(t *testing.T) {
 // TestTheShareOfASession checks the limit for the requests of a session that are with the writer. The first request may
 // have any size.
 func TestTheShareOfASession(t *testing.T) {
-	o := newOutput()
+	o := newOutput(core.Generation41)
 	require.True(t, o.reserveShare(maxShareBytes+1))
 	require.False(t, o.reserveShare(1))
 	require.NoError(t, o.sendReplies(nil, 1, maxShareBytes+1))

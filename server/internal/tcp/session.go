@@ -69,7 +69,7 @@ func newSession(s *Server, conn net.Conn) *session {
 		server: s,
 		conn:   conn,
 		addr:   conn.RemoteAddr().String(),
-		out:    newOutput(),
+		out:    newOutput(s.dialect.Generation),
 		stop:   make(chan struct{}),
 		subs:   make(map[messages.ID]*subscription),
 	}

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore/server/internal/core"
 )
 
 // TestIdleSubscriptionsCostNothing checks that a write to one stream does not look at 5,000 subscriptions to others.
 func TestIdleSubscriptionsCostNothing(t *testing.T) {
-	c := &session{out: newOutput()}
+	c := &session{out: newOutput(core.Generation41)}
 	var r registry
 	for i := range 5000 {
 		r.add(&subscription{session: c, stream: fmt.Sprintf("idle-%d", i%50), live: true})
@@ -22,7 +24,7 @@ func TestIdleSubscriptionsCostNothing(t *testing.T) {
 }
 
 func TestRemovingASubscriptionKeepsTheOthersInTheirOrder(t *testing.T) {
-	c := &session{out: newOutput()}
+	c := &session{out: newOutput(core.Generation41)}
 	var r registry
 	add := func() *subscription {
 		sub := &subscription{session: c, stream: "s"}
