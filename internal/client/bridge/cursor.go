@@ -19,7 +19,7 @@ import (
 //	any     the client closes it, or the bridge ends      closed
 //	in use  the client gives up and repeats its request   closed
 //
-// Whoever stops the timer of an idle cursor owns its call.
+// A request that stops the timer of an idle cursor owns its call. Otherwise the timer closes it.
 
 const (
 	// StreamingBuffer is the Config.CallBuffer for long reads. A call receives at most this many bytes per round trip.
@@ -65,8 +65,8 @@ func (r *request) takeCursor() {
 	c.ctx, c.cancel = context.WithCancel(b.ctx)
 	c.idle = time.AfterFunc(cursorTime, func() {
 		b.mu.Lock()
-		defer b.mu.Unlock()
 		b.removeCursor(c)
+		b.mu.Unlock()
 		c.reset()
 	})
 	c.idle.Stop()
@@ -101,7 +101,7 @@ func (b *Bridge) removeCursor(c *cursor) {
 	delete(b.cursors, c.id)
 	c.cancel()
 	if c.idle.Stop() {
-		c.reset()
+		c.idle.Reset(0) // closing a call can wait for the socket, which the read loop must not
 	}
 }
 
