@@ -450,7 +450,7 @@ func Limit(n int64) ReadOption {
 // MaxPageSize is the largest number of events that a server returns in one page.
 const MaxPageSize = 4096
 
-// PageSize sets how many events the client requests at a time, from 1 to [MaxPageSize]. By default, pages start at 500
+// PageSize sets how many events the client requests at a time at most, from 1 to [MaxPageSize]. By default, pages start at 500
 // events, grow during a long read if they arrive quickly, and shrink if the events are large. Over TCP, the first page
 // from a category that the client has not read before has 40 events. With a filter that rejects most events, the server
 // or the client examines more than n events at a time.
