@@ -118,6 +118,7 @@ func (n *clusterNode) refusal(f *messages.Frame) *pb.NotHandled {
 	field := requireLeaderField[f.Command]
 	requires := isLeaderOnly(f.Command) || (field != 0 && requiresLeader(f.Body, field))
 	switch {
+	case field != 0 && !isWrite(f.Command) && n.cluster.cfg.Dialect.rules().ReadsAsLeader(s.state):
 	case s.leader == nil && (requires || isWrite(f.Command)):
 		return &pb.NotHandled{Reason: pb.NotHandled_NotReady.Enum()}
 	case s.leader != nil && s.state == quorum.ReadOnlyReplica && isWrite(f.Command):

@@ -23,11 +23,12 @@ func OpenStore(folder string) (store.Store, error) {
 // it is needed, so that a long log does not slow down the start.
 func (n *Node) recover() error {
 	switch first := n.Store.Tip().Commit < 0; {
+	case n.member != nil: // the first leader writes the first events, and a node forgets all ids when it restarts
 	case !first:
 		if err := n.writer.loadRecentIDs(); err != nil {
 			return err
 		}
-	case n.member == nil: // in a cluster, the first leader writes these events
+	default:
 		if err := n.writer.beginLog(); err != nil {
 			return err
 		}

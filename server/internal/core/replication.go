@@ -128,7 +128,10 @@ func (w *writer) applyLog(s *quorum.Status) error {
 		e := s.Log[r.staged]
 		w.streams = w.streams[:0]
 		w.end = e.End
-		if err := w.put(e.Stored()); err != nil {
+		w.skipIDs = true // a real node remembers only the ids that it has written as the leader
+		err := w.put(e.Stored())
+		w.skipIDs = false
+		if err != nil {
 			return err
 		}
 		r.proposals = append(r.proposals, proposal{entries: r.staged + 1, tip: r.member.store.Staged(), streams: slices.Clone(w.streams)})

@@ -91,6 +91,13 @@ func (d *Rules) SoftDeleteNumber() int64 {
 // leading. From 20.6 on it never passes the replication checkpoint.
 func (d *Rules) PublishesUncommitted() bool { return d.Generation < Generation20 }
 
+// ReadsAsLeader reports whether a node in a state serves reads that require the leader. From 23.10 on, one that has just
+// been elected does, although it may not show the last writes of its predecessor yet.
+func (d *Rules) ReadsAsLeader(s quorum.State) bool {
+	isEarly := s == quorum.PreMaster && d.shared().Generation >= Generation2310
+	return s == quorum.Master || isEarly
+}
+
 // confirmsUncommitted reports whether such a leader also confirms their writes. In 3.9 that needs the acks of a majority.
 func (d *Rules) confirmsUncommitted() bool {
 	return d.PublishesUncommitted() && d.Generation >= Generation41

@@ -54,7 +54,7 @@ func (c *call) readOrSubscribe() error {
 		return r.serveIndex()
 	}
 	subscribe := o.GetSubscribe() != nil
-	if !subscribe && c.requiresLeader() {
+	if state, _ := c.Host.Role(); !subscribe && c.requiresLeader() && !c.Node.Dialect.ReadsAsLeader(state) {
 		if err := c.leaderOnly(); err != nil {
 			return err
 		}

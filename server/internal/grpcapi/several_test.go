@@ -231,9 +231,9 @@ func TestSeveralStreamsAcrossAChangeOfLeader(t *testing.T) {
 		require.NotEqual(t, old, leader)
 		c := connect(t, nodes[0].network, cluster.HTTPURL(leader))
 		url := strings.Replace(cluster.NodeURL(leader), "//", "//admin:changeit@", 1)
-		c.expect(rpc.OK, appendRecords, nil, confirmed)
 		require.Equal(t, []string{"0@a", "0@b"}, c.storedPlaces(url))
 		c.expect(rpc.OK, appendRecords, nil, lost)
-		require.Equal(t, []string{"0@a", "0@b", "1@b", "1@a"}, c.storedPlaces(url))
+		c.expect(rpc.OK, appendRecords, nil, confirmed) // a new leader does not know the ids
+		require.Equal(t, []string{"0@a", "0@b", "1@b", "1@a", "2@a", "2@b"}, c.storedPlaces(url))
 	})
 }
