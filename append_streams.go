@@ -142,7 +142,7 @@ func (a *streamsAppend) fail(err error) error {
 }
 
 // run makes the attempts. A new leader does not recognize a repeated append with Any. So run searches the streams after
-// each attempt that leaves a doubt, and repeats the append only on the connection of that search.
+// each attempt that leaves a doubt, and repeats the append only on the connection on which that search began.
 func (a *streamsAppend) run(ctx context.Context) ([]WriteResult, error) {
 	t, since := a.c.transport, time.Now().Add(-clockDifference)
 	waits := t.Backoff()
@@ -271,7 +271,11 @@ func (a *streamsAppend) search(ctx context.Context, since time.Time) (_ []WriteR
 			continue
 		}
 		var last int64
-		if last, err = a.find(ctx, witness, since); err != nil {
+		err = a.c.transport.Search(ctx, a.credentials, witness.Stream, true, func() (found bool, err error) {
+			last, err = a.find(ctx, witness, since)
+			return last >= 0, err
+		})
+		if err != nil {
 			continue
 		}
 		if last < 0 {

@@ -65,7 +65,7 @@ func (c *Client) delete(ctx context.Context, op, stream string, expected Expecte
 		if !err.Unknown || ctx.Err() != nil || errors.Is(err, ErrClosed) || c.transport.MaxAttempts > 0 && attempts >= c.transport.MaxAttempts {
 			return WriteResult{}, err
 		}
-		gone, readErr := c.isGone(ctx, stream, hard, opts)
+		gone, readErr := c.isGone(ctx, stream, hard, o, opts)
 		if readErr != nil {
 			err.Err = fmt.Errorf("%w (checking whether the stream was deleted: %w)", err.Err, readErr)
 			return WriteResult{}, err
@@ -120,9 +120,15 @@ func isNothingToDelete(m *pb.DeleteStreamCompleted, expected ExpectedVersion) bo
 }
 
 // isGone reports whether the stream is in the state that a soft or a hard delete leaves.
-func (c *Client) isGone(ctx context.Context, stream string, hard bool, opts []CallOption) (bool, error) {
-	_, err := c.ReadEvent(ctx, stream, End, nestedRead(opts)...)
+func (c *Client) isGone(ctx context.Context, stream string, hard bool, o callOptions, opts []CallOption) (bool, error) {
+	var err error
+	unproven := c.transport.Search(ctx, o.credentials, stream, !o.anyNode, func() (isFinal bool, _ error) {
+		_, err = c.ReadEvent(ctx, stream, End, nestedRead(opts)...)
+		return err != nil && !errors.Is(err, ErrStreamNotFound) && !errors.Is(err, ErrEventNotFound), nil
+	})
 	switch {
+	case unproven != nil && !errors.Is(unproven, ErrAccessDenied): // a user may have the right to delete, but not to write
+		return false, unproven
 	case errors.Is(err, ErrStreamDeleted):
 		return true, nil
 	case errors.Is(err, ErrStreamNotFound):

@@ -12,7 +12,7 @@ import (
 	"github.com/goeventstore/eventstore/messages"
 )
 
-// readBackLimit is how many of the last events are compared with an append that was made with Any or StreamExists.
+// readBackLimit is how many events a search for an append reads to allow for a difference between the clocks.
 const readBackLimit = MaxPageSize
 
 // errUndecided says that the events of a stream do not show whether an append was stored.
@@ -23,22 +23,14 @@ var errUndecided = errors.New("cannot decide whether an earlier attempt was stor
 //
 //   - With the exact version n, the events can only be at n+1 and after it.
 //   - With NoStream, they can only be the first events of the stream. These may be truncated.
-//   - With Any and StreamExists, they can be anywhere. The last 4,096 events are compared.
+//   - With Any and StreamExists, findStored has looked for them before the append was sent again.
 //
 // If the events are stored, the append has succeeded. Otherwise readBack returns the refusal. MaybeApplied is then
 // false if other events have these numbers, and true if the stream does not show whether the append was stored.
 func (c *Client) readBack(ctx context.Context, refused *OpError, expected ExpectedVersion, events []messages.NewEvent, opts []CallOption) (WriteResult, error) {
-	var first int64
-	var stored bool
-	err := errUndecided
-	switch {
-	case len(events) == 0: // there are no ids to compare
-	case expected >= 0:
+	first, stored, err := int64(0), false, errUndecided
+	if len(events) > 0 && expected >= NoStream {
 		first, stored, err = c.startsWith(ctx, refused.Stream, int64(expected)+1, events, opts)
-	case expected == NoStream:
-		first, stored, err = c.startsWith(ctx, refused.Stream, 0, events, opts)
-	default:
-		first, stored, err = c.findInLastEvents(ctx, refused.Stream, events, opts)
 	}
 	switch {
 	case err != nil:
@@ -80,21 +72,6 @@ func (c *Client) startsWith(ctx context.Context, stream string, from int64, even
 		return 0, false, errUndecided
 	}
 	return first, true, nil
-}
-
-// findInLastEvents reports whether the events are among the last events of the stream, one after the other. It returns
-// errUndecided if it does not find them.
-func (c *Client) findInLastEvents(ctx context.Context, stream string, events []messages.NewEvent, opts []CallOption) (first int64, stored bool, err error) {
-	s := newStoredSearch([][]messages.NewEvent{events})
-	for e, err := range c.ReadStream(ctx, stream, End, nestedRead(opts, RawLinks(), Backward(), Limit(readBackLimit))...) {
-		if err != nil {
-			return 0, false, err
-		}
-		if s.add(e.Original()); s.left == 0 {
-			return s.found[0].First, true, nil
-		}
-	}
-	return 0, false, errUndecided
 }
 
 // clockDifference is how far the clock of the client may be ahead of that of the server. Beyond that, findStored reads

@@ -140,3 +140,28 @@ func TestTheProofOfAbsenceUndeletesNoStream(t *testing.T) {
 		})
 	}
 }
+
+// The request of a delete is lost, and the node does not show the stream yet. That must not count as deleted.
+func TestADeleteDoesNotTrustANodeThatLags(t *testing.T) {
+	losingReplies(t, func(t *testing.T, srv *eventstoretest.Server, _ func(int32)) {
+		c := srv.Client(t)
+		_, err := c.AppendOne(t.Context(), "s", eventstore.Any, eventstore.EventData{Type: "t"})
+		require.NoError(t, err)
+		var deletes, appends atomic.Int32
+		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+			switch {
+			case f.Command == messages.DeleteStream && deletes.Add(1) == 1:
+				return eventstoretest.Cut
+			case f.Command == messages.WriteEvents:
+				appends.Add(1)
+			case f.Command == messages.ReadEvent && appends.Load() == 0:
+				return eventstoretest.Answer(f.Command+1, messages.AppendEventRead(nil, messages.ReadEventNoStream, nil, nil, ""))
+			}
+			return eventstoretest.Pass
+		})
+		_, err = c.Delete(t.Context(), "s", eventstore.Any)
+		require.NoError(t, err)
+		_, err = c.ReadPage(t.Context(), "s", eventstore.Start, 1)
+		require.ErrorIs(t, err, eventstore.ErrStreamNotFound)
+	})
+}

@@ -22,7 +22,7 @@ func holding(p *scripted.Peer, f messages.Frame, first int64, ids []uuid.UUID) {
 	last := first + int64(len(ids)) - 1
 	var page []byte
 	add := func(n int64) {
-		record := messages.EventRecord{Stream: read.Stream, Number: n, ID: ids[n-first], Type: "t"}
+		record := messages.EventRecord{Stream: read.Stream, Number: n, ID: ids[n-first], Type: "t", CreatedEpoch: time.Now().UnixMilli()}
 		page = messages.AppendIndexed(page, 1, record.AppendTo(nil), nil)
 	}
 	end := messages.StreamPage{Last: last, EndOfStream: true, Next: last + 1}

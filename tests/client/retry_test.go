@@ -326,6 +326,8 @@ func TestDeleteReadsTheStreamBeforeARetry(t *testing.T) {
 						p.SendRequest(f.ID, messages.Of(messages.DeleteStreamCompleted, &pb.DeleteStreamCompleted{CommitPosition: proto.Int64(7)}))
 					case messages.ReadEvent:
 						p.SendRequest(f.ID, messages.Raw(messages.ReadEventCompleted, messages.AppendEventRead(nil, tt.found, nil, nil, "")))
+					case messages.WriteEvents: // the user may only delete
+						p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.AccessDenied})
 					}
 					return true
 				})
@@ -359,10 +361,13 @@ func TestDeleteWithoutAResultIsRetriedWithPauses(t *testing.T) {
 			deletes := 0
 			play(t, func(p *scripted.Peer) {
 				alive(p, func(f messages.Frame) bool {
-					if f.Command == messages.DeleteStream {
+					switch f.Command {
+					case messages.DeleteStream:
 						deletes++
 						p.SendRequest(f.ID, a.reply)
-					} else {
+					case messages.WriteEvents:
+						p.SendRequest(f.ID, &messages.AppendCompleted{Result: messages.WrongExpectedVersion})
+					default:
 						p.SendRequest(f.ID, messages.Raw(messages.ReadEventCompleted, messages.AppendEventRead(nil, messages.ReadEventNotFound, nil, nil, "")))
 					}
 					return true

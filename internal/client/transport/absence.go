@@ -5,32 +5,41 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 
 	"github.com/goeventstore/eventstore/conn"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
+
+// A read proves that something is absent only if the node took appends before the read began. From 23.10 on, a node that
+// has just been elected refuses appends, but serves reads, also those that require the leader, before it has indexed the
+// last writes of its predecessor. So the client asks with an append without events, in lastByAppending.
 
 // errBehind says that the reads of a node do not show all that the leader has stored.
 var errBehind = errors.New("the node has not caught up with the leader")
 
-// ReadUpToDate calls read when the node shows all that was stored in a stream before the call, so that whatever read
-// does not find is absent. No read alone proves that, even if it requires the leader: from 23.10 on, a node that has just
-// been elected serves reads before it has indexed the last writes of its predecessor. But it takes no appends yet.
-//
-// So ReadUpToDate gets the last event number from an append without events, and waits until a read has that number too.
-// If the connection changes before read returns, it starts again. The user needs the rights to write and to read.
-func (t *Transport) ReadUpToDate(ctx context.Context, credentials []byte, stream string, requireLeader bool, read func() error) error {
-	waits := t.Backoff()
-	wanted := int64(math.MaxInt64)
+// Search looks for the effect of a write to a stream whose reply was lost. It calls find, and returns nil if that has
+// found the effect or the effect is absent. To be sure of the latter, it calls find again when the node's reads have
+// reached the last event number that the leader's writer knows, and starts over if the connection changes meanwhile.
+func (t *Transport) Search(ctx context.Context, credentials []byte, stream string, requireLeader bool, find func() (bool, error)) error {
+	if found, err := find(); found || err != nil {
+		return err
+	}
+	proof := &emptyAppend{messages.Append{Stream: stream, Expected: expectExists, RequireLeader: requireLeader}}
+	if queueName(stream) != stream { // any successful append to its metadata undeletes a stream
+		proof.Expected = expectNever
+	}
+	waits, wanted := t.Backoff(), int64(math.MaxInt64)
 	for attempts := 1; ; attempts++ {
 		on := t.live.Load()
-		last, err := t.lastByAppending(ctx, credentials, stream, requireLeader)
+		last, err := t.lastByAppending(ctx, credentials, proof)
 		if err == nil {
 			wanted = min(wanted, last) // a follower may never reach the newest number of a busy stream
 			err = t.checkReadsReach(ctx, credentials, stream, requireLeader, wanted)
 		}
 		if err == nil {
-			err = read()
+			_, err = find()
 		}
 		moved := on == nil || t.live.Load() != on
 		switch {
@@ -51,25 +60,66 @@ func (t *Transport) ReadUpToDate(ctx context.Context, credentials []byte, stream
 	}
 }
 
+// mayBeInElection reports whether the node of a cluster has said NotHandled or the client has reconnected, and the node
+// has not decided an append without events since. A client that does not write cannot find out.
+func (t *Transport) mayBeInElection(on *conn.Conn) bool {
+	return t.tookAppends.Load() != on && t.isCluster() && !t.ReadOnly
+}
+
+// readAtLeader returns the stream of a read that requires the leader. ok is false for any other request.
+func readAtLeader(r messages.Request) (stream string, ok bool) {
+	switch r := r.(type) {
+	case *tcpext.PageRequest:
+		return readAtLeader(r.Request)
+	case *messages.StreamRead:
+		return r.Stream, r.RequireLeader
+	case *messages.EventRead:
+		return r.Stream, r.RequireLeader
+	case *messages.AllRead:
+		return messages.StreamOf(r), r.RequireLeader
+	}
+	return "", false
+}
+
+// submitAfterElection submits a read of a stream when the node takes appends, or has denied the user the right to write.
+func (c *Call) submitAfterElection(stream string) {
+	t := c.t
+	ctx, cancel := context.WithTimeout(t.running, t.Timeout)
+	defer cancel()
+	if strings.HasPrefix(stream, "$") { // more users may write to this one
+		stream = tcpext.LeaderQuestion
+	}
+	on := t.live.Load()
+	proof := &emptyAppend{messages.Append{Stream: stream, Expected: expectNever, RequireLeader: true}}
+	switch _, err := t.lastByAppending(ctx, c.credentials, proof); {
+	case errors.Is(err, ErrRetriesExhausted), errors.Is(err, ErrDisconnected), errors.Is(err, ErrQueueFull):
+		c.finish(err)
+	case errors.Is(err, conn.ErrTimeout), errors.Is(err, context.DeadlineExceeded):
+		c.mu.Lock()
+		c.conn, c.ticket = on, 0
+		c.attempts++
+		c.mu.Unlock()
+		c.retry(&shortError{"waiting for the leader to take appends: " + err.Error(), conn.ErrTimeout}, false, true)
+	default: // after a refusal, the read gets its own reply
+		t.tookAppends.Store(on)
+		t.submit(c)
+	}
+}
+
 // emptyAppend is an append that does not wait for earlier ones, which may be waiting for its result.
 type emptyAppend struct{ messages.Append }
 
-// The expected versions of an emptyAppend.
+// The expected versions of an emptyAppend. With Any, it would undelete a soft-deleted stream.
 const (
-	expectExists = -4      // with Any, it would undelete a soft-deleted stream
-	expectNever  = 1 << 62 // for a metadata stream, where any successful append undeletes the original stream
+	expectExists = -4      // its success also shows that all earlier writes are committed
+	expectNever  = 1 << 62 // its refusal costs no record in the log
 )
 
-// lastByAppending returns the last event number that the leader's writer knows, or -1 if the stream is missing or
-// deleted. It changes no stream.
-func (t *Transport) lastByAppending(ctx context.Context, credentials []byte, stream string, requireLeader bool) (int64, error) {
-	request := &emptyAppend{messages.Append{Stream: stream, Expected: expectExists, RequireLeader: requireLeader}}
-	if queueName(stream) != stream {
-		request.Expected = expectNever
-	}
+// lastByAppending returns when the leader takes appends. The result is the last event number that its writer knows, or
+// -1 if the stream is missing or deleted.
+func (t *Transport) lastByAppending(ctx context.Context, credentials []byte, request *emptyAppend) (int64, error) {
 	var m messages.AppendCompleted
-	err := t.roundTrip(ctx, credentials, request, m.Decode)
-	switch {
+	switch err := t.roundTrip(ctx, credentials, request, m.Decode); {
 	case err != nil:
 		return 0, err
 	case m.Result == messages.Success:

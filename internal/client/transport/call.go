@@ -24,7 +24,8 @@ import (
 //
 // A call is queued while it waits for a connection, sent while it waits for a reply, and delayed during the backoff
 // before a retry. An append is held while it, or an earlier one to the same stream, is compared with the stored events.
-// Finally a call is settled. A state in brackets applies when there is no connection.
+// A read that requires the leader is held while its node may be in an election. Finally a call is settled. A state in
+// brackets applies when there is no connection.
 //
 //	state    event                                              next state     function
 //	new      Do or Start                                        sent [queued]  submit
@@ -38,6 +39,7 @@ import (
 //	held     they are absent                                    sent [queued]  compareAppends, submit
 //	held     the search takes too long                          held [queued]  compareAppends, submit
 //	held     the search fails                                   settled        compareAppends
+//	held     the node of a read takes appends                   sent [queued]  submitAfterElection, submit
 //	delayed  the pause ends                                     sent [queued]  submitDelayed
 //	delayed  there is a new connection                          sent           queueDelayed, publish
 //	any      Close                                              settled        Close, End
@@ -271,6 +273,11 @@ func (c *Call) sendOn(on *conn.Conn) bool {
 		c.finishLater(conn.ErrLost)
 		return true
 	}
+	if stream, ok := readAtLeader(c.request); ok && c.t.mayBeInElection(on) {
+		c.watchContextLocked()
+		c.t.Workers.Go(func() { c.submitAfterElection(stream) })
+		return true
+	}
 	credentials := c.t.credentialsFor(c.credentials)
 	if w := c.write; w != nil {
 		if c.t.hold(w, on) {
@@ -365,6 +372,7 @@ func (c *Call) Reply(command messages.Command, body []byte) {
 	if err := c.t.refusal(command, body); err != nil {
 		switch command {
 		case messages.NotHandled:
+			c.t.tookAppends.CompareAndSwap(on, nil)
 			if on != c.t.replaced.Load() { // otherwise the client would leave the node that it has just found
 				c.t.reportHint(err)
 			}

@@ -97,17 +97,12 @@ func (t *Transport) findStored(calls []*Write) (found []Found, on *conn.Conn, er
 	first.mu.Unlock()
 	ctx, cancel := context.WithTimeout(t.running, limit)
 	defer cancel()
-	var hasAll bool
-	search := func() (err error) {
+	err = t.Search(ctx, first.credentials, first.Append.Stream, first.Append.RequireLeader, func() (hasAll bool, err error) {
 		found, hasAll, err = t.FindStored(ctx, first.credentials, calls)
 		on = t.live.Load()
-		return err
-	}
-	err = search()
-	switch isCluster := t.members != nil || t.hasCluster.Load(); {
-	case err == nil && !hasAll: // only a miss needs a proof
-		err = t.ReadUpToDate(ctx, first.credentials, first.Append.Stream, first.Append.RequireLeader, search)
-	case errors.Is(err, ErrAccessDenied) && !isCluster: // a single node forgets ids only when it restarts
+		return hasAll, err
+	})
+	if errors.Is(err, ErrAccessDenied) && !t.isCluster() { // a single node forgets ids only when it restarts
 		t.Logger.Warn("resending an append to a stream that the user cannot read: it is stored twice if the server has restarted",
 			slog.String("stream", first.Append.Stream))
 		err = nil

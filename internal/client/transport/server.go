@@ -6,7 +6,8 @@ import "github.com/goeventstore/eventstore/internal/client/appendqueue"
 // there are no batches with a cluster, unless Config.Batches asks for them, or it is known to be newer. Gossip says
 // that, and so does a node over gRPC.
 func (t *Transport) describeServer() appendqueue.Server {
-	s := appendqueue.Server{Batches: t.members == nil && !t.hasCluster.Load() || t.GRPC && !t.mayCut.Load()}
+	isNewNode := t.GRPC && !t.mayCut.Load()
+	s := appendqueue.Server{Batches: !t.isCluster() || isNewNode}
 	if nodes, ok := t.Resolver.(interface{ WriteGuarantees() (whole, ordered bool) }); ok { // a *cluster.Gossip
 		s.Batches, s.KeepsOrder = nodes.WriteGuarantees()
 	}
@@ -16,6 +17,9 @@ func (t *Transport) describeServer() appendqueue.Server {
 	}
 	return s
 }
+
+// isCluster reports whether the node is known to belong to a cluster.
+func (t *Transport) isCluster() bool { return t.members != nil || t.hasCluster.Load() }
 
 // noteCluster is called for a reply that only a node of a cluster sends.
 func (t *Transport) noteCluster() {

@@ -26,6 +26,7 @@ type Transport struct {
 	live        atomic.Pointer[conn.Conn]   // the present connection; nil if there is none
 	replaced    atomic.Pointer[conn.Conn]   // the last connection that moveToNode has left
 	unfiltered  atomic.Pointer[conn.Conn]   // the last connection whose server cannot filter $all
+	tookAppends atomic.Pointer[conn.Conn]   // the connection whose node is not in an election; see mayBeInElection
 	members     memberResolver              // the resolver of a cluster; nil for a single node
 	hints       chan hint                   // from calls to the supervisor; has room for the newest one
 
@@ -112,6 +113,7 @@ func Connect(ctx context.Context, cfg Config) (*Transport, error) {
 	}
 	supervised, stop := context.WithCancel(withWorker(ctx)) // ctx is for Connect only
 	t.stop, t.running = stop, supervised
+	t.tookAppends.Store(first)
 	t.publish(first)
 	t.Workers.Go(func() { t.supervise(supervised, first) })
 	return t, nil
