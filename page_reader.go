@@ -156,9 +156,8 @@ func (r *pageReader) event(e *ResolvedEvent) (bool, error) {
 	} else if ok, err := r.decode(e); !ok {
 		return false, err
 	}
-	r.trail.mark = markOf(e)
-	if e.All {
-		r.trail.resume = AfterPosition(e.Position)
+	if r.memory.left == 0 || r.options.filter != nil { // it may be the last one of the page
+		r.trail.pass(e)
 	}
 	return true, nil
 }
@@ -195,6 +194,7 @@ func (r *pageReader) page(count int) (Page, error) {
 		page.Events = append(page.Events, e)
 	}
 	if r.hasEvents() {
+		r.trail.pass(&e)
 		page.Next, _, _ = firstCheckpoint(r.stream, e.Checkpoint(), r.options.backward) // it is valid
 		page.End = false
 	}

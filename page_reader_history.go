@@ -15,6 +15,9 @@ type trail struct {
 	wasCut     bool       // the read has continued on a new connection
 }
 
+// pass moves the trail behind an event that the caller gets.
+func (t *trail) pass(e *ResolvedEvent) { t.mark, t.resume = markOf(e), e.Checkpoint() }
+
 // read makes the next page the current one. left is how many events the caller still wants, or 0 for all.
 //
 // The client repeats a request on a new connection, which may lead to a server with other events. So a page counts only if
