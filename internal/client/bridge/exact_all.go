@@ -75,11 +75,11 @@ func pickerOf(f *pb.Filter) func(*rpc.Record) bool {
 	return func(e *rpc.Record) bool { return matches(e.Stream) }
 }
 
-// readAllExactly is serveAll for Config.ExactPages. filtered is nil for a read without a filter.
+// readAllExactly is the rest of serveAll for Config.ExactPages.
 //
 // A TCP server examines only the events of the search window. A filtered gRPC read has no window, so the bridge reads these
 // events and applies the filter itself.
-func (r *request) readAllExactly(ctx context.Context, reply messages.Command, p *allPage, filtered *pb.FilteredReadAllEvents) error {
+func (r *request) readAllExactly(ctx context.Context, p *allPage, filtered *pb.FilteredReadAllEvents) error {
 	from := Position{Commit: p.Commit, Prepare: p.Prepare}
 	w := &wholePage{window: math.MaxInt32, room: p.Count, start: from, next: from}
 	if filtered != nil && p.index == "" {
@@ -90,8 +90,6 @@ func (r *request) readAllExactly(ctx context.Context, reply messages.Command, p 
 			w.window = p.Count
 		}
 	}
-	r.needsLeader = p.RequireLeader
-	r.beginReply(reply)
 	headAt := len(r.out)
 	r.out = (&messages.AllPage{Commit: -1, Prepare: -1}).AppendHead(r.out) // no position is longer
 	eventsAt := len(r.out)
@@ -113,16 +111,15 @@ func (r *request) readAllExactly(ctx context.Context, reply messages.Command, p 
 	}
 	page.Commit, page.Prepare, page.NextCommit, page.NextPrepare = w.start.Commit, w.start.Prepare, w.next.Commit, w.next.Prepare
 	r.out = slices.Replace(r.out, headAt, eventsAt, page.AppendHead(nil)...)
-	if filtered == nil {
-		r.out = page.AppendTo(r.out)
-	} else {
-		r.out = appendFilteredTail(r.out, &page, w.end)
-	}
+	r.out = appendTail(r.out, &page, filtered != nil, w.end)
 	return r.sendPage(ctx, "")
 }
 
-// appendFilteredTail appends the fields after the events of a filtered page.
-func appendFilteredTail(b []byte, page *messages.AllPage, end bool) []byte {
+// appendTail appends the fields after the events of a page. Only a filtered page has a field for end.
+func appendTail(b []byte, page *messages.AllPage, isFiltered, end bool) []byte {
+	if !isFiltered {
+		return page.AppendTo(b)
+	}
 	b = wire.AppendBool(wire.AppendInt(wire.AppendInt(b, 4, page.NextCommit), 5, page.NextPrepare), 6, end)
 	if b = wire.AppendInt(b, 7, int64(page.Result)); page.Error != "" {
 		b = wire.AppendString(b, 8, page.Error)
@@ -167,19 +164,15 @@ func (r *request) fillWhole(ctx context.Context, request *allPage, w *wholePage)
 	return nil
 }
 
-// examine is add for a part of a wholePage.
-func (r *request) examine(p *allPage) bool {
-	w, at := p.whole, r.position()
+// examine counts an event in the window, and reports whether the page takes it.
+func (w *wholePage) examine(e *rpc.Record, at Position) bool {
 	if w.start == endOfAll {
 		w.start = endMarker(at)
 	}
-	if w.picks == nil || w.picks(r.got.Event.Original()) {
-		event, link := r.records()
-		r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
-		w.room--
+	w.window--
+	if w.picks != nil && !w.picks(e) {
+		return false
 	}
-	if w.window, p.events, p.next = w.window-1, p.events+1, at; !p.Backward {
-		p.next = at.Marker()
-	}
-	return p.events < p.Count && w.room > 0 && !r.exceedsFrame()
+	w.room--
+	return true
 }

@@ -1,16 +1,14 @@
 package bridge
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -22,31 +20,21 @@ func (r *request) readStreamExactly(ctx context.Context, m *messages.StreamRead)
 	if m.Stream == "" || m.From < -1 {
 		return fmt.Errorf("cannot read stream %q from event number %d", m.Stream, m.From)
 	}
-	page, err := r.exactStreamPage(ctx, m)
-	if err != nil {
-		page = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true}
-		switch kind, status := kindOf(err); kind {
-		case deleted:
-			page.Result, page.Last = messages.ReadStreamStreamDeleted, messages.DeletedNumber
-		case denied:
-			page.Result, page.Last, page.Error = messages.ReadStreamAccessDenied, 0, textDenied
-		case failed:
-			page.Result, page.Error = messages.ReadStreamError, status.Message
-		default:
-			return err
-		}
+	page, err := r.streamPage(ctx, m, r.exactStreamPage)
+	switch {
+	case err != nil:
+		return err
+	case page.Result == messages.ReadStreamAccessDenied:
+		page.Last, page.Error = 0, textDenied
+	case r.exceedsFrame():
+		page = emptyPage
+		page.Result, page.Error = messages.ReadStreamError, textExceedsFrame
 	}
-	if page.Result != messages.ReadStreamSuccess {
-		r.beginReply(r.command + 1)
-	} else if r.exceedsFrame() {
-		page = messages.StreamPage{Result: messages.ReadStreamError, Next: -1, Last: -1, EndOfStream: true, Error: textExceedsFrame}
-	}
-	page.LastCommit = -1 // gRPC does not say it
 	r.out = page.AppendTo(r.out)
 	return r.sendPage(ctx, m.Stream)
 }
 
-// exactStreamPage leaves the events of a page in r.out, and returns its other fields.
+// exactStreamPage is the pageReader for Config.ExactPages.
 func (r *request) exactStreamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	switch {
 	case m.Count > maxCount:
@@ -56,14 +44,10 @@ func (r *request) exactStreamPage(ctx context.Context, m *messages.StreamRead) (
 	case m.Count < 1:
 		return page, rpc.NewStatus(rpc.InvalidArgument, "maxCount should be positive. (Parameter 'maxCount')")
 	}
-	var s streamRange
-	found, last, err := r.findStream(ctx, m.Stream, func() (bool, error) {
-		s = streamRange{StreamRead: m, number: -1, following: -1, firstNumber: -1, last: -1}
-		return r.readRange(ctx, &s)
-	})
-	switch {
+	s := streamRange{StreamRead: m, number: -1, following: -1, firstNumber: -1, last: -1}
+	switch found, err := r.readRange(ctx, &s); {
 	case err != nil || !found:
-		return messages.StreamPage{Result: messages.ReadStreamNoStream, Next: -1, Last: last, EndOfStream: true}, err
+		return messages.StreamPage{Result: messages.ReadStreamNoStream}, err
 	case r.exceedsFrame():
 		return page, nil
 	case m.Backward:
@@ -200,19 +184,16 @@ func (r *request) backwardPage(ctx context.Context, s *streamRange) (page messag
 
 // lowestNumber returns the lowest event number that $tb and $maxCount allow. known is false if the user may not read the metadata.
 func (r *request) lowestNumber(ctx context.Context, s *streamRange) (lowest int64, known bool, err error) {
-	if strings.HasPrefix(s.Stream, metadataPrefix) {
+	if strings.HasPrefix(s.Stream, streammeta.Prefix) {
 		return 0, false, nil
 	}
-	var keys map[string]json.RawMessage
-	_, err = r.readOne(ctx, metadataPrefix+s.Stream, -1, false, func() {
-		_ = json.Unmarshal(bytes.TrimPrefix(r.got.Event.Event.Data, []byte("\xef\xbb\xbf")), &keys) // servers ignore other metadata too
-	})
+	rules, _, err := r.readRules(ctx, s.Stream)
 	if kind, _ := kindOf(err); kind == denied {
 		return 0, false, nil
 	}
-	lowest, _ = strconv.ParseInt(string(keys["$tb"]), 10, 64)
-	if count, _ := strconv.ParseInt(string(keys["$maxCount"]), 10, 64); count > 0 {
-		lowest = max(lowest, s.last-count+1)
+	lowest = rules.TruncateBefore
+	if rules.MaxCount > 0 {
+		lowest = max(lowest, s.last-rules.MaxCount+1)
 	}
 	return lowest, err == nil, err
 }
@@ -220,7 +201,7 @@ func (r *request) lowestNumber(ctx context.Context, s *streamRange) (lowest int6
 // resultWithoutEvent returns the result for an event that is not found. A TCP server reports success for missing metadata of a
 // stream that has had events. If the node does not say whether it has, the result stays.
 func (r *request) resultWithoutEvent(ctx context.Context, stream string, result messages.ReadEventResult) (messages.ReadEventResult, error) {
-	original, isMetadata := strings.CutPrefix(stream, metadataPrefix)
+	original, isMetadata := strings.CutPrefix(stream, streammeta.Prefix)
 	if !isMetadata || original == "" {
 		return result, nil
 	}

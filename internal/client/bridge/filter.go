@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
@@ -75,15 +76,11 @@ func (r *request) readFiltered(ctx context.Context) error {
 		Commit: m.GetCommitPosition(), Prepare: m.GetPreparePosition(), Count: m.GetMaxCount(),
 		ResolveLinks: m.GetResolveLinkTos(), RequireLeader: m.GetRequireLeader(), Backward: r.command == messages.FilteredReadAllEventsBackward,
 	}}
-	p.filter = r.filterOf(m.GetFilter(), searchWindow)
-	reply := messages.FilteredReadAllEventsForwardCompleted
-	if p.index = r.indexOf(p.filter); p.Backward {
-		reply = messages.FilteredReadAllEventsBackwardCompleted
+	p.filter, p.index = r.filterOf(m.GetFilter(), searchWindow), index.Of(m.GetFilter())
+	if p.Backward {
+		return r.serveAll(ctx, messages.FilteredReadAllEventsBackwardCompleted, &p, &m)
 	}
-	if r.cfg.ExactPages {
-		return r.readAllExactly(ctx, reply, &p, &m)
-	}
-	return r.serveAll(ctx, reply, &p)
+	return r.serveAll(ctx, messages.FilteredReadAllEventsForwardCompleted, &p, &m)
 }
 
 // readMatches fills a filtered page forward. A read with a count costs one round trip, and the node stops by itself. But it

@@ -26,14 +26,6 @@ const indexPage = 2000
 // takes at most indexPage entries from the index's file, and then skips to the entries in memory.
 func (b *Bridge) HasIndexes() bool { return b.Since(26, 1, 0) }
 
-// indexOf returns the name of the index that a filter selects, or "". f may be nil.
-func (b *Bridge) indexOf(f *rpcpb.Filter) string {
-	if prefixes := f.GetStreams().GetPrefixes(); len(prefixes) == 1 && index.IsName(prefixes[0]) {
-		return prefixes[0]
-	}
-	return ""
-}
-
 // checkIndex refuses an index on a node that would leave out some or all of its events, without an error.
 func (b *Bridge) checkIndex(name string) error {
 	if name == "" || b.HasIndexes() {

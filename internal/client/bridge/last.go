@@ -1,13 +1,12 @@
 package bridge
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"strings"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/streammeta"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
@@ -18,7 +17,7 @@ import (
 // findStream calls read, which reports whether it has found a stream. If not, findStream returns the last number of the
 // stream, which is -1 if it has never had an event.
 func (r *request) findStream(ctx context.Context, stream string, read func() (bool, error)) (found bool, last int64, err error) {
-	if found, err = read(); found || err != nil || strings.HasPrefix(stream, metadataPrefix) { // nobody can delete metadata
+	if found, err = read(); found || err != nil || strings.HasPrefix(stream, streammeta.Prefix) { // nobody can delete metadata
 		return found, -1, err
 	}
 	var certain bool
@@ -59,13 +58,11 @@ func (r *request) lastBySubscribing(ctx context.Context, stream string) (int64, 
 
 var errEndedEarly = rpc.NewStatus(rpc.Aborted, "the server ended a subscription")
 
-const metadataPrefix = "$$"
-
 // lastByMetadata is for servers whose caught_up has no number. certain says that the stream has no metadata, so that it
 // was never deleted.
 func (r *request) lastByMetadata(ctx context.Context, stream string) (last int64, certain bool, err error) {
-	isDeleted := false
-	found, err := r.readOne(ctx, metadataPrefix+stream, -1, false, func() { isDeleted = saysDeleted(r.got.Event.Event.Data) })
+	rules, found, err := r.readRules(ctx, stream)
+	isDeleted := rules.SoftDeleted()
 	if kind, _ := kindOf(err); kind != denied && (err != nil || !isDeleted) {
 		return -1, !found, err
 	}
@@ -80,12 +77,10 @@ func (r *request) lastByMetadata(ctx context.Context, stream string) (last int64
 	return last, false, err
 }
 
-// saysDeleted reports whether metadata are those of a soft-deleted stream. Servers before 4.0 wrote the smaller number.
-func saysDeleted(metadata []byte) bool {
-	var keys map[string]json.RawMessage
-	_ = json.Unmarshal(bytes.TrimPrefix(metadata, []byte("\xef\xbb\xbf")), &keys) // servers ignore other metadata too
-	before := string(keys["$tb"])
-	return before == "9223372036854775807" || before == "2147483647"
+// readRules returns what the node obeys of the metadata of a stream. found says that the stream has metadata.
+func (r *request) readRules(ctx context.Context, stream string) (rules streammeta.Rules, found bool, err error) {
+	found, err = r.readOne(ctx, streammeta.Prefix+stream, -1, false, func() { rules, _ = streammeta.Parse(r.got.Event.Event.Data) })
+	return rules, found, err
 }
 
 // lastByAppending appends no events with a version that no stream has. The refusal has the last number.

@@ -192,51 +192,59 @@ func (r *request) readStream(ctx context.Context) error {
 	if err := m.Decode(r.body, &r.names); err != nil {
 		return err
 	}
-	if r.needsLeader = m.RequireLeader; r.cfg.ExactPages {
+	r.needsLeader = m.RequireLeader
+	if r.cfg.ExactPages {
 		return r.readStreamExactly(ctx, &m)
 	}
-	page, err := r.streamPage(ctx, &m)
+	page, err := r.streamPage(ctx, &m, r.readEvents)
 	if err != nil {
-		page = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true}
-		switch kind, status := kindOf(err); kind {
-		case deleted:
-			page.Result, page.Last = messages.ReadStreamStreamDeleted, messages.DeletedNumber
-		case denied:
-			page.Result = messages.ReadStreamAccessDenied
-		case failed:
-			page.Result, page.Error = messages.ReadStreamError, status.Message
-		default:
-			return err
-		}
+		return err
 	}
-	if page.Result != messages.ReadStreamSuccess {
-		r.beginReply(r.command + 1)
-	}
-	page.LastCommit = -1 // gRPC does not say it
 	r.out = page.AppendTo(r.out)
 	return r.sendReply(ctx)
 }
 
-// streamPage leaves the events of a page in r.out, and returns its other fields.
-func (r *request) streamPage(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
+// pageReader leaves the events of a page in request.out, and returns its other fields.
+type pageReader func(context.Context, *messages.StreamRead) (messages.StreamPage, error)
+
+// streamPage calls read. It adds the last number of a stream that is not found, and turns errors into results where TCP has one.
+func (r *request) streamPage(ctx context.Context, m *messages.StreamRead, read pageReader) (page messages.StreamPage, err error) {
+	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
+		page, err = read(ctx, m)
+		return page.Result == messages.ReadStreamSuccess, err
+	})
+	if found && err == nil {
+		page.LastCommit = -1 // gRPC does not say it
+		return page, nil
+	}
+	r.beginReply(r.command + 1)
+	page = emptyPage
+	switch kind, status := kindOf(err); {
+	case err == nil:
+		page.Result, page.Last = messages.ReadStreamNoStream, last
+	case kind == deleted:
+		page.Result, page.Last = messages.ReadStreamStreamDeleted, messages.DeletedNumber
+	case kind == denied:
+		page.Result = messages.ReadStreamAccessDenied
+	case kind == failed:
+		page.Result, page.Error = messages.ReadStreamError, status.Message
+	default:
+		return page, err
+	}
+	return page, nil
+}
+
+// emptyPage has the fields that all pages without the result Success begin with.
+var emptyPage = messages.StreamPage{Next: -1, Last: -1, EndOfStream: true, LastCommit: -1}
+
+// readEvents is the pageReader without Config.ExactPages.
+func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	if err := checkCount(m.Count); err != nil {
 		return page, err
 	}
 	if m.From < 0 && !m.Backward {
 		return page, rpc.NewStatus(rpc.InvalidArgument, fmt.Sprintf("a forward read cannot begin at event number %d", m.From))
 	}
-	found, last, err := r.findStream(ctx, m.Stream, func() (found bool, err error) {
-		page, err = r.readEvents(ctx, m)
-		return page.Result == messages.ReadStreamSuccess, err
-	})
-	if !found {
-		page = messages.StreamPage{Result: messages.ReadStreamNoStream, Next: -1, Last: last, EndOfStream: true}
-	}
-	return page, err
-}
-
-// readEvents is streamPage without the last number of a stream that is not found.
-func (r *request) readEvents(ctx context.Context, m *messages.StreamRead) (page messages.StreamPage, err error) {
 	r.beginReply(r.command + 1)
 	end, count, number, hasLast := r.pageEnd(), int32(0), int64(-1), false
 	following := int64(-1) // the number of the first event after the page, if that has ended the call

@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
 )
 
 // Position is a place in $all.
@@ -99,14 +100,17 @@ type allPage struct {
 
 // add adds the event in r.got to the page. It returns false if the page is complete.
 func (r *request) add(p *allPage) bool {
-	if p.whole != nil {
-		return r.examine(p)
+	at, w := r.position(), p.whole
+	if w == nil || w.examine(r.got.Event.Original(), at) {
+		event, link := r.records()
+		r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
 	}
-	at := r.position()
-	event, link := r.records()
-	r.out = messages.AppendResolved(r.out, 3, event, link, at.Commit, at.Prepare)
-	if p.events, p.next = p.events+1, at; !p.Backward {
+	p.events, p.next = p.events+1, at
+	if !p.Backward {
 		p.next = at.Marker()
+	}
+	if w != nil {
+		return p.events < p.Count && w.room > 0 && !r.exceedsFrame()
 	}
 	return p.events < p.Count && !r.isFull(p.slowAt)
 }
@@ -116,18 +120,18 @@ func (r *request) readAll(ctx context.Context) error {
 	if err := p.Decode(r.body); err != nil {
 		return err
 	}
-	if r.cfg.ExactPages {
-		return r.readAllExactly(ctx, r.command+1, &p, nil)
-	}
-	return r.serveAll(ctx, r.command+1, &p)
+	return r.serveAll(ctx, r.command+1, &p, nil)
 }
 
-// serveAll reads a page and sends it.
-func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPage) error {
+// serveAll reads a page and sends it. filtered is nil for a read without a filter.
+func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPage, filtered *pb.FilteredReadAllEvents) error {
 	r.needsLeader = p.RequireLeader
+	r.beginReply(reply)
+	if r.cfg.ExactPages {
+		return r.readAllExactly(ctx, p, filtered)
+	}
 	p.from, p.slowAt = Position{Commit: p.Commit, Prepare: p.Prepare}, r.pageEnd()
 	page := messages.AllPage{Commit: p.Commit, Prepare: p.Prepare}
-	r.beginReply(reply)
 	r.out = page.AppendHead(r.out)
 	head := len(r.out)
 	if err := explainPattern(p.filter, r.fillAll(ctx, p)); err != nil {
@@ -147,11 +151,7 @@ func (r *request) serveAll(ctx context.Context, reply messages.Command, p *allPa
 	r.endPage(p.index, p.next)
 	r.cursor.isAtEnd = p.end && p.events > 0 && p.filter == nil
 	page.NextCommit, page.NextPrepare = p.next.Commit, p.next.Prepare
-	if p.filter == nil {
-		r.out = page.AppendTo(r.out)
-		return r.sendReply(ctx)
-	}
-	r.out = appendFilteredTail(r.out, &page, p.end)
+	r.out = appendTail(r.out, &page, filtered != nil, p.end)
 	return r.sendReply(ctx)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
@@ -190,16 +191,16 @@ func (r *request) subscribe(ctx context.Context) error {
 	case !filtered && m.GetEventStreamId() != "":
 		return r.subscribeToStream(ctx, m.GetEventStreamId(), m.GetResolveLinkTos())
 	case !filtered:
-		return r.subscribeToAll(ctx, m.GetResolveLinkTos(), nil)
+		return r.subscribeToAll(ctx, m.GetResolveLinkTos(), nil, "")
 	case m.GetEventStreamId() != "":
 		return tcpext.Unsupported.Errorf("a filtered subscription to a single stream")
 	}
-	filter := r.filterOf(m.GetFilter(), m.GetCheckpointInterval())
-	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter))
+	filter, indexName := r.filterOf(m.GetFilter(), m.GetCheckpointInterval()), index.Of(m.GetFilter())
+	err := explainPattern(filter, r.subscribeToAll(ctx, m.GetResolveLinkTos(), filter, indexName))
 	switch kind, status := kindOf(err); {
 	case isNoIndex(status) && r.cfg.OwnClient:
-		return tcpext.NoIndex.Errorf("%q", r.indexOf(filter))
-	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && r.indexOf(filter) != "":
+		return tcpext.NoIndex.Errorf("%q", indexName)
+	case kind == failed && !r.cfg.OwnClient && asHTTPError(err) == nil && indexName != "":
 		r.warn(ctx, "subscription refused", "", slog.Any("err", err)) // the reply has no room for the reason
 		return errNoIndex                                             // after BadRequest a TCP client may filter, and find nothing
 	}
@@ -269,13 +270,13 @@ func (r *request) subscribeToEnd(ctx context.Context, stream string, resolve boo
 	return c, last, err
 }
 
-func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter) error {
-	if err := r.checkIndex(r.indexOf(filter)); err != nil {
+func (r *request) subscribeToAll(ctx context.Context, resolve bool, filter *rpcpb.Filter, indexName string) error {
+	if err := r.checkIndex(indexName); err != nil {
 		return err
 	}
 	next := endOfAll // the client has all events before it
 	f := new(feed)
-	if r.indexOf(filter) != "" {
+	if indexName != "" {
 		f.index = filter
 	}
 	f.open = func(ctx context.Context) (*call, error) {

@@ -63,7 +63,7 @@ var table = []row{
 	// connection
 	{pkg: "conn", imports: []string{"internal/base/addrtext", "messages", "internal/base/secure"}},
 	{
-		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet"},
+		pkg: "internal/client/bridge", imports: []string{"internal/protocol/tcpext", "internal/protocol/servertext", "messages", "conn", "internal/protocol/rpc", "internal/protocol/rpc/rpcpb", "internal/protocol/wire", "internal/base/secure", "internal/base/pause", "internal/protocol/index", "internal/protocol/dotnet", "internal/protocol/streammeta"},
 		tests: []string{".", "subscription", "listener", "persistent", "admin"},
 	},
 	// client
