@@ -67,7 +67,7 @@ const textUnreachable = "the server cannot be reached"
 // Check connects to the server once. It returns an error if the connection string can never work, for example because
 // only one side uses TLS. Other failures are only logged, because the server may start later.
 func (g *Gateway) Check(ctx context.Context) error {
-	b, _, err := g.nodes.dial(ctx, nil, nil)
+	b, _, err := g.nodes.dial(ctx, nil)
 	switch {
 	case err == nil:
 		client, served := b.Pipe()

@@ -61,15 +61,15 @@ func newNodes(cfg *Config) (*nodes, error) {
 	return n, nil
 }
 
-// dial connects to the leader, as far as it is known, and returns its address. interrupted and log are for the bridge.
+// dial connects to the leader, as far as it is known, and returns its address. log is for the bridge.
 //
 // A leader that a node has named gets a quarter of the timeout. Only the nodes may be able to reach that address, while
 // the target is a load balancer that leads to the leader.
-func (n *nodes) dial(ctx context.Context, interrupted func(error), log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
+func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, addr string, err error) {
 	if named := n.leader.Load(); named != nil {
 		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
 		defer cancel()
-		if b, err = n.dialAddr(limited, *named, interrupted, log); err == nil || ctx.Err() != nil {
+		if b, err = n.dialAddr(limited, *named, log); err == nil || ctx.Err() != nil {
 			return b, *named, err
 		}
 		n.leader.CompareAndSwap(named, nil)
@@ -78,17 +78,17 @@ func (n *nodes) dial(ctx context.Context, interrupted func(error), log *slog.Log
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err
 	}
-	if b, err = n.dialAddr(ctx, addr, interrupted, log); err != nil && ctx.Err() == nil && n.gossip != nil {
+	if b, err = n.dialAddr(ctx, addr, log); err != nil && ctx.Err() == nil && n.gossip != nil {
 		n.gossip.Failed(addr, false)
 	}
 	return b, addr, err
 }
 
-func (n *nodes) dialAddr(ctx context.Context, addr string, interrupted func(error), log *slog.Logger) (*bridge.Bridge, error) {
+func (n *nodes) dialAddr(ctx context.Context, addr string, log *slog.Logger) (*bridge.Bridge, error) {
 	o := &n.options
 	cfg := bridge.Config{
 		Addr: addr, Dial: o.Dial, TLS: o.TLS, Timeout: o.Timeout, PingInterval: o.HeartbeatInterval, PingTimeout: o.HeartbeatTimeout,
-		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, Interrupted: interrupted, Logger: log,
+		MaxCalls: maxCalls, CallBuffer: callBuffer, ExactPages: true, ForeignClient: true, Logger: log,
 	}
 	if o.LoadTLS != nil {
 		cfg.TLS = o.LoadTLS()

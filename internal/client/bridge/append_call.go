@@ -195,7 +195,8 @@ func (c *batchCall) end(err error, refused bool) {
 	_ = c.requests.Close()
 
 	reply := refusalOfAppend(err, refused)
-	if len(pending) > 0 && c.b.cfg.Interrupted != nil && !isRefusalOfNode && (!refused || isInterrupted(err) || kind == noStatus || kind == notReady) {
+	mayBeRepeated := !refused || isInterrupted(err) || kind == noStatus
+	if len(pending) > 0 && c.b.cfg.ForeignClient && !isRefusalOfNode && mayBeRepeated {
 		c.b.fail(fmt.Errorf("no reply to an append: %v", err)) //nolint:errorlint // io.EOF would stand for the client
 	}
 	var out []byte

@@ -41,10 +41,10 @@ type Config struct {
 	// slow, and gives reads their own MaxCalls slots. Without it, a large or slow page ends early, and later events
 	// take the place of missing ones.
 	ExactPages bool
-	// Interrupted is optional, and is meant for third-party clients. When a call with appends is interrupted, the
-	// bridge calls it and shuts down instead of making the client retry, because later appends would overtake the
-	// retries. It also makes the bridge resume subscriptions instead of dropping them.
-	Interrupted func(cause error)
+	// ForeignClient is optional, and is meant for third-party clients. When a call with appends is interrupted, the
+	// bridge shuts down instead of making the client retry, because later appends would overtake the retries. It also
+	// makes the bridge resume subscriptions instead of dropping them.
+	ForeignClient bool
 	// Logger is optional. It gets warnings about single subscriptions and pages.
 	Logger *slog.Logger
 

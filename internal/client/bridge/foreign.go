@@ -33,7 +33,7 @@ const maxKeptFailures = 16
 // keepsSubscription reports whether the client expects this subscription to last. A TCP server never ends one to a stream or
 // $all, and foreign clients take SubscriptionDropped for their own wish.
 func (r *request) keepsSubscription() bool {
-	return r.cfg.Interrupted != nil && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
+	return r.cfg.ForeignClient && r.subscription.confirmed && r.command != messages.ConnectToPersistentSubscription
 }
 
 // resumes reports whether a subscription gets another call after an error, and so many failed calls in a row.
