@@ -51,8 +51,11 @@ func (b *Bridge) appendEvents(f *messages.Frame) error {
 	if err != nil {
 		return err
 	}
-	s := sender{authorization: authorization, needsLeader: m.RequireLeader, chain: b.chainOf(f.Body)}
-	s.onlyChecks = b.cfg.OwnClient && s.chain == 0 && len(m.Events) == 0
+	s := sender{authorization: authorization, needsLeader: m.RequireLeader}
+	if b.cfg.OwnClient {
+		s.chain = tcpext.ChainOf(f.Body)
+		s.onlyChecks = s.chain == 0 && len(m.Events) == 0
+	}
 	a := pendingAppend{id: f.ID, events: int64(len(m.Events))}
 	for i := range m.Events {
 		a.bytes += len(m.Events[i].Type) + len(m.Events[i].Data) + len(m.Events[i].Metadata)

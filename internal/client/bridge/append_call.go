@@ -3,6 +3,7 @@ package bridge
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,6 +19,9 @@ import (
 // The appends of a sender share a call of BatchAppend, because a node keeps their order only within a call. Proxies
 // limit the size and the duration of a call, so it takes appends only for a short time, and is then sealed. The next
 // call collects appends at once, but begins only when each append of the sealed one has its result.
+//
+// The appends of a chain must be stored in their order, also between streams. They have calls of their own, and after a
+// call with a failed append the bridge sends none of them any more.
 
 const (
 	// callBytes is how many bytes of requests a call has at most, unless it has only one append. nginx allows 1 MiB.
@@ -134,7 +138,7 @@ func (c *batchCall) run(previous *batchCall) {
 	}
 	c.begin()
 	if before.failed && c.sender.chain != 0 {
-		c.end(errChainBroken, false)
+		c.end(errors.New("an earlier append in the chain failed"), false)
 		return
 	}
 	ctx, cancel := context.WithCancelCause(c.b.ctx)

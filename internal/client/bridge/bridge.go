@@ -119,7 +119,7 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 		b.slots = make(chan struct{}, cfg.MaxCalls)
 	}
 	if cfg.ExactPages {
-		b.reads = newReadSlots(cfg.MaxCalls)
+		b.reads = readSlots{all: make(chan struct{}, maxReads), small: make(chan struct{}, max(cfg.MaxCalls, 1)), large: make(chan struct{}, 1)}
 	}
 	b.node = newNode(b)
 	if err := b.connect(context.WithValue(ctx, dialingKey{}, b)); err != nil {

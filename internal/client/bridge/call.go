@@ -275,9 +275,6 @@ func (c *call) fill(size int) {
 	}
 }
 
-// useIdleBuffer makes a call that has read nothing yet begin with a small buffer.
-func (c *call) useIdleBuffer() { c.buffer = make([]byte, 0, idleBuffer) }
-
 // end returns the error of a call whose body has ended.
 func (c *call) end() error {
 	if c.err != io.EOF { //nolint:errorlint // a reader returns it as it is

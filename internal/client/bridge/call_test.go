@@ -44,7 +44,7 @@ func TestACallReturnsMessagesOfEachSize(t *testing.T) {
 		body = append(body, withHead(sent[i])...)
 	}
 	idle := callWith(t, bytes.NewReader(body))
-	idle.useIdleBuffer()
+	idle.buffer = make([]byte, 0, idleBuffer)
 	for _, c := range []*call{idle, callWith(t, bytes.NewReader(body)), callWith(t, iotest.HalfReader(bytes.NewReader(body)))} {
 		for i, want := range sent {
 			got, err := c.next()

@@ -1,9 +1,7 @@
 package bridge
 
 import (
-	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"strings"
 	"sync"
@@ -24,7 +22,8 @@ type command struct {
 	once    func(*request, context.Context) error // runs in a goroutine, for at most Config.Timeout
 	lasting func(*request, context.Context) error // runs in a goroutine, until the client unsubscribes
 
-	isPage bool // once needs a cursor
+	isPage    bool // once needs a cursor
+	isPrivate bool // it needs Config.OwnClient
 }
 
 var commands = [256]command{
@@ -36,7 +35,7 @@ var commands = [256]command{
 	messages.ScavengeDatabase:  {once: (*request).scavenge},
 
 	messages.WriteEvents:       {inOrder: (*Bridge).appendEvents},
-	tcpext.AppendStreams:       {once: (*request).appendStreams},
+	tcpext.AppendStreams:       {once: (*request).appendStreams, isPrivate: true},
 	messages.DeleteStream:      {once: (*request).deleteStream},
 	messages.TransactionStart:  {inOrder: (*Bridge).refuseTransaction},
 	messages.TransactionWrite:  {inOrder: (*Bridge).refuseTransaction},
@@ -58,7 +57,7 @@ var commands = [256]command{
 	messages.CreatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.UpdatePersistentSubscription:    {once: (*request).changeGroup},
 	messages.DeletePersistentSubscription:    {once: (*request).deleteGroup},
-	tcpext.GetGroupInfo:                      {once: (*request).getGroupInfo},
+	tcpext.GetGroupInfo:                      {once: (*request).getGroupInfo, isPrivate: true},
 	messages.ConnectToPersistentSubscription: {lasting: (*request).joinGroup},
 	messages.PersistentSubscriptionAckEvents: {inOrder: (*Bridge).ack},
 	messages.PersistentSubscriptionNakEvents: {inOrder: (*Bridge).nack},
@@ -125,7 +124,7 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 		return err
 	case c.lasting != nil:
 		r = new(request) // one from the pool would keep the memory of a page
-	case c.once == nil:
+	case c.once == nil, c.isPrivate && !b.cfg.OwnClient:
 		return tcpext.Unsupported.Errorf("%s", f.Command)
 	case b.isExactRead(f.Command):
 		if !b.takeSlot(b.reads.all) {
@@ -190,36 +189,6 @@ func (r *request) answer(c messages.Command, m proto.Message) error {
 	r.reply(r.id, messages.Of(c, m))
 	return nil
 }
-
-// authorizationOf returns the header for the credentials of a frame, or else for those of Authenticate. It returns ""
-// if there are none. As on a server, those of Authenticate apply from the next frame on, even if they are wrong.
-func (b *Bridge) authorizationOf(f *messages.Frame) (string, error) {
-	l, isLogin := &b.loop, f.Command == messages.Authenticate
-	switch {
-	case l.hasToken: // it never applies to other frames
-		return b.tokenAuthorization()
-	case !f.HasCredentials && isLogin:
-		return "", nil
-	case !f.HasCredentials:
-		return l.login, nil
-	case bytes.IndexByte(f.Login, ':') >= 0: // the server would take the part before it for the login
-		if isLogin {
-			l.login = nobody
-		}
-		return "", rpc.NewStatus(rpc.Unauthenticated, "a user name cannot contain a colon over gRPC")
-	}
-	if login, password, ok := strings.Cut(l.credentials, ":"); !ok || login != string(f.Login) || password != string(f.Password) {
-		l.credentials = string(f.Login) + ":" + string(f.Password)
-		l.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(l.credentials))
-	}
-	if isLogin {
-		l.login = l.authorization
-	}
-	return l.authorization, nil
-}
-
-// nobody is the authorization with an empty login and password, which servers refuse.
-const nobody = "Basic Og=="
 
 func (b *Bridge) heartbeat(f *messages.Frame) error {
 	b.reply(f.ID, messages.Raw(messages.HeartbeatResponse, nil))

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,17 +61,16 @@ func newNode(b *Bridge) *node {
 	// net/http treats a link as unencrypted, because it is not a *tls.Conn. The URL keeps https, because nodes check the scheme.
 	t.Protocols.SetUnencryptedHTTP2(true)
 	t.DialContext, t.DialTLSContext = dial, dial
-	if n.url = "http://" + escapeZone(cfg.Addr); cfg.TLS != nil {
-		n.url = "https://" + escapeZone(cfg.Addr)
+	base := url.URL{Scheme: "http", Host: cfg.Addr}
+	if cfg.TLS != nil {
+		base.Scheme = "https"
 	}
+	n.url = base.String() // it escapes the zone of an IPv6 address
 	// A call gets one buffer of bytes in a round trip, and all calls of a connection have the same size of buffer.
 	n.usual.model, n.wide.model = t, t.Clone()
 	n.wide.model.HTTP2.MaxReceiveBufferPerStream = StreamingBuffer
 	return n
 }
-
-// escapeZone returns an address as a URL has it. An IPv6 address may have a zone after %.
-func escapeZone(addr string) string { return strings.ReplaceAll(addr, "%", "%25") }
 
 func (n *node) nextConnection(ctx context.Context) (net.Conn, error) {
 	n.mu.Lock()
@@ -94,17 +94,14 @@ func (n *node) dial(ctx context.Context) (*socket, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &socket{Conn: nc, node: n}
 	n.mu.Lock()
-	closed := n.closed
-	if !closed {
-		n.sockets[s] = struct{}{}
-	}
-	n.mu.Unlock()
-	if closed {
+	defer n.mu.Unlock()
+	if n.closed {
 		_ = nc.Close()
 		return nil, net.ErrClosed
 	}
+	s := &socket{Conn: nc, node: n}
+	n.sockets[s] = struct{}{}
 	return s, nil
 }
 

@@ -25,10 +25,6 @@ const (
 // readSlots has a value in each channel for each read of that kind.
 type readSlots struct{ all, small, large chan struct{} }
 
-func newReadSlots(small int) readSlots {
-	return readSlots{make(chan struct{}, maxReads), make(chan struct{}, max(small, 1)), make(chan struct{}, 1)}
-}
-
 // exactRead is the state of one attempt to serve a read.
 type exactRead struct {
 	isSmall bool

@@ -5,7 +5,6 @@ import (
 	"log/slog"
 
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
-	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
 	"github.com/goeventstore/eventstore/messages"
 )
 
@@ -50,14 +49,6 @@ func (r *request) resumes(ctx context.Context, f *feed, err error, failures int)
 		r.warn(ctx, "the server ended a subscription; resuming it", f.stream, slog.Any("err", err))
 	}
 	return resumes
-}
-
-// dropKept tells the client why a subscription that the bridge should have kept has ended.
-func (r *request) dropKept(err error) {
-	if kind, _ := kindOf(err); kind != unauthenticated {
-		err = tcpext.SubscriptionFailed.Errorf("%v", err) // a status could become NotHandled, which clients do not expect now
-	}
-	r.refuse(r.id, err)
 }
 
 // closeGap is called when a subscription to a stream has skipped the events between last and next. A node does that when the

@@ -230,12 +230,8 @@ func (b *Bridge) ack(f *messages.Frame) error {
 	if err := m.Decode(f.Body, &b.loop.names); err != nil {
 		return err
 	}
-	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
-		for ids := range slices.Chunk(m.IDs, ackCount) {
-			out = appendAck(out, ids)
-		}
-		return out
-	})
+	b.sendToGroup(f, m.IDs, appendAck)
+	return nil
 }
 
 func appendAck(out []byte, ids []uuid.UUID) []byte {
@@ -251,16 +247,15 @@ func (b *Bridge) nack(f *messages.Frame) error {
 		return err
 	}
 	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
-	return b.sendToGroup(f, m.IDs, func(out []byte) []byte {
-		for ids := range slices.Chunk(m.IDs, ackCount) {
-			nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
-			for _, id := range ids {
-				nack.Ids = append(nack.Ids, rpc.NewUUID(id))
-			}
-			out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}}) // the text is valid
+	b.sendToGroup(f, m.IDs, func(out []byte, ids []uuid.UUID) []byte {
+		nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
+		for _, id := range ids {
+			nack.Ids = append(nack.Ids, rpc.NewUUID(id))
 		}
+		out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}}) // the text is valid
 		return out
 	})
+	return nil
 }
 
 // maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
@@ -268,20 +263,23 @@ const maxAnswers = 16 << 20
 
 // sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
 // that has ended, as servers do.
-func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte) []byte) error {
-	s := b.findSubscription(f.ID)
+func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte, []uuid.UUID) []byte) {
+	b.mu.Lock()
+	s := b.subscriptions[f.ID]
+	b.mu.Unlock()
 	if s == nil {
-		return nil
+		return
 	}
 	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
 	if acks == nil {
-		return nil
+		return
 	}
-	if acks.add(encode) > maxAnswers { // the client joins again, and the node delivers the messages again
-		s.cancel()
+	for part := range slices.Chunk(ids, ackCount) {
+		if acks.add(func(out []byte) []byte { return encode(out, part) }) > maxAnswers {
+			s.cancel() // the client joins again, and the node delivers the messages again
+		}
 	}
 	b.announce(acks)
-	return nil
 }
 
 // ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read when

@@ -9,9 +9,6 @@ import (
 )
 
 func (r *request) getGroupInfo(ctx context.Context) error {
-	if !r.cfg.OwnClient {
-		return tcpext.Unsupported.Errorf("%s", r.command)
-	}
 	var m pb.DeletePersistentSubscription
 	if err := r.unmarshal(&m); err != nil {
 		return err

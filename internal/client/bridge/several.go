@@ -32,9 +32,6 @@ func (b *Bridge) AppendsToStreams() bool { return b.leads.features.Load().method
 // appendStreams serves AppendStreams. During an upgrade the leader may have a feature that this node lacks, and the node
 // behind a proxy may have changed. So it asks for the role and the features again before it reports a missing one.
 func (r *request) appendStreams(ctx context.Context) error {
-	if !r.cfg.OwnClient {
-		return tcpext.Unsupported.Errorf("%s", r.command)
-	}
 	if err := r.sendSeveral(ctx); !errors.As(err, new(featureError)) {
 		return err
 	}
@@ -94,7 +91,8 @@ func (r *request) answerFailed(err error) error {
 	var reason rpcpb.ErrorReason
 	_ = proto.Unmarshal(detailOf(s, "ErrorInfo"), &reason) // without a reason, the code decides
 	if failed := sessionConflict(reason.GetReason(), s); failed != nil {
-		return r.answerConflict(failed)
+		encoded, _ := proto.Marshal(failed) // its text was decoded, so it is UTF-8
+		return r.answerSeveral(messages.WrongExpectedVersion, encoded)
 	}
 	switch name := reason.GetReason(); {
 	case name == "STREAM_ALREADY_IN_APPEND_SESSION": // its code would make the client repeat it

@@ -12,7 +12,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
 	"github.com/goeventstore/eventstore/internal/protocol/servertext"
 	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
-	"github.com/goeventstore/eventstore/messages"
 )
 
 // The methods for an append to several streams. Servers from 25.1 to 26.0.2 have only AppendSession. It takes one
@@ -133,9 +132,4 @@ func sessionConflict(reason string, s *rpc.Status) *rpcpb.FailedChecks {
 		return new(rpcpb.FailedChecks)
 	}
 	return &rpcpb.FailedChecks{Checks: []*rpcpb.FailedChecks_Check{{Conflict: conflict}}}
-}
-
-func (r *request) answerConflict(failed *rpcpb.FailedChecks) error {
-	encoded, _ := proto.Marshal(failed) // its text was decoded, so it is UTF-8
-	return r.answerSeveral(messages.WrongExpectedVersion, encoded)
 }

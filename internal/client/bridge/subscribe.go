@@ -68,7 +68,10 @@ func (r *request) endSubscription(err error) {
 	case kind == denied:
 		reason = pb.SubscriptionDropped_AccessDenied
 	case r.keepsSubscription():
-		r.dropKept(err)
+		if kind != unauthenticated {
+			err = tcpext.SubscriptionFailed.Errorf("%v", err) // a status could become NotHandled, which clients do not expect now
+		}
+		r.refuse(r.id, err)
 		return
 	case r.subscription.confirmed:
 	case errors.Is(err, errNoIndex), status != nil && status.Trailer("exception") == exceptionNoGroup:
@@ -96,12 +99,6 @@ func isAboutRequest(err error) bool {
 	return asHTTPError(err) == nil && s.Code != rpc.Unknown && s.Code != rpc.Internal && s.Code != rpc.Unimplemented
 }
 
-func (b *Bridge) findSubscription(id messages.ID) *subscription {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.subscriptions[id]
-}
-
 func (b *Bridge) unsubscribe(f *messages.Frame) error {
 	b.announce(nil)
 	b.mu.Lock()
@@ -125,7 +122,7 @@ func (r *request) awaitConfirmation(c *call, err error) (*call, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.useIdleBuffer()
+	c.buffer = make([]byte, 0, idleBuffer)
 	if err = r.receive(c); err == nil && r.got.Content == rpc.HasConfirmation {
 		return c, nil
 	}
