@@ -8,35 +8,19 @@
 //
 // # Files
 //
-//	bridge.go     Bridge: its settings, its read loop and its end
-//	commands.go   the table of commands, and the small ones
-//	dial.go       the connections to the node, its version, and what a wrong port speaks
-//	pool.go       which connection a call uses
-//	link.go       the HTTP/2 frames of a connection: GOAWAY, and resets
-//	monitor.go    whether the node is lost or replaced
-//	relay.go      how tests see the frames of a client
-//	call.go       one gRPC call
-//	queue.go      the requests of a two-way call
-//	status.go     what a gRPC status means
-//	http_error.go what an HTTP status or a reset means
-//	names.go      errors that nodes cannot send for names that are not ASCII
-//	append*.go    appends, on calls of BatchAppend
-//	delete.go     deletes
-//	read.go       pages and events of a stream
-//	last.go       the last number of a stream, also of a deleted one
-//	read_all.go   pages of $all, and their positions
-//	filter.go     filtered pages
-//	index.go      what differs for an index
-//	fill.go       the call that a page is filled from
-//	cursor.go     keeping that call open for the next page
-//	subscribe.go  subscriptions
-//	follow.go     replacing the call of a subscription
-//	group.go      persistent subscriptions
-//	group_all.go  those on $all
-//	consumer.go   the messages that a client of a group holds
-//	exact*.go     the pages of the gateway, which are those of a TCP server
-//	foreign.go    what else only the gateway needs
-//	several*.go   appends to several streams
+// Most files are named after their topic. Begin with bridge.go, commands.go and call.go. These names need a word:
+//
+//	pool.go     which connection a call uses
+//	link.go     the HTTP/2 frames of a connection: GOAWAY, and resets
+//	monitor.go  whether the node is lost or replaced
+//	queue.go    the requests of a two-way call
+//	names.go    errors that nodes cannot send for names that are not ASCII
+//	last.go     the last number of a stream, also of a deleted one
+//	fill.go     the call that a page is filled from, which cursor.go keeps open for the next page
+//	follow.go   replacing the call of a subscription
+//	exact*.go   the pages of the gateway, which are those of a TCP server
+//	foreign.go  what else only the gateway needs
+//	several*.go appends to several streams
 //
 // # Goroutines
 //

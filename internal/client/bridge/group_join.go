@@ -1,0 +1,225 @@
+package bridge
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc"
+	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
+	"github.com/goeventstore/eventstore/internal/protocol/tcpext"
+	"github.com/goeventstore/eventstore/messages"
+	"github.com/goeventstore/eventstore/messages/pb"
+)
+
+func (r *request) joinGroup(ctx context.Context) error {
+	var m pb.ConnectToPersistentSubscription
+	if err := r.unmarshal(&m); err != nil {
+		return err
+	}
+	s, stream, group := r.subscription, m.GetEventStreamId(), m.GetSubscriptionId()
+	isAll := r.isAll(stream)
+	f := &feed{stream: stream}
+	if isAll {
+		f.stream = ""
+	}
+	f.open = func(ctx context.Context) (*call, error) {
+		c, err := r.openGroup(ctx, stream, group, m.GetAllowedInFlightMessages())
+		if err != nil || s.confirmed {
+			return c, err
+		}
+		confirmation := &pb.PersistentSubscriptionConfirmation{LastCommitPosition: proto.Int64(-1), SubscriptionId: proto.String(stream + "::" + group)}
+		if isAll {
+			end, _ := r.endOf(ctx, f)
+			f.end.Store(end)
+		} else if last, err := r.lastNumber(ctx, stream); err == nil { // the group works without it
+			f.end.Store(last)
+			confirmation.LastEventNumber = &last
+		}
+		r.confirm(messages.PersistentSubscriptionConfirmation, confirmation)
+		return c, nil
+	}
+	f.push = func() bool {
+		if r.got.Content != rpc.HasEvent || !s.consumer.deliver(r.got.Event.Original()) {
+			return true
+		}
+		at, end := r.position(), r.got.Event.Original().Number
+		if isAll {
+			end = at.Commit
+		}
+		event, link := r.records()
+		r.pushFrame(messages.PersistentSubscriptionStreamEventAppeared, func(b []byte) []byte {
+			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
+				return messages.AppendIndexed(b, 1, event, link)
+			}
+			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
+				b = tcpext.AppendPosition(b, at)
+			}
+			return b
+		})
+		f.end.Store(end)
+		return true
+	}
+	return r.follow(ctx, f)
+}
+
+// openGroup joins a group and waits for the confirmation. The caller must close the call.
+func (r *request) openGroup(ctx context.Context, stream, group string, window int32) (*call, error) {
+	s := r.subscription
+	if err := r.waitForLeavers(ctx); err != nil { // a group may have no room for another consumer before
+		return nil, err
+	}
+	if s.confirmed {
+		_ = waitForNode(ctx, time.Now()) // it removes the consumer of the last call. If ctx ends, so does the next one
+	}
+	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
+	if r.isAll(stream) {
+		o.Source = &rpcpb.GroupRead_Options_All{}
+	}
+	first, err := rpc.AppendMessage(nil, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Options_{Options: o}})
+	if err != nil {
+		return nil, err
+	}
+	var acks *queue
+	open := func() (*call, error) {
+		acks = newQueue()
+		acks.sending = first // not through add, so that flush does not wait for it as for an ack
+		return r.awaitConfirmation(r.openTwoWay(ctx, r.sender, serviceGroups+"Read", acks))
+	}
+	c, err := open()
+	if mayHideError(err, stream, group) {
+		c, err = r.explainJoin(ctx, stream, group, open)
+	}
+	if err == nil {
+		s.consumer.join(acks, window)
+		s.joined.Store(true)
+	}
+	return c, err
+}
+
+// waitForLeavers waits for the end of the subscriptions that the client has closed.
+func (b *Bridge) waitForLeavers(ctx context.Context) error {
+	b.mu.Lock()
+	all := slices.Collect(maps.Keys(b.leavers))
+	b.mu.Unlock()
+	for _, s := range all {
+		select {
+		case <-s.done:
+		case <-ctx.Done():
+			return errNoReply
+		}
+	}
+	return nil
+}
+
+// ackCount is how many ids one request has at most, so that it stays below the limits of servers.
+const ackCount = 2000
+
+func (b *Bridge) ack(f *messages.Frame) error {
+	m := &b.loop.ack
+	if cap(m.IDs) > maxCount {
+		m.IDs = nil
+	}
+	if err := m.Decode(f.Body, &b.loop.names); err != nil {
+		return err
+	}
+	b.sendToGroup(f, m.IDs, appendAck)
+	return nil
+}
+
+func appendAck(out []byte, ids []uuid.UUID) []byte {
+	return rpc.EndMessage(rpc.AppendAck(rpc.BeginMessage(out), ids), len(out))
+}
+
+// maxReason is how many bytes of the reason of a nack the node gets.
+const maxReason = 8 << 10
+
+func (b *Bridge) nack(f *messages.Frame) error {
+	var m messages.PersistentNak
+	if err := m.Decode(f.Body, &b.loop.names); err != nil {
+		return err
+	}
+	reason := strings.ToValidUTF8(m.Message[:min(len(m.Message), maxReason)], "?")
+	b.sendToGroup(f, m.IDs, func(out []byte, ids []uuid.UUID) []byte {
+		nack := &rpcpb.GroupRead_Nack{Action: rpcpb.GroupRead_Nack_Action(m.Action), Reason: reason}
+		for _, id := range ids {
+			nack.Ids = append(nack.Ids, rpc.NewUUID(id))
+		}
+		out, _ = rpc.AppendMessage(out, &rpcpb.GroupRead{Content: &rpcpb.GroupRead_Nack_{Nack: nack}}) // the text is valid
+		return out
+	})
+	return nil
+}
+
+// maxAnswers is how many bytes of acks and nacks may wait for a node that does not read them.
+const maxAnswers = 16 << 20
+
+// sendToGroup lets encode append the requests for an ack or a nack to the call of a subscription. It drops those for one
+// that has ended, as servers do.
+func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]byte, []uuid.UUID) []byte) {
+	b.mu.Lock()
+	s := b.subscriptions[f.ID]
+	b.mu.Unlock()
+	if s == nil {
+		return
+	}
+	acks := s.consumer.answer(ids, f.Command == messages.PersistentSubscriptionNakEvents)
+	if acks == nil {
+		return
+	}
+	for part := range slices.Chunk(ids, ackCount) {
+		if acks.add(func(out []byte) []byte { return encode(out, part) }) > maxAnswers {
+			s.cancel() // the client joins again, and the node delivers the messages again
+		}
+	}
+	b.announce(acks)
+}
+
+// ackTime is how long the node gets to read an ack. It does not reply to acks, and drops those that it has not read when
+// the call is cancelled.
+const ackTime = 50 * time.Millisecond
+
+// waitForAcks waits until the node has had time to read the acks so far. acks may be nil.
+func waitForAcks(ctx context.Context, acks *queue) error {
+	written, err := acks.flush(ctx)
+	if err != nil {
+		return err
+	}
+	return waitForNode(ctx, written)
+}
+
+// waitForNode waits until ackTime after an ack was written.
+func waitForNode(ctx context.Context, written time.Time) error {
+	if age := time.Since(written); age < ackTime && pause.For(ctx, ackTime-age) != nil {
+		return errNoReply
+	}
+	return nil
+}
+
+// waitForGroups waits for the acks of all groups, and for the end of the subscriptions that the client has left. A
+// client pings to know that the node has them.
+func (b *Bridge) waitForGroups(ctx context.Context) error {
+	b.mu.Lock()
+	all := slices.Collect(maps.Values(b.subscriptions))
+	b.mu.Unlock()
+	var last time.Time
+	for _, s := range all {
+		written, err := s.consumer.requests().flush(ctx)
+		if err != nil {
+			return err
+		}
+		if written.After(last) {
+			last = written
+		}
+	}
+	if err := b.waitForLeavers(ctx); err != nil {
+		return err
+	}
+	return waitForNode(ctx, last)
+}
