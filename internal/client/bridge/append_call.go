@@ -43,12 +43,13 @@ type batchCall struct {
 	goAways  int64         // Bridge.goAways when it was made
 	settled  chan struct{} // closed when it is sealed and has no pending append
 
-	mu       sync.Mutex // guards the fields below
-	last     uint64     // the number of the last append; it is the correlation id over gRPC
-	size     int        // at least the bytes of all requests
-	pending  map[uint64]pendingAppend
-	sealed   bool
-	hasBegun bool // the previous call is settled
+	mu        sync.Mutex // guards the fields below
+	last      uint64     // the number of the last append; it is the correlation id over gRPC
+	size      int        // at least the bytes of all requests
+	pending   map[uint64]pendingAppend
+	sealed    bool
+	isSettled bool
+	hasBegun  bool // the previous call is settled
 	handover
 }
 
@@ -104,7 +105,9 @@ func (c *batchCall) enter(a pendingAppend, size int) uint64 {
 
 // seal makes the call take no further appends. It is called with mu held.
 func (c *batchCall) seal() {
-	if c.sealed = true; len(c.pending) == 0 && !c.isSettled() {
+	c.sealed = true
+	if len(c.pending) == 0 && !c.isSettled {
+		c.isSettled = true
 		close(c.settled)
 		c.requests.end()
 	}
@@ -117,16 +120,7 @@ func (c *batchCall) sealIfIdle() bool {
 	if len(c.pending) == 0 {
 		c.seal()
 	}
-	return c.isSettled()
-}
-
-func (c *batchCall) isSettled() bool {
-	select {
-	case <-c.settled:
-		return true
-	default:
-		return false
-	}
+	return c.isSettled
 }
 
 // run makes the call after the previous one, which may be nil, and gives each append its reply.
@@ -186,7 +180,7 @@ func (c *batchCall) end(err error, refused bool) {
 		c.b.callBytes.Store(min(int64(c.size/2), c.b.callBytes.Load()))
 	}
 	isRefusalOfNode := asHTTPError(err) == nil && (kind == notLeader || kind == notReady || kind == busy)
-	if !c.isSettled() {
+	if !c.isSettled {
 		c.failed = c.failed || len(pending) > 0
 		if c.ledAt = (time.Time{}); refused {
 			c.refusal = nil

@@ -118,6 +118,7 @@ func (b *Bridge) dispatch(f *messages.Frame) {
 func (b *Bridge) start(c *command, f *messages.Frame) error {
 	b.announce(nil)
 	authorization, err := b.authorizationOf(f)
+	isExact := b.cfg.ExactPages && (c.isPage || f.Command == messages.ReadEvent)
 	var r *request
 	switch {
 	case err != nil:
@@ -126,7 +127,7 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 		r = new(request) // one from the pool would keep the memory of a page
 	case c.once == nil, c.isPrivate && !b.cfg.OwnClient:
 		return tcpext.Unsupported.Errorf("%s", f.Command)
-	case b.isExactRead(f.Command):
+	case isExact:
 		if !b.takeSlot(b.reads.all) {
 			return nil
 		}
@@ -144,7 +145,7 @@ func (b *Bridge) start(c *command, f *messages.Frame) error {
 	switch {
 	case c.lasting != nil:
 		r.startSubscription(c.lasting)
-	case b.isExactRead(f.Command):
+	case isExact:
 		b.goroutines.Go(func() { r.serveExactly(c.once) })
 	default:
 		b.goroutines.Go(func() { r.serveOnce(c.once) })

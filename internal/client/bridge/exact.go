@@ -33,11 +33,6 @@ type exactRead struct {
 
 var errLarge = errors.New("the read exceeds the memory limit for small reads")
 
-// isExactRead reports whether serveExactly serves a command.
-func (b *Bridge) isExactRead(c messages.Command) bool {
-	return b.cfg.ExactPages && (commands[c].isPage || c == messages.ReadEvent)
-}
-
 // serveExactly serves a read that has a slot in readSlots.all.
 func (r *request) serveExactly(serve func(*request, context.Context) error) {
 	err := r.attempt(r.reads.small, serve)

@@ -76,7 +76,7 @@ func (r *request) openGroup(ctx context.Context, stream, group string, window in
 		return nil, err
 	}
 	if s.confirmed {
-		_ = waitForNode(ctx, time.Now()) // it removes the consumer of the last call. If ctx ends, so does the next one
+		_ = pause.For(ctx, ackTime) // the node removes the consumer of the last call. If ctx ends, so does the next one
 	}
 	o := &rpcpb.GroupRead_Options{Source: &rpcpb.GroupRead_Options_Stream{Stream: streamName(stream)}, Group: group, Window: window, Ids: idsAsNumbers}
 	if r.isAll(stream) {
@@ -185,18 +185,19 @@ func (b *Bridge) sendToGroup(f *messages.Frame, ids []uuid.UUID, encode func([]b
 // the call is cancelled.
 const ackTime = 50 * time.Millisecond
 
-// waitForAcks waits until the node has had time to read the acks so far. acks may be nil.
-func waitForAcks(ctx context.Context, acks *queue) error {
-	written, err := acks.flush(ctx)
-	if err != nil {
-		return err
+// waitForAcks waits until the node has had time to read the acks so far. A queue may be nil.
+func waitForAcks(ctx context.Context, queues ...*queue) error {
+	var last time.Time
+	for _, acks := range queues {
+		written, err := acks.flush(ctx)
+		if err != nil {
+			return err
+		}
+		if written.After(last) {
+			last = written
+		}
 	}
-	return waitForNode(ctx, written)
-}
-
-// waitForNode waits until ackTime after an ack was written.
-func waitForNode(ctx context.Context, written time.Time) error {
-	if age := time.Since(written); age < ackTime && pause.For(ctx, ackTime-age) != nil {
+	if age := time.Since(last); age < ackTime && pause.For(ctx, ackTime-age) != nil {
 		return errNoReply
 	}
 	return nil
@@ -206,20 +207,13 @@ func waitForNode(ctx context.Context, written time.Time) error {
 // client pings to know that the node has them.
 func (b *Bridge) waitForGroups(ctx context.Context) error {
 	b.mu.Lock()
-	all := slices.Collect(maps.Values(b.subscriptions))
-	b.mu.Unlock()
-	var last time.Time
-	for _, s := range all {
-		written, err := s.consumer.requests().flush(ctx)
-		if err != nil {
-			return err
-		}
-		if written.After(last) {
-			last = written
-		}
+	var queues []*queue
+	for _, s := range b.subscriptions {
+		queues = append(queues, s.consumer.requests())
 	}
-	if err := b.waitForLeavers(ctx); err != nil {
+	b.mu.Unlock()
+	if err := waitForAcks(ctx, queues...); err != nil {
 		return err
 	}
-	return waitForNode(ctx, last)
+	return b.waitForLeavers(ctx)
 }

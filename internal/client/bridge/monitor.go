@@ -58,35 +58,25 @@ func (b *Bridge) since(now int64) time.Duration { return time.Duration(b.now() -
 // doubt makes the bridge probe its node.
 func (b *Bridge) doubt() {
 	b.health.doubts.Add(1)
-	b.health.wakeMonitor()
-}
-
-func (h *health) wakeMonitor() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	signal(b.health.wake)
 }
 
 // confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its replies.
 func (h *health) confirmNode(ctx context.Context) error {
 	asked := h.asked.Add(1)
-	h.wakeMonitor()
-	for p := h.next.Load(); h.answered.Load() < asked; p = h.next.Load() {
-		select {
-		case <-p.done:
-		case <-ctx.Done():
-			return errNoReply
-		}
-	}
-	return nil
+	signal(h.wake)
+	return h.waitUntil(ctx, &h.answered, asked, true)
 }
 
-// waitForProbe waits until the doubts so far are cleared. If a probe fails before the request is sent, it returns an error.
-// Afterwards it waits for the next probe, because the node may have carried out the request.
+// waitForProbe waits until the doubts so far are cleared.
 func (h *health) waitForProbe(ctx context.Context, isSent bool) error {
-	doubts := h.doubts.Load()
-	for p := h.next.Load(); h.cleared.Load() < doubts; p = h.next.Load() {
+	return h.waitUntil(ctx, &h.cleared, h.doubts.Load(), isSent)
+}
+
+// waitUntil waits until probes have raised a counter to a value. If a probe fails before the request is sent, it returns an
+// error. Afterwards it waits for the next probe, because the node may have carried out the request.
+func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int64, isSent bool) error {
+	for p := h.next.Load(); counter.Load() < value; p = h.next.Load() {
 		select {
 		case <-p.done:
 		case <-ctx.Done():

@@ -38,9 +38,12 @@ func (q *queue) add(encode func([]byte) []byte) int {
 	return len(q.added)
 }
 
-func (q *queue) announce() {
+func (q *queue) announce() { signal(q.more) }
+
+// signal gives a value to a channel with room for one, unless it has one.
+func signal(c chan struct{}) {
 	select {
-	case q.more <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/protocol/rpc/rpcpb"
@@ -44,7 +44,7 @@ func (r *request) startSubscription(serve func(*request, context.Context) error)
 		err := serve(r, ctx)
 		cancel()
 		if s.joined.Load() && s.leaving.Load() { // the node does not confirm that it has removed the consumer
-			_ = waitForNode(r.ctx, time.Now()) //nolint:contextcheck // ctx has ended
+			_ = pause.For(r.ctx, ackTime) //nolint:contextcheck // ctx has ended
 		}
 		close(s.done)
 		r.mu.Lock()
