@@ -111,7 +111,8 @@ func Dial(ctx context.Context, cfg Config) (*Bridge, error) {
 	b.cursors, b.logEnd = make(map[int64]*cursor), endOfAll
 	b.begun, b.loop.batches = time.Now(), make(map[sender]*batchCall)
 	b.waiting.ids, b.leavers = make(map[messages.ID]struct{}), make(map[*subscription]struct{})
-	b.health.wake, b.health.compared = make(chan struct{}, 1), 1 // connect gets the version
+	b.health.wake, b.health.hurry = make(chan struct{}, 1), make(chan struct{}, 1)
+	b.health.compared = 1 // connect gets the version
 	b.health.next.Store(&probe{done: make(chan struct{})})
 	b.doubt()
 	b.callBytes.Store(callBytes)

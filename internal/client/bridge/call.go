@@ -49,6 +49,7 @@ type sender struct {
 type call struct {
 	b      *Bridge
 	ctx    context.Context //nolint:containedctx // the context of this call
+	method string
 	link   *link
 	reply  *http.Response
 	buffer []byte
@@ -105,7 +106,7 @@ func (b *Bridge) openTwoWay(ctx context.Context, s sender, method string, reques
 // openWith begins any call. A proxy chooses the node when a call begins. So after a doubt, the first reply of a call waits
 // for the probe, and so does a request that may change something. Calls that have had a reply go on.
 func (b *Bridge) openWith(ctx context.Context, s sender, method string, body io.Reader) (*call, error) {
-	c := &call{b: b, ctx: ctx}
+	c := &call{b: b, ctx: ctx, method: method}
 	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { c.link, _ = got.Conn.(*link) }}
 	request, err := http.NewRequestWithContext(httptrace.WithClientTrace(ctx, trace), http.MethodPost, b.node.url+method, body)
 	if err != nil {
@@ -199,7 +200,8 @@ func (c *call) failed(e *httpError) error {
 	if c.ctx.Err() != nil {
 		return c.canceled()
 	}
-	if !e.untouched && e.kind != tooLarge { // the proxy may have lost the node
+	refusesGossip := c.method == rpc.MethodGossip && e.kind == failed // each probe would cause the next one
+	if !e.untouched && e.kind != tooLarge && !refusesGossip {         // the proxy may have lost the node
 		c.b.doubt()
 	}
 	return e

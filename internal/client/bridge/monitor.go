@@ -32,6 +32,7 @@ type health struct {
 	answered atomic.Int64          // the value of asked before the last probe that has succeeded
 	next     atomic.Pointer[probe] // the probe that ends next
 	wake     chan struct{}         // has room for one value, which tells monitor to look at the counters
+	hurry    chan struct{}         // likewise, and says that a call waits for a probe
 
 	// Only for monitor:
 	compared  int64       // the value of doubts before the last comparison of the version
@@ -44,7 +45,7 @@ type probe struct {
 	err  error
 }
 
-// probePause is the time between a probe that has failed and the next one.
+// probePause is the time between two probes, unless the first one has succeeded and a call waits for the second.
 const probePause = 250 * time.Millisecond
 
 var errReplaced = errors.New("the server behind this address was restarted or replaced")
@@ -63,9 +64,7 @@ func (b *Bridge) doubt() {
 
 // confirmNode waits until a probe that begins from now on has found the same node. All earlier replies were then its replies.
 func (h *health) confirmNode(ctx context.Context) error {
-	asked := h.asked.Add(1)
-	signal(h.wake)
-	return h.waitUntil(ctx, &h.answered, asked, true)
+	return h.waitUntil(ctx, &h.answered, h.asked.Add(1), true)
 }
 
 // waitForProbe waits until the doubts so far are cleared.
@@ -77,6 +76,7 @@ func (h *health) waitForProbe(ctx context.Context, isSent bool) error {
 // error. Afterwards it waits for the next probe, because the node may have carried out the request.
 func (h *health) waitUntil(ctx context.Context, counter *atomic.Int64, value int64, isSent bool) error {
 	for p := h.next.Load(); counter.Load() < value; p = h.next.Load() {
+		signal(h.hurry)
 		select {
 		case <-p.done:
 		case <-ctx.Done():
@@ -96,6 +96,11 @@ func (b *Bridge) monitor() {
 	for b.ctx.Err() == nil {
 		if h.cleared.Load() < h.doubts.Load() {
 			b.waitForReply()
+			select { // a probe may cause the next doubt, for example if a proxy sends GOAWAY for each call
+			case <-b.ctx.Done():
+			case <-h.hurry:
+			case <-time.After(probePause):
+			}
 			continue
 		}
 		if h.answered.Load() < h.asked.Load() {
@@ -107,6 +112,7 @@ func (b *Bridge) monitor() {
 		select {
 		case <-b.ctx.Done():
 		case <-h.wake:
+		case <-h.hurry:
 		case <-time.After(untilIdle()):
 			if limit := untilIdle(); limit > 0 {
 				_ = b.probe(limit) // a proxy may change the node without a sign. No call waits for this probe

@@ -103,7 +103,7 @@ func TestTheResetOfACallThatNobodyReadsIsADoubt(t *testing.T) {
 		old := openCalls(p, callRead)[0] // the bridge waits until the client reads the confirmation
 		p.Route(w.startAnother(t))
 		old.End(http.StatusBadGateway)
-		synctest.Wait()
+		time.Sleep(time.Second) // longer than the pause between two probes, and shorter than the ping interval
 		_, err := client.frames.Next()
 		require.ErrorContains(t, err, "replaced")
 	})
@@ -138,6 +138,37 @@ func TestARefusedProbeClearsNoDoubt(t *testing.T) {
 			p.OnCall(nil)
 			require.NoError(t, operations["read"](t.Context(), c))
 			require.EqualValues(t, 1, c.Stats().Reconnects)
+		})
+	}
+}
+
+func TestAProbeThatCausesADoubtIsNotRepeatedWithoutAPause(t *testing.T) {
+	for name, test := range map[string]struct {
+		limits grpcproxy.Limits
+		status int   // of gossip
+		most   int64 // probes in two seconds
+	}{
+		"gossip fails":          {status: http.StatusInternalServerError, most: 1},
+		"GOAWAY with each call": {limits: grpcproxy.Limits{Calls: 1}, most: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			on261(t, func(t *testing.T, w *world) {
+				write(t, w.tcp, "a", 1)
+				p := w.proxy(t, test.limits)
+				var probes atomic.Int64
+				onGossip(p, func(c *grpcproxy.Call) {
+					probes.Add(1)
+					time.Sleep(time.Millisecond) // lets virtual time pass in a loop without a pause
+					if test.status != 0 {
+						c.End(test.status)
+					}
+				})
+				c := behind(t, p)
+				time.Sleep(2 * time.Second)
+				require.LessOrEqual(t, probes.Load(), test.most)
+				require.NoError(t, operations["read"](within(t, 100*time.Millisecond), c), "a call does not wait for the pause")
+				require.Zero(t, c.Stats().Reconnects)
+			})
 		})
 	}
 }
