@@ -41,7 +41,7 @@ type cursor struct {
 
 // takeCursor gives a request its cursor. The read loop calls it, so that a later closeCursor finds the cursor.
 func (r *request) takeCursor() {
-	r.temporary.ctx, r.cursor = r.ctx, &r.temporary
+	r.temporary, r.cursor = cursor{ctx: r.ctx}, &r.temporary
 	if r.cfg.OwnClient {
 		r.part, r.isPartOfRead = tcpext.ParsePart(r.body)
 	}

@@ -112,7 +112,7 @@ func (r *request) fillFromCall(ctx context.Context, f *filler) error {
 		defer time.AfterFunc(f.patience, func() { endCall(errSparse) }).Stop()
 	}
 	if c.call == nil {
-		if err := r.openSource(life, f); err != nil {
+		if err := r.openSource(life, f); err != nil { //nolint:contextcheck // the call outlives the request
 			return err
 		}
 	}
