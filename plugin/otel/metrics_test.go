@@ -81,9 +81,9 @@ func TestMetrics(t *testing.T) {
 		require.Positive(t, got["eventstoredb.client.heartbeat.duration{}"])
 		delete(got, "eventstoredb.client.heartbeat.duration{}")
 		require.Equal(t, map[string]int64{
-			"db.client.operation.duration{db.operation.name=WriteEvents,db.system.name=eventstoredb}": 3,
-			// Before the client repeats an append with Any, it looks whether the events are there.
-			"db.client.operation.duration{db.operation.name=ReadStreamEventsBackward,db.system.name=eventstoredb}": 2,
+			// Before the client repeats an append with Any, it proves with reads and an empty append that the events are absent.
+			"db.client.operation.duration{db.operation.name=WriteEvents,db.system.name=eventstoredb}":              4,
+			"db.client.operation.duration{db.operation.name=ReadStreamEventsBackward,db.system.name=eventstoredb}": 3,
 			"eventstoredb.client.dial.duration{}":                                                   2,
 			"eventstoredb.client.connection.opened{}":                                               2,
 			"eventstoredb.client.connection.lost{error.type=connection_lost}":                       1,
