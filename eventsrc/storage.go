@@ -91,6 +91,9 @@ func (s clientStorage) Follow(ctx context.Context, stream string, from int64) it
 		}
 		defer func() { _ = sub.Close() }()
 		for e, err := range sub.Events(ctx) {
+			if errors.Is(err, eventstore.ErrHistoryChanged) {
+				err = fmt.Errorf("%w; discard what you built from the events, and call Follow again", err)
+			}
 			isWanted := err != nil || e.Original().Number >= from
 			if isWanted && !yield(e, err) {
 				return

@@ -544,7 +544,7 @@ func TestTLSOnEveryPort(t *testing.T) {
 		return Start(cfg)
 	}
 	_, err := start(func(cfg *Config) { cfg.TLS = nil })
-	require.EqualError(t, err, "Config.TLS is required because Config.Dialect uses TLS")
+	require.EqualError(t, err, "Config.TLS is required because Config.Dialect uses TLS: set it, or set Dialect.TLS to false")
 	_, err = start(func(cfg *Config) { cfg.Secure = "127.0.0.1:0" })
 	require.EqualError(t, err, "Config.Secure must be empty: Config.Dialect already uses TLS on Config.TCP")
 	s, err := start(nil)

@@ -16,7 +16,7 @@ func listenTCP(cfg *Config) (l net.Listener, scheme string, err error) {
 		scheme = "tls://"
 		switch {
 		case cfg.TLS == nil:
-			return nil, "", errors.New("Config.TLS is required because Config.Dialect uses TLS")
+			return nil, "", errors.New("Config.TLS is required because Config.Dialect uses TLS: set it, or set Dialect.TLS to false")
 		case cfg.Secure != "":
 			return nil, "", errors.New("Config.Secure must be empty: Config.Dialect already uses TLS on Config.TCP")
 		}
