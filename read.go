@@ -23,8 +23,8 @@ import (
 // with fewer events. Later pages grow back to about 4 MiB. If a single event is too large, the error is [ErrTooLarge].
 //
 // When the read continues on a new connection, it first checks that the server still has the last event that it returned. If
-// that was replaced, or is still missing after 10 seconds, the error is [ErrHistoryChanged]. So the events of one loop never
-// come from both sides of a restore.
+// that was replaced, or is still missing after 10 seconds, the error is [ErrHistoryChanged]. If the event was truncated or
+// deleted, the read continues. So it misses a restore after which the stream was also truncated past that event.
 //
 // Events remain valid after the loop, but those of one page share memory, so retaining one event retains its whole
 // page. Use [ResolvedEvent.Clone] or [Borrowed] to avoid that.
