@@ -108,6 +108,7 @@ func TestAPageOfANodeThatIsBehind(t *testing.T) {
 				if late {
 					require.NoError(t, err)
 					require.EqualValues(t, 5, e.Event.Number)
+					synctest.Wait() // until the server has sent the page that is read ahead
 				} else {
 					require.ErrorIs(t, err, context.DeadlineExceeded)
 					require.Equal(t, notices{"CaughtUp"}, reported)
