@@ -69,7 +69,8 @@ func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, a
 	if named := n.leader.Load(); named != nil {
 		limited, cancel := context.WithTimeout(ctx, n.options.Timeout/4)
 		defer cancel()
-		if b, err = n.dialAddr(limited, *named, log); err == nil || ctx.Err() != nil {
+		b, err = n.dialAddr(limited, *named, log)
+		if err == nil || ctx.Err() != nil {
 			return b, *named, err
 		}
 		n.leader.CompareAndSwap(named, nil)
@@ -78,7 +79,8 @@ func (n *nodes) dial(ctx context.Context, log *slog.Logger) (b *bridge.Bridge, a
 	if addr, err = n.options.Resolver.Resolve(ctx); err != nil {
 		return nil, "", err
 	}
-	if b, err = n.dialAddr(ctx, addr, log); err != nil && ctx.Err() == nil && n.gossip != nil {
+	b, err = n.dialAddr(ctx, addr, log)
+	if err != nil && ctx.Err() == nil && n.gossip != nil {
 		n.gossip.Failed(addr, false)
 	}
 	return b, addr, err

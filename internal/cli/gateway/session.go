@@ -86,7 +86,8 @@ func (g *Gateway) serve(ctx context.Context, nc net.Conn) {
 		}
 		return
 	}
-	if s.bridge, s.node, err = g.nodes.dial(s.ctx, g.cfg.Logger.With(client)); err != nil { //nolint:contextcheck // s.ctx is made from ctx
+	s.bridge, s.node, err = g.nodes.dial(s.ctx, g.cfg.Logger.With(client)) //nolint:contextcheck // s.ctx is made from ctx
+	if err != nil {
 		if s.ctx.Err() == nil {
 			g.warn(ctx, textUnreachable, client, slog.Any("err", err))
 		}

@@ -76,8 +76,12 @@ func (r *request) takeCursor() {
 // returnCursor ends the use of the request's cursor. It may be called more than once.
 func (r *request) returnCursor() {
 	c := r.cursor
+	if c == nil {
+		return
+	}
 	r.cursor = nil
-	if c != nil && (c.id == 0 || !r.keepCursor(c)) {
+	isKept := c.id != 0 && r.keepCursor(c)
+	if !isKept {
 		c.reset()
 	}
 }

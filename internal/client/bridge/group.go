@@ -159,7 +159,9 @@ func (r *request) groupInfo(ctx context.Context, stream, group string) (*rpcpb.G
 	}
 	var reply rpcpb.GroupGetInfoReply
 	err := r.unary(ctx, r.sender, serviceGroups+"GetInfo", &rpcpb.GroupGetInfo{Options: name}, &reply)
-	if _, s := kindOf(err); mayHideError(err, stream, group) || s != nil && s.Trailer("exception") == exceptionNoGroup {
+	_, s := kindOf(err)
+	isMissing := s != nil && s.Trailer("exception") == exceptionNoGroup
+	if isMissing || mayHideError(err, stream, group) {
 		return nil, nil
 	}
 	return reply.GetInfo(), err

@@ -58,7 +58,8 @@ func (r *request) joinGroup(ctx context.Context) error {
 			if r.got.Event.Retries == 0 && !r.cfg.OwnClient { // servers leave out the count of a first delivery
 				return messages.AppendIndexed(b, 1, event, link)
 			}
-			if b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries); r.tellsPosition() {
+			b = messages.AppendPersistentEvent(b, event, link, r.got.Event.Retries)
+			if r.tellsPosition() {
 				b = tcpext.AppendPosition(b, at)
 			}
 			return b

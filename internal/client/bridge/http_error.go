@@ -128,7 +128,10 @@ func errorOfTransport(err error) *httpError {
 // isInterrupted reports whether the way to the node has ended a call, so that the same call may work again.
 func isInterrupted(err error) bool {
 	e := asHTTPError(err)
-	return e != nil && (e.kind == undecided || e.kind == busy || e.kind == notReady)
+	if e == nil {
+		return false
+	}
+	return e.kind == undecided || e.kind == busy || e.kind == notReady
 }
 
 // mayBeApplied reports whether a proxy has failed on a request that it may have passed on, as with the status 500.

@@ -17,7 +17,8 @@ import (
 // findStream calls read, which reports whether it has found a stream. If not, findStream returns the last number of the
 // stream, which is -1 if it has never had an event.
 func (r *request) findStream(ctx context.Context, stream string, read func() (bool, error)) (found bool, last int64, err error) {
-	if found, err = read(); found || err != nil || strings.HasPrefix(stream, streammeta.Prefix) { // nobody can delete metadata
+	found, err = read()
+	if found || err != nil || strings.HasPrefix(stream, streammeta.Prefix) { // nobody can delete metadata
 		return found, -1, err
 	}
 	var certain bool

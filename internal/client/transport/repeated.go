@@ -120,7 +120,8 @@ func (t *Transport) findStored(calls []*Write) (found []Found, on *conn.Conn, er
 func (w *Write) resume(found Found, on *conn.Conn, err error) {
 	missing := len(w.Append.Events) - found.Events
 	isCut := err == nil && w.IDs == appendqueue.NewIDs // other ids may be those of an earlier append
-	if found.Events > 0 && (missing == 0 || isCut) {
+	isFinal := missing == 0 || isCut
+	if found.Events > 0 && isFinal {
 		// The positions are those in the reply of a server that recognizes an append.
 		last := found.First + int64(found.Events) - 1
 		w.Completed = messages.AppendCompleted{Result: messages.Success, First: found.First, Last: last, Commit: -1, Prepare: -1}

@@ -28,8 +28,10 @@ func (t *serverSink) readOn(ctx context.Context, p *plan, name string) error {
 	step := p.begin(name)
 	if !p.blind {
 		part, err := t.next(ctx, t.part)
-		if p.blind = transport.IsDeniedByNode(err); !p.blind {
-			if t.part = part; err != nil {
+		p.blind = transport.IsDeniedByNode(err)
+		if !p.blind {
+			t.part = part
+			if err != nil {
 				return err
 			}
 			return t.scan(ctx, part, &p.Select, step, func(r *eventstore.ResolvedEvent) error {
@@ -81,7 +83,8 @@ func (t *serverSink) readStream(ctx context.Context, p *plan, s *stream) error {
 	if err != nil {
 		return err
 	}
-	if err = t.readMetadata(ctx, s.name, &s.to); transport.IsDeniedByNode(err) && len(s.from.metadata) == 0 {
+	err = t.readMetadata(ctx, s.name, &s.to)
+	if transport.IsDeniedByNode(err) && len(s.from.metadata) == 0 {
 		return nil // there are none to copy
 	}
 	return err
