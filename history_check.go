@@ -156,12 +156,6 @@ func (h historyCheck) readAll(ctx context.Context, at Checkpoint, opts []ReadOpt
 	}
 }
 
-// A follower, or a leader that was just elected, may not have the last events yet. A read waits so long for them.
-const (
-	lagTimeout = 10 * time.Second
-	lagPause   = 250 * time.Millisecond
-)
-
 // confirm returns the connection on which the server has confirmed that a read may continue after a mark.
 func (h historyCheck) confirm(ctx context.Context, m recordMark) (connection int64, err error) {
 	for waited := time.Duration(0); ; {
@@ -174,12 +168,12 @@ func (h historyCheck) confirm(ctx context.Context, m recordMark) (connection int
 			continue
 		case verdict.Holds():
 			return connection, nil
-		case waited >= lagTimeout:
+		case waited >= mark.LagTimeout:
 			return 0, fmt.Errorf("%w: the read has returned the event %v, but after a reconnect %q ends before it", ErrHistoryChanged, m.At, h.stream)
 		}
-		if err := pause.For(ctx, lagPause); err != nil {
+		if err := pause.For(ctx, mark.LagPause); err != nil {
 			return 0, err
 		}
-		waited += lagPause
+		waited += mark.LagPause
 	}
 }

@@ -9,16 +9,11 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/client/mark"
 )
 
 // A caller that passes a trail to Open builds on the events that it has received. So its subscription never continues in
 // another history, but ends with eventstore.ErrHistoryChanged. See history.WithTrail.
-
-// A new leader serves reads before it has indexed the last writes, so its stream may be short for a moment.
-const (
-	shortTimeout  = 10 * time.Second
-	shortInterval = 250 * time.Millisecond
-)
 
 // isShortAtLeader reports whether the leader's stream ends before the mark. Any other node may be lagging for any time, so
 // there the mark is checked when the stream has passed the checkpoint.
@@ -27,9 +22,9 @@ func (s *Subscription) isShortAtLeader() bool {
 		s.client.Transport(s.cfg.CallOptions...).NeedsLeader()
 }
 
-// awaitMark checks the mark again after a pause, and fails when the stream has been too short for shortTimeout.
+// awaitMark checks the mark again after a pause, and fails when the stream has been too short for mark.LagTimeout.
 func (s *Subscription) awaitMark(ctx context.Context) error {
-	if err := pause.For(ctx, shortInterval); err != nil {
+	if err := pause.For(ctx, mark.LagPause); err != nil {
 		return err
 	}
 	switch err := s.checkHistory(ctx); {
@@ -38,7 +33,7 @@ func (s *Subscription) awaitMark(ctx context.Context) error {
 	case s.trail.IsCut(): // the next leader gets its own time
 		_ = s.exchange.Close()
 		return s.resubscribe(eventstore.ErrConnectionLost)
-	case s.trail.Verdict() == history.Unreached && time.Since(s.confirmedAt) >= shortTimeout:
+	case s.trail.Verdict() == history.Unreached && time.Since(s.confirmedAt) >= mark.LagTimeout:
 		return fmt.Errorf("%w: %w: the server no longer has the event %v", eventstore.ErrHistoryChanged, ErrBeyondEnd, s.trail.Mark.At)
 	}
 	return nil

@@ -5,6 +5,7 @@ package mark
 import (
 	"bytes"
 	"context"
+	"time"
 
 	"github.com/google/uuid"
 )
@@ -46,6 +47,13 @@ const (
 	Gone                     // no record: it was truncated, has expired, or was deleted or scavenged. Also for the zero Mark
 	Unreached                // the stream ends before the mark. The node may be a follower that lags, so ask again later
 	Changed                  // another record, or the middle of one
+)
+
+// A follower, or a leader that was just elected, may not have the last events yet. So a mark that is Unreached is checked again
+// after each LagPause, and counts as lost after LagTimeout.
+const (
+	LagTimeout = 10 * time.Second
+	LagPause   = 250 * time.Millisecond
 )
 
 // Holds reports whether a reader may continue after the mark.

@@ -100,7 +100,7 @@ var table = []row{
 	{pkg: "internal/app/bookkeeping", imports: []string{"."}},
 	{pkg: "internal/app/history", imports: []string{".", "messages", "internal/app/bookkeeping", "internal/client/mark", "internal/app/ordering", "internal/protocol/servertext"}},
 	{pkg: "subscription", imports: []string{
-		".", "messages", "internal/client/transport", "internal/app/history", "internal/base/pause", "internal/protocol/index",
+		".", "messages", "internal/client/transport", "internal/client/mark", "internal/app/history", "internal/base/pause", "internal/protocol/index",
 		"internal/app/ordering", "internal/app/filters", "internal/app/eventcopy", "internal/app/resubscribe", "internal/app/sharedpages",
 		"internal/base/throttle",
 	}},
