@@ -139,9 +139,9 @@ func (r *Reader) plan(at Place, left int64) plan {
 	case r.isSeeking: // the events that a filter leaves out take no memory
 		p.count = r.count(limit)
 	default:
-		p.count = r.count(min(limit, r.usual))
 		grown := r.count(limit)
-		mayGrow := r.isLong() && r.query.PageSize == 0 && grown > p.count
+		p.count = min(grown, r.usual)
+		mayGrow := r.isLong() && r.query.PageSize == 0 && grown > r.usual
 		if mayGrow && r.shared.takeMemory(grown*r.last.eventBytes) {
 			p.count, p.memory = grown, grown*r.last.eventBytes
 		}
