@@ -16,7 +16,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/rpc"
 	"github.com/goeventstore/eventstore/internal/testkit/grpcproxy"
 	"github.com/goeventstore/eventstore/persistent"
-	"github.com/goeventstore/eventstore/server"
 )
 
 // refuseAsEnvoy makes the proxy reply with a gRPC status to all calls but probes, after it has passed on so many.
@@ -31,19 +30,13 @@ func refuseAsEnvoy(p *grpcproxy.Proxy, code rpc.Code, message string, passed int
 
 func TestNoStatusOfEnvoyMakesADeletedStreamLookNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dialect := server.Dialect2310()
-		dialect.TLS = false
-		w := newWorld(t, dialect)
-		write(t, w.tcp, "a", 1)
-		_, err := w.tcp.Delete(t.Context(), "a", es.Any)
-		require.NoError(t, err)
-		p := w.proxy(t, grpcproxy.Limits{})
+		p := proxyToADeletedStream(t)
 		c := behind(t, p, es.WithMaxAttempts(1))
 		for _, code := range []rpc.Code{
 			rpc.PermissionDenied, rpc.Unauthenticated, rpc.Unavailable, rpc.Unimplemented, rpc.ResourceExhausted, rpc.DeadlineExceeded, rpc.Internal, rpc.Unknown,
 		} {
 			refuseAsEnvoy(p, code, "", 1)
-			_, err = c.ReadPage(t.Context(), "a", es.Start, 1)
+			_, err := c.ReadPage(t.Context(), "a", es.Start, 1)
 			require.Error(t, err, code)
 			require.NotErrorIs(t, err, es.ErrStreamNotFound, code)
 		}

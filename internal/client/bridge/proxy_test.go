@@ -229,15 +229,21 @@ func TestARefusedStreamMayBeApplied(t *testing.T) {
 	}
 }
 
+// proxyToADeletedStream returns a proxy to a server of 23.10, which needs further calls to tell that the stream "a" had an event.
+func proxyToADeletedStream(t *testing.T) *grpcproxy.Proxy {
+	t.Helper()
+	dialect := server.Dialect2310()
+	dialect.TLS = false
+	w := newWorld(t, dialect)
+	write(t, w.tcp, "a", 1)
+	_, err := w.tcp.Delete(t.Context(), "a", es.Any)
+	require.NoError(t, err)
+	return w.proxy(t, grpcproxy.Limits{})
+}
+
 func TestADenialOfAProxyMakesNoDeletedStreamLookNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dialect := server.Dialect2310()
-		dialect.TLS = false
-		w := newWorld(t, dialect)
-		write(t, w.tcp, "a", 1)
-		_, err := w.tcp.Delete(t.Context(), "a", es.Any)
-		require.NoError(t, err)
-		p := w.proxy(t, grpcproxy.Limits{})
+		p := proxyToADeletedStream(t)
 		c := behind(t, p)
 		var calls atomic.Int64
 		p.OnCall(func(c *grpcproxy.Call) {
@@ -245,7 +251,7 @@ func TestADenialOfAProxyMakesNoDeletedStreamLookNew(t *testing.T) {
 				c.End(http.StatusForbidden)
 			}
 		})
-		_, err = c.ReadPage(t.Context(), "a", es.Start, 1)
+		_, err := c.ReadPage(t.Context(), "a", es.Start, 1)
 		require.ErrorIs(t, err, es.ErrAccessDenied)
 	})
 }
