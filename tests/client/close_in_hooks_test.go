@@ -84,3 +84,38 @@ func TestCloseInsideAHook(t *testing.T) {
 		})
 	}
 }
+
+type closeOnCallStart struct{ *closing }
+
+func (c closeOnCallStart) OnCallStart(eventstore.CallStartInfo) { c.close() }
+
+// After a lost reply, the client looks for the append with calls of its own, on a goroutine that Close waits for.
+func TestCloseInsideAHookForACallOfTheClient(t *testing.T) {
+	for _, hook := range []func(*closing) eventstore.Hook{
+		func(c *closing) eventstore.Hook { return closeOnCallStart{c} },
+		func(c *closing) eventstore.Hook { return closeOnCallEnd{c} },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &closing{closed: make(chan struct{})}
+			var client *eventstore.Client
+			network := scripted.Listen(t, scripted.Identified(func(p *scripted.Peer) {
+				if p.Number > 1 {
+					alive(p, func(messages.Frame) bool { return true })
+					return
+				}
+				p.Want(messages.WriteEvents)
+				c.client.Store(client)
+			}))
+			var err error
+			client, err = eventstore.Connect(t.Context(), "tcp://server", eventstore.WithDialer(network.Dial), eventstore.WithHooks(hook(c)))
+			require.NoError(t, err)
+			_, err = client.Append(t.Context(), "s", eventstore.Any, numbered(1))
+			require.ErrorIs(t, err, eventstore.ErrClosed)
+			select {
+			case <-c.closed:
+			case <-time.After(time.Minute):
+				t.Fatal("Close does not return")
+			}
+		})
+	}
+}

@@ -427,10 +427,12 @@ func (c *Call) isTimed() bool { return c.t.Observer.CallEnded != nil || c.page.P
 
 // reportStart calls the observer at the start of the call. It returns the context for the rest of the call.
 func (c *Call) reportStart(ctx context.Context) context.Context {
-	if c.startedAt = time.Now(); c.t.Observer.CallStarted == nil {
-		return ctx
+	c.startedAt = time.Now()
+	wrapped := ctx
+	if c.t.Observer.CallStarted != nil {
+		c.t.Workers.CallFrom(ctx, func() { wrapped = c.t.Observer.CallStarted(ctx, c.request) }) //nolint:fatcontext // it is called once
 	}
-	return c.t.Observer.CallStarted(ctx, c.request)
+	return wrapped
 }
 
 func (c *Call) reportEnd(ctx context.Context, err error) {
@@ -449,5 +451,5 @@ func (c *Call) reportEnd(ctx context.Context, err error) {
 		end.Addr = c.conn.Addr()
 	}
 	c.mu.Unlock()
-	c.t.Observer.CallEnded(ctx, c.request, end)
+	c.t.Workers.CallFrom(ctx, func() { c.t.Observer.CallEnded(ctx, c.request, end) })
 }
