@@ -28,19 +28,12 @@ func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, erro
 	case cfg.Parallel > 1:
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
-	l, err := makeListener(c, cfg)
-	if err != nil {
-		return nil, err
-	}
-	l.makeSink = func(name string, s Store) (sink, error) {
-		return &batchSink{checkpointSaver: checkpointSaver{l: l, name: name, store: s}, handle: h}, nil
-	}
-	return l, nil
+	return makeListener(c, cfg, func(base sinkBase) (sink, error) { return &batchSink{sinkBase: base, handle: h}, nil })
 }
 
 // batchSink is the sink of NewBatch.
 type batchSink struct {
-	checkpointSaver
+	sinkBase
 	handle BatchHandler
 }
 
@@ -51,7 +44,7 @@ func (*batchSink) batching(cfg *Config) batching {
 func (s *batchSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.l.calls.do(func() error { return s.handle(ctx, events) }); err != nil {
+	if err := s.calls.do(func() error { return s.handle(ctx, events) }); err != nil {
 		return progress{}, -1, err
 	}
 	return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, 0, nil

@@ -55,18 +55,18 @@ func isOtherHistory(err error) bool {
 }
 
 // historyOf returns a stream for package history.
-func (l *Listener) historyOf(stream string) history.Stream {
-	return history.Stream{Client: l.client, Name: stream, Options: l.cfg.CallOptions}
+func (s *settings) historyOf(stream string) history.Stream {
+	return history.Stream{Client: s.client, Name: stream, Options: s.cfg.CallOptions}
 }
 
 // checkStored returns eventstore.ErrHistoryChanged or a *BeyondEndError unless a patch or a replay may continue at a
 // point that it has stored under this name.
-func (l *Listener) checkStored(ctx context.Context, stream, name string, p history.Point) error {
-	switch verdict, err := l.historyOf(stream).Check(ctx, p.Mark); verdict {
+func (s *settings) checkStored(ctx context.Context, stream, name string, p history.Point) error {
+	switch verdict, err := s.historyOf(stream).Check(ctx, p.Mark); verdict {
 	case history.Changed:
 		return changedError(err, name)
 	case history.Unreached:
-		end, err := l.endOf(ctx, stream)
+		end, err := s.endOf(ctx, stream)
 		return cmp.Or(err, error(&BeyondEndError{Checkpoint: p.Checkpoint, End: end}))
 	default:
 		return err
@@ -92,13 +92,13 @@ const (
 // recheckPastEnd waits and returns true if err is a pastEndError, so that the caller subscribes again. It returns an
 // error when the checkpoint was past the end for pastEndTimeout. pastEndSince is the time of the first such check. It
 // is zero while the checkpoint is not past the end.
-func (l *Listener) recheckPastEnd(ctx context.Context, err error, pastEndSince *time.Time) (again bool, ended error) {
+func (f *follower) recheckPastEnd(ctx context.Context, err error, pastEndSince *time.Time) (again bool, ended error) {
 	var pastEnd pastEndError
 	if !errors.As(err, &pastEnd) {
 		*pastEndSince = time.Time{}
 		return false, err
 	}
-	end, err := l.endOf(ctx, l.cfg.Stream)
+	end, err := f.endOf(ctx, f.cfg.Stream)
 	if err != nil {
 		return false, unlessEnded(ctx, err)
 	}
@@ -112,7 +112,7 @@ func (l *Listener) recheckPastEnd(ctx context.Context, err error, pastEndSince *
 		if time.Since(*pastEndSince) >= pastEndTimeout {
 			return false, err
 		}
-		l.update(func(s *Status) { s.LastError = err })
+		f.tracker.setError(err)
 	}
 	if err := pause.For(ctx, pastEndInterval); err != nil {
 		return false, unlessEnded(ctx, err)

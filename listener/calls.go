@@ -39,15 +39,14 @@ var (
 )
 
 // watchCalls reports the problem p with err while the calls hang, until ctx ends.
-func (l *Listener) watchCalls(ctx context.Context, c *calls, p problem, err error) {
-	defer l.solved(p)
+func (f *follower) watchCalls(ctx context.Context, c *calls, p problem, err error) {
+	defer f.problems.solved(p)
 	for ended, wasActive := c.ended.Load(), false; pause.For(ctx, hangTime) == nil; {
 		now := c.ended.Load()
 		if now == ended && wasActive {
-			l.update(func(s *Status) { s.LastError = err })
-			l.report(p, err)
+			f.tracker.noteProblem(p, err)
 		} else {
-			l.solved(p)
+			f.problems.solved(p)
 		}
 		ended, wasActive = now, c.active.Load() > 0
 	}

@@ -3,6 +3,7 @@ package listener
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore/internal/app/history"
@@ -51,8 +52,17 @@ func (c *storeCall) in(ctx context.Context) context.Context {
 // unstoredIDs has the ids of a checkpoint whose store does not keep them. A save that has failed may have been applied.
 type unstoredIDs struct{ saved, failed history.Point }
 
-// loadPoint loads a checkpoint with its id.
-func (l *Listener) loadPoint(ctx context.Context, store Store, name string) (history.Point, error) {
+// checkpointIDs loads and saves checkpoints with their ids, and remembers the ids that a store does not keep.
+type checkpointIDs struct {
+	cfg       *Config
+	hasLogged atomic.Bool // that the store does not keep them
+
+	mu       sync.Mutex
+	unstored map[string]unstoredIDs // by the name of the checkpoint
+}
+
+// load loads a checkpoint with its id.
+func (c *checkpointIDs) load(ctx context.Context, store Store, name string) (history.Point, error) {
 	var call storeCall
 	at, err := store.Load(call.in(ctx), name)
 	if err != nil {
@@ -61,9 +71,9 @@ func (l *Listener) loadPoint(ctx context.Context, store Store, name string) (his
 	if id := call.loaded.Load(); id != nil && *id != "" {
 		return history.Parse(at, *id), nil
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	switch known := l.unstored[name]; at {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch known := c.unstored[name]; at {
 	case known.saved.Checkpoint:
 		return known.saved, nil
 	case known.failed.Checkpoint:
@@ -72,27 +82,29 @@ func (l *Listener) loadPoint(ctx context.Context, store Store, name string) (his
 	return history.Point{Checkpoint: at}, nil
 }
 
-// savePoint saves a checkpoint with its id.
-func (l *Listener) savePoint(ctx context.Context, store Store, name string, p history.Point) error {
+// save saves a checkpoint with its id.
+func (c *checkpointIDs) save(ctx context.Context, store Store, name string, p history.Point) error {
 	call := storeCall{saving: p}
 	err := store.Save(call.in(ctx), name, p.Checkpoint)
-	l.noteSave(ctx, name, &call, err)
+	c.noteSave(ctx, name, &call, err)
 	return err
 }
 
 // noteSave keeps an id in memory if the store has not asked for it.
-func (l *Listener) noteSave(ctx context.Context, name string, call *storeCall, err error) {
-	l.mu.Lock()
-	known := l.unstored[name]
-	if known.failed = call.saving; err == nil {
+func (c *checkpointIDs) noteSave(ctx context.Context, name string, call *storeCall, err error) {
+	c.mu.Lock()
+	known := c.unstored[name]
+	known.failed = call.saving
+	if err == nil {
 		known.saved = call.saving
 	}
-	if l.unstored[name] = known; call.isAsked.Load() {
-		delete(l.unstored, name)
+	c.unstored[name] = known
+	if call.isAsked.Load() {
+		delete(c.unstored, name)
 	}
-	l.mu.Unlock()
-	if err == nil && !call.isAsked.Load() && !call.saving.Mark.IsZero() && !l.hasLoggedIDs.Swap(true) {
-		l.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the listener's store does not keep checkpoint IDs, "+
-			"so a restore of the server cannot be detected across restarts; see listener.CheckpointID", slog.String("listener", l.cfg.Name))
+	c.mu.Unlock()
+	if err == nil && !call.isAsked.Load() && !call.saving.Mark.IsZero() && !c.hasLogged.Swap(true) {
+		c.cfg.Logger.LogAttrs(ctx, slog.LevelInfo, "the listener's store does not keep checkpoint IDs, "+
+			"so a restore of the server cannot be detected across restarts; see listener.CheckpointID", slog.String("listener", c.cfg.Name))
 	}
 }

@@ -8,36 +8,34 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// describedKey is the key under which the context of Run has its listener, so that a StreamStore can describe it, also through
-// stores that wrap it. It has the name, because a handler or a patch can save other checkpoints with that context.
+// describedKey is the key under which the context of Run has the tracker of its listener, so that a StreamStore can describe it,
+// also through stores that wrap it. It has the name, because a handler or a patch can save other checkpoints with that context.
 type describedKey struct{ name string }
 
 // failedKey is true in the context with which a listener releases its lease, if Run is about to return an error.
 type failedKey struct{}
 
 // describe returns what the listener follows and does.
-func (l *Listener) describe() *checkpoints.Listener {
-	filter, fits := checkpoints.FilterOf(l.filter)
-	d := &checkpoints.Listener{Name: l.cfg.Name, Stream: l.cfg.Stream, From: l.cfg.From, Filter: filter, Picks: !fits || l.cfg.Pick != nil}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s := l.status
-	l.describeProblem(&s)
-	l.describeBacklog(&s)
+func (t *tracker) describe() *checkpoints.Listener {
+	filter, fits := checkpoints.FilterOf(t.filter)
+	d := &checkpoints.Listener{Name: t.cfg.Name, Stream: t.cfg.Stream, From: t.cfg.From, Filter: filter, Picks: !fits || t.cfg.Pick != nil}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.fullStatus()
 	switch {
-	case l.cfg.OnInit != nil && !l.hasCheckpoint && s.State != StatePaused:
+	case t.cfg.OnInit != nil && !t.now.hasCheckpoint && s.State != StatePaused:
 		d.State = checkpoints.Starting
 	case s.State == StatePaused:
 		d.State = checkpoints.Paused
-	case l.sub != nil && s.Lag == 0 && s.Behind == 0:
+	case t.sub != nil && s.Lag == 0 && s.Behind == 0:
 		d.State = checkpoints.CaughtUp
 	}
 	if s.State != StateWaiting { // otherwise the problem is the lease, which it gets with this record
 		d.Problem = s.Problem
 	}
-	if l.sub != nil {
+	if t.sub != nil {
 		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
-			s.Checkpoint = l.passed()
+			s.Checkpoint = t.passed()
 		}
 		d.Handled = &s.Checkpoint
 	}
@@ -47,10 +45,11 @@ func (l *Listener) describe() *checkpoints.Listener {
 // withListener adds the description of a listener to the record that follows last. If ctx is not that of the listener, it keeps
 // what the listener follows.
 func withListener(ctx context.Context, name string, last, next record) record {
-	l, isListener := ctx.Value(describedKey{name}).(*Listener)
+	t, isListener := ctx.Value(describedKey{name}).(*tracker)
 	switch was := last.Listener; {
 	case isListener:
-		if next.Listener = l.describe(); ctx.Value(failedKey{}) == true {
+		next.Listener = t.describe()
+		if ctx.Value(failedKey{}) == true {
 			next.Listener.State = checkpoints.Failed
 		}
 	case was != nil:

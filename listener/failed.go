@@ -92,8 +92,8 @@ func (cfg *Config) replayName() string { return cfg.Name + "/failed" }
 
 // isOwnFailure reports whether e is a link that this listener has stored for a failed event. A listener of $all
 // receives these links too.
-func (l *Listener) isOwnFailure(e *eventstore.ResolvedEvent) bool {
-	return e.Link != nil && e.Link.Stream == l.cfg.failureStream()
+func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
+	return e.Link != nil && e.Link.Stream == s.cfg.failureStream()
 }
 
 // storeFailure stores a link to an event that is given up on, with the error and the number of attempts.
@@ -103,7 +103,7 @@ func (l *Listener) isOwnFailure(e *eventstore.ResolvedEvent) bool {
 // begun again from the start. Then the link must be stored again although the server knows the id. So the id also
 // depends on the checkpoint of ReplayFailed, and on where it has truncated the stream.
 func (s *step) storeFailure(ctx context.Context) error {
-	l, e, stream := s.Listener, s.events[0], s.cfg.failureStream()
+	l, e, stream := s.settings, s.events[0], s.cfg.failureStream()
 	o := e.Original()
 	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: s.attempts, Error: s.lastError.Error()}
 	if before, ok := parseFailure(e); ok && o.Stream == stream { // ReplayFailed has read it

@@ -14,14 +14,14 @@ import (
 // last event, and says nothing about the log after that.
 
 // index returns the index that the listener follows. Its name is empty if there is none.
-func (l *Listener) index() filters.Index { return filters.IndexOf(l.cfg.Stream, l.filter) }
+func (s *settings) index() filters.Index { return filters.IndexOf(s.cfg.Stream, s.filter) }
 
 // readUntil reads the stream of the listener. If the listener follows an index that ends before until, the log has the
 // remaining events. A user-defined index cannot be completed from the log, which is an error.
-func (l *Listener) readUntil(
+func (s *settings) readUntil(
 	ctx context.Context, from, until eventstore.Checkpoint, opts []eventstore.ReadOption,
 ) iter.Seq2[eventstore.ResolvedEvent, error] {
-	events, x := l.client.ReadStream(ctx, l.cfg.Stream, from, opts...), l.index()
+	events, x := s.client.ReadStream(ctx, s.cfg.Stream, from, opts...), s.index()
 	if x.Name == "" {
 		return events
 	}
@@ -34,20 +34,20 @@ func (l *Listener) readUntil(
 			at = e.Checkpoint()
 		}
 		if !x.IsUserDefined() {
-			x.InLog(ctx, l.client, at, until, l.readOptions()...)(yield)
-		} else if err := l.checkNoneUnindexed(ctx, at, until); err != nil {
+			x.InLog(ctx, s.client, at, until, s.readOptions()...)(yield)
+		} else if err := s.checkNoneUnindexed(ctx, at, until); err != nil {
 			yield(eventstore.ResolvedEvent{}, err)
 		}
 	}
 }
 
 // endOfPatch returns what End means for a patch. That is the end of the stream, or of a user-defined index.
-func (l *Listener) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error) {
-	if !l.index().IsUserDefined() {
-		return l.endOf(ctx, l.cfg.Stream)
+func (s *settings) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error) {
+	if !s.index().IsUserDefined() {
+		return s.endOf(ctx, s.cfg.Stream)
 	}
-	for e, err := range l.client.ReadAll(ctx, eventstore.End,
-		eventstore.Options(l.cfg.CallOptions...), *l.filter, eventstore.Backward(), eventstore.Limit(1)) {
+	for e, err := range s.client.ReadAll(ctx, eventstore.End,
+		eventstore.Options(s.cfg.CallOptions...), *s.filter, eventstore.Backward(), eventstore.Limit(1)) {
 		if err != nil {
 			return eventstore.Start, err
 		}
@@ -58,25 +58,25 @@ func (l *Listener) endOfPatch(ctx context.Context) (eventstore.Checkpoint, error
 
 // checkPatchable returns an error if a user-defined index may lack events of a range. A patch asks before it saves its
 // range, because it could never be completed if the index gets no further event.
-func (l *Listener) checkPatchable(ctx context.Context, from, until eventstore.Checkpoint) error {
-	if !l.index().IsUserDefined() {
+func (s *settings) checkPatchable(ctx context.Context, from, until eventstore.Checkpoint) error {
+	if !s.index().IsUserDefined() {
 		return nil
 	}
-	end, err := l.endOfPatch(ctx)
+	end, err := s.endOfPatch(ctx)
 	if err != nil {
 		return err
 	}
 	if ordering.After(from, end) {
 		end = from
 	}
-	return l.checkNoneUnindexed(ctx, end, until)
+	return s.checkNoneUnindexed(ctx, end, until)
 }
 
 // checkNoneUnindexed returns an error if the log has an event between two checkpoints that the server may still add to a
 // user-defined index. The index has no event after from.
-func (l *Listener) checkNoneUnindexed(ctx context.Context, from, until eventstore.Checkpoint) error {
-	x := l.index()
-	for e, err := range x.InLog(ctx, l.client, from, until, l.readOptions()...) {
+func (s *settings) checkNoneUnindexed(ctx context.Context, from, until eventstore.Checkpoint) error {
+	x := s.index()
+	for e, err := range x.InLog(ctx, s.client, from, until, s.readOptions()...) {
 		if err != nil {
 			return err
 		}

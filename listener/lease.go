@@ -112,23 +112,39 @@ func wrapStoreError(err error) error {
 	return storeError{err}
 }
 
-// runLeased waits for the lease and works, again after each loss of the lease. It returns when the work ends for
+// leasedWork is what an instance does while it holds the lease.
+type leasedWork interface {
+	followWithRestarts(ctx context.Context, store Store) error
+	// mayRecover reports whether rejected credentials may be accepted again.
+	mayRecover(err error) bool
+}
+
+// leaseHolder acquires, renews and releases the lease of a listener. One goroutine uses it at a time.
+type leaseHolder struct {
+	cfg      *Config
+	tracker  *tracker
+	problems *problems
+	work     leasedWork
+	hadLease bool // it has acquired the lease before, in any call of Run
+}
+
+// run waits for the lease and works, again after each loss of the lease. It returns when the work ends for
 // another reason.
-func (l *Listener) runLeased(ctx context.Context, store Leaser) error {
-	waits := pause.Endless(l.cfg.Backoff())
+func (h *leaseHolder) run(ctx context.Context, store Leaser) error {
+	waits := pause.Endless(h.cfg.Backoff())
 	for {
 		began := time.Now()
-		err := l.holdLease(ctx, store)
+		err := h.holdLease(ctx, store)
 		if !errors.Is(err, errNoLease) {
 			return err
 		}
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // without the lease there is nothing to save
 		}
-		l.update(func(s *Status) { s.State, s.LastError = StateWaiting, err })
-		l.report(leaseFails, err)
-		if time.Since(began) > l.cfg.LeaseTTL {
-			waits = pause.Endless(l.cfg.Backoff()) // the losses were not in quick succession
+		h.tracker.update(func(s *Status) { s.State, s.LastError = StateWaiting, err })
+		h.problems.report(leaseFails, err)
+		if time.Since(began) > h.cfg.LeaseTTL {
+			waits = pause.Endless(h.cfg.Backoff()) // the losses were not in quick succession
 		}
 		if pause.For(ctx, waits.NextBackOff()) != nil {
 			return nil //nolint:nilerr // as above
@@ -137,15 +153,15 @@ func (l *Listener) runLeased(ctx context.Context, store Leaser) error {
 }
 
 // holdLease acquires the lease and works until the lease is lost or the work ends.
-func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
-	l.update(func(s *Status) { s.State, l.backlog = StateWaiting, backlog{} })
-	lease, err := l.acquire(ctx, store)
+func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
+	h.tracker.noteWaiting()
+	lease, err := h.acquire(ctx, store)
 	if err != nil {
-		return l.wrapAcquireError(err)
+		return h.wrapAcquireError(err)
 	}
 	// Acquire does not say when the lease began. Renew does: the lease lasts at least for ttl from before the call.
 	requested := time.Now()
-	first, cancel := context.WithTimeout(bookkeeping.Mark(ctx), l.cfg.LeaseTTL)
+	first, cancel := context.WithTimeout(bookkeeping.Mark(ctx), h.cfg.LeaseTTL)
 	err = lease.Renew(first)
 	cancel()
 	if err != nil {
@@ -154,10 +170,10 @@ func (l *Listener) holdLease(ctx context.Context, store Leaser) error {
 		}
 		return fmt.Errorf("%w: renew the lease: %w", errNoLease, err)
 	}
-	l.solved(leaseFails)
-	l.solved(renewFails)
-	held, stopRenewing := l.startRenewing(ctx, lease, requested)
-	err = l.followWithRestarts(held, lease)
+	h.problems.solved(leaseFails)
+	h.problems.solved(renewFails)
+	held, stopRenewing := h.startRenewing(ctx, lease, requested)
+	err = h.work.followWithRestarts(held, lease)
 	if err == nil && errors.Is(context.Cause(held), errNoLease) {
 		err = context.Cause(held)
 	}
@@ -180,35 +196,30 @@ func release(ctx context.Context, lease Lease) {
 const shortWait = time.Second
 
 // acquire acquires the lease. While it waits, it reports that.
-func (l *Listener) acquire(ctx context.Context, store Leaser) (Lease, error) {
-	setOwner := func(o leaseOwner) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.leaseOwner = o
-	}
-	setOwner(leaseOwner{})
-	ctx, cancel := context.WithCancel(context.WithValue(ctx, leaseOwnerKey{}, setOwner))
+func (h *leaseHolder) acquire(ctx context.Context, store Leaser) (Lease, error) {
+	h.problems.setLeaseOwner(leaseOwner{})
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, leaseOwnerKey{}, h.problems.setLeaseOwner))
 	var reporter sync.WaitGroup
 	reporter.Go(func() {
 		for wait := shortWait; pause.For(ctx, wait) == nil; wait = time.Minute {
-			l.report(leaseTaken, nil)
+			h.problems.report(leaseTaken, nil)
 		}
 	})
-	lease, err := store.Acquire(l.withReclaim(bookkeeping.Mark(ctx)), l.cfg.Name, l.cfg.Owner, l.cfg.LeaseTTL)
+	lease, err := store.Acquire(h.withReclaim(bookkeeping.Mark(ctx)), h.cfg.Name, h.cfg.Owner, h.cfg.LeaseTTL)
 	cancel()
 	reporter.Wait()
 	if err != nil {
-		l.problems.And(^uint32(1 << leaseTaken)) // the error is another problem
+		h.problems.forget(leaseTaken) // the error is another problem
 		return nil, err
 	}
-	l.hadLease = true
-	l.solved(leaseTaken)
+	h.hadLease = true
+	h.problems.solved(leaseTaken)
 	return lease, nil
 }
 
 // wrapAcquireError adds errNoLease to an error that a retry can solve, such as a store that cannot be reached.
-func (l *Listener) wrapAcquireError(err error) error {
-	isRejected := errors.Is(err, eventstore.ErrNotAuthenticated) && (!l.hasFollowed || !l.trouble.MayPass(err))
+func (h *leaseHolder) wrapAcquireError(err error) error {
+	isRejected := errors.Is(err, eventstore.ErrNotAuthenticated) && !h.work.mayRecover(err)
 	if isRejected || isFinal(err) {
 		return fmt.Errorf("acquire the lease: %w", err)
 	}
@@ -219,8 +230,8 @@ func (l *Listener) wrapAcquireError(err error) error {
 // work. It ends, with errNoLease as its cause, when another instance has the lease, and when the lease was not
 // renewed for four fifths of its time. The last fifth is left for the handler to return before another instance can
 // acquire the lease. requested is the time before the last renewal.
-func (l *Listener) startRenewing(ctx context.Context, lease Lease, requested time.Time) (held context.Context, stopRenewing func()) {
-	ttl := l.cfg.LeaseTTL
+func (h *leaseHolder) startRenewing(ctx context.Context, lease Lease, requested time.Time) (held context.Context, stopRenewing func()) {
+	ttl := h.cfg.LeaseTTL
 	safe := ttl - ttl/5
 	held, lose := context.WithCancelCause(ctx)
 	expire := func() { lose(fmt.Errorf("%w: the lease was not renewed for %v", errNoLease, safe)) }
@@ -241,14 +252,14 @@ func (l *Listener) startRenewing(ctx context.Context, lease Lease, requested tim
 				return
 			case err != nil:
 				wait = ttl / 15
-				l.update(func(s *Status) { s.LastError = fmt.Errorf("renew the lease: %w", err) })
-				l.report(renewFails, err)
+				h.tracker.setError(fmt.Errorf("renew the lease: %w", err))
+				h.problems.report(renewFails, err)
 			case !timer.Stop():
 				return // the context has ended
 			default:
 				wait = ttl / 3
 				timer.Reset(safe - time.Since(requested))
-				l.solved(renewFails)
+				h.problems.solved(renewFails)
 			}
 		}
 	}()

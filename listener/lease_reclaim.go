@@ -21,16 +21,16 @@ type reclaimKey struct{}
 
 // withReclaim returns the context for a call of Acquire. A listener that has had the lease does not reclaim it. Otherwise
 // two running instances with the same owner would take it from each other forever.
-func (l *Listener) withReclaim(ctx context.Context) context.Context {
-	return context.WithValue(ctx, reclaimKey{}, l.cfg.ReclaimLease && !l.hadLease)
+func (h *leaseHolder) withReclaim(ctx context.Context) context.Context {
+	return context.WithValue(ctx, reclaimKey{}, h.cfg.ReclaimLease && !h.hadLease)
 }
 
 // leaseAdvice says what to do about a wait for the lease.
-func (l *Listener) leaseAdvice() string {
-	if !l.cfg.ReclaimLease {
+func (cfg *Config) leaseAdvice() string {
+	if !cfg.ReclaimLease {
 		return "this is normal if another instance is running; to resume immediately after a crash, " +
 			"give each instance a fixed name in Config.Owner and set Config.ReclaimLease"
 	}
 	return fmt.Sprintf("this is normal if another instance is running, but it must not also use the name %q; "+
-		"Config.ReclaimLease takes over only a lease with that owner, only at startup, and only if the store supports it", l.cfg.Owner)
+		"Config.ReclaimLease takes over only a lease with that owner, only at startup, and only if the store supports it", cfg.Owner)
 }

@@ -1,24 +1,16 @@
 package listener
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/app/resubscribe"
-	"github.com/goeventstore/eventstore/internal/base/pause"
-	"github.com/goeventstore/eventstore/internal/base/throttle"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -116,43 +108,20 @@ type Config struct {
 // Listener calls a handler for the events of one stream and saves its progress. Create one with [New], [NewBatch] or
 // [NewTx], and start it with [Listener.Run]. Its methods are safe for concurrent use, and work in every [State].
 type Listener struct {
-	client *eventstore.Client
-	cfg    Config
-	filter *eventstore.Filter // nil: all events
-	// savePause is the least time between two saves that a number of events causes while the listener catches up.
-	savePause time.Duration
+	*settings
+	tracker  *tracker
+	pauser   *pauser
+	retrier  *retrier
+	sinks    *sinks
+	follower *follower
+	leases   *leaseHolder
+	recent   *recent
 
-	// makeSink returns a sink that stores its checkpoint under this name.
-	makeSink   func(name string, s Store) (sink, error)
-	replaySlot chan struct{} // holds one value, which the running Patch or ReplayFailed has taken
+	mu   sync.Mutex         // guards the fields below
+	stop context.CancelFunc // ends the context of Run; nil when Run is not running
 
-	mu       sync.Mutex // guards the fields below
-	status   Status
-	mark     history.Mark           // of status.Checkpoint
-	origin   origin                 // of the current subscription
-	unstored map[string]unstoredIDs // by the name of the checkpoint
-	rate     rate
-	backlog  backlog
-	running  bool
-	stop     context.CancelFunc // ends the context of Run; nil when Run is not running
-	sub      source             // nil when the listener is not subscribed
-	waiters  *waiters           // nil when nobody is in WaitFor
-	pauseState
-	reminders     [problemCount]throttle.Reminder
-	problemsSince [problemCount]time.Time // when each problem began
-	emptyErr      error                   // why the stream has no events
-	leaseOwner    leaseOwner              // the instance that has the lease, while this one waits for it
-
-	recent       recent        // for WaitFor
-	problems     atomic.Uint32 // a bit for each problem that exists
-	hasLoggedIDs atomic.Bool   // that the store does not keep them
-	calls        calls         // of the handler
-	saves        calls         // of the checkpoint
-
-	// Only the goroutine of Run uses these fields:
-	hadLease    bool                // the listener has acquired the lease before, in any call of Run
-	hasFollowed bool                // the listener has subscribed since Run began
-	trouble     resubscribe.Trouble // of the subscriptions and leases since then
+	waitMu  sync.Mutex
+	waiters *waiters // nil when nobody is in WaitFor
 }
 
 // New validates cfg and returns a listener that calls h with one event at a time. Call [Listener.Run] to start it.
@@ -163,93 +132,26 @@ func New(c *eventstore.Client, cfg Config, h Handler) (*Listener, error) {
 	if h == nil {
 		return nil, cfg.invalid("the handler is nil")
 	}
-	l, err := makeListener(c, cfg)
+	return makeListener(c, cfg, func(base sinkBase) (sink, error) { return &handlerSink{sinkBase: base, handle: h}, nil })
+}
+
+// makeListener connects the parts of a listener.
+func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink, error)) (*Listener, error) {
+	s, err := newSettings(c, cfg)
 	if err != nil {
 		return nil, err
 	}
-	l.makeSink = func(name string, s Store) (sink, error) {
-		return &handlerSink{checkpointSaver: checkpointSaver{l: l, name: name, store: s}, handle: h}, nil
+	l := &Listener{settings: s, recent: new(recent)}
+	l.sinks = &sinks{ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)}, newSink: newSink}
+	problems := &problems{cfg: &s.cfg}
+	l.tracker = newTracker(s, problems, l.wakeWaiters)
+	l.pauser = newPauser(s, l.tracker, problems)
+	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems}
+	l.follower = &follower{
+		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,
 	}
+	l.leases = &leaseHolder{cfg: &s.cfg, tracker: l.tracker, problems: problems, work: l.follower}
 	return l, nil
-}
-
-// makeListener makes a listener without makeSink. It checks what New, NewBatch and NewTx have in common.
-func makeListener(c *eventstore.Client, cfg Config) (*Listener, error) {
-	if cfg.Name == "" {
-		cfg.Name = cfg.Stream
-	}
-	var savePause time.Duration
-	if cfg.SaveEvery == 0 {
-		cfg.SaveEvery, savePause = 100, time.Second
-	}
-	if cfg.SaveAfter == 0 {
-		cfg.SaveAfter = time.Second
-	}
-	if cfg.Owner == "" {
-		if cfg.ReclaimLease {
-			return nil, cfg.invalid("ReclaimLease requires an Owner that stays the same after a restart")
-		}
-		cfg.Owner = defaultOwner()
-	}
-	if cfg.LeaseTTL == 0 {
-		cfg.LeaseTTL = 15 * time.Second
-	}
-	if cfg.Backoff == nil {
-		cfg.Backoff = defaultBackoff
-	}
-	if cfg.Key == nil {
-		cfg.Key = streamOf
-	}
-	switch {
-	case c == nil:
-		return nil, cfg.invalid("the client is nil")
-	case cfg.Stream == "":
-		return nil, cfg.invalid("Stream is empty")
-	case cfg.PageSize < 0 || cfg.PageSize > eventstore.MaxPageSize:
-		return nil, cfg.invalid("PageSize must be between 1 and %d, got %d", eventstore.MaxPageSize, cfg.PageSize)
-	case cfg.SaveEvery < 0:
-		return nil, cfg.invalid("SaveEvery must not be negative, got %d", cfg.SaveEvery)
-	case cfg.SaveAfter < 0:
-		return nil, cfg.invalid("SaveAfter must not be negative, got %v", cfg.SaveAfter)
-	case cfg.LeaseTTL < 10*time.Millisecond:
-		return nil, cfg.invalid("LeaseTTL must be at least 10ms, got %v", cfg.LeaseTTL)
-	case cfg.Parallel < 0:
-		return nil, cfg.invalid("Parallel must not be negative, got %d", cfg.Parallel)
-	case cfg.Parallel > maxParallel:
-		return nil, cfg.invalid("Parallel must be at most %d, got %d", maxParallel, cfg.Parallel)
-	case cfg.OnFailure.action == park && cfg.OnFailure.stream == "":
-		return nil, cfg.invalid("RetryThenPark requires a stream name")
-	case cfg.OnFailure.action != stop && cfg.failureStream() == cfg.Stream:
-		return nil, cfg.invalid("OnFailure would store failed events in %q, which the listener follows; use another stream", cfg.Stream)
-	}
-	filter, err := filters.FromConfig(cfg.Stream, cfg.Where, cfg.Filter)
-	if err != nil {
-		return nil, fmt.Errorf("listener %q: %w", cfg.Name, err)
-	}
-	if filter != nil {
-		cfg.Where = *filter
-	}
-	if cfg.Fanout != nil && !cfg.sharesWith(cfg.Fanout) {
-		return nil, cfg.invalid("Fanout must follow %q with the same Where", cfg.Stream)
-	}
-	cfg.CallOptions = slices.Concat(cfg.Call, cfg.CallOptions)
-	if cfg.Logger == nil {
-		cfg.Logger = c.Logger()
-	}
-	l := &Listener{client: c, cfg: cfg, filter: filter, savePause: savePause, status: Status{Checkpoint: cfg.From}}
-	l.replaySlot = make(chan struct{}, 1)
-	l.replaySlot <- struct{}{}
-	l.changed = make(chan struct{})
-	l.unstored = make(map[string]unstoredIDs)
-	return l, nil
-}
-
-func (cfg Config) invalid(format string, args ...any) error {
-	return fmt.Errorf("listener %q: %w: %s", cmp.Or(cfg.Name, cfg.Stream), eventstore.ErrArgument, fmt.Sprintf(format, args...))
-}
-
-func defaultBackoff() backoff.BackOff {
-	return pause.Doubling(100*time.Millisecond, 30*time.Second)
 }
 
 // Run handles events until ctx is done or Stop is called, and then saves the checkpoint and returns nil. It returns an
@@ -278,9 +180,9 @@ func (l *Listener) Run(ctx context.Context) error {
 	}
 	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
 		if store, ok := l.cfg.Store.(Leaser); ok {
-			return l.runLeased(ctx, store)
+			return l.leases.run(ctx, store)
 		}
-		return l.followWithRestarts(ctx, l.cfg.Store)
+		return l.follower.followWithRestarts(ctx, l.cfg.Store)
 	})
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
@@ -312,13 +214,11 @@ func unlessEnded(ctx context.Context, err error) error {
 func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.running {
+	if l.stop != nil {
 		return nil, fmt.Errorf("listener %q: already running", l.cfg.Name)
 	}
-	l.running, l.hasCheckpoint, l.hasFollowed = true, false, false
-	l.problems.Store(0)
-	l.backlog = backlog{}
-	ctx, l.stop = context.WithCancel(context.WithValue(l.markInside(ctx), describedKey{l.cfg.Name}, l))
+	l.tracker.begin()
+	ctx, l.stop = context.WithCancel(context.WithValue(l.pauser.markInside(ctx), describedKey{l.cfg.Name}, l.tracker))
 	return ctx, nil
 }
 
@@ -326,14 +226,8 @@ func (l *Listener) end(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stop()
-	l.running, l.stop = false, nil
-	l.runErr = err
-	l.changeStatus(func(s *Status) {
-		if s.State = StateStopped; err != nil {
-			s.LastError = err
-		}
-	})
-	l.broadcast()
+	l.stop = nil
+	l.tracker.end(err)
 }
 
 // Stop tells Run to save the checkpoint and return, but does not wait for it. The handler may call Stop, and its event

@@ -261,14 +261,9 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 	} else {
 		delete(p.queues, l.key)
 	}
-	p.update(func(s *Status) {
-		p.countProgress(f.step.result)
-		if p.failing == 0 {
-			s.State, s.LastError = StateFollowing, nil
-		}
-	})
+	p.tracker.countStep(f.step.result, p.failing > 0)
 	if p.failing == 0 {
-		p.solved(handlerFails)
+		p.problems.solved(handlerFails)
 	}
 	p.completePending()
 }
@@ -286,9 +281,9 @@ func (p *parallel) completePending() {
 	if cleared == 0 {
 		return
 	}
-	p.solved(streamEmpty)
+	p.problems.solved(streamEmpty)
 	p.completed += int64(cleared)
-	p.update(func(*Status) { p.showPoint() })
+	p.tracker.moveTo(p.point)
 	p.countUnsaved(cleared)
 }
 
@@ -298,7 +293,7 @@ func (p *parallel) notePending() {
 	if len(p.pending) > 0 {
 		oldest = &p.pending[0].event[0]
 	}
-	p.noteTaken(p.unhandled, oldest)
+	p.tracker.noteTaken(p.unhandled, oldest)
 }
 
 // scheduleRetry delays a queue whose first event has failed.

@@ -37,9 +37,7 @@ type PatchConfig struct {
 // run, the patch ends at the stored checkpoint. This lets you pass Status().Checkpoint, which is only Config.From
 // before the first Run.
 func (l *Listener) Patch(ctx context.Context, from, until eventstore.Checkpoint, h Handler) (eventstore.Checkpoint, error) {
-	l.mu.Lock()
-	isEmpty := until.IsStart() && l.hasSubscribed
-	l.mu.Unlock()
+	isEmpty := until.IsStart() && l.tracker.snapshot().hasSubscribed
 	if isEmpty && h != nil {
 		return from, nil
 	}
@@ -65,8 +63,8 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 	if h == nil {
 		return cfg.From, l.cfg.invalid("the handler is nil")
 	}
-	p := patch{Listener: l, name: cfg.Name, at: cfg.From, until: cfg.Until, savedAt: time.Now()}
-	err := l.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error { return p.run(ctx, checkpoint, h) })
+	p := patch{settings: l.settings, retrier: l.retrier, sinks: l.sinks, name: cfg.Name, at: cfg.From, until: cfg.Until, savedAt: time.Now()}
+	err := l.pauser.whilePaused(ctx, func(ctx context.Context, checkpoint eventstore.Checkpoint) error { return p.run(ctx, checkpoint, h) })
 	if err != nil {
 		return p.at, fmt.Errorf("listener %q: patch: %w", l.cfg.Name, err)
 	}
@@ -82,7 +80,9 @@ func (l *Listener) RunPatch(ctx context.Context, cfg PatchConfig, h Handler) (ev
 //	both          the patch was interrupted
 //	only progress the patch is complete, and its progress must still be removed
 type patch struct {
-	*Listener
+	*settings
+	retrier   *retrier
+	sinks     *sinks
 	name      string                // "" if the progress is not saved
 	at, until eventstore.Checkpoint // at is after the last event that was handled
 	mark      history.Mark          // of at
@@ -132,7 +132,7 @@ func (p *patch) load(ctx context.Context) (isBegun, isComplete bool, err error) 
 		return false, false, nil
 	}
 	load := func(name string) (at history.Point, err error) {
-		at, err = p.loadPoint(ctx, p.cfg.Store, name)
+		at, err = p.sinks.ids.load(ctx, p.cfg.Store, name)
 		if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 			return at, fmt.Errorf("load the progress of %q: %w", p.name, err)
 		}
@@ -183,7 +183,7 @@ func (p *patch) findEnd(ctx context.Context, checkpoint eventstore.Checkpoint) (
 
 // handleRange handles the events of the range until ctx ends. saving is the context for saves of the progress.
 func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
-	to := &handlerSink{checkpointSaver: checkpointSaver{l: p.Listener}, handle: h}
+	to := p.sinks.forPatch(h)
 	for e, err := range p.stream(ctx, p.at, p.until) {
 		if err != nil {
 			return err
@@ -200,7 +200,7 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 			return nil
 		}
 		if !p.isOwnFailure(&e) {
-			s := step{Listener: p.Listener, sink: to, events: []eventstore.ResolvedEvent{e}}
+			s := step{retrier: p.retrier, sink: to, events: []eventstore.ResolvedEvent{e}}
 			if err := s.do(ctx, ctx); err != nil {
 				return err
 			}
@@ -229,7 +229,7 @@ func (p *patch) saveProgress(ctx context.Context) error {
 }
 
 func (p *patch) save(ctx context.Context, name string, at history.Point) error {
-	return p.change(ctx, func() error { return p.savePoint(ctx, p.cfg.Store, name, at) })
+	return p.change(ctx, func() error { return p.sinks.ids.save(ctx, p.cfg.Store, name, at) })
 }
 
 // remove removes a checkpoint. In a store that cannot do that, the checkpoint becomes Start, which means the same here.
@@ -247,7 +247,7 @@ func (p *patch) change(ctx context.Context, f func() error) error {
 	if p.name == "" {
 		return nil
 	}
-	return p.untilStoreWorks(ctx, ctx, func() error {
+	return p.retrier.untilStoreWorks(ctx, ctx, func() error {
 		if err := f(); err != nil {
 			return wrapStoreError(fmt.Errorf("save the progress of %q: %w", p.name, err))
 		}
@@ -255,53 +255,32 @@ func (p *patch) change(ctx context.Context, f func() error) error {
 	})
 }
 
-// readOptions returns the options for reading a stream.
-func (l *Listener) readOptions() []eventstore.ReadOption {
-	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...)}
-	if l.cfg.PageSize > 0 {
-		opts = append(opts, eventstore.PageSize(l.cfg.PageSize))
-	}
-	return opts
-}
-
 // stream returns the events that the listener follows, at least up to until or the current end of the stream. A stream
 // that does not exist has no events.
-func (l *Listener) stream(ctx context.Context, from, until eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
-	opts := l.readOptions()
-	if l.cfg.Stream == eventstore.AllStreams && l.filter != nil {
-		opts = append(opts, *l.filter)
+func (s *settings) stream(ctx context.Context, from, until eventstore.Checkpoint) iter.Seq2[eventstore.ResolvedEvent, error] {
+	opts := s.readOptions()
+	if s.cfg.Stream == eventstore.AllStreams && s.filter != nil {
+		opts = append(opts, *s.filter)
 	}
 	return func(yield func(eventstore.ResolvedEvent, error) bool) {
-		for e, err := range l.readUntil(ctx, from, until, opts) {
+		for e, err := range s.readUntil(ctx, from, until, opts) {
 			switch {
-			case errors.Is(err, eventstore.ErrStreamNotFound) && l.cfg.Stream != eventstore.AllStreams: // there an index is missing
+			case errors.Is(err, eventstore.ErrStreamNotFound) && s.cfg.Stream != eventstore.AllStreams: // there an index is missing
 				return
 			case err == nil && ctx.Err() != nil: // the events of a page are returned even if ctx has ended
 				yield(eventstore.ResolvedEvent{}, pause.ContextError(ctx, nil))
 				return
-			case err == nil && !filters.Matches(l.filter, &e):
+			case err == nil && !filters.Matches(s.filter, &e):
 				continue
 			}
 			picked := true
 			if err == nil {
-				filters.Unresolve(l.filter, &e)
-				picked, err = l.isPicked(e)
+				filters.Unresolve(s.filter, &e)
+				picked, err = s.isPicked(e)
 			}
 			if (picked || err != nil) && !yield(e, err) {
 				return
 			}
 		}
 	}
-}
-
-// endOf returns the checkpoint after the last event that a stream has now.
-func (l *Listener) endOf(ctx context.Context, stream string) (eventstore.Checkpoint, error) {
-	e, err := l.client.LastEvent(ctx, stream, eventstore.Options(l.cfg.CallOptions...))
-	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
-		return eventstore.Start, nil
-	}
-	if err != nil {
-		return eventstore.Start, err
-	}
-	return e.Checkpoint(), nil
 }

@@ -4,38 +4,42 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/goeventstore/eventstore"
 )
 
-// pauseState is the part of a Listener that Pause, Resume, RunPatch and ReplayFailed use. Listener.mu guards it.
-type pauseState struct {
+// pauser decides whether a listener may deliver events. Pause, a patch and a replay keep it from that.
+type pauser struct {
+	*settings
+	tracker    *tracker
+	problems   *problems
+	replaySlot chan struct{} // holds one value, which the running Patch or ReplayFailed has taken
+
+	mu             sync.Mutex         // guards the fields below; locked before that of the tracker
 	pauseRequested bool               // Pause was called, and Resume was not called since
 	activeReplays  int                // calls of Patch and ReplayFailed that are running
 	stopDelivery   context.CancelFunc // ends the current deliveryCtx; nil when the listener does not follow the stream
-	changed        chan struct{}      // closed and replaced at each change that a method may wait for
-	hasCheckpoint  bool               // the current run has subscribed, and Status.Checkpoint is valid
-	hasSubscribed  bool               // a run has subscribed, so that Status.Checkpoint is not Config.From by default
 	saveErr        error              // of the save before the last pause
-	runErr         error              // of the last run
 }
 
-func (h *pauseState) isPaused() bool { return h.pauseRequested || h.activeReplays > 0 }
-
-func (h *pauseState) broadcast() {
-	close(h.changed)
-	h.changed = make(chan struct{})
+func newPauser(s *settings, t *tracker, ps *problems) *pauser {
+	p := &pauser{settings: s, tracker: t, problems: ps, replaySlot: make(chan struct{}, 1)}
+	p.replaySlot <- struct{}{}
+	return p
 }
+
+func (p *pauser) isPaused() bool { return p.pauseRequested || p.activeReplays > 0 }
 
 // insideKey marks the contexts that a listener passes to its handlers. A method that is called with such a context
 // must not wait for the handler, because the handler waits for the method.
-type insideKey struct{ l *Listener }
+type insideKey struct{ p *pauser }
 
-func (l *Listener) markInside(ctx context.Context) context.Context {
-	return context.WithValue(ctx, insideKey{l}, true)
+func (p *pauser) markInside(ctx context.Context) context.Context {
+	return context.WithValue(ctx, insideKey{p}, true)
 }
 
-func (l *Listener) isInside(ctx context.Context) bool { return ctx.Value(insideKey{l}) != nil }
+func (p *pauser) isInside(ctx context.Context) bool { return ctx.Value(insideKey{p}) != nil }
 
 // Pause lets the handler finish its current event, saves the checkpoint and closes the subscription. With NewBatch the
 // handler finishes its batch, and with [Config.Parallel] it finishes all received events except those that fail. Pause
@@ -48,40 +52,47 @@ func (l *Listener) isInside(ctx context.Context) bool { return ctx.Value(insideK
 // The handler may call Pause with the context that it was given. Pause then immediately returns the checkpoint before
 // the current event, and the listener pauses once the handler returns. With any other context, the call would deadlock.
 func (l *Listener) Pause(ctx context.Context) (eventstore.Checkpoint, error) {
-	l.mu.Lock()
-	l.pauseRequested = true
-	l.finishDelivery()
-	at := l.status.Checkpoint
-	l.mu.Unlock()
-	if l.isInside(ctx) {
+	return l.pauser.pause(ctx)
+}
+
+func (p *pauser) pause(ctx context.Context) (eventstore.Checkpoint, error) {
+	p.mu.Lock()
+	p.pauseRequested = true
+	at := p.tracker.snapshot().status.Checkpoint
+	p.finishDelivery()
+	p.mu.Unlock()
+	if p.isInside(ctx) {
 		return at, nil
 	}
-	return l.waitUntilPaused(ctx)
+	return p.waitUntilPaused(ctx)
 }
 
 // Resume ends a pause, and blocks until the listener is following the stream again from the stored checkpoint. If Run
 // returns instead, Resume returns its error. Resume does not block if the handler calls it, or if the listener is not
 // running or is waiting for the lease. It has no effect if the listener is not paused.
-func (l *Listener) Resume(ctx context.Context) error {
-	l.mu.Lock()
-	l.pauseRequested = false
-	l.broadcast()
-	running := l.running
-	l.mu.Unlock()
-	if !running || l.isInside(ctx) {
+func (l *Listener) Resume(ctx context.Context) error { return l.pauser.resume(ctx) }
+
+func (p *pauser) resume(ctx context.Context) error {
+	p.mu.Lock()
+	p.pauseRequested = false
+	p.tracker.broadcast()
+	running := p.tracker.snapshot().isRunning
+	p.mu.Unlock()
+	if !running || p.isInside(ctx) {
 		return nil
 	}
 	for {
-		l.mu.Lock()
-		state, paused, ended, changed := l.status.State, l.pauseRequested, l.runErr, l.changed
-		l.mu.Unlock()
+		p.mu.Lock()
+		now, paused := p.tracker.snapshot(), p.pauseRequested
+		p.mu.Unlock()
+		isStarting := now.status.State == StatePaused || now.status.State == StateIdle
 		switch {
-		case state == StateStopped:
-			return ended
-		case paused || state != StatePaused && state != StateIdle:
+		case now.status.State == StateStopped:
+			return now.runErr
+		case paused || !isStarting:
 			return nil
 		}
-		if err := waitFor(ctx, changed); err != nil {
+		if err := waitFor(ctx, now.changed); err != nil {
 			return err
 		}
 	}
@@ -96,74 +107,74 @@ func waitFor(ctx context.Context, changed <-chan struct{}) error {
 	}
 }
 
-// finishDelivery makes the listener stop after the event that it handles at the moment. l.mu must be locked.
-func (l *Listener) finishDelivery() {
-	if l.stopDelivery != nil {
-		l.stopDelivery()
+// finishDelivery makes the listener stop after the event that it handles at the moment. p.mu must be locked.
+func (p *pauser) finishDelivery() {
+	if p.stopDelivery != nil {
+		p.stopDelivery()
 	}
 }
 
 // waitUntilPaused waits until the listener handles no events, or until it is resumed, and returns the checkpoint.
-func (l *Listener) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, error) {
+func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, error) {
 	for {
-		l.mu.Lock()
-		stopped := l.stopDelivery == nil || !l.isPaused()
-		isKnown := l.running && l.hasCheckpoint && l.status.State != StateWaiting
-		at, saveErr, changed := l.status.Checkpoint, l.saveErr, l.changed
-		l.mu.Unlock()
+		p.mu.Lock()
+		stopped := p.stopDelivery == nil || !p.isPaused()
+		now, saveErr := p.tracker.snapshot(), p.saveErr
+		p.mu.Unlock()
+		isKnown := now.isRunning && now.hasCheckpoint && now.status.State != StateWaiting
 		switch {
 		case stopped && isKnown:
-			return at, saveErr
+			return now.status.Checkpoint, saveErr
 		case stopped:
-			at, err := l.cfg.Store.Load(ctx, l.cfg.Name)
+			at, err := p.cfg.Store.Load(ctx, p.cfg.Name)
 			if errors.Is(err, ErrNoCheckpoint) {
-				return l.cfg.From, nil
+				return p.cfg.From, nil
 			}
 			return at, err
 		}
-		if err := waitFor(ctx, changed); err != nil {
-			return at, err
+		if err := waitFor(ctx, now.changed); err != nil {
+			return now.status.Checkpoint, err
 		}
 	}
 }
 
 // whilePaused pauses the listener for a patch or a replay, and calls work with the checkpoint of the listener.
-func (l *Listener) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
-	if l.isInside(ctx) {
+func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
+	if p.isInside(ctx) {
 		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener", eventstore.ErrArgument)
 	}
-	return whileOpen(ctx, l.client, func(ctx context.Context) error {
-		if err := waitFor(ctx, l.replaySlot); err != nil {
+	return whileOpen(ctx, p.client, func(ctx context.Context) error {
+		if err := waitFor(ctx, p.replaySlot); err != nil {
 			return err
 		}
-		l.mu.Lock()
-		l.activeReplays++
-		l.finishDelivery()
-		l.mu.Unlock()
+		p.mu.Lock()
+		p.activeReplays++
+		p.finishDelivery()
+		p.mu.Unlock()
 		defer func() {
-			l.solved(handlerFails) // the handler of the patch or the replay is not called any more
-			l.mu.Lock()
-			l.activeReplays--
-			l.broadcast()
-			l.mu.Unlock()
-			l.replaySlot <- struct{}{}
+			p.problems.solved(handlerFails) // the handler of the patch or the replay is not called any more
+			p.mu.Lock()
+			p.activeReplays--
+			p.tracker.broadcast()
+			p.mu.Unlock()
+			p.replaySlot <- struct{}{}
 		}()
-		at, err := l.waitUntilPaused(ctx)
+		at, err := p.waitUntilPaused(ctx)
 		if err != nil {
 			return err
 		}
-		return work(l.markInside(ctx), at)
+		return work(p.markInside(ctx), at)
 	})
 }
 
 // waitUntilResumed waits until the listener is not paused, and returns a new deliveryCtx. That context ends with ctx,
 // and when the listener is paused. The error is the error of ctx.
-func (l *Listener) waitUntilResumed(ctx context.Context) (context.Context, error) {
+func (p *pauser) waitUntilResumed(ctx context.Context) (context.Context, error) {
 	for {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		deliveryCtx, changed := l.startDelivery(ctx)
+		deliveryCtx, changed := p.startDelivery(ctx)
 		if deliveryCtx != nil {
 			return deliveryCtx, nil
 		}
@@ -174,32 +185,32 @@ func (l *Listener) waitUntilResumed(ctx context.Context) (context.Context, error
 }
 
 // startDelivery returns a new deliveryCtx, or nil and the channel to wait for if the listener is paused.
-func (l *Listener) startDelivery(ctx context.Context) (deliveryCtx context.Context, changed <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (p *pauser) startDelivery(ctx context.Context) (deliveryCtx context.Context, changed <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	to := StatePaused
-	if !l.isPaused() {
+	if !p.isPaused() {
 		to = StateIdle
-		deliveryCtx, l.stopDelivery = context.WithCancel(ctx)
+		deliveryCtx, p.stopDelivery = context.WithCancel(ctx)
 	}
-	l.changeStatus(func(s *Status) { s.State = to })
-	return deliveryCtx, l.changed
+	p.tracker.update(func(s *Status) { s.State = to })
+	return deliveryCtx, p.tracker.snapshot().changed
 }
 
 // endDelivery is called when followOnce has returned. It reports whether the reason was a pause. An error of saving
 // the checkpoint does not end the run then. Pause returns it, and the events are handled again.
-func (l *Listener) endDelivery(ctx context.Context, err, saveErr error) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.stopDelivery()
-	l.stopDelivery, l.saveErr = nil, saveErr
+func (p *pauser) endDelivery(ctx context.Context, err, saveErr error) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopDelivery()
+	p.stopDelivery, p.saveErr = nil, saveErr
 	wasPaused := ctx.Err() == nil && err == nil && !errors.Is(saveErr, errNoLease)
 	if wasPaused && saveErr != nil {
-		l.status.LastError = saveErr
+		p.tracker.setError(saveErr)
 	}
-	if wasPaused && l.isPaused() { // Pause returns now, and its caller must not see StateFollowing
-		l.changeStatus(func(s *Status) { s.State = StatePaused })
+	if wasPaused && p.isPaused() { // Pause returns now, and its caller must not see StateFollowing
+		p.tracker.update(func(s *Status) { s.State = StatePaused })
 	}
-	l.broadcast()
+	p.tracker.broadcast()
 	return wasPaused
 }

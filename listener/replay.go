@@ -29,7 +29,7 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
 	}
-	err = l.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
+	err = l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
 		handled, err = l.replay(ctx)
 		return err
 	})
@@ -41,7 +41,7 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 
 func (l *Listener) replay(ctx context.Context) (handled int, err error) {
 	stream, name := l.cfg.failureStream(), l.cfg.replayName()
-	to, err := l.makeSink(name, l.cfg.Store)
+	to, err := l.sinks.open(name, l.cfg.Store)
 	if err != nil {
 		return 0, err
 	}
@@ -52,7 +52,7 @@ func (l *Listener) replay(ctx context.Context) (handled int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	from, err := l.loadPoint(ctx, l.cfg.Store, name)
+	from, err := l.sinks.ids.load(ctx, l.cfg.Store, name)
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 		return 0, fmt.Errorf("load the checkpoint: %w", err)
 	}
@@ -107,7 +107,7 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 	if c, err := f.Event.Checkpoint().Compare(r.point.Checkpoint); err != nil {
 		return err
 	} else if c > 0 {
-		s := step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
+		s := step{retrier: r.retrier, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
 		if err := s.do(ctx, ctx); err != nil {
 			return err
 		}

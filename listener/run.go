@@ -10,7 +10,6 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
-	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/subscription"
@@ -18,7 +17,7 @@ import (
 
 // run holds the state of a listener between one subscription and its end.
 type run struct {
-	*Listener
+	*follower
 	sink       sink
 	sub        source
 	point      history.Point // after the last handled event
@@ -84,7 +83,7 @@ func (r *run) deliveryError(ctx context.Context) error { return cmp.Or(r.deliver
 func (r *run) gatherBatch() error {
 	clear(r.batch)
 	r.batch = r.batch[:0]
-	r.noteTaken(0, nil)
+	r.tracker.noteTaken(0, nil)
 	if err := r.gatherEvent(r.waitCtx); err != nil {
 		return err
 	}
@@ -127,7 +126,7 @@ func (r *run) gatherEvent(ctx context.Context) error {
 			continue
 		}
 		r.batch = append(r.batch, e)
-		r.noteTaken(len(r.batch), &r.batch[0])
+		r.tracker.noteTaken(len(r.batch), &r.batch[0])
 		return nil
 	}
 }
@@ -149,25 +148,13 @@ func (r *run) receivePicked(ctx context.Context) (eventstore.ResolvedEvent, erro
 	}
 }
 
-// isPicked calls Config.Pick. The error is a panic.
-func (l *Listener) isPicked(e eventstore.ResolvedEvent) (picked bool, err error) {
-	if l.cfg.Pick == nil {
-		return true, nil
-	}
-	err = invoke.Handler(func() error { picked = l.cfg.Pick(e); return nil })
-	return picked, err
-}
-
-// picks reports whether the listener gets only some events of the stream.
-func (l *Listener) picks() bool { return l.filter != nil || l.cfg.Pick != nil }
-
 // handleBatch handles the events of the batch. If that fails, it handles them one at a time, so that only the event
 // that fails is retried, and Config.OnFailure counts the attempts of that event alone.
 func (r *run) handleBatch(ctx context.Context) error {
 	all := r.newStep(r.batch)
 	failure := all.attempt(ctx, r.deliveryCtx)
 	if failure == nil {
-		r.solved(handlerFails)
+		r.problems.solved(handlerFails)
 		r.advance(&all)
 		return nil
 	}
@@ -179,7 +166,7 @@ func (r *run) handleBatch(ctx context.Context) error {
 		if i != all.failed && len(r.batch) > 1 {
 			first = one.attempt(ctx, r.deliveryCtx)
 		} else { // the events before it have cleared the error
-			r.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
+			r.tracker.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
 		}
 		if err := one.retry(ctx, r.deliveryCtx, first); err != nil {
 			return err
@@ -193,21 +180,16 @@ func (r *run) handleBatch(ctx context.Context) error {
 }
 
 func (r *run) newStep(events []eventstore.ResolvedEvent) step {
-	return step{Listener: r.Listener, sink: r.sink, after: r.point.Checkpoint, events: events}
+	return step{retrier: r.retrier, sink: r.sink, after: r.point.Checkpoint, events: events}
 }
 
 // advance moves the checkpoint after the sink has handled or skipped the events of a step.
 func (r *run) advance(done *step) {
-	p, events := done.result, len(done.events)
+	p := done.result
 	r.recent.add(done)
-	r.solved(streamEmpty)
+	r.problems.solved(streamEmpty)
 	r.point = p.point
-	r.update(func(s *Status) {
-		s.State, s.LastError = StateFollowing, nil
-		r.showPoint()
-		r.countProgress(p)
-		r.backlog.taken -= events
-	})
+	r.tracker.advance(p, len(done.events))
 	if !p.saved {
 		r.countUnsaved(p.events)
 	}
@@ -250,7 +232,7 @@ func (r *run) reportHeldNotices(ctx context.Context) {
 func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 	if n.Kind == subscription.NoticeCaughtUp {
 		r.isCaughtUp = true
-		r.noteNoBacklog()
+		r.tracker.noteNoBacklog()
 	}
 	if n.Kind == subscription.NoticeFellBehind {
 		r.isCaughtUp = false
@@ -262,9 +244,6 @@ func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
 		r.cfg.OnCaughtUp(ctx)
 	}
 }
-
-// showPoint copies the point to the status. Listener.mu must be locked.
-func (r *run) showPoint() { r.status.Checkpoint, r.mark = r.point.Checkpoint, r.point.Mark }
 
 // lastMark is how long a run that ends waits for the mark of a checkpoint after events that are not picked.
 const lastMark = time.Second
@@ -283,15 +262,14 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to)
 	if err != nil {
 		if finalError(ctx, err) == nil {
-			r.update(func(s *Status) { s.LastError = err }) // the next event or the next timer retries it
-			r.report(saveFails, err)
+			r.tracker.noteProblem(saveFails, err) // the next event or the next timer retries it
 			err = nil
 		}
 		return err
 	}
-	r.solved(streamEmpty)
+	r.problems.solved(streamEmpty)
 	r.point = p.point
-	r.update(func(*Status) { r.showPoint() })
+	r.tracker.moveTo(r.point)
 	if !p.saved {
 		r.isUnsaved = true
 	}
@@ -314,7 +292,7 @@ func (r *run) stopSaveTimer() {
 	case r.point.Checkpoint.IsStart(): // there may be no event for a long time
 		r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, time.Minute)
 	}
-	r.remindOfEmptyStream()
+	r.problems.remindOfEmptyStream()
 }
 
 // startSaveTimer makes the loop stop waiting for events after d, to save the checkpoint.
@@ -335,11 +313,10 @@ func (r *run) saveOrRetryLater(ctx context.Context) error {
 		// The run ends, and saveAtTheEnd tries again.
 	case err != nil:
 		// The events are handled, and would be handled again only after a restart. So the run continues.
-		r.update(func(s *Status) { s.LastError = err })
-		r.report(saveFails, err)
+		r.tracker.noteProblem(saveFails, err)
 		r.startSaveTimer(r.cfg.SaveAfter)
 	default:
-		r.solved(saveFails)
+		r.problems.solved(saveFails)
 		r.stopSaveTimer()
 	}
 	return nil //nolint:nilerr // a later save tries again
@@ -352,7 +329,7 @@ func (r *run) saveAtTheEnd(ctx context.Context) error {
 	for {
 		err := r.save(ctx)
 		if err == nil {
-			r.solved(saveFails)
+			r.problems.solved(saveFails)
 		}
 		if !isStoreError(err) || pause.For(ctx, waits.NextBackOff()) != nil {
 			return err

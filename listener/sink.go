@@ -44,14 +44,32 @@ type progress struct {
 	saved   bool          // the checkpoint is stored
 }
 
-// checkpointSaver stores the checkpoint of a sink in a Store.
-type checkpointSaver struct {
-	l     *Listener
-	name  string
-	store Store
+// sinks makes the sinks of a listener.
+type sinks struct {
+	newSink func(sinkBase) (sink, error) // of New, NewBatch or NewTx
+	ids     *checkpointIDs
+	calls   calls // of the handler
 }
 
-func (k *checkpointSaver) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
+// open returns a sink that stores its checkpoint under this name.
+func (s *sinks) open(name string, store Store) (sink, error) {
+	return s.newSink(sinkBase{name: name, store: store, ids: s.ids, calls: &s.calls})
+}
+
+// forPatch returns a sink that calls h and has no checkpoint.
+func (s *sinks) forPatch(h Handler) sink {
+	return &handlerSink{sinkBase: sinkBase{calls: &s.calls}, handle: h}
+}
+
+// sinkBase is what every sink needs. Its methods store the checkpoint in a Store.
+type sinkBase struct {
+	name  string
+	store Store
+	ids   *checkpointIDs
+	calls *calls
+}
+
+func (k *sinkBase) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
 	if !from.IsEnd() {
 		return nil
 	}
@@ -59,12 +77,12 @@ func (k *checkpointSaver) begin(ctx context.Context, from eventstore.Checkpoint,
 	return k.save(ctx, start)
 }
 
-func (*checkpointSaver) skipTo(_ context.Context, _ eventstore.Checkpoint, to history.Point) (progress, error) {
+func (*sinkBase) skipTo(_ context.Context, _ eventstore.Checkpoint, to history.Point) (progress, error) {
 	return progress{point: to, events: 1}, nil
 }
 
-func (k *checkpointSaver) save(ctx context.Context, at history.Point) error {
-	if err := k.l.savePoint(ctx, k.store, k.name, at); err != nil {
+func (k *sinkBase) save(ctx context.Context, at history.Point) error {
+	if err := k.ids.save(ctx, k.store, k.name, at); err != nil {
 		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", at.Checkpoint, err))
 	}
 	return nil
@@ -72,7 +90,7 @@ func (k *checkpointSaver) save(ctx context.Context, at history.Point) error {
 
 // handlerSink is the sink of New. It handles one event at a time, and its methods may be called concurrently.
 type handlerSink struct {
-	checkpointSaver
+	sinkBase
 	handle Handler
 }
 
@@ -83,7 +101,7 @@ func (*handlerSink) batching(cfg *Config) batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, int, error) {
-	if err := s.l.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
+	if err := s.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
 		return progress{}, 0, err
 	}
 	return progress{point: history.After(&events[0]), events: 1, handled: 1}, 0, nil

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // State is what a listener is currently doing, as reported by [Listener.Status]. It changes as follows:
@@ -87,41 +86,7 @@ type Status struct {
 func (l *Listener) Name() string { return l.cfg.Name }
 
 // Status returns a snapshot of the listener's state and counters.
-func (l *Listener) Status() Status {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s := l.status
-	s.Rate = l.rate.perSecond()
-	l.describeProblem(&s)
-	l.describeBacklog(&s)
-	return s
-}
-
-func (l *Listener) update(f func(*Status)) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.changeStatus(f)
-}
-
-// changeStatus is update for a caller that has locked l.mu.
-func (l *Listener) changeStatus(f func(*Status)) {
-	was := l.status.State
-	f(&l.status)
-	if l.status.State != was {
-		l.status.Since = time.Now()
-		l.broadcast()
-	}
-	if ws := l.waiters; ws != nil && (l.status.State != was || ordering.After(l.status.Checkpoint, ws.wakeAfter)) {
-		ws.signal()
-	}
-}
-
-// countProgress adds events to the counters of the status. l.mu must be locked.
-func (l *Listener) countProgress(p progress) {
-	l.status.Handled += int64(p.handled)
-	l.status.GivenUp += int64(p.givenUp)
-	l.rate.add(p.handled)
-}
+func (l *Listener) Status() Status { return l.tracker.report() }
 
 // rate counts the handled events of each of the last seconds.
 type rate struct {

@@ -15,12 +15,19 @@ import (
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
+// retrier is what the steps of a listener share: the rules for retries, and where failures are reported.
+type retrier struct {
+	*settings
+	tracker  *tracker
+	problems *problems
+}
+
 // step passes events to a sink, retries after a failure, and gives up as Config.OnFailure says. Runs, patches and
 // replays all call their handlers through it. Only a step with a single event is retried.
 //
 // Its methods take two contexts. ctx is that of the handler. deliveryCtx ends the waits between attempts.
 type step struct {
-	*Listener
+	*retrier
 	sink   sink
 	after  eventstore.Checkpoint // before the events
 	events []eventstore.ResolvedEvent
@@ -52,7 +59,7 @@ func (s *step) retry(ctx, deliveryCtx context.Context, failure error) error {
 			return err
 		}
 	}
-	s.solved(handlerFails)
+	s.problems.solved(handlerFails)
 	return nil
 }
 
@@ -67,7 +74,7 @@ func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 		return err
 	})
 	if err != nil && interruption(ctx, deliveryCtx, err) == nil {
-		s.noteFailure(handlerFails, err)
+		s.tracker.noteFailure(handlerFails, err)
 	}
 	return err
 }
@@ -80,13 +87,12 @@ func (s *step) skip(ctx context.Context) error {
 	}
 	if err != nil {
 		if finalError(ctx, err) == nil {
-			s.update(func(status *Status) { status.LastError = err })
-			s.report(storeFails, err)
+			s.tracker.noteProblem(storeFails, err)
 		}
 		return err
 	}
 	s.result.givenUp = 1
-	s.solved(storeFails)
+	s.problems.solved(storeFails)
 	o := s.events[0].Original()
 	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
 		slog.String("listener", s.cfg.Name),
@@ -147,37 +153,28 @@ func finalError(ctx context.Context, failure error) error {
 
 // untilStoreWorks calls f again after each error of the store. It returns the first other error, or the last one of the
 // store when deliveryCtx ends.
-func (l *Listener) untilStoreWorks(ctx, deliveryCtx context.Context, f func() error) error {
+func (r *retrier) untilStoreWorks(ctx, deliveryCtx context.Context, f func() error) error {
 	var waits backoff.BackOff
 	for {
 		err := f()
 		if !isStoreError(err) || finalError(ctx, err) != nil {
 			if err == nil && waits != nil {
-				l.solved(storeFails)
-				l.update(func(s *Status) {
-					if s.LastError = nil; s.State == StateRetrying {
+				r.problems.solved(storeFails)
+				r.tracker.update(func(s *Status) {
+					s.LastError = nil
+					if s.State == StateRetrying {
 						s.State = StateFollowing
 					}
 				})
 			}
 			return err
 		}
-		l.noteFailure(storeFails, err)
+		r.tracker.noteFailure(storeFails, err)
 		if waits == nil {
-			waits = pause.Endless(l.cfg.Backoff())
+			waits = pause.Endless(r.cfg.Backoff())
 		}
 		if pause.For(deliveryCtx, waits.NextBackOff()) != nil {
 			return err
 		}
 	}
-}
-
-// noteFailure counts and reports a failed call of the handler or the store.
-func (l *Listener) noteFailure(p problem, err error) {
-	l.update(func(s *Status) {
-		if s.Failures, s.LastError = s.Failures+1, err; s.State == StateFollowing {
-			s.State = StateRetrying
-		}
-	})
-	l.report(p, err)
 }

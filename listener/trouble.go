@@ -5,10 +5,13 @@ import (
 	"errors"
 	"log/slog"
 	"math/bits"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/logtopic"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
 
 var (
@@ -87,20 +90,45 @@ var problemTexts = [problemCount]struct{ what, next string }{
 // problemTopics lets the log handler of chief/readside recognize the problems that it reports itself.
 var problemTopics = [problemCount]logtopic.Topic{handlerFails: logtopic.HandlerFailure, leaseTaken: logtopic.LeaseWait}
 
-// describeProblem sets the texts of the first problem that exists while Run is running. l.mu must be locked.
-func (l *Listener) describeProblem(s *Status) {
-	exist := l.problems.Load()
-	if exist == 0 || !l.running {
-		return
-	}
-	p := problem(bits.TrailingZeros32(exist))
-	s.Problem, s.Next, s.ProblemSince = problemTexts[p].what, l.next(p), l.problemsSince[p]
+// problems has the problems of a listener, and logs them. Its methods are safe for concurrent use.
+type problems struct {
+	cfg   *Config
+	exist atomic.Uint32 // a bit for each problem that exists
+
+	mu         sync.Mutex // guards the fields below
+	reminders  [problemCount]throttle.Reminder
+	since      [problemCount]time.Time // when each problem began
+	emptyErr   error                   // why the stream has no events
+	leaseOwner leaseOwner              // the instance that has the lease, while this one waits for it
 }
 
-// next says what the listener does about a problem. l.mu must be locked.
-func (l *Listener) next(p problem) string {
+// describe sets the texts of the first problem that exists.
+func (ps *problems) describe(s *Status) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if exist := ps.exist.Load(); exist != 0 {
+		p := problem(bits.TrailingZeros32(exist))
+		s.Problem, s.Next, s.ProblemSince = problemTexts[p].what, ps.next(p), ps.since[p]
+	}
+}
+
+func (ps *problems) setLeaseOwner(o leaseOwner) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.leaseOwner = o
+}
+
+func (ps *problems) has(p problem) bool { return ps.exist.Load()&(1<<p) != 0 }
+
+// forget removes a problem without logging that it is solved.
+func (ps *problems) forget(p problem) { ps.exist.And(^uint32(1 << p)) }
+
+func (ps *problems) forgetAll() { ps.exist.Store(0) }
+
+// next says what the listener does about a problem. ps.mu must be locked.
+func (ps *problems) next(p problem) string {
 	if p == leaseTaken {
-		return l.leaseOwner.next()
+		return ps.leaseOwner.next()
 	}
 	return problemTexts[p].next
 }
@@ -108,25 +136,25 @@ func (l *Listener) next(p problem) string {
 // report logs a problem if that is due.
 //
 //nolint:contextcheck,nolintlint // the context only carries the topic; contextcheck reads this line itself
-func (l *Listener) report(p problem, err error) {
-	l.mu.Lock()
-	due, since := l.reminders[p].Due()
-	isNew := !since.Equal(l.problemsSince[p])
-	l.problemsSince[p] = since
-	next := l.next(p)
-	l.mu.Unlock()
-	l.problems.Or(1 << p)
+func (ps *problems) report(p problem, err error) {
+	ps.mu.Lock()
+	due, since := ps.reminders[p].Due()
+	isNew := !since.Equal(ps.since[p])
+	ps.since[p] = since
+	next := ps.next(p)
+	ps.mu.Unlock()
+	ps.exist.Or(1 << p)
 	if !due {
 		return
 	}
-	log, name, what := l.cfg.Logger, slog.String("listener", l.cfg.Name), slog.String("problem", problemTexts[p].what)
+	log, name, what := ps.cfg.Logger, slog.String("listener", ps.cfg.Name), slog.String("problem", problemTexts[p].what)
 	began, then := slog.Time("since", since), slog.String("next", next)
 	ctx := logtopic.With(context.Background(), problemTopics[p])
 	switch {
 	case p != leaseTaken:
 		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then)
 	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed
-		log.WarnContext(ctx, "a listener is waiting", name, what, began, then, slog.String("advice", l.leaseAdvice()))
+		log.WarnContext(ctx, "a listener is waiting", name, what, began, then, slog.String("advice", ps.cfg.leaseAdvice()))
 	default: // the owner is alive, and waiting is the usual state of all instances but one
 		log.InfoContext(ctx, "a listener is waiting", name, what, began, then)
 	}
@@ -142,35 +170,35 @@ func logEnd(log *slog.Logger, err error) {
 
 // noteEmptyStream is called when the stream has no events, although a projection of the server writes it. The
 // subscription has logged that.
-func (l *Listener) noteEmptyStream(err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	_, l.problemsSince[streamEmpty] = l.reminders[streamEmpty].Due()
-	l.problems.Or(1 << streamEmpty)
-	l.emptyErr, l.status.LastError = err, err
+func (ps *problems) noteEmptyStream(err error) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	_, ps.since[streamEmpty] = ps.reminders[streamEmpty].Due()
+	ps.exist.Or(1 << streamEmpty)
+	ps.emptyErr = err
 }
 
 // remindOfEmptyStream logs again that the stream has no events, if that is due.
-func (l *Listener) remindOfEmptyStream() {
-	l.mu.Lock()
-	err := l.emptyErr
-	l.mu.Unlock()
-	if l.problems.Load()&(1<<streamEmpty) != 0 {
-		l.report(streamEmpty, err)
+func (ps *problems) remindOfEmptyStream() {
+	ps.mu.Lock()
+	err := ps.emptyErr
+	ps.mu.Unlock()
+	if ps.has(streamEmpty) {
+		ps.report(streamEmpty, err)
 	}
 }
 
 // solved notes that a problem does not exist any more.
-func (l *Listener) solved(p problem) {
-	if l.problems.Load()&(1<<p) == 0 {
+func (ps *problems) solved(p problem) {
+	if !ps.has(p) {
 		return // the usual case
 	}
-	l.problems.And(^uint32(1 << p))
-	l.mu.Lock()
-	since, existed := l.reminders[p].Over()
-	l.mu.Unlock()
+	ps.forget(p)
+	ps.mu.Lock()
+	since, existed := ps.reminders[p].Over()
+	ps.mu.Unlock()
 	if existed {
-		l.cfg.Logger.Info("a listener recovered from a problem", slog.String("listener", l.cfg.Name),
+		ps.cfg.Logger.Info("a listener recovered from a problem", slog.String("listener", ps.cfg.Name),
 			slog.String("problem", problemTexts[p].what), slog.Duration("after", time.Since(since)))
 	}
 }

@@ -64,18 +64,13 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
 	cfg.Store = s
-	l, err := makeListener(c, cfg)
-	if err != nil {
-		return nil, err
-	}
-	l.makeSink = func(name string, s Store) (sink, error) {
-		tx, ok := s.(TxStore[T])
+	return makeListener(c, cfg, func(base sinkBase) (sink, error) {
+		tx, ok := base.store.(TxStore[T])
 		if !ok {
-			return nil, fmt.Errorf("lease type %T does not implement TxStore[%v]", s, reflect.TypeFor[T]())
+			return nil, fmt.Errorf("lease type %T does not implement TxStore[%v]", base.store, reflect.TypeFor[T]())
 		}
-		return &txSink[T]{l: l, name: name, store: tx, handle: h}, nil
-	}
-	return l, nil
+		return &txSink[T]{name: base.name, store: tx, ids: base.ids, calls: base.calls, handle: h}, nil
+	})
 }
 
 // errCheckpointMoved ends followOnce when another process has moved the checkpoint back. The listener then continues
@@ -84,9 +79,10 @@ var errCheckpointMoved = errors.New("another process has moved the checkpoint")
 
 // txSink is the sink of NewTx. It handles events and stores the checkpoint in one transaction.
 type txSink[T any] struct {
-	l      *Listener
 	name   string
 	store  TxStore[T]
+	ids    *checkpointIDs
+	calls  *calls
 	handle TxHandler[T]
 }
 
@@ -132,7 +128,7 @@ func (s *txSink[T]) change(ctx context.Context, do func(tx T, at eventstore.Chec
 		return call.saving.Checkpoint, err
 	})
 	if isMoved {
-		s.l.noteSave(ctx, s.name, &call, err)
+		s.ids.noteSave(ctx, s.name, &call, err)
 	}
 	return err
 }
@@ -213,7 +209,7 @@ func (s *txSink[T]) handleInTx(
 		if c <= 0 {
 			continue // another process has already handled it
 		}
-		if err := s.l.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
+		if err := s.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
 			return p, i, err
 		}
 		p.point = history.After(&e)

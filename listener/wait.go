@@ -86,7 +86,7 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 		return fmt.Errorf("%w: name the stream to which the event was appended", eventstore.ErrArgument)
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
-	case l.isInside(ctx):
+	case l.pauser.isInside(ctx):
 		return fmt.Errorf("%w: a handler cannot call WaitFor on its own listener", eventstore.ErrArgument)
 	}
 	if err := filters.CheckPattern(l.filter); err != nil {
@@ -123,9 +123,8 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 	}
 	event, err := l.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if w.removed, w.doubtUntil = err, time.Now(); l.sub != nil { // the listener may have received it before
+		w.removed, w.doubtUntil = err, time.Now()
+		if l.tracker.snapshot().isSubscribed { // the listener may have received it before
 			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
 		}
 		return w, nil

@@ -16,18 +16,12 @@ type origin struct {
 	connection int64
 }
 
-// doubtfulMark returns the mark of Status.Checkpoint, or zero if the listener has seen its record on the present
-// connection. l.mu must be locked.
-func (l *Listener) doubtfulMark() history.Mark {
-	if l.mark != l.origin.mark && l.origin.connection == l.client.Transport().Connection() {
+// doubtfulMark returns the mark of Status.Checkpoint, or zero if the listener has seen its record on this connection.
+func (s *snapshot) doubtfulMark(connection int64) history.Mark {
+	if s.mark != s.origin.mark && s.origin.connection == connection {
 		return history.Mark{}
 	}
-	return l.mark
-}
-
-func (l *Listener) loadForWaiters(ctx context.Context) (eventstore.Checkpoint, history.Mark, error) {
-	p, err := l.loadPoint(ctx, l.cfg.Store, l.cfg.Name)
-	return p.Checkpoint, p.Mark, err
+	return s.mark
 }
 
 // checkWithinStream looks whether the checkpoints that have passed the events of waiters belong to the history of the

@@ -82,9 +82,9 @@ func (l *Listener) awaitedBy(w *waiter) recordRef {
 // isAwaitedRemoved reports whether the record that a call waits for was removed, so that the checkpoint may never pass it.
 // It returns false if the server cannot be asked.
 func (l *Listener) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
-	l.mu.Lock()
+	l.waitMu.Lock()
 	r := w.awaited
-	l.mu.Unlock()
+	l.waitMu.Unlock()
 	if r.stream == "" {
 		return false
 	}

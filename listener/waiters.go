@@ -37,7 +37,7 @@ type waiter struct {
 
 	record     eventstore.Checkpoint // at the event or its link in the followed stream; Start if the search has not read it
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
-	awaited    recordRef             // for the goroutine of the call; Listener.mu guards it
+	awaited    recordRef             // for the goroutine of the call; Listener.waitMu guards it
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	mark     history.Mark          // of passedBy; zero if it needs no check
@@ -64,7 +64,7 @@ type waiters struct {
 	ended chan struct{} // closed by the goroutine when it ends
 	wake  chan struct{} // has room for one signal, which says that the goroutine must look again
 
-	// Listener.mu guards these fields:
+	// Listener.waitMu guards these fields:
 	calls     int
 	pending   map[*waiter]struct{}  // the calls without a result
 	wakeAfter eventstore.Checkpoint // a checkpoint up to this one is of no interest
@@ -75,6 +75,15 @@ func (ws *waiters) signal() {
 	select {
 	case ws.wake <- struct{}{}:
 	default:
+	}
+}
+
+// wakeWaiters is called after each update of the status.
+func (l *Listener) wakeWaiters(at eventstore.Checkpoint, isNewState bool) {
+	l.waitMu.Lock()
+	defer l.waitMu.Unlock()
+	if ws := l.waiters; ws != nil && (isNewState || ordering.After(at, ws.wakeAfter)) {
+		ws.signal()
 	}
 }
 
@@ -95,15 +104,15 @@ func (l *Listener) await(ctx context.Context, w *waiter) error {
 		case <-ctx.Done():
 		}
 	}
-	s := l.Status()
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	s, isRunning := l.Status(), l.tracker.snapshot().isRunning
+	l.waitMu.Lock()
+	defer l.waitMu.Unlock()
 	switch {
 	case ws.lastErr != nil:
 		return pause.ContextError(ctx, ws.lastErr)
 	case s.Problem != "":
 		return fmt.Errorf("%w; %s", ctx.Err(), s.Problem)
-	case !l.running:
+	case !isRunning:
 		return fmt.Errorf("%w; the listener is not running in this process", ctx.Err())
 	}
 	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, l.indexHint(&s))
@@ -122,8 +131,8 @@ func (l *Listener) indexHint(s *Status) string {
 }
 
 func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.waitMu.Lock()
+	defer l.waitMu.Unlock()
 	ws := l.waiters
 	if ws == nil {
 		ws = &waiters{ended: make(chan struct{}), wake: make(chan struct{}, 1), pending: make(map[*waiter]struct{})}
@@ -139,14 +148,14 @@ func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
 }
 
 func (l *Listener) removeWaiter(ws *waiters, w *waiter) {
-	l.mu.Lock()
+	l.waitMu.Lock()
 	delete(ws.pending, w)
 	ws.calls--
 	isLast := ws.calls == 0
 	if isLast {
 		l.waiters = nil
 	}
-	l.mu.Unlock()
+	l.waitMu.Unlock()
 	if isLast {
 		ws.stop()
 		<-ws.ended
@@ -158,18 +167,21 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 	defer close(ws.ended)
 	polls := pause.Doubling(firstPoll, lastPoll)
 	for ctx.Err() == nil {
-		l.mu.Lock()
+		l.waitMu.Lock()
 		list := slices.Collect(maps.Keys(ws.pending))
-		before := l.status.Checkpoint
 		ws.wakeAfter = eventstore.End
-		l.mu.Unlock()
+		l.waitMu.Unlock()
+		before := l.tracker.snapshot().status.Checkpoint
 
 		var at eventstore.Checkpoint
 		err := invoke.Handler(func() (err error) { // no caller could recover from a panic of the store in this goroutine
 			at, err = l.look(ctx, list)
 			return err
 		})
-		l.finishWaiters(ws, list, before, at, err)
+		l.finishWaiters(ws, list, at, err)
+		if now := l.tracker.snapshot().status.Checkpoint; now != before { // it has moved while wakeAfter was End
+			l.wakeWaiters(now, false)
+		}
 
 		timer := time.NewTimer(polls.NextBackOff())
 		select {
@@ -184,12 +196,12 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 
 // look returns the checkpoint before which all events are handled, and searches the events that are not found yet.
 func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
-	l.mu.Lock()
-	at, mark, isCurrent := l.status.Checkpoint, l.doubtfulMark(), l.sub != nil
-	l.mu.Unlock()
-	if !isCurrent && len(list) > 0 {
-		var err error
-		switch at, mark, err = l.loadForWaiters(ctx); {
+	now := l.tracker.snapshot()
+	at, mark := now.status.Checkpoint, now.doubtfulMark(l.client.Transport().Connection())
+	if !now.isSubscribed && len(list) > 0 {
+		stored, err := l.sinks.ids.load(ctx, l.cfg.Store, l.cfg.Name)
+		at, mark = stored.Checkpoint, stored.Mark
+		switch {
 		case errors.Is(err, ErrNoCheckpoint):
 			at = l.cfg.From
 		case err != nil:
@@ -207,19 +219,20 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at, mark))
 }
 
-// finishWaiters gives their results to the waiters that have one after a look. before is Status.Checkpoint before the look.
-func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventstore.Checkpoint, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// finishWaiters gives their results to the waiters that have one after a look.
+func (l *Listener) finishWaiters(ws *waiters, list []*waiter, at eventstore.Checkpoint, err error) {
+	now := l.tracker.snapshot()
+	l.waitMu.Lock()
+	defer l.waitMu.Unlock()
 	ws.lastErr = err
 	var final error
 	if isFinal(err) || errors.As(err, new(*PanicError)) {
 		final = err
 	}
-	if _, hasLeases := l.cfg.Store.(Leaser); !l.running && l.runErr != nil {
-		isBeyondEnd := isOtherHistory(l.runErr)
+	if _, hasLeases := l.cfg.Store.(Leaser); !now.isRunning && now.runErr != nil {
+		isBeyondEnd := isOtherHistory(now.runErr)
 		if isBeyondEnd || !hasLeases {
-			final = fmt.Errorf("the listener has failed: %w", l.runErr)
+			final = fmt.Errorf("the listener has failed: %w", now.runErr)
 		}
 		if isBeyondEnd { // the checkpoint says nothing about the events that the stream has now
 			at = eventstore.Start
@@ -239,8 +252,5 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, before, at eventst
 		case ordering.After(ws.wakeAfter, w.place):
 			ws.wakeAfter = w.place
 		}
-	}
-	if now := l.status.Checkpoint; now != before && ordering.After(now, ws.wakeAfter) {
-		ws.signal()
 	}
 }
