@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
 // SkippedStream returns the name of the stream in which the named listener records the events that [RetryThenSkip] has
@@ -96,17 +98,24 @@ func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
 	return e.Link != nil && e.Link.Stream == s.cfg.failureStream()
 }
 
-// storeFailure stores a link to an event that is given up on, with the error and the number of attempts.
+// failureLog is the stream in which a listener records the events that it has given up on. ReplayFailed has a checkpoint
+// in that stream.
+type failureLog struct {
+	client *eventstore.Client
+	cfg    *Config
+	stream string // "" if the listener never gives up
+}
+
+// add stores a link to an event that is given up on, with the error and the number of attempts.
 //
 // When the run ends before the checkpoint is saved, the next run stores the same link again. Both have the same id,
 // so that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
 // begun again from the start. Then the link must be stored again although the server knows the id. So the id also
 // depends on the checkpoint of ReplayFailed, and on where it has truncated the stream.
-func (s *step) storeFailure(ctx context.Context) error {
-	l, e, stream := s.settings, s.events[0], s.cfg.failureStream()
+func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) error {
 	o := e.Original()
-	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: s.attempts, Error: s.lastError.Error()}
-	if before, ok := parseFailure(e); ok && o.Stream == stream { // ReplayFailed has read it
+	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: attempts, Error: cause.Error()}
+	if before, ok := parseFailure(e); ok && o.Stream == l.stream { // ReplayFailed has read it
 		m.Stream, m.Number, m.Attempts = before.Stream, before.Number, before.Attempts+m.Attempts
 	}
 	m.Error = strings.ToValidUTF8(m.Error[:min(len(m.Error), maxErrorText)], "")
@@ -114,7 +123,7 @@ func (s *step) storeFailure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	current, err := l.client.Metadata(ctx, stream, l.cfg.CallOptions...)
+	current, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {
 		return fmt.Errorf("record the failed event: %w", err)
 	}
@@ -128,16 +137,132 @@ func (s *step) storeFailure(ctx context.Context) error {
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 		return fmt.Errorf("record the failed event: load the checkpoint of ReplayFailed: %w", err)
 	}
-	name := fmt.Appendf(nil, "%q %q %q %d %d", stream, l.cfg.Name, o.Stream, o.Number, current.TruncateBefore)
+	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, o.Stream, o.Number, current.TruncateBefore)
 	if err == nil {
 		name = fmt.Appendf(name, " %v", replayed)
 	}
 	id := uuid.NewSHA1(uuid.NameSpaceURL, name)
-	_, err = l.client.Append(ctx, stream, eventstore.Any, []eventstore.EventData{
+	_, err = l.client.Append(ctx, l.stream, eventstore.Any, []eventstore.EventData{
 		{ID: id, Type: linkTo, Data: target, Metadata: metadata},
 	}, l.cfg.CallOptions...)
 	if err != nil {
 		return fmt.Errorf("record the failed event: %w", err)
+	}
+	return nil
+}
+
+// check returns ErrGivenUp if there is a record of the event from the time written on, or of an earlier one of its stream,
+// which may be a part of the same write. Otherwise it returns what is left of the records, or zero if they reach back to
+// before that time.
+func (l *failureLog) check(ctx context.Context, event eventName, written time.Time) (keptRecords, error) {
+	var kept keptRecords
+	for from := eventstore.End; ; {
+		page, err := l.client.ReadPage(ctx, l.stream, from, firstSearch, eventstore.Options(l.cfg.CallOptions...), eventstore.Backward())
+		if err != nil && !errors.Is(err, eventstore.ErrStreamNotFound) {
+			return keptRecords{}, err
+		}
+		if from.IsEnd() {
+			kept.first = page.Last + 1
+		}
+		for i := range page.Events {
+			e := &page.Events[i]
+			if e.Original().Created.Before(written) {
+				return keptRecords{}, nil
+			}
+			if err := l.checkRecord(ctx, e, event, written); err != nil {
+				return keptRecords{}, err
+			}
+			kept.first, kept.count = e.Original().Number, kept.count+1
+		}
+		if page.End || err != nil {
+			return kept, nil
+		}
+		from = page.Next
+	}
+}
+
+// checkRecord returns ErrGivenUp if e is the record of a failure that concerns the event, and was not replayed.
+func (l *failureLog) checkRecord(ctx context.Context, e *eventstore.ResolvedEvent, event eventName, written time.Time) error {
+	f, ok := parseFailure(*e)
+	if !ok || f.Listener != l.cfg.Name {
+		return nil
+	}
+	failed := targetOf(e)
+	if f.Stream == event.stream { // the written event can be a link itself
+		failed = eventName{f.Stream, f.Number}
+	}
+	// Without the time of the write, an earlier event may belong to any earlier write.
+	mayBeSameWrite := failed.number < event.number && !written.IsZero()
+	isConcerned := failed.number == event.number || mayBeSameWrite
+	if failed.stream != event.stream || !isConcerned {
+		return nil
+	}
+	if replayed, err := l.loadReplayed(ctx); err != nil || ordering.After(replayed, placeOf(e)) {
+		return err // ReplayFailed cannot always remove the records that it has passed
+	}
+	return fmt.Errorf("%w: %d@%s is recorded in %q; fix the cause and call ReplayFailed: %s",
+		ErrGivenUp, failed.number, failed.stream, l.stream, f.Error)
+}
+
+// loadReplayed returns the checkpoint of ReplayFailed, or Start.
+func (l *failureLog) loadReplayed(ctx context.Context) (eventstore.Checkpoint, error) {
+	at, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
+	switch {
+	case errors.Is(err, ErrNoCheckpoint):
+		return eventstore.Start, nil
+	case err != nil:
+		return eventstore.Start, fmt.Errorf("load the checkpoint of ReplayFailed: %w", err)
+	}
+	return at, nil
+}
+
+// keptRecords is what is left of a stream with failures.
+type keptRecords struct {
+	first int64 // the number of the oldest record, or of the next one if there is none
+	count int64
+}
+
+// mayHaveLostRecords reports whether a record from this time on may have been removed before ReplayFailed has handled it.
+func (l *failureLog) mayHaveLostRecords(ctx context.Context, kept keptRecords, since time.Time) (bool, error) {
+	replayed, err := l.loadReplayed(ctx) // first, because ReplayFailed notes a loss before it passes it
+	if err != nil {
+		return false, err
+	}
+	isAllReplayed := kept.first <= ordering.NextNumber(replayed)
+	e, err := l.client.ReadEvent(ctx, "$$"+l.stream, eventstore.End, eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks())
+	if err != nil && !isMissing(err) {
+		return false, err
+	}
+	var m eventstore.StreamMetadata
+	if err != nil || m.UnmarshalJSON(e.Original().Data) != nil {
+		return !isAllReplayed, nil //nolint:nilerr // nothing says when the records were removed
+	}
+	var lostUntil time.Time
+	if json.Unmarshal(m.Custom[lostUntilKey], &lostUntil) == nil && !lostUntil.Before(since) {
+		return true, nil
+	}
+	return !isAllReplayed && (!e.Original().Created.Before(since) || // the stream was truncated or deleted since
+		m.MaxAge > 0 && time.Since(since) >= m.MaxAge/2 || // the other half allows for the difference between the clocks
+		m.MaxCount > 0 && kept.count >= m.MaxCount ||
+		m.TruncateBefore > kept.first && !m.SoftDeleted()), nil
+}
+
+// lostUntilKey is a key in the metadata of a stream with failures. Records up to this time were removed before
+// ReplayFailed has handled them. Its checkpoint passes such records too, so it does not show that.
+const lostUntilKey = "failuresLostUntil"
+
+// noteLostRecords stores that the records before this one were lost.
+func (l *failureLog) noteLostRecords(ctx context.Context, before *eventstore.Event) error {
+	m, err := l.client.Metadata(ctx, before.Stream, l.cfg.CallOptions...)
+	if err == nil {
+		if m.Custom == nil {
+			m.Custom = make(map[string]json.RawMessage)
+		}
+		m.Custom[lostUntilKey] = fmt.Appendf(nil, "%q", before.Created.Format(time.RFC3339Nano))
+		_, err = l.client.SetMetadata(ctx, before.Stream, m.Version, m, l.cfg.CallOptions...)
+	}
+	if err != nil {
+		return fmt.Errorf("record in the metadata of %q that it has lost records: %w", before.Stream, err)
 	}
 	return nil
 }

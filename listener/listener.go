@@ -116,6 +116,7 @@ type Listener struct {
 	follower *follower
 	leases   *leaseHolder
 	recent   *recent
+	failures *failureLog
 
 	mu   sync.Mutex         // guards the fields below
 	stop context.CancelFunc // ends the context of Run; nil when Run is not running
@@ -141,12 +142,13 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 	if err != nil {
 		return nil, err
 	}
-	l := &Listener{settings: s, recent: new(recent)}
+	l := &Listener{settings: s, recent: &recent{stream: cfg.Stream}}
+	l.failures = &failureLog{client: c, cfg: &s.cfg, stream: s.cfg.failureStream()}
 	l.sinks = &sinks{ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)}, newSink: newSink}
 	problems := &problems{cfg: &s.cfg}
 	l.tracker = newTracker(s, problems, l.wakeWaiters)
 	l.pauser = newPauser(s, l.tracker, problems)
-	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems}
+	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems, failures: l.failures}
 	l.follower = &follower{
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,
 	}

@@ -16,6 +16,8 @@ const maxRecent = 4096
 // recent has the last events that the listener has handled or given up on in this process. With it, WaitFor has an
 // answer although the server has removed an event, its link, or the record of its failure.
 type recent struct {
+	stream string // that the listener follows
+
 	mu     sync.Mutex
 	events []recentEvent // a ring, once it has maxRecent events
 	oldest int           // the index of the oldest event
@@ -88,8 +90,8 @@ func (r *recent) newest(matches func(*recentEvent) bool) *recentEvent {
 }
 
 // isNamed returns a function that recognizes an event. created is zero if it is not known.
-func (l *Listener) isNamed(name eventName, created time.Time) func(*recentEvent) bool {
-	if name.stream == l.cfg.Stream { // the event can be a link
+func (r *recent) isNamed(name eventName, created time.Time) func(*recentEvent) bool {
+	if name.stream == r.stream { // the event can be a link
 		place := eventstore.At(name.number)
 		return func(e *recentEvent) bool { return e.place == place }
 	}
@@ -100,10 +102,10 @@ func (l *Listener) isNamed(name eventName, created time.Time) func(*recentEvent)
 }
 
 // recall returns what the listener remembers of the event of a waiter.
-func (l *Listener) recall(w *waiter) (e recentEvent, ok bool) {
-	l.recent.mu.Lock()
-	defer l.recent.mu.Unlock()
-	if found := l.recent.newest(l.isNamed(w.event, w.created)); found != nil {
+func (r *recent) recall(w *waiter) (e recentEvent, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if found := r.newest(r.isNamed(w.event, w.created)); found != nil {
 		return *found, true
 	}
 	return e, false
@@ -111,11 +113,11 @@ func (l *Listener) recall(w *waiter) (e recentEvent, ok bool) {
 
 // recallGivenUp returns the number of an event that the listener has given up on, if that is the event of the waiter, or
 // an earlier one of its stream since the write.
-func (l *Listener) recallGivenUp(w *waiter) (number int64, ok bool) {
-	stream, isEvent := hashOf(w.event.stream), l.isNamed(w.event, w.created)
-	l.recent.mu.Lock()
-	defer l.recent.mu.Unlock()
-	l.recent.newest(func(e *recentEvent) bool {
+func (r *recent) recallGivenUp(w *waiter) (number int64, ok bool) {
+	stream, isEvent := hashOf(w.event.stream), r.isNamed(w.event, w.created)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.newest(func(e *recentEvent) bool {
 		switch {
 		case e.givenUpAt == 0:
 		case isEvent(e):
@@ -129,13 +131,13 @@ func (l *Listener) recallGivenUp(w *waiter) (number int64, ok bool) {
 }
 
 // noteReplayed notes that ReplayFailed has passed an event to the handler with success.
-func (l *Listener) noteReplayed(f *Failure) {
+func (r *recent) noteReplayed(f *Failure) {
 	if f.Event.Event == nil {
 		return // the handler has only got the record
 	}
-	l.recent.mu.Lock()
-	defer l.recent.mu.Unlock()
-	if e := l.recent.newest(l.isNamed(eventName{f.Stream, f.Number}, time.Time{})); e != nil {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := r.newest(r.isNamed(eventName{f.Stream, f.Number}, time.Time{})); e != nil {
 		e.givenUpAt = 0
 	}
 }

@@ -29,59 +29,22 @@ func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
 	}
-	err = l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
-		handled, err = l.replay(ctx)
-		return err
-	})
+	r := failureReplay{settings: l.settings, failures: l.failures, retrier: l.retrier, recent: l.recent}
+	err = l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) error { return r.run(ctx, l.sinks) })
 	if err != nil {
-		return handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
+		return r.handled, fmt.Errorf("listener %q: replay: %w", l.cfg.Name, err)
 	}
-	return handled, nil
-}
-
-func (l *Listener) replay(ctx context.Context) (handled int, err error) {
-	stream, name := l.cfg.failureStream(), l.cfg.replayName()
-	to, err := l.sinks.open(name, l.cfg.Store)
-	if err != nil {
-		return 0, err
-	}
-	last, err := l.client.LastEvent(ctx, stream, eventstore.Options(l.cfg.CallOptions...))
-	if errors.Is(err, eventstore.ErrStreamNotFound) || errors.Is(err, eventstore.ErrEventNotFound) {
-		return 0, nil
-	}
-	if err != nil {
-		return 0, err
-	}
-	from, err := l.sinks.ids.load(ctx, l.cfg.Store, name)
-	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
-		return 0, fmt.Errorf("load the checkpoint: %w", err)
-	}
-	if n, ok := from.Checkpoint.Number(); ok && n > last.Original().Number {
-		return 0, &BeyondEndError{Checkpoint: from.Checkpoint, End: last.Checkpoint()}
-	}
-	if err := l.checkStored(ctx, stream, name, from); err != nil {
-		return 0, err
-	}
-	r := failureReplay{Listener: l, sink: to, stream: stream, point: from, next: ordering.NextNumber(from.Checkpoint)}
-	for f, err := range Failures(ctx, l.client, stream, l.readOptions()...) {
-		if err == nil && f.Event.Link.Number > last.Original().Number {
-			break
-		}
-		if err == nil {
-			err = r.replayNext(ctx, f)
-		}
-		if err != nil {
-			return r.handled, errors.Join(err, r.saveAndTruncate(ctx))
-		}
-	}
-	return r.handled, r.saveAndTruncate(ctx)
+	return r.handled, nil
 }
 
 // failureReplay is the state of one call of ReplayFailed.
 type failureReplay struct {
-	*Listener
+	*settings
+	failures *failureLog
+	retrier  *retrier
+	recent   *recent
+
 	sink           sink
-	stream         string
 	point          history.Point // after the last replayed event
 	next           int64         // the number of the record that is expected next
 	handled        int
@@ -90,12 +53,48 @@ type failureReplay struct {
 	hasForeign     bool  // an event of another listener was found, and the stream must not be truncated after it
 }
 
+func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
+	stream, name := r.failures.stream, r.cfg.replayName()
+	r.sink, err = sinks.open(name, r.cfg.Store)
+	if err != nil {
+		return err
+	}
+	end, err := r.endOf(ctx, stream)
+	if err != nil || end.IsStart() {
+		return err
+	}
+	last, _ := end.Number()
+	r.point, err = sinks.ids.load(ctx, r.cfg.Store, name)
+	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
+		return fmt.Errorf("load the checkpoint: %w", err)
+	}
+	if n, ok := r.point.Checkpoint.Number(); ok && n > last {
+		return &BeyondEndError{Checkpoint: r.point.Checkpoint, End: end}
+	}
+	if err := r.checkStored(ctx, stream, name, r.point); err != nil {
+		return err
+	}
+	r.next = ordering.NextNumber(r.point.Checkpoint)
+	for f, err := range Failures(ctx, r.client, stream, r.readOptions()...) {
+		if err == nil && f.Event.Link.Number > last {
+			break
+		}
+		if err == nil {
+			err = r.replayNext(ctx, f)
+		}
+		if err != nil {
+			return errors.Join(err, r.saveAndTruncate(ctx))
+		}
+	}
+	return r.saveAndTruncate(ctx)
+}
+
 func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
 	if f.Event.Link.Number > r.next {
-		if err := r.noteLostRecords(ctx, f.Event.Link); err != nil {
+		if err := r.failures.noteLostRecords(ctx, f.Event.Link); err != nil {
 			return err
 		}
 	}
@@ -112,7 +111,7 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 			return err
 		}
 		if s.result.handled > 0 {
-			r.noteReplayed(&f)
+			r.recent.noteReplayed(&f)
 		}
 		r.point = s.result.point
 		r.handled += s.result.handled
@@ -140,7 +139,7 @@ func (r *failureReplay) saveAndTruncate(ctx context.Context) error {
 	if r.truncateBefore == 0 {
 		return nil
 	}
-	if err := r.client.TruncateBefore(last, r.stream, r.truncateBefore, r.cfg.CallOptions...); err != nil {
+	if err := r.client.TruncateBefore(last, r.failures.stream, r.truncateBefore, r.cfg.CallOptions...); err != nil {
 		return err
 	}
 	r.truncateBefore = 0

@@ -20,6 +20,7 @@ type retrier struct {
 	*settings
 	tracker  *tracker
 	problems *problems
+	failures *failureLog
 }
 
 // step passes events to a sink, retries after a failure, and gives up as Config.OnFailure says. Runs, patches and
@@ -81,7 +82,7 @@ func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 
 // skip stores a link to the event that is given up, and then moves the checkpoint past it.
 func (s *step) skip(ctx context.Context) error {
-	err := s.storeFailure(ctx)
+	err := s.failures.add(ctx, s.events[0], s.attempts, s.lastError)
 	if err == nil {
 		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]))
 	}
@@ -97,7 +98,7 @@ func (s *step) skip(ctx context.Context) error {
 	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
 		slog.String("listener", s.cfg.Name),
 		slog.String("event", fmt.Sprintf("%d@%s", o.Number, o.Stream)), slog.Int("attempts", s.attempts),
-		slog.Any("err", s.lastError), slog.String("recorded_in", s.cfg.failureStream()))
+		slog.Any("err", s.lastError), slog.String("recorded_in", s.failures.stream))
 	return nil
 }
 

@@ -145,7 +145,7 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 
 // confirm returns nil if the listener has handled an event that its checkpoint has passed.
 func (l *Listener) confirm(ctx context.Context, w *waiter) error {
-	e, isKnown := l.recall(w)
+	e, isKnown := l.recent.recall(w)
 	if isKnown && w.created.IsZero() {
 		w.created = time.Unix(0, e.created)
 	}
@@ -193,7 +193,7 @@ func (l *Listener) readWritten(ctx context.Context, name eventName) (*eventstore
 			return page.Events[0].Original(), nil
 		case page.Last >= name.number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			if _, isKnown := l.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
+			if _, isKnown := l.recent.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
 				return nil, errDeleted
 			}
 		case time.Since(began) >= pastEndTimeout:

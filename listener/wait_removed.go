@@ -46,7 +46,7 @@ func (l *Listener) recallDoubtful(list []*waiter) {
 		if w.doubtUntil.IsZero() {
 			continue
 		}
-		if e, ok := l.recall(w); ok {
+		if e, ok := l.recent.recall(w); ok {
 			w.found(e.place, e.place)
 			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
 			if w.created.IsZero() {
@@ -116,14 +116,40 @@ func (l *Listener) followsLinks(w *waiter) bool {
 	return l.cfg.Stream != eventstore.AllStreams && l.cfg.Stream != w.event.stream
 }
 
+// checkNotGivenUp returns ErrGivenUp if the listener has given up on the event of a waiter or on an earlier one of the same
+// write, and ErrUnconfirmed if the record of that may be lost. isHandled says that the listener remembers handling it.
+func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool) error {
+	stream := l.failures.stream
+	if stream == "" {
+		return nil
+	}
+	kept, err := l.failures.check(ctx, w.event, w.created)
+	if err != nil || kept.first == 0 {
+		return err
+	}
+	number, isGivenUp := l.recent.recallGivenUp(w)
+	if isHandled && !isGivenUp {
+		return nil
+	}
+	switch isLost, err := l.failures.mayHaveLostRecords(ctx, kept, w.created); {
+	case err != nil || !isLost:
+		return err
+	case isGivenUp:
+		return fmt.Errorf("%w: the record of %d@%s was removed from %q, so ReplayFailed cannot handle it; use RunPatch",
+			ErrGivenUp, number, w.event.stream, stream)
+	}
+	return fmt.Errorf("%w: the event may have been skipped or parked, because %q has lost records that ReplayFailed has not handled; "+
+		"do not truncate or delete that stream, or set $maxAge or $maxCount on it", ErrUnconfirmed, stream)
+}
+
 // checkNotRemoved returns ErrUnconfirmed unless the event of a waiter and its link still exist.
 func (l *Listener) checkNotRemoved(ctx context.Context, w *waiter) error {
 	r := recordRef{l.cfg.Stream, w.record, l.followsLinks(w)}
 	if w.record.IsStart() { // the search has not read as far as the event
 		r = w.ownRecord()
-	} else if l.cfg.Stream == eventstore.AllStreams && l.cfg.failureStream() != "" {
+	} else if l.cfg.Stream == eventstore.AllStreams && l.failures.stream != "" {
 		// The log keeps a deleted event, but ReplayFailed may have passed its record to the handler without it.
-		replayed, err := l.loadReplayed(ctx)
+		replayed, err := l.failures.loadReplayed(ctx)
 		if err != nil {
 			return err
 		}
