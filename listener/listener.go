@@ -117,12 +117,10 @@ type Listener struct {
 	leases   *leaseHolder
 	recent   *recent
 	failures *failureLog
+	waiting  *waiting
 
-	mu   sync.Mutex         // guards the fields below
+	mu   sync.Mutex         // guards stop
 	stop context.CancelFunc // ends the context of Run; nil when Run is not running
-
-	waitMu  sync.Mutex
-	waiters *waiters // nil when nobody is in WaitFor
 }
 
 // New validates cfg and returns a listener that calls h with one event at a time. Call [Listener.Run] to start it.
@@ -146,8 +144,11 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 	l.failures = &failureLog{client: c, cfg: &s.cfg, stream: s.cfg.failureStream()}
 	l.sinks = &sinks{ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)}, newSink: newSink}
 	problems := &problems{cfg: &s.cfg}
-	l.tracker = newTracker(s, problems, l.wakeWaiters)
+	l.tracker = newTracker(s, problems, func(at eventstore.Checkpoint, isNewState bool) { l.waiting.wake(at, isNewState) })
 	l.pauser = newPauser(s, l.tracker, problems)
+	l.waiting = &waiting{
+		settings: s, progress: l.tracker, ids: l.sinks.ids, recent: l.recent, failures: l.failures, isInside: l.pauser.isInside,
+	}
 	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems, failures: l.failures}
 	l.follower = &follower{
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,

@@ -56,7 +56,7 @@ func placeOf(e *eventstore.ResolvedEvent) eventstore.Checkpoint {
 // search finds the places of the events of waiters in the stream that the listener follows. No request returns the position
 // of an event, or the number of the link to it. But the events are new as a rule, so it reads backward from the end.
 type search struct {
-	*Listener
+	*settings
 	at   eventstore.Checkpoint // of the listener
 	end  eventstore.Checkpoint // after the first event that was read
 	read int
@@ -68,23 +68,23 @@ type search struct {
 	seen []*waiter
 }
 
-// search sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
+// findPlaces sets the places of the waiters that are not found yet. at is the checkpoint of the listener.
 //
 // A listener of an index does not pass other events of the log, so only an event of the index can be a place. The search
 // still begins in the log, which has a new event although the index is behind.
-func (l *Listener) search(ctx context.Context, list []*waiter, at eventstore.Checkpoint) error {
-	if l.index().Name == "" {
-		return l.newSearch(list, at, false).run(ctx, math.MaxInt)
+func findPlaces(ctx context.Context, s *settings, list []*waiter, at eventstore.Checkpoint) error {
+	if s.index().Name == "" {
+		return newSearch(s, list, at, false).run(ctx, math.MaxInt)
 	}
-	if err := l.newSearch(list, at, false).run(ctx, maxLogSearch); err != nil {
+	if err := newSearch(s, list, at, false).run(ctx, maxLogSearch); err != nil {
 		return err
 	}
-	return l.newSearch(list, at, true).run(ctx, math.MaxInt, *l.filter)
+	return newSearch(s, list, at, true).run(ctx, math.MaxInt, *s.filter)
 }
 
 // newSearch returns a search for the waiters that are not found yet, either the old ones or the others.
-func (l *Listener) newSearch(list []*waiter, at eventstore.Checkpoint, isOld bool) *search {
-	s := &search{Listener: l, at: at, missing: make(map[eventName][]*waiter)}
+func newSearch(in *settings, list []*waiter, at eventstore.Checkpoint, isOld bool) *search {
+	s := &search{settings: in, at: at, missing: make(map[eventName][]*waiter)}
 	for _, w := range list {
 		if !w.isFound && w.isOld == isOld {
 			s.missing[w.event] = append(s.missing[w.event], w)

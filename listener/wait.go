@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -74,40 +75,59 @@ var (
 // timestamp, so the clocks of a cluster must agree. If the listener filters out thousands of consecutive events, the
 // wait can take 30 s, because that is how often the checkpoint advances past them.
 func (l *Listener) WaitFor(ctx context.Context, stream string, number int64) error {
-	if err := l.waitForEvent(ctx, stream, number); err != nil {
+	if err := l.waiting.waitForEvent(ctx, stream, number); err != nil {
 		return fmt.Errorf("listener %q: wait for event %d@%s: %w", l.cfg.Name, number, stream, err)
 	}
 	return nil
 }
 
-func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64) error {
+// observed is what WaitFor can see of the work of a listener.
+type observed interface {
+	snapshot() snapshot
+	report() Status
+}
+
+// waiting answers the calls of WaitFor. It only observes the listener, which calls wake after each update of its status.
+type waiting struct {
+	*settings
+	progress observed
+	ids      *checkpointIDs
+	recent   *recent
+	failures *failureLog
+	isInside func(context.Context) bool // the context is that of the handler
+
+	mu      sync.Mutex // wake locks it during an update, so progress must not be called while it is locked
+	waiters *waiters   // nil when nobody is in WaitFor
+}
+
+func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64) error {
 	switch {
 	case stream == "" || stream == eventstore.AllStreams:
 		return fmt.Errorf("%w: name the stream to which the event was appended", eventstore.ErrArgument)
 	case number < -1:
 		return fmt.Errorf("%w: the number must be at least -1", eventstore.ErrArgument)
-	case l.pauser.isInside(ctx):
+	case g.isInside(ctx):
 		return fmt.Errorf("%w: a handler cannot call WaitFor on its own listener", eventstore.ErrArgument)
 	}
-	if err := filters.CheckPattern(l.filter); err != nil {
+	if err := filters.CheckPattern(g.filter); err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
-	if err := l.checkFollows(stream); err != nil || number == -1 {
+	if err := g.checkFollows(stream); err != nil || number == -1 {
 		return err
 	}
 	for {
-		w, err := l.newWaiter(ctx, eventName{stream, number})
+		w, err := g.newWaiter(ctx, eventName{stream, number})
 		if err != nil {
 			return err
 		}
-		switch err := l.await(ctx, w); {
+		switch err := g.await(ctx, w); {
 		case err == nil:
-			return l.confirm(ctx, w)
+			return g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
-			if err := l.checkNotGivenUp(ctx, w, false); errors.Is(err, ErrGivenUp) {
+			if err := g.checkNotGivenUp(ctx, w, false); errors.Is(err, ErrGivenUp) {
 				return err
 			}
-			return l.unconfirmed(w.removed)
+			return g.unconfirmed(w.removed)
 		case !errors.Is(err, errRemoved):
 			return err
 		}
@@ -115,16 +135,16 @@ func (l *Listener) waitForEvent(ctx context.Context, stream string, number int64
 }
 
 // newWaiter reads an event, and checks that the listener gets it.
-func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, error) {
+func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error) {
 	w := &waiter{event: name, done: make(chan error, 1)}
-	if name.stream == l.cfg.Stream && !l.picks() {
+	if name.stream == g.cfg.Stream && !g.picks() {
 		w.record = eventstore.At(name.number)
 		w.found(w.record, eventstore.After(name.number))
 	}
-	event, err := l.readWritten(ctx, name)
+	event, err := g.readWritten(ctx, name)
 	if errors.Is(err, errDeleted) || errors.Is(err, eventstore.ErrStreamDeleted) {
 		w.removed, w.doubtUntil = err, time.Now()
-		if l.tracker.snapshot().isSubscribed { // the listener may have received it before
+		if g.progress.snapshot().isSubscribed { // the listener may have received it before
 			w.doubtUntil = w.doubtUntil.Add(doubtTimeout)
 		}
 		return w, nil
@@ -132,11 +152,11 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 	if err != nil {
 		return nil, err
 	}
-	if wanted, ok := strings.CutPrefix(l.cfg.Stream, "$et-"); ok && name.stream != l.cfg.Stream && event.Type != wanted {
-		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, l.cfg.Stream, event.Type)
+	if wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-"); ok && name.stream != g.cfg.Stream && event.Type != wanted {
+		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, g.cfg.Stream, event.Type)
 	}
-	likeIndex := l.index().Name != "" || l.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(l.filter) != ""
-	if likeIndex && !l.filter.Match(event) {
+	likeIndex := g.index().Name != "" || g.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(g.filter) != ""
+	if likeIndex && !g.filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)
 	}
 	w.created = event.Created
@@ -144,21 +164,21 @@ func (l *Listener) newWaiter(ctx context.Context, name eventName) (*waiter, erro
 }
 
 // confirm returns nil if the listener has handled an event that its checkpoint has passed.
-func (l *Listener) confirm(ctx context.Context, w *waiter) error {
-	e, isKnown := l.recent.recall(w)
+func (g *waiting) confirm(ctx context.Context, w *waiter) error {
+	e, isKnown := g.recent.recall(w)
 	if isKnown && w.created.IsZero() {
 		w.created = time.Unix(0, e.created)
 	}
 	isHandled := isKnown && e.givenUpAt == 0
-	if err := l.checkNotGivenUp(ctx, w, isHandled); err != nil || isHandled {
+	if err := g.checkNotGivenUp(ctx, w, isHandled); err != nil || isHandled {
 		return err
 	}
-	return l.checkNotRemoved(ctx, w)
+	return g.checkNotRemoved(ctx, w)
 }
 
 // checkFollows returns ErrNotFollowed if the name of a stream shows that the listener gets none of its events.
-func (l *Listener) checkFollows(stream string) error {
-	followed := l.cfg.Stream
+func (g *waiting) checkFollows(stream string) error {
+	followed := g.cfg.Stream
 	category, isCategory := strings.CutPrefix(followed, "$ce-")
 	switch {
 	case stream == followed && strings.HasPrefix(stream, "$"):
@@ -168,12 +188,12 @@ func (l *Listener) checkFollows(stream string) error {
 	default:
 		return fmt.Errorf("%w: it follows %q", ErrNotFollowed, followed)
 	}
-	if l.filter == nil || stream == followed {
+	if g.filter == nil || stream == followed {
 		return nil
 	}
-	m, err := l.filter.Message()
+	m, err := g.filter.Message()
 	anyEvent := &eventstore.Event{Stream: stream, Type: index.EventType(index.Of(m))}
-	if err == nil && m.GetContext() == pb.Filter_StreamId && !l.filter.Match(anyEvent) {
+	if err == nil && m.GetContext() == pb.Filter_StreamId && !g.filter.Match(anyEvent) {
 		err = fmt.Errorf("%w: Config.Where excludes its stream", ErrNotFollowed)
 	}
 	return err
@@ -181,11 +201,11 @@ func (l *Listener) checkFollows(stream string) error {
 
 // readWritten reads an event that was written. If it was removed since, the error is errDeleted. A follower of a cluster
 // may not have the event yet, so it reads again for a while.
-func (l *Listener) readWritten(ctx context.Context, name eventName) (*eventstore.Event, error) {
-	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward()}
+func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.Event, error) {
+	opts := []eventstore.ReadOption{eventstore.Options(g.cfg.CallOptions...), eventstore.RawLinks(), eventstore.Backward()}
 	waits := pause.Doubling(firstPoll, lastPoll)
 	for began := time.Now(); ; {
-		page, err := l.client.ReadPage(ctx, name.stream, eventstore.At(name.number), 1, opts...)
+		page, err := g.client.ReadPage(ctx, name.stream, eventstore.At(name.number), 1, opts...)
 		switch {
 		case err != nil && !errors.Is(err, eventstore.ErrStreamNotFound):
 			return nil, err
@@ -193,7 +213,7 @@ func (l *Listener) readWritten(ctx context.Context, name eventName) (*eventstore
 			return page.Events[0].Original(), nil
 		case page.Last >= name.number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			if _, isKnown := l.recent.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
+			if _, isKnown := g.recent.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
 				return nil, errDeleted
 			}
 		case time.Since(began) >= pastEndTimeout:

@@ -27,7 +27,7 @@ func (s *snapshot) doubtfulMark(connection int64) history.Mark {
 // checkWithinStream looks whether the checkpoints that have passed the events of waiters belong to the history of the
 // server. After the restore of a backup, a checkpoint is also after new events that the listener has never handled. at is
 // the checkpoint now.
-func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
+func (g *waiting) checkWithinStream(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
 	doubtful := make(map[history.Mark][]*waiter)
 	for _, w := range list {
 		if !w.isPassedBy(at) {
@@ -37,7 +37,7 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 		if w.passedBy.IsStart() || !ordering.After(at, w.passedBy) {
 			w.passedBy, w.mark = at, mark
 		}
-		if at == l.cfg.From { // which may be beyond the end
+		if at == g.cfg.From { // which may be beyond the end
 			w.end = at
 		}
 		if !w.isOver(at) || !w.mark.IsZero() {
@@ -46,7 +46,7 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 		}
 	}
 	for mark, list := range doubtful {
-		if err := l.checkWaiters(ctx, list, at, mark); err != nil {
+		if err := g.checkWaiters(ctx, list, at, mark); err != nil {
 			return err
 		}
 	}
@@ -54,9 +54,9 @@ func (l *Listener) checkWithinStream(ctx context.Context, list []*waiter, at eve
 }
 
 // checkWaiters is checkWithinStream for waiters that have this mark.
-func (l *Listener) checkWaiters(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
+func (g *waiting) checkWaiters(ctx context.Context, list []*waiter, at eventstore.Checkpoint, mark history.Mark) error {
 	const advice = "if the database was restored, correct the read model and the checkpoint"
-	stream, end := l.historyOf(l.cfg.Stream), eventstore.Start
+	stream, end := g.historyOf(g.cfg.Stream), eventstore.Start
 	verdict, err := stream.Check(ctx, mark)
 	switch verdict {
 	case history.Changed:

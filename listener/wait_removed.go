@@ -41,12 +41,12 @@ func (w *waiter) doubt(d time.Duration) {
 }
 
 // recallDoubtful gives their places to the waiters in doubt whose events the listener remembers.
-func (l *Listener) recallDoubtful(list []*waiter) {
+func (g *waiting) recallDoubtful(list []*waiter) {
 	for _, w := range list {
 		if w.doubtUntil.IsZero() {
 			continue
 		}
-		if e, ok := l.recent.recall(w); ok {
+		if e, ok := g.recent.recall(w); ok {
 			w.found(e.place, e.place)
 			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
 			if w.created.IsZero() {
@@ -69,38 +69,38 @@ func (w *waiter) ownRecord() recordRef {
 }
 
 // awaitedBy returns the record that a call waits for. It is zero if the wait is in doubt, and so ends by itself.
-func (l *Listener) awaitedBy(w *waiter) recordRef {
+func (g *waiting) awaitedBy(w *waiter) recordRef {
 	switch {
 	case !w.doubtUntil.IsZero():
 		return recordRef{}
 	case w.isFound:
-		return recordRef{l.cfg.Stream, w.place, w.place == w.record && l.followsLinks(w)}
+		return recordRef{g.cfg.Stream, w.place, w.place == w.record && g.followsLinks(w)}
 	}
 	return w.ownRecord()
 }
 
 // isAwaitedRemoved reports whether the record that a call waits for was removed, so that the checkpoint may never pass it.
 // It returns false if the server cannot be asked.
-func (l *Listener) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
-	l.waitMu.Lock()
+func (g *waiting) isAwaitedRemoved(ctx context.Context, w *waiter) bool {
+	g.mu.Lock()
 	r := w.awaited
-	l.waitMu.Unlock()
+	g.mu.Unlock()
 	if r.stream == "" {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(bookkeeping.Mark(ctx), recheckEvery)
 	defer cancel()
-	hasRecord, hasTarget, err := l.exists(ctx, r)
+	hasRecord, hasTarget, err := g.exists(ctx, r)
 	return err == nil && (!hasRecord || !hasTarget)
 }
 
 // exists reads a record. hasTarget is the same as hasRecord, unless the record needs its target.
-func (l *Listener) exists(ctx context.Context, r recordRef) (hasRecord, hasTarget bool, err error) {
-	opts := []eventstore.ReadOption{eventstore.Options(l.cfg.CallOptions...)}
+func (g *waiting) exists(ctx context.Context, r recordRef) (hasRecord, hasTarget bool, err error) {
+	opts := []eventstore.ReadOption{eventstore.Options(g.cfg.CallOptions...)}
 	if !r.needsTarget {
 		opts = append(opts, eventstore.RawLinks())
 	}
-	e, err := l.client.ReadEvent(ctx, r.stream, r.at, opts...)
+	e, err := g.client.ReadEvent(ctx, r.stream, r.at, opts...)
 	if isMissing(err) {
 		return false, false, nil
 	}
@@ -112,26 +112,26 @@ func isMissing(err error) bool {
 }
 
 // followsLinks reports whether the listener gets the event of a waiter through a link.
-func (l *Listener) followsLinks(w *waiter) bool {
-	return l.cfg.Stream != eventstore.AllStreams && l.cfg.Stream != w.event.stream
+func (g *waiting) followsLinks(w *waiter) bool {
+	return g.cfg.Stream != eventstore.AllStreams && g.cfg.Stream != w.event.stream
 }
 
 // checkNotGivenUp returns ErrGivenUp if the listener has given up on the event of a waiter or on an earlier one of the same
 // write, and ErrUnconfirmed if the record of that may be lost. isHandled says that the listener remembers handling it.
-func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool) error {
-	stream := l.failures.stream
+func (g *waiting) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool) error {
+	stream := g.failures.stream
 	if stream == "" {
 		return nil
 	}
-	kept, err := l.failures.check(ctx, w.event, w.created)
+	kept, err := g.failures.check(ctx, w.event, w.created)
 	if err != nil || kept.first == 0 {
 		return err
 	}
-	number, isGivenUp := l.recent.recallGivenUp(w)
+	number, isGivenUp := g.recent.recallGivenUp(w)
 	if isHandled && !isGivenUp {
 		return nil
 	}
-	switch isLost, err := l.failures.mayHaveLostRecords(ctx, kept, w.created); {
+	switch isLost, err := g.failures.mayHaveLostRecords(ctx, kept, w.created); {
 	case err != nil || !isLost:
 		return err
 	case isGivenUp:
@@ -143,13 +143,13 @@ func (l *Listener) checkNotGivenUp(ctx context.Context, w *waiter, isHandled boo
 }
 
 // checkNotRemoved returns ErrUnconfirmed unless the event of a waiter and its link still exist.
-func (l *Listener) checkNotRemoved(ctx context.Context, w *waiter) error {
-	r := recordRef{l.cfg.Stream, w.record, l.followsLinks(w)}
+func (g *waiting) checkNotRemoved(ctx context.Context, w *waiter) error {
+	r := recordRef{g.cfg.Stream, w.record, g.followsLinks(w)}
 	if w.record.IsStart() { // the search has not read as far as the event
 		r = w.ownRecord()
-	} else if l.cfg.Stream == eventstore.AllStreams && l.failures.stream != "" {
+	} else if g.cfg.Stream == eventstore.AllStreams && g.failures.stream != "" {
 		// The log keeps a deleted event, but ReplayFailed may have passed its record to the handler without it.
-		replayed, err := l.failures.loadReplayed(ctx)
+		replayed, err := g.failures.loadReplayed(ctx)
 		if err != nil {
 			return err
 		}
@@ -157,18 +157,18 @@ func (l *Listener) checkNotRemoved(ctx context.Context, w *waiter) error {
 			r = w.ownRecord()
 		}
 	}
-	switch hasRecord, hasTarget, err := l.exists(ctx, r); {
+	switch hasRecord, hasTarget, err := g.exists(ctx, r); {
 	case err != nil:
 		return err
 	case !hasRecord && r.needsTarget:
-		return l.unconfirmed(w.removed)
+		return g.unconfirmed(w.removed)
 	case !hasTarget:
-		return l.unconfirmed(cmp.Or(w.removed, errDeleted))
-	case r.needsTarget || !l.followsLinks(w):
+		return g.unconfirmed(cmp.Or(w.removed, errDeleted))
+	case r.needsTarget || !g.followsLinks(w):
 		return nil
 	}
 	// Streams lose their oldest events. So the link exists if an older one does.
-	for first, err := range l.client.ReadStream(ctx, l.cfg.Stream, eventstore.Start, eventstore.Options(l.cfg.CallOptions...), eventstore.Limit(1)) {
+	for first, err := range g.client.ReadStream(ctx, g.cfg.Stream, eventstore.Start, eventstore.Options(g.cfg.CallOptions...), eventstore.Limit(1)) {
 		if err != nil && !isMissing(err) {
 			return err
 		}
@@ -176,7 +176,7 @@ func (l *Listener) checkNotRemoved(ctx context.Context, w *waiter) error {
 			return nil
 		}
 	}
-	return l.unconfirmed(nil)
+	return g.unconfirmed(nil)
 }
 
 // isNotBefore reports whether the event of the waiter is known to be the target of a link, or later in the log.
@@ -196,11 +196,11 @@ func (w *waiter) isBefore(link *eventstore.ResolvedEvent) bool {
 }
 
 // unconfirmed returns ErrUnconfirmed. removed says why the event cannot be read, and is nil if only its link is missing.
-func (l *Listener) unconfirmed(removed error) error {
+func (g *waiting) unconfirmed(removed error) error {
 	const advice = "query the read model to find out"
 	if removed != nil {
 		return fmt.Errorf("%w: %w; %s", ErrUnconfirmed, removed, advice)
 	}
 	return fmt.Errorf("%w: %q has lost links through truncation, expiry or deletion, and the link to this event was not found; %s",
-		ErrUnconfirmed, l.cfg.Stream, advice)
+		ErrUnconfirmed, g.cfg.Stream, advice)
 }

@@ -37,7 +37,7 @@ type waiter struct {
 
 	record     eventstore.Checkpoint // at the event or its link in the followed stream; Start if the search has not read it
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
-	awaited    recordRef             // for the goroutine of the call; Listener.waitMu guards it
+	awaited    recordRef             // for the goroutine of the call; waiting.mu guards it
 
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	mark     history.Mark          // of passedBy; zero if it needs no check
@@ -64,7 +64,7 @@ type waiters struct {
 	ended chan struct{} // closed by the goroutine when it ends
 	wake  chan struct{} // has room for one signal, which says that the goroutine must look again
 
-	// Listener.waitMu guards these fields:
+	// waiting.mu guards these fields:
 	calls     int
 	pending   map[*waiter]struct{}  // the calls without a result
 	wakeAfter eventstore.Checkpoint // a checkpoint up to this one is of no interest
@@ -78,19 +78,19 @@ func (ws *waiters) signal() {
 	}
 }
 
-// wakeWaiters is called after each update of the status.
-func (l *Listener) wakeWaiters(at eventstore.Checkpoint, isNewState bool) {
-	l.waitMu.Lock()
-	defer l.waitMu.Unlock()
-	if ws := l.waiters; ws != nil && (isNewState || ordering.After(at, ws.wakeAfter)) {
+// wake makes the goroutine of the waiters look again, if the state or the checkpoint is of interest.
+func (g *waiting) wake(at eventstore.Checkpoint, isNewState bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if ws := g.waiters; ws != nil && (isNewState || ordering.After(at, ws.wakeAfter)) {
 		ws.signal()
 	}
 }
 
 // await waits until the checkpoint has passed the event of w. It returns errRemoved or errDoubtful if that may never happen.
-func (l *Listener) await(ctx context.Context, w *waiter) error {
-	ws := l.addWaiter(ctx, w)
-	defer l.removeWaiter(ws, w)
+func (g *waiting) await(ctx context.Context, w *waiter) error {
+	ws := g.addWaiter(ctx, w)
+	defer g.removeWaiter(ws, w)
 	recheck := time.NewTicker(recheckEvery)
 	defer recheck.Stop()
 	for ctx.Err() == nil {
@@ -98,15 +98,15 @@ func (l *Listener) await(ctx context.Context, w *waiter) error {
 		case err := <-w.done:
 			return err
 		case <-recheck.C:
-			if l.isAwaitedRemoved(ctx, w) && len(w.done) == 0 {
+			if g.isAwaitedRemoved(ctx, w) && len(w.done) == 0 {
 				return errRemoved
 			}
 		case <-ctx.Done():
 		}
 	}
-	s, isRunning := l.Status(), l.tracker.snapshot().isRunning
-	l.waitMu.Lock()
-	defer l.waitMu.Unlock()
+	s, isRunning := g.progress.report(), g.progress.snapshot().isRunning
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	switch {
 	case ws.lastErr != nil:
 		return pause.ContextError(ctx, ws.lastErr)
@@ -115,12 +115,12 @@ func (l *Listener) await(ctx context.Context, w *waiter) error {
 	case !isRunning:
 		return fmt.Errorf("%w; the listener is not running in this process", ctx.Err())
 	}
-	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, l.indexHint(&s))
+	return fmt.Errorf("%w; the listener is %v, and its checkpoint is %q%s", ctx.Err(), s.State, s.Checkpoint, g.indexHint(&s))
 }
 
 // indexHint says why a listener that has no events to handle has not reached an event. It is empty without an index.
-func (l *Listener) indexHint(s *Status) string {
-	switch x := l.index(); {
+func (g *waiting) indexHint(s *Status) string {
+	switch x := g.index(); {
 	case x.Name == "" || s.State != StateFollowing || s.Lag != 0:
 		return ""
 	case x.IsUserDefined():
@@ -130,15 +130,15 @@ func (l *Listener) indexHint(s *Status) string {
 	}
 }
 
-func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
-	l.waitMu.Lock()
-	defer l.waitMu.Unlock()
-	ws := l.waiters
+func (g *waiting) addWaiter(ctx context.Context, w *waiter) *waiters {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	ws := g.waiters
 	if ws == nil {
 		ws = &waiters{ended: make(chan struct{}), wake: make(chan struct{}, 1), pending: make(map[*waiter]struct{})}
 		ctx, ws.stop = context.WithCancel(bookkeeping.Mark(context.WithoutCancel(ctx))) // it also serves later calls
-		l.waiters = ws
-		go l.serveWaiters(ctx, ws)
+		g.waiters = ws
+		go g.serveWaiters(ctx, ws)
 	} else {
 		ws.signal()
 	}
@@ -147,15 +147,15 @@ func (l *Listener) addWaiter(ctx context.Context, w *waiter) *waiters {
 	return ws
 }
 
-func (l *Listener) removeWaiter(ws *waiters, w *waiter) {
-	l.waitMu.Lock()
+func (g *waiting) removeWaiter(ws *waiters, w *waiter) {
+	g.mu.Lock()
 	delete(ws.pending, w)
 	ws.calls--
 	isLast := ws.calls == 0
 	if isLast {
-		l.waiters = nil
+		g.waiters = nil
 	}
-	l.waitMu.Unlock()
+	g.mu.Unlock()
 	if isLast {
 		ws.stop()
 		<-ws.ended
@@ -163,24 +163,24 @@ func (l *Listener) removeWaiter(ws *waiters, w *waiter) {
 }
 
 // serveWaiters looks whether waits are over: when a call begins, when the listener has moved far enough, and after pauses.
-func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
+func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 	defer close(ws.ended)
 	polls := pause.Doubling(firstPoll, lastPoll)
 	for ctx.Err() == nil {
-		l.waitMu.Lock()
+		g.mu.Lock()
 		list := slices.Collect(maps.Keys(ws.pending))
 		ws.wakeAfter = eventstore.End
-		l.waitMu.Unlock()
-		before := l.tracker.snapshot().status.Checkpoint
+		g.mu.Unlock()
+		before := g.progress.snapshot().status.Checkpoint
 
 		var at eventstore.Checkpoint
 		err := invoke.Handler(func() (err error) { // no caller could recover from a panic of the store in this goroutine
-			at, err = l.look(ctx, list)
+			at, err = g.look(ctx, list)
 			return err
 		})
-		l.finishWaiters(ws, list, at, err)
-		if now := l.tracker.snapshot().status.Checkpoint; now != before { // it has moved while wakeAfter was End
-			l.wakeWaiters(now, false)
+		g.finishWaiters(ws, list, at, err)
+		if now := g.progress.snapshot().status.Checkpoint; now != before { // it has moved while wakeAfter was End
+			g.wake(now, false)
 		}
 
 		timer := time.NewTimer(polls.NextBackOff())
@@ -195,15 +195,15 @@ func (l *Listener) serveWaiters(ctx context.Context, ws *waiters) {
 }
 
 // look returns the checkpoint before which all events are handled, and searches the events that are not found yet.
-func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
-	now := l.tracker.snapshot()
-	at, mark := now.status.Checkpoint, now.doubtfulMark(l.client.Transport().Connection())
+func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
+	now := g.progress.snapshot()
+	at, mark := now.status.Checkpoint, now.doubtfulMark(g.client.Transport().Connection())
 	if !now.isSubscribed && len(list) > 0 {
-		stored, err := l.sinks.ids.load(ctx, l.cfg.Store, l.cfg.Name)
+		stored, err := g.ids.load(ctx, g.cfg.Store, g.cfg.Name)
 		at, mark = stored.Checkpoint, stored.Mark
 		switch {
 		case errors.Is(err, ErrNoCheckpoint):
-			at = l.cfg.From
+			at = g.cfg.From
 		case err != nil:
 			return eventstore.Start, fmt.Errorf("load the checkpoint: %w", err)
 		}
@@ -211,25 +211,25 @@ func (l *Listener) look(ctx context.Context, list []*waiter) (eventstore.Checkpo
 	if at.IsEnd() { // the listener has not begun yet
 		at = eventstore.Start
 	}
-	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (l.cfg.Stream == eventstore.AllStreams) {
-		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, l.cfg.Stream)
+	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
+		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
 	}
-	searchErr := l.search(ctx, list, at)
-	l.recallDoubtful(list)
-	return at, cmp.Or(searchErr, l.checkWithinStream(ctx, list, at, mark))
+	searchErr := findPlaces(ctx, g.settings, list, at)
+	g.recallDoubtful(list)
+	return at, cmp.Or(searchErr, g.checkWithinStream(ctx, list, at, mark))
 }
 
 // finishWaiters gives their results to the waiters that have one after a look.
-func (l *Listener) finishWaiters(ws *waiters, list []*waiter, at eventstore.Checkpoint, err error) {
-	now := l.tracker.snapshot()
-	l.waitMu.Lock()
-	defer l.waitMu.Unlock()
+func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Checkpoint, err error) {
+	now := g.progress.snapshot()
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	ws.lastErr = err
 	var final error
 	if isFinal(err) || errors.As(err, new(*PanicError)) {
 		final = err
 	}
-	if _, hasLeases := l.cfg.Store.(Leaser); !now.isRunning && now.runErr != nil {
+	if _, hasLeases := g.cfg.Store.(Leaser); !now.isRunning && now.runErr != nil {
 		isBeyondEnd := isOtherHistory(now.runErr)
 		if isBeyondEnd || !hasLeases {
 			final = fmt.Errorf("the listener has failed: %w", now.runErr)
@@ -239,7 +239,8 @@ func (l *Listener) finishWaiters(ws *waiters, list []*waiter, at eventstore.Chec
 		}
 	}
 	for _, w := range list {
-		switch w.awaited = l.awaitedBy(w); {
+		w.awaited = g.awaitedBy(w)
+		switch {
 		case w.isOver(at):
 			w.done <- nil
 			delete(ws.pending, w)
