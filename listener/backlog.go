@@ -103,7 +103,8 @@ func (t *tracker) watchEnd(ctx context.Context) {
 		end := eventstore.Start
 		if t.report().Behind >= endInterval {
 			var err error
-			if end, err = t.endOf(ctx, t.cfg.Stream); err != nil {
+			end, err = t.endOf(ctx, t.cfg.Stream)
+			if err != nil {
 				continue // the subscription reports what is wrong with the stream
 			}
 		}

@@ -175,7 +175,7 @@ func (l *failureLog) check(ctx context.Context, event eventName, written time.Ti
 			kept.first, kept.count = e.Original().Number, kept.count+1
 		}
 		if page.End || err != nil {
-			return kept, nil
+			return kept, nil //nolint:nilerr // a stream that does not exist has no records
 		}
 		from = page.Next
 	}
@@ -241,10 +241,12 @@ func (l *failureLog) mayHaveLostRecords(ctx context.Context, kept keptRecords, s
 	if json.Unmarshal(m.Custom[lostUntilKey], &lostUntil) == nil && !lostUntil.Before(since) {
 		return true, nil
 	}
-	return !isAllReplayed && (!e.Original().Created.Before(since) || // the stream was truncated or deleted since
-		m.MaxAge > 0 && time.Since(since) >= m.MaxAge/2 || // the other half allows for the difference between the clocks
-		m.MaxCount > 0 && kept.count >= m.MaxCount ||
-		m.TruncateBefore > kept.first && !m.SoftDeleted()), nil
+	wasChanged := !e.Original().Created.Before(since)                 // the stream was truncated or deleted since
+	mayHaveExpired := m.MaxAge > 0 && time.Since(since) >= m.MaxAge/2 // the other half allows for the difference between the clocks
+	isFull := m.MaxCount > 0 && kept.count >= m.MaxCount
+	isTruncated := m.TruncateBefore > kept.first && !m.SoftDeleted()
+	mayHaveRemoved := wasChanged || mayHaveExpired || isFull || isTruncated
+	return !isAllReplayed && mayHaveRemoved, nil
 }
 
 // lostUntilKey is a key in the metadata of a stream with failures. Records up to this time were removed before

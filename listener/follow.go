@@ -98,7 +98,7 @@ func (f *follower) followsAgain(err error) bool {
 	case isStoreError(err):
 		f.problems.report(storeFails, err)
 		return true
-	case f.hasFollowed() && (mayPass(err) || f.trouble.MayPass(err)):
+	case f.hasFollowed() && mayPass(err), f.mayRecover(err):
 		f.problems.report(streamFails, err)
 		return true
 	}

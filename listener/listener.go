@@ -144,11 +144,13 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 	l.failures = &failureLog{client: c, cfg: &s.cfg, stream: s.cfg.failureStream()}
 	l.sinks = &sinks{ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)}, newSink: newSink}
 	problems := &problems{cfg: &s.cfg}
-	l.tracker = newTracker(s, problems, func(at eventstore.Checkpoint, isNewState bool) { l.waiting.wake(at, isNewState) })
-	l.pauser = newPauser(s, l.tracker, problems)
+	first := snapshot{status: Status{Checkpoint: cfg.From}, changed: make(chan struct{})}
+	l.tracker = &tracker{settings: s, problems: problems, now: first}
+	l.pauser = &pauser{settings: s, tracker: l.tracker, problems: problems, replaySlot: make(chan struct{}, 1)}
 	l.waiting = &waiting{
 		settings: s, progress: l.tracker, ids: l.sinks.ids, recent: l.recent, failures: l.failures, isInside: l.pauser.isInside,
 	}
+	l.tracker.onUpdate = l.waiting.wake
 	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems, failures: l.failures}
 	l.follower = &follower{
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,

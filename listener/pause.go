@@ -14,19 +14,13 @@ type pauser struct {
 	*settings
 	tracker    *tracker
 	problems   *problems
-	replaySlot chan struct{} // holds one value, which the running Patch or ReplayFailed has taken
+	replaySlot chan struct{} // has room for one value, which the running Patch or ReplayFailed has sent
 
 	mu             sync.Mutex         // guards the fields below; locked before that of the tracker
 	pauseRequested bool               // Pause was called, and Resume was not called since
 	activeReplays  int                // calls of Patch and ReplayFailed that are running
 	stopDelivery   context.CancelFunc // ends the current deliveryCtx; nil when the listener does not follow the stream
 	saveErr        error              // of the save before the last pause
-}
-
-func newPauser(s *settings, t *tracker, ps *problems) *pauser {
-	p := &pauser{settings: s, tracker: t, problems: ps, replaySlot: make(chan struct{}, 1)}
-	p.replaySlot <- struct{}{}
-	return p
 }
 
 func (p *pauser) isPaused() bool { return p.pauseRequested || p.activeReplays > 0 }
@@ -144,8 +138,10 @@ func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eve
 		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener", eventstore.ErrArgument)
 	}
 	return whileOpen(ctx, p.client, func(ctx context.Context) error {
-		if err := waitFor(ctx, p.replaySlot); err != nil {
-			return err
+		select {
+		case p.replaySlot <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 		p.mu.Lock()
 		p.activeReplays++
@@ -157,7 +153,7 @@ func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eve
 			p.activeReplays--
 			p.tracker.broadcast()
 			p.mu.Unlock()
-			p.replaySlot <- struct{}{}
+			<-p.replaySlot
 		}()
 		at, err := p.waitUntilPaused(ctx)
 		if err != nil {
@@ -170,10 +166,7 @@ func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eve
 // waitUntilResumed waits until the listener is not paused, and returns a new deliveryCtx. That context ends with ctx,
 // and when the listener is paused. The error is the error of ctx.
 func (p *pauser) waitUntilResumed(ctx context.Context) (context.Context, error) {
-	for {
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
+	for ctx.Err() == nil {
 		deliveryCtx, changed := p.startDelivery(ctx)
 		if deliveryCtx != nil {
 			return deliveryCtx, nil
@@ -182,6 +175,7 @@ func (p *pauser) waitUntilResumed(ctx context.Context) (context.Context, error) 
 			return nil, err
 		}
 	}
+	return nil, ctx.Err()
 }
 
 // startDelivery returns a new deliveryCtx, or nil and the channel to wait for if the listener is paused.

@@ -13,7 +13,7 @@ import (
 type tracker struct {
 	*settings
 	problems *problems
-	onUpdate func(at eventstore.Checkpoint, isNewState bool) // called with mu locked
+	onUpdate func(at eventstore.Checkpoint, isNewState bool) // set before the first update; called with mu locked
 
 	mu      sync.Mutex // guards the fields below
 	now     snapshot
@@ -35,9 +35,18 @@ type snapshot struct {
 	changed       chan struct{} // closed at the next change that a method may wait for
 }
 
-func newTracker(s *settings, ps *problems, onUpdate func(eventstore.Checkpoint, bool)) *tracker {
-	now := snapshot{status: Status{Checkpoint: s.cfg.From}, changed: make(chan struct{})}
-	return &tracker{settings: s, problems: ps, onUpdate: onUpdate, now: now}
+// origin is where the current subscription of a listener began.
+type origin struct {
+	mark       history.Mark
+	connection int64
+}
+
+// doubtfulMark returns the mark of Status.Checkpoint, or zero if the listener has seen its record on this connection.
+func (s *snapshot) doubtfulMark(connection int64) history.Mark {
+	if s.mark != s.origin.mark && s.origin.connection == connection {
+		return history.Mark{}
+	}
+	return s.mark
 }
 
 func (t *tracker) snapshot() snapshot {
