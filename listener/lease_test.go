@@ -21,14 +21,18 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
-	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 )
 
+type leaserStore interface {
+	listener.Store
+	listener.Leaser
+}
+
 // severable is a store that one instance cannot reach while severed is set.
 type severable struct {
-	storetest.LeaserStore
+	leaserStore
 	severed *atomic.Bool
 }
 
@@ -45,7 +49,7 @@ func (s severable) Acquire(ctx context.Context, name, owner string, ttl time.Dur
 	if err := s.check(); err != nil {
 		return nil, err
 	}
-	l, err := s.LeaserStore.Acquire(ctx, name, owner, ttl)
+	l, err := s.leaserStore.Acquire(ctx, name, owner, ttl)
 	return severableLease{l, s}, err
 }
 
@@ -77,18 +81,18 @@ func (l severableLease) Release(ctx context.Context) error {
 
 // stoppingStore calls stop as soon as it has acquired a lease.
 type stoppingStore struct {
-	storetest.LeaserStore
+	leaserStore
 	stop func()
 }
 
 func (s stoppingStore) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
 	defer s.stop()
-	return s.LeaserStore.Acquire(ctx, name, owner, ttl)
+	return s.leaserStore.Acquire(ctx, name, owner, ttl)
 }
 
 func TestAStopRightAfterAcquireReleasesTheLease(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		store, ok := listener.StreamStore(c, "checkpoint-").(storetest.LeaserStore)
+		store, ok := listener.StreamStore(c, "checkpoint-").(leaserStore)
 		require.True(t, ok)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -113,7 +117,7 @@ type instance struct {
 func newInstance(t *testing.T, c *eventstore.Client, owner string) *instance {
 	t.Helper()
 	i := &instance{}
-	store, ok := listener.StreamStore(c, "checkpoint-").(storetest.LeaserStore)
+	store, ok := listener.StreamStore(c, "checkpoint-").(leaserStore)
 	require.True(t, ok)
 	l, err := listener.New(c, listener.Config{
 		Name: "l", Stream: "s", Store: severable{store, &i.severed}, Owner: owner, Backoff: constant,

@@ -86,7 +86,10 @@ func (l *memoryLease) Load(ctx context.Context, name string) (eventstore.Checkpo
 }
 
 func (l *memoryLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return l.InTx(ctx, name, func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error) { return at, nil })
+	return l.InTx(ctx, name, func(p *txData, _ eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		p.ids[name] = listener.CheckpointID(ctx)
+		return at, nil
+	})
 }
 
 func (l *memoryLease) InTx(ctx context.Context, name string, do func(p *txData, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {

@@ -29,12 +29,14 @@ type memoryTxStore struct {
 
 type txData struct {
 	checkpoints map[string]eventstore.Checkpoint
+	ids         map[string]string // of the checkpoints
 	values      map[string]string
 	applied     []int64 // numbers of the handled events, in order
 }
 
 func newTxStore() *memoryTxStore {
-	l := &memoryTxStore{lock: make(chan struct{}, 1), data: txData{checkpoints: map[string]eventstore.Checkpoint{}, values: map[string]string{}}}
+	data := txData{checkpoints: map[string]eventstore.Checkpoint{}, ids: map[string]string{}, values: map[string]string{}}
+	l := &memoryTxStore{lock: make(chan struct{}, 1), data: data}
 	l.lock <- struct{}{}
 	return l
 }
@@ -58,6 +60,7 @@ func (l *memoryTxStore) Load(ctx context.Context, name string) (eventstore.Check
 		return eventstore.Checkpoint{}, err
 	}
 	at, ok := l.data.checkpoints[name]
+	listener.ReportCheckpointID(ctx, l.data.ids[name])
 	load := l.load
 	l.releaseLock()
 	if load != nil {
@@ -75,6 +78,7 @@ func (l *memoryTxStore) Save(ctx context.Context, name string, at eventstore.Che
 	}
 	defer l.releaseLock()
 	l.data.checkpoints[name] = at
+	l.data.ids[name] = listener.CheckpointID(ctx)
 	return nil
 }
 
@@ -84,10 +88,16 @@ func (l *memoryTxStore) InTx(ctx context.Context, name string, do func(p *txData
 	}
 	defer l.releaseLock()
 	started := time.Now()
-	p := txData{checkpoints: maps.Clone(l.data.checkpoints), values: maps.Clone(l.data.values), applied: slices.Clone(l.data.applied)}
+	p := txData{
+		checkpoints: maps.Clone(l.data.checkpoints), ids: maps.Clone(l.data.ids),
+		values: maps.Clone(l.data.values), applied: slices.Clone(l.data.applied),
+	}
 	next, err := do(&p, p.checkpoints[name])
 	if err != nil {
 		return fmt.Errorf("rolled back: %w", err)
+	}
+	if next != p.checkpoints[name] {
+		p.ids[name] = listener.CheckpointID(ctx)
 	}
 	p.checkpoints[name] = next
 	if l.before != nil {

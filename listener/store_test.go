@@ -1,6 +1,7 @@
 package listener_test
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"os"
@@ -17,68 +18,36 @@ import (
 	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/internal/testkit/locked"
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
-	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
+	"github.com/goeventstore/eventstore/listener/storetest"
 )
 
 func TestStores(t *testing.T) {
 	t.Run("memory", func(t *testing.T) {
-		storetest.Store(t, listener.MemoryStore())
-		storetest.IDs(t, listener.MemoryStore())
+		s := listener.MemoryStore()
+		storetest.Run(t, func(*testing.T) listener.Store { return s })
 	})
 	t.Run("file", func(t *testing.T) {
-		storetest.Store(t, listener.FileStore(filepath.Join(t.TempDir(), "made", "when", "needed")))
-		storetest.IDs(t, listener.FileStore(t.TempDir()))
+		dir := filepath.Join(t.TempDir(), "made", "when", "needed")
+		require.NoError(t, listener.FileStore(dir).(listener.Remover).Remove(t.Context(), "a"), "the folder is missing")
+		storetest.Run(t, func(*testing.T) listener.Store { return listener.FileStore(dir) })
 	})
 	t.Run("stream", func(t *testing.T) {
 		t.Parallel() // the tests of leases mostly wait
 		srv := eventstoretest.Run(t, eventstoretest.ForceEmbedded())
-		stores := [2]listener.Store{}
-		for i := range stores {
-			stores[i] = listener.StreamStore(srv.Client(t), "checkpoint-")
-		}
-		storetest.Store(t, stores[0])
-		storetest.IDs(t, stores[0])
-		storetest.IDs(t, struct{ listener.Store }{stores[0]}) // without a lease
-		storetest.Leaser(t, stores[0].(storetest.LeaserStore), stores[1].(storetest.LeaserStore))
+		storetest.Run(t, func(t *testing.T) listener.Store { return listener.StreamStore(srv.Client(t), "checkpoint-") })
 	})
-	t.Run("stores of other tests", func(t *testing.T) {
+	t.Run("the store of other tests", func(t *testing.T) {
 		t.Parallel()
-		effects := storetest.Effects[*txData]{
-			Put: func(p *txData, key, value string) error { p.values[key] = value; return nil },
-			Get: func(p *txData, key string) string { return p.values[key] },
-		}
-		storetest.TxStore(t, newTxStore(), effects)
 		s := newLeasedTxStore()
-		storetest.TxLeaser(t, s, s, effects)
-	})
-}
-
-func TestRemovedCheckpoints(t *testing.T) {
-	c := eventstoretest.Run(t, eventstoretest.ForceEmbedded()).Client(t)
-	streams := listener.StreamStore(c, "checkpoint-")
-	for name, s := range map[string]listener.Store{
-		"memory": listener.MemoryStore(), "file": listener.FileStore(filepath.Join(t.TempDir(), "missing")), "stream": streams,
-	} {
-		t.Run(name, func(t *testing.T) {
-			remove := s.(listener.Remover).Remove
-			require.NoError(t, remove(t.Context(), "a"), "there is none")
-			for n := range int64(2) {
-				require.NoError(t, s.Save(t.Context(), "a", eventstore.After(n)))
-				require.NoError(t, remove(t.Context(), "a"))
-				_, err := s.Load(t.Context(), "a")
-				require.ErrorIs(t, err, listener.ErrNoCheckpoint)
-				require.NoError(t, remove(t.Context(), "a"))
-			}
+		storetest.RunTx(t, func(*testing.T) listener.TxStore[*txData] { return s }, storetest.Effects[*txData]{
+			Put: func(_ context.Context, tx *txData, key, value string) error {
+				tx.values[key] = value
+				return nil
+			},
+			Get: func(_ context.Context, tx *txData, key string) (string, error) { return tx.values[key], nil },
 		})
-	}
-	lease, err := streams.(listener.Leaser).Acquire(t.Context(), "a", "owner", time.Minute)
-	require.NoError(t, err)
-	require.NoError(t, lease.Save(t.Context(), "a", eventstore.After(1)))
-	require.NoError(t, streams.(listener.Remover).Remove(t.Context(), "a"))
-	_, err = streams.Load(t.Context(), "a")
-	require.ErrorIs(t, err, listener.ErrNoCheckpoint)
-	require.NoError(t, lease.Renew(t.Context()), "the lease is kept")
+	})
 }
 
 func TestAFileStoreStaysInItsFolderAndReadsItsOwn(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/boltstore"
+	"github.com/goeventstore/eventstore/listener/storetest"
 )
 
 // open opens a database that does not sync to the disk, which is faster.
@@ -25,17 +25,22 @@ func open(t *testing.T, path string) *bbolt.DB {
 
 func TestStore(t *testing.T) {
 	db := open(t, filepath.Join(t.TempDir(), "test.db"))
-	store, err := boltstore.New(db, "checkpoints")
-	require.NoError(t, err)
-	effects := func(tx *bbolt.Tx) *bbolt.Bucket {
-		b, err := tx.CreateBucketIfNotExists([]byte("effects"))
+	bucket := []byte("effects")
+	require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
+		_, err := tx.CreateBucket(bucket)
+		return err
+	}))
+	storetest.RunTx(t, func(t *testing.T) listener.TxStore[*bbolt.Tx] {
+		store, err := boltstore.New(db, "checkpoints")
 		require.NoError(t, err)
-		return b
-	}
-	storetest.TxIDs(t, store)
-	storetest.TxStore(t, store, storetest.Effects[*bbolt.Tx]{
-		Put: func(tx *bbolt.Tx, key, value string) error { return effects(tx).Put([]byte(key), []byte(value)) },
-		Get: func(tx *bbolt.Tx, key string) string { return string(effects(tx).Get([]byte(key))) },
+		return store
+	}, storetest.Effects[*bbolt.Tx]{
+		Put: func(_ context.Context, tx *bbolt.Tx, key, value string) error {
+			return tx.Bucket(bucket).Put([]byte(key), []byte(value))
+		},
+		Get: func(_ context.Context, tx *bbolt.Tx, key string) (string, error) {
+			return string(tx.Bucket(bucket).Get([]byte(key))), nil
+		},
 	})
 }
 
@@ -60,14 +65,9 @@ func TestStoresInTwoBuckets(t *testing.T) {
 	}))
 }
 
-func TestRemove(t *testing.T) {
+func TestRemoveFailsAfterItsContextHasEnded(t *testing.T) {
 	store, err := boltstore.New(open(t, filepath.Join(t.TempDir(), "test.db")), "checkpoints")
 	require.NoError(t, err)
-	require.NoError(t, store.Remove(t.Context(), "l"), "there is none")
-	require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
-	require.NoError(t, store.Remove(t.Context(), "l"))
-	_, err = store.Load(t.Context(), "l")
-	require.ErrorIs(t, err, listener.ErrNoCheckpoint)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, store.Remove(ended, "l"), context.Canceled)

@@ -12,10 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/goeventstore/eventstore"
-	"github.com/goeventstore/eventstore/internal/testkit/storetest"
 	"github.com/goeventstore/eventstore/internal/testkit/testenv"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/sqlstore"
+	"github.com/goeventstore/eventstore/listener/storetest"
 )
 
 // effects returns functions that read and write values in a table.
@@ -28,17 +28,23 @@ func effects(t *testing.T, d database, db *sql.DB) storetest.Effects[*sql.Tx] {
 		put, get = `INSERT INTO effects VALUES ($1, $2) ON CONFLICT (k) DO UPDATE SET v = excluded.v`, `SELECT v FROM effects WHERE k = $1`
 	}
 	return storetest.Effects[*sql.Tx]{
-		Put: func(tx *sql.Tx, key, value string) error {
-			_, err := tx.ExecContext(t.Context(), put, key, value)
+		Put: func(ctx context.Context, tx *sql.Tx, key, value string) error {
+			_, err := tx.ExecContext(ctx, put, key, value)
 			return err
 		},
-		Get: func(tx *sql.Tx, key string) (value string) {
-			if err := tx.QueryRowContext(t.Context(), get, key).Scan(&value); err != nil && !errors.Is(err, sql.ErrNoRows) {
-				t.Errorf("read an effect: %v", err)
+		Get: func(ctx context.Context, tx *sql.Tx, key string) (value string, err error) {
+			err = tx.QueryRowContext(ctx, get, key).Scan(&value)
+			if errors.Is(err, sql.ErrNoRows) {
+				return "", nil
 			}
-			return value
+			return value, err
 		},
 	}
+}
+
+func runStoreSuite(t *testing.T, d database) {
+	t.Helper()
+	storetest.RunTx(t, func(t *testing.T) listener.TxStore[*sql.Tx] { return d.store(t) }, effects(t, d, d.open(t)))
 }
 
 func TestStoresSQLite(t *testing.T) {
@@ -50,10 +56,7 @@ func TestStoresSQLite(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d := sqlite(t, pragmas...)
-			e := effects(t, d, d.open(t))
-			storetest.TxStore(t, d.store(t), e)
-			storetest.TxLeaser(t, d.store(t), d.store(t), e)
+			runStoreSuite(t, sqlite(t, pragmas...))
 		})
 	}
 	t.Run("one connection, in memory", func(t *testing.T) {
@@ -63,33 +66,13 @@ func TestStoresSQLite(t *testing.T) {
 		require.NoError(t, sqlstore.CreateTable(t.Context(), db, sqlstore.SQLite, "checkpoints"))
 		s, err := sqlstore.New(t.Context(), db, sqlstore.SQLite, "checkpoints")
 		require.NoError(t, err)
-		e := effects(t, database{dialect: sqlstore.SQLite}, db)
-		storetest.TxStore(t, s, e)
-		storetest.TxLeaser(t, s, s, e)
-		storetest.TxIDs(t, s)
+		storetest.RunTx(t, func(*testing.T) listener.TxStore[*sql.Tx] { return s }, effects(t, database{dialect: sqlstore.SQLite}, db))
 	})
-}
-
-// patientPostgres is a database that does not end idle transactions. The store asks for that after the time of a lease,
-// which is so short in package storetest that a busy machine can be idle for longer. Other tests check that limit.
-func patientPostgres(t *testing.T) database {
-	t.Helper()
-	d := postgres(t)
-	_, err := d.open(t).ExecContext(t.Context(), `CREATE FUNCTION public.set_config(name text, value text, is_local boolean)
-		RETURNS text LANGUAGE sql AS $$ SELECT pg_catalog.set_config(name,
-			CASE name WHEN 'idle_in_transaction_session_timeout' THEN '0' ELSE value END, is_local) $$`)
-	require.NoError(t, err)
-	d.source += " search_path=public,pg_catalog" // so that this function hides the one of PostgreSQL
-	return d
 }
 
 func TestStoresPostgres(t *testing.T) {
 	t.Parallel()
-	d := patientPostgres(t)
-	e := effects(t, d, d.open(t))
-	storetest.TxStore(t, d.store(t), e)
-	storetest.TxLeaser(t, d.store(t), d.store(t), e)
-	storetest.TxIDs(t, d.store(t))
+	runStoreSuite(t, postgres(t))
 }
 
 // With a stricter default isolation level of the database, a transaction that has waited for the row must still
@@ -97,11 +80,9 @@ func TestStoresPostgres(t *testing.T) {
 func TestStoresPostgresSerializable(t *testing.T) {
 	testenv.FullLaneOnly(t)
 	t.Parallel()
-	d := patientPostgres(t)
+	d := postgres(t)
 	d.source += " default_transaction_isolation=serializable"
-	e := effects(t, d, d.open(t))
-	storetest.TxStore(t, d.store(t), e)
-	storetest.TxLeaser(t, d.store(t), d.store(t), e)
+	runStoreSuite(t, d)
 }
 
 func TestTables(t *testing.T) {

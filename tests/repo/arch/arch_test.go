@@ -133,6 +133,7 @@ var table = []row{
 		"internal/base/pause", "internal/protocol/index", "internal/app/ordering", "internal/app/filters", "internal/app/invoke",
 		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic",
 	}},
+	{pkg: "listener/storetest", imports: []string{".", "listener", "eventstoretest"}, tests: []string{"internal/base/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
 	// events as Go values
@@ -188,7 +189,6 @@ var table = []row{
 	},
 	{pkg: "eventsrc/sqlstorage", imports: []string{".", "eventsrc", "eventsrc/internal/dbstorage", "listener/sqlstore", "internal/app/engine", "internal/base/pause", "internal/base/sqltx"}},
 	{pkg: "typed/sqlkeys", imports: []string{".", "listener/sqlstore", "typed", "internal/base/sqltx"}},
-	{pkg: "internal/testkit/storetest", imports: []string{".", "listener", "eventstoretest"}},
 	{pkg: "internal/testkit/incidents", imports: []string{".", "admin", "eventstoretest", "listener", "persistent", "server"}},
 	{pkg: "internal/testkit/restore", imports: []string{".", "eventstoretest"}},
 	// servers and tools for tests
@@ -345,7 +345,7 @@ var reserved = map[string][]string{
 }
 
 // forTests has the packages that all tests may import. The frames of eventstoretest have commands of package messages.
-var forTests = []string{"server", "eventstoretest", "messages", "messages/pb", "internal/testkit/..."}
+var forTests = []string{"server", "eventstoretest", "messages", "messages/pb", "listener/storetest", "internal/testkit/..."}
 
 // rootLinks lists the modules that the root package may depend on, apart from the standard library.
 var rootLinks = []string{

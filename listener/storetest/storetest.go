@@ -1,0 +1,143 @@
+// Package storetest is a conformance test suite for implementations of [listener.Store] and [listener.TxStore]:
+//
+//	func TestStore(t *testing.T) {
+//		storetest.Run(t, func(t *testing.T) listener.Store { return openMyStore(t) })
+//	}
+//
+// Each failure states the rule that the store has broken. The store does not have to be empty, but the tests overwrite
+// checkpoints, so do not use a production database. The tests of leases use the real clock. To allow for a slow store
+// or a busy machine, one that fails with a short lease is repeated with longer ones, of up to 5 s.
+package storetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// Run tests a store. Every call of open must return a store with the same underlying data, as if another process had
+// opened it. If the store implements [listener.Remover] or [listener.Leaser], Run tests those methods too.
+func Run(t *testing.T, open func(t *testing.T) listener.Store) {
+	t.Helper()
+	newSuite(t, open(t), open(t)).run(t, storeChecks)
+}
+
+// RunTx is [Run] for a store with transactions, which it tests too.
+func RunTx[T any](t *testing.T, open func(t *testing.T) listener.TxStore[T], effects Effects[T]) {
+	t.Helper()
+	newSuite(t, open(t), open(t)).run(t, effects.checks)
+}
+
+const long = time.Hour // the TTL of leases that must not expire during a check
+
+var errHangs = errors.New("the store has not finished within a minute")
+
+type check struct {
+	name    string
+	run     func(*trial)
+	isTimed bool // a correct store can fail it if trial.ttl is too short for the machine
+}
+
+type suite struct {
+	store, other     listener.Store     // have the same data
+	client, restored *eventstore.Client // of two servers with different events, as before and after a restore
+}
+
+func newSuite(t *testing.T, store, other listener.Store) *suite {
+	t.Helper()
+	connect := func() *eventstore.Client { return eventstoretest.Run(t, eventstoretest.InMemory()).Client(t) }
+	return &suite{store: store, other: other, client: connect(), restored: connect()}
+}
+
+// run runs one check at a time, because some databases allow only one transaction at a time.
+func (s *suite) run(t *testing.T, checks func(listener.Store) []check) {
+	t.Helper()
+	for _, c := range checks(s.store) {
+		t.Run(c.name, func(t *testing.T) { require.NoError(t, s.verify(t.Context(), c)) })
+	}
+}
+
+// verify returns the first rule of a check that the store breaks.
+func (s *suite) verify(ctx context.Context, c check) (err error) {
+	for _, ttl := range []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second} {
+		err = s.try(ctx, c, ttl)
+		if err == nil || !c.isTimed || errors.Is(err, errHangs) {
+			break
+		}
+	}
+	return err
+}
+
+// trial is one run of a check. Its assertions may be called in any goroutine, and the first that fails ends ctx.
+type trial struct {
+	*suite
+	*require.Assertions
+	ctx        context.Context //nolint:containedctx // a trial lasts no longer than this context
+	end        context.CancelCauseFunc
+	name       string         // of an unused checkpoint, and of a stream that has one event on each server
+	ttl        time.Duration  // of leases that may expire
+	ruleText   atomic.Value   // a string
+	goroutines sync.WaitGroup // return when ctx ends
+}
+
+func (s *suite) try(ctx context.Context, c check, ttl time.Duration) error {
+	ctx, end := context.WithCancelCause(ctx)
+	f := &trial{suite: s, ctx: ctx, end: end, name: "storetest-" + uuid.NewString(), ttl: ttl}
+	for _, client := range []*eventstore.Client{s.client, s.restored} {
+		if _, err := client.AppendOne(ctx, f.name, eventstore.NoStream, eventstore.JSONEvent("written", 1)); err != nil {
+			return fmt.Errorf("append the event of the test: %w", err)
+		}
+	}
+	f.Assertions = require.New(f)
+	result := make(chan error, 1)
+	go func() {
+		f.together(1, func(int, listener.Store) { c.run(f) }) // a failed assertion ends its goroutine
+		err := context.Cause(ctx)
+		f.end(nil)
+		f.goroutines.Wait()
+		result <- err
+	}()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(time.Minute):
+		f.Errorf("%w", errHangs)
+		return context.Cause(ctx)
+	}
+}
+
+// rule states the rule that the following assertions test.
+func (f *trial) rule(text string) { f.ruleText.Store(text) }
+
+// Errorf and FailNow implement require.TestingT.
+func (f *trial) Errorf(format string, args ...any) {
+	f.end(fmt.Errorf("the store breaks this rule: %s\n%w", f.ruleText.Load(), fmt.Errorf(format, args...)))
+}
+
+func (*trial) FailNow() { runtime.Goexit() }
+
+// together calls work in n goroutines, half of them with each store, and waits for them.
+func (f *trial) together(n int, work func(i int, s listener.Store)) {
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { work(i, []listener.Store{f.store, f.other}[i%2]) })
+	}
+	all.Wait()
+}
+
+func is[I any](s listener.Store) bool {
+	_, ok := s.(I)
+	return ok
+}
