@@ -37,6 +37,12 @@ const (
 // database itself does not know. The transaction may have been committed.
 var ErrCommitLost = errors.New("no reply to COMMIT")
 
+// ErrConnectionLost means that a transaction has lost its connection before the commit.
+var ErrConnectionLost = errors.New("the connection to the database is lost")
+
+// ErrSilent is the cause of a context that has ended because the database took too long.
+var ErrSilent = errors.New("the database has not answered")
+
 // NotBusy wraps an error from the function passed to Do whose mention of locks concerns another database, so that Do
 // does not retry it.
 type NotBusy struct{ Err error }
@@ -53,17 +59,20 @@ func (e NotBusy) Unwrap() error { return e.Err }
 //
 // Do repeats the transaction while SQLite is busy.
 //
-// It also repeats it when a prepared statement is misplaced. By default pgx prepares each statement once per
+// It also repeats it once when a prepared statement may be outdated, and when one is misplaced. By default pgx prepares each statement once per
 // connection, and never again. Behind a pooler, its connection to the pooler and that of the pooler to PostgreSQL then
 // know different statements. So the next attempt has a new connection to the pooler, and PostgreSQL forgets its
 // statements. The pool of database/sql can still have other old connections, so that this may take several attempts.
 func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) error) error {
-	for misplaced := 0; ; {
-		err := db.once(ctx, limit, misplaced > 0, f)
+	for resets := 0; ; {
+		err := db.once(ctx, limit, resets > 0, f)
 		switch {
-		case db.IsMisplaced(err) && misplaced < maxMisplaced:
-			misplaced++
-		case !db.isBusy(err):
+		case db.isBusy(err):
+		case db.SQLite:
+			return err
+		case IsMisplaced(err) && resets < maxMisplaced, MayBeOutdated(err) && resets == 0:
+			resets++
+		default:
 			return err
 		}
 		if ctxErr := pause.For(ctx, busyWait); ctxErr != nil {
@@ -86,10 +95,15 @@ func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(t
 		return err
 	}
 	defer func() { t.close(ctx, err) }()
-	if err := f(t.Tx); err != nil {
-		return err
+	err = f(t.Tx)
+	if err == nil {
+		return t.commit(ctx)
 	}
-	return t.commit(ctx)
+	failure := t.Rollback()
+	if failure != nil && !errors.Is(failure, sql.ErrTxDone) && !db.SQLite {
+		return fmt.Errorf("%w: %w", ErrConnectionLost, err)
+	}
+	return err
 }
 
 // transaction is a transaction on a connection of its own. All statements are in transactions: behind a pooler such as
@@ -153,13 +167,13 @@ func (t *transaction) setBusyTimeout(ctx context.Context, milliseconds int) {
 }
 
 // close rolls the transaction back if it was not committed, and returns the connection to the pool. err is the error of
-// the transaction. If it is about a misplaced statement, the connection is closed instead, because the driver is wrong
-// about which statements are prepared.
+// the transaction. The connection is closed instead if the driver is wrong about its prepared statements, or if the
+// server cannot write.
 func (t *transaction) close(ctx context.Context, err error) {
 	if t.Tx != nil {
 		_ = t.Rollback()
 	}
-	if t.db.IsMisplaced(err) {
+	if IsMisplaced(err) || MayBeOutdated(err) || IsReadOnly(err) {
 		_ = t.conn.Raw(func(any) error { return driver.ErrBadConn })
 	}
 	t.setBusyTimeout(ctx, t.timeout)
@@ -177,15 +191,15 @@ func (t *transaction) commit(ctx context.Context) error {
 		return err // COMMIT was not sent
 	}
 	err := t.Commit()
-	if err != nil && !t.db.SQLite && !isRefused(err) {
+	if err != nil && !t.db.SQLite && !IsRefused(err) {
 		return fmt.Errorf("%w: %w", ErrCommitLost, err)
 	}
 	return err
 }
 
-// isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
+// IsRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
 // unless it is about the connection or the end of the server, or says that the outcome is unknown.
-func isRefused(err error) bool {
+func IsRefused(err error) bool {
 	const completionUnknown = "40003"
 	state := State(err)
 	return errors.Is(err, sql.ErrTxDone) ||

@@ -135,7 +135,9 @@ var table = []row{
 	}},
 	{pkg: "listener/storetest", imports: []string{".", "listener", "eventstoretest"}, tests: []string{"internal/base/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
-	{pkg: "listener/sqlstore", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
+	{pkg: "listener/internal/table", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
+	{pkg: "listener/sqlstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
+	{pkg: "listener/pgxstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
 	// events as Go values
 	{
 		pkg: "typed", imports: []string{".", "listener", "internal/base/quickjson", "internal/base/erasure", "internal/base/jsonshape", "internal/app/causation"},

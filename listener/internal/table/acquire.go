@@ -1,0 +1,137 @@
+package table
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"time"
+
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// Acquire implements listener.Leaser.
+func (s *Store[T]) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	ttl = max(ttl, time.Millisecond)
+	var seen row        // the last row with another token or expiry time
+	var since time.Time // when it was first seen
+	for {
+		looking, cancel := withPatience(ctx, patience(ttl))
+		r, err := s.look(looking, name)
+		err = s.wrap(looking, name, err)
+		cancel()
+		if err != nil {
+			return nil, err
+		}
+		if !r.hasLeaseOf(&seen) {
+			seen, since = r, time.Now()
+		}
+		if r.isAvailable(ctx, owner) || r.isAbandoned(since) {
+			l, err := s.tryAcquire(ctx, owner, ttl, &r)
+			if l != nil || err != nil {
+				return l, err
+			}
+			continue
+		}
+		left := time.Duration(r.expires-r.now) * time.Millisecond
+		listener.ReportLeaseOwner(ctx, r.owner, time.Now().Add(left))
+		if err := pause.For(ctx, min(left, max(ttl/10, time.Millisecond))); err != nil {
+			return nil, s.wrap(ctx, name, err)
+		}
+	}
+}
+
+// look reads a row without locking it. If there is none, it returns that of a free lease.
+func (s *Store[T]) look(ctx context.Context, name string) (row, error) {
+	r := row{name: name}
+	err := s.read(ctx, s.sql.look, []any{name}, r.columns()...)
+	if errors.Is(err, sql.ErrNoRows) {
+		err = nil
+	}
+	return r, err
+}
+
+// isLocked reports whether a transaction may have locked a row. It ends one whose client has stopped in the middle of its
+// statements for longer than ttl.
+func (s *Store[T]) isLocked(ctx context.Context, name string, ttl time.Duration) (bool, error) {
+	if s.db.IsSQLite() {
+		return true, nil // it does not tell
+	}
+	var holders int64
+	err := s.read(ctx, s.sql.holders, []any{ttl.Milliseconds(), name}, &holders)
+	return holders > 0, err
+}
+
+// tryAcquire acquires the lease if it is available, or still the same as seen. It returns nil if another instance was
+// first, or if a long transaction holds the row.
+func (s *Store[T]) tryAcquire(ctx context.Context, owner string, ttl time.Duration, seen *row) (listener.Lease, error) {
+	ctx, cancel := withPatience(ctx, patience(ttl))
+	defer cancel()
+	_, holdersTTL := seen.holder()
+	isLocked, err := s.isLocked(ctx, seen.name, cmp.Or(holdersTTL, ttl))
+	if err != nil {
+		return nil, s.wrap(ctx, seen.name, err)
+	}
+	var acquired listener.Lease
+	err = s.change(ctx, seen.name, patience(ttl), func(tx T, r *row) error {
+		acquired = nil
+		if !r.isAvailable(ctx, owner) && !r.hasLeaseOf(seen) {
+			return nil
+		}
+		// If the row was deleted, the token must still differ from earlier ones. So it begins with the time and a
+		// random part.
+		token := max(r.token+1, r.now<<16|rand.Int64N(1<<16)) // #nosec G404 -- the token is not a secret
+		acquired = &lease[T]{terms: terms{token, ttl}, store: s, name: r.name, server: r.server}
+		return s.db.Exec(ctx, tx, s.sql.acquire, fmt.Sprintf("%s (lease of %v)", owner, ttl), token, ttl.Milliseconds(), r.name)
+	})
+	if err == nil {
+		return acquired, nil
+	}
+	if isLocked && errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
+		return nil, nil //nolint:nilnil // the caller tries again
+	}
+	return nil, s.wrap(ctx, seen.name, err)
+}
+
+var storedOwner = regexp.MustCompile(`(?s)^(.*) \(lease of ([^ ()]+)\)$`)
+
+// holder returns the owner of the lease and its length, which the expiry time alone does not tell. The length is 0 if an
+// older version of the store has granted the lease.
+func (r *row) holder() (owner string, ttl time.Duration) {
+	found := storedOwner.FindStringSubmatch(r.owner)
+	if found == nil {
+		return r.owner, 0
+	}
+	ttl, _ = time.ParseDuration(found[2])
+	return found[1], ttl
+}
+
+// isFree reports whether the lease is free or expired.
+func (r *row) isFree() bool { return r.expires <= r.now }
+
+// isAvailable reports whether the lease is free, or owner has it and the caller of Acquire asks to take it over.
+func (r *row) isAvailable(ctx context.Context, owner string) bool {
+	holder, _ := r.holder()
+	isReclaimable := holder == owner && listener.MayReclaimLease(ctx)
+	return r.isFree() || isReclaimable
+}
+
+func (r *row) hasLeaseOf(other *row) bool {
+	return r.token == other.token && r.expires == other.expires
+}
+
+// isAbandoned reports whether nobody has renewed the lease for its whole time, although it expires later by the clock
+// of the database. That clock was set back, or the lease would have expired. since is the time since when the row is
+// the same.
+func (r *row) isAbandoned(since time.Time) bool {
+	_, ttl := r.holder()
+	return ttl > 0 && time.Since(since) > ttl
+}

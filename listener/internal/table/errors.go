@@ -1,0 +1,83 @@
+package table
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// ErrEnded means that a transaction had ended before its checkpoint was saved.
+var ErrEnded = errors.New(endedByHandler)
+
+// explain tells the listener what kind of error has ended a call of InTx in which the handler has run. Whatever is not
+// excused here counts against an event only after the listener's own experiment.
+func explain(ctx context.Context, err error, isCommitting bool) error {
+	isFromHandler := errors.As(err, new(sqltx.NotBusy))
+	isBeforeHandler := !isFromHandler && !isCommitting // in a repeated transaction
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return err
+	case containsAny(err, endedByHandler):
+		return fmt.Errorf("%w: %w, which only the listener may do", eventstore.ErrArgument, ErrEnded)
+	case isBeforeHandler, isExcused(ctx, err):
+		return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
+	case isFromHandler:
+		return err
+	}
+	return fmt.Errorf("%w: %w", listener.ErrCommitRefused, err)
+}
+
+// isExcused reports whether an error can hit a good event although an empty transaction works, because it passes quickly
+// or concerns only the tables of the read model. When in doubt the listener waits, since a skipped event is wrong data.
+func isExcused(ctx context.Context, err error) bool {
+	if errors.Is(err, sqltx.ErrConnectionLost) || errors.Is(err, sqltx.ErrCommitLost) {
+		return !isOwnTimeout(ctx, err)
+	}
+	if isState(err, "08P01") { // on a live connection, a zero byte in a statement
+		return false
+	}
+	return sqltx.IsMisplaced(err) || isState(err,
+		"08",             // the connection to a foreign server
+		"25006",          // the server is a standby
+		"40",             // deadlocks and other conflicts of transactions
+		"42501",          // permissions
+		"53100", "53300", // disk and connections
+		"55P03", // a lock timeout
+		"57",    // a statement timeout, or the server stops or starts
+		"58",    // the operating system
+	) || containsAny(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
+}
+
+// isOwnTimeout reports whether a deadline that the handler has set has passed. Drivers then close the connection.
+func isOwnTimeout(ctx context.Context, err error) bool {
+	return errors.As(err, new(sqltx.NotBusy)) && errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil
+}
+
+// isState reports whether the SQLSTATE of an error begins with one of the prefixes.
+func isState(err error, prefixes ...string) bool {
+	state := sqltx.State(err)
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
+}
+
+func containsAny(err error, texts ...string) bool {
+	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// wrap adds the name of the checkpoint to an error, and why ctx has ended, because some drivers return another error.
+func (s *Store[T]) wrap(ctx context.Context, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	if errors.Is(context.Cause(ctx), sqltx.ErrSilent) {
+		err = context.Cause(ctx) // the driver's error would look like the end of the caller's context
+	} else if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		err = fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	return fmt.Errorf("checkpoint %q in table %s: %w", name, s.table, err)
+}

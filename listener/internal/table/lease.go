@@ -1,0 +1,152 @@
+package table
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// terms say which lease a save renews, and for how long.
+type terms struct {
+	token int64
+	ttl   time.Duration
+}
+
+// noLease has a token that no row has.
+var noLease = terms{token: -1}
+
+// patience is how long the store's own statements for a lease wait for the database.
+func patience(ttl time.Duration) time.Duration { return max(ttl/3, time.Second) }
+
+// withPatience limits the wait for the database, because a connection can go silent while new ones would work.
+func withPatience(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, d, silentFor(d))
+}
+
+func silentFor(d time.Duration) error { return fmt.Errorf("%w for %v", sqltx.ErrSilent, d) }
+
+// lease is a lease of a Store, and the store of the instance that has acquired it.
+type lease[T any] struct {
+	terms
+	store   *Store[T]
+	name    string
+	server  string       // that has granted it
+	openTxs atomic.Int32 // calls of InTx that have locked the row
+}
+
+func (l *lease[T]) check(name string) error {
+	if name != l.name {
+		return fmt.Errorf("%w: the lease is for %q, not for %q", eventstore.ErrArgument, l.name, name)
+	}
+	return nil
+}
+
+func (l *lease[T]) checkToken(r *row) error {
+	if r.token != l.token || r.expires == 0 {
+		return listener.ErrFenced
+	}
+	return nil
+}
+
+// change is Store.change for a row that still has the token of this lease.
+func (l *lease[T]) change(ctx context.Context, f func(ctx context.Context, tx T, r *row) error) error {
+	ctx, cancel := withPatience(ctx, patience(l.ttl))
+	defer cancel()
+	return l.store.wrap(ctx, l.name, l.store.change(ctx, l.name, min(l.ttl, sqltx.IdleLimit), func(tx T, r *row) error {
+		if err := l.checkToken(r); err != nil {
+			return err
+		}
+		return f(ctx, tx, r)
+	}))
+}
+
+func (l *lease[T]) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	if err := l.check(name); err != nil {
+		return eventstore.Checkpoint{}, err
+	}
+	ctx, cancel := withPatience(ctx, patience(l.ttl))
+	defer cancel()
+	return l.store.Load(ctx, name)
+}
+
+var errOtherServer = fmt.Errorf("%w: the database was restarted or replaced, and may have lost what the handler has written since the last save",
+	listener.ErrFenced)
+
+// Save ends the lease if another server answers, so that the listener continues at the stored checkpoint. A failover
+// loses the newest rows first, and they are after that checkpoint.
+func (l *lease[T]) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+	if err := l.check(name); err != nil {
+		return err
+	}
+	err := l.change(ctx, func(ctx context.Context, tx T, r *row) error {
+		if r.server != l.server {
+			return errOtherServer
+		}
+		return l.store.saveWithID(ctx, tx, r, at, l.terms)
+	})
+	if errors.Is(err, errOtherServer) {
+		_ = l.Release(ctx) // otherwise it expires
+	}
+	return err
+}
+
+func (l *lease[T]) Renew(ctx context.Context) error {
+	if l.openTxs.Load() > 0 {
+		return l.store.wrap(ctx, l.name, l.checkTransaction(ctx))
+	}
+	return l.change(ctx, func(ctx context.Context, tx T, _ *row) error {
+		return l.store.db.Exec(ctx, tx, l.store.sql.renew, l.ttl.Milliseconds(), l.name)
+	})
+}
+
+// checkTransaction is Renew while a transaction is open. Its lock keeps other instances out and its commit renews the
+// lease, but its connection may be dead. So another connection asks whether it still has the lock.
+func (l *lease[T]) checkTransaction(ctx context.Context) error {
+	if l.store.db.IsSQLite() {
+		return nil
+	}
+	isLocked, err := l.store.isLocked(ctx, l.name, l.ttl)
+	if err != nil {
+		return err
+	}
+	r, err := l.store.look(ctx, l.name)
+	if err != nil {
+		return err
+	}
+	if r.isFree() && !isLocked {
+		return fmt.Errorf("%w: its transaction has sent nothing to the database for %v; if the handler needs that long, increase Config.LeaseTTL",
+			listener.ErrFenced, l.ttl)
+	}
+	return l.checkToken(&r)
+}
+
+func (l *lease[T]) Release(ctx context.Context) error {
+	return l.change(ctx, func(ctx context.Context, tx T, _ *row) error {
+		return l.store.db.Exec(ctx, tx, l.store.sql.release, l.name)
+	})
+}
+
+// InTx limits the wait for the lock. After that, Renew watches the transaction.
+func (l *lease[T]) InTx(ctx context.Context, name string, do Work[T]) error {
+	if err := l.check(name); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	limit := time.AfterFunc(patience(l.ttl), func() { cancel(silentFor(patience(l.ttl))) })
+	defer limit.Stop()
+	var opened int32
+	defer func() { l.openTxs.Add(-opened) }()
+	return l.store.inTx(ctx, name, l.terms, func(r *row) error {
+		limit.Stop()
+		opened++
+		l.openTxs.Add(1)
+		return l.checkToken(r)
+	}, do)
+}

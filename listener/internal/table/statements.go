@@ -1,0 +1,113 @@
+package table
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/goeventstore/eventstore"
+)
+
+// statements are the SQL statements for one table.
+type statements struct {
+	create, probe string
+	clock         string // reads the time of the database
+	load          string // reads a checkpoint and its ID
+	look          string // reads a row without a lock
+	insert        string // adds a row if it does not exist, and limits how long the transaction may be idle
+	lock          string // reads and locks a row, with the same limit
+	holders       string // counts the live transactions that have locked a row; only for PostgreSQL
+
+	// These follow lock:
+	save, saveWithID string // they also renew the lease with a given token
+	forget, clean    string // remove a checkpoint, and a row that never had a lease
+	acquire, renew   string
+	release          string
+}
+
+// endedByHandler is in the error of a save that is not in the transaction that has locked the row. The statement must fail
+// by itself, because COMMIT may already be on its way, and plain SQL can do that only with an invalid value.
+const endedByHandler = "the handler commits or rolls back the transaction"
+
+var (
+	postgresWords = []string{
+		"{now}", `(extract(epoch FROM clock_timestamp()) * 1000)::bigint`,
+		"{transaction}", `txid_current()`,
+		"{server}", `extract(epoch FROM pg_postmaster_start_time())::text`,
+		"{idle limit}", `set_config('idle_in_transaction_session_timeout', ?, true)`,
+		"{lock}", ` FOR UPDATE`,
+	}
+	sqliteWords = []string{
+		"{now}", `CAST((julianday('now') - 2440587.5) * 86400000.0 AS INTEGER)`,
+		"{transaction}", `0`,
+		"{server}", `''`,
+		"{idle limit}", `?`,
+		"{lock}", ``,
+	}
+)
+
+func newStatements(quoted string, isSQLite bool) statements {
+	words := postgresWords
+	if isSQLite {
+		words = sqliteWords
+	}
+	replacer := strings.NewReplacer(words...)
+	in := func(text string) string {
+		text = replacer.Replace(text)
+		for n := 1; !isSQLite && strings.Contains(text, "?"); n++ {
+			text = strings.Replace(text, "?", "$"+strconv.Itoa(n), 1)
+		}
+		return strings.ReplaceAll(text, "{table}", quoted) // last, because the name of a schema can have a question mark
+	}
+	const (
+		columns = `SELECT checkpoint, owner, token, expires, {now}`
+		named   = ` FROM {table} WHERE name = ?`
+		insert  = `INSERT INTO {table} AS stored (name, checkpoint, expires)
+			VALUES (?, ?, CAST(CASE WHEN {transaction} = ? THEN '0' ELSE '` + endedByHandler + `' END AS BIGINT))`
+		orUpdate = ` ON CONFLICT (name) DO UPDATE SET checkpoint = excluded.checkpoint,
+			expires = CASE WHEN stored.token = ? THEN {now} + ? ELSE stored.expires END`
+	)
+	return statements{
+		create: in(`CREATE TABLE IF NOT EXISTS {table} (
+	name       TEXT NOT NULL PRIMARY KEY,
+	checkpoint TEXT,
+	owner      TEXT NOT NULL DEFAULT '',
+	token      BIGINT NOT NULL DEFAULT 0,
+	expires    BIGINT NOT NULL DEFAULT 0
+)`),
+		probe:  in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
+		clock:  in(`SELECT {now}`),
+		load:   in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
+		look:   in(columns + named),
+		insert: in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
+		lock:   in(columns + `, {transaction}, {server}, {idle limit}` + named + `{lock}`),
+		// A server process that has received half of a pipeline is not idle, so the idle limit does not end it.
+		holders: in(`SELECT count(*) FILTER (WHERE CASE
+			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
+			THEN NOT pg_terminate_backend(pid) ELSE true END)
+			FROM pg_stat_activity WHERE backend_xid = (SELECT xmax` + named + `)`),
+		save:       in(insert + orUpdate),
+		saveWithID: in(insert + `, (?, ?, 0)` + orUpdate),
+		forget:     in(`UPDATE {table} SET checkpoint = NULL WHERE name = ?`),
+		clean:      in(`DELETE` + named + ` AND token = 0`),
+		acquire:    in(`UPDATE {table} SET owner = ?, token = ?, expires = {now} + ? WHERE name = ?`),
+		renew:      in(`UPDATE {table} SET expires = {now} + ? WHERE name = ?`),
+		release:    in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
+	}
+}
+
+// qualify returns the quoted name of a table with its schema, or no row if the search path has no such table.
+const qualify = `SELECT relnamespace::regnamespace || '.' || quote_ident(relname) FROM pg_class WHERE oid = to_regclass($1::text)`
+
+// tableName matches names that are safe to quote. PostgreSQL cuts longer names, so that two of them could be the same
+// table.
+var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})?$`)
+
+func quote(table string) (string, error) {
+	if !tableName.MatchString(table) {
+		return "", fmt.Errorf("%w: table %q: the name must consist of 1 to 63 letters, digits and underscores, optionally qualified with a schema",
+			eventstore.ErrArgument, table)
+	}
+	return `"` + strings.ReplaceAll(table, ".", `"."`) + `"`, nil
+}

@@ -1,0 +1,227 @@
+// Package table keeps checkpoints and leases in an SQL table. It has the logic of sqlstore and pgxstore, which add a driver
+// each. Package sqlstore describes the behavior for users.
+package table
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// Database is a driver whose transactions have the type T.
+type Database[T any] interface {
+	// Do calls f in a READ COMMITTED transaction and commits it. It may repeat the transaction after a rollback. If the
+	// connection is lost, the error matches sqltx.ErrConnectionLost or sqltx.ErrCommitLost.
+	Do(ctx context.Context, f func(tx T) error) error
+	// Exec executes a statement. It may leave that to the next query or the commit, which then returns the error.
+	Exec(ctx context.Context, tx T, statement string, args ...any) error
+	// QueryRow scans the first row of a query, or returns sql.ErrNoRows.
+	QueryRow(ctx context.Context, tx T, query string, args []any, into ...any) error
+	// IsSQLite reports whether the database is SQLite instead of PostgreSQL.
+	IsSQLite() bool
+}
+
+// Store is a listener.TxStore, Leaser and Remover.
+type Store[T any] struct {
+	db    Database[T]
+	table string // as the user has named it
+	sql   statements
+	turns *turns // nil for PostgreSQL
+}
+
+// Work is the function that InTx calls.
+type Work[T any] = func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error)
+
+// row is the row of a checkpoint.
+type row struct {
+	name                string
+	checkpoint          sql.NullString
+	owner               string
+	token, expires, now int64 // now is the time of the database
+
+	// Only for a locked row:
+	transaction int64  // that has locked it
+	server      string // changes when the database is restarted or replaced
+}
+
+func (r *row) columns() []any { return []any{&r.checkpoint, &r.owner, &r.token, &r.expires, &r.now} }
+
+// idName returns the name of the row with the ID of a checkpoint. A further column would need a migration, and another
+// text in the column of the checkpoint would stop instances of earlier releases.
+func idName(name string) string { return "$id:" + name }
+
+// Load implements listener.Store.
+func (s *Store[T]) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
+	if err := checkName(name); err != nil {
+		return eventstore.Checkpoint{}, err
+	}
+	ctx, cancel := withPatience(ctx, sqltx.IdleLimit)
+	defer cancel()
+	r := row{name: name}
+	var id sql.NullString
+	err := s.read(ctx, s.sql.load, []any{idName(name), name}, &r.checkpoint, &id)
+	if err != nil && !errors.Is(err, sql.ErrNoRows) {
+		return eventstore.Checkpoint{}, s.wrap(ctx, name, err)
+	}
+	if !r.checkpoint.Valid {
+		return eventstore.Checkpoint{}, fmt.Errorf("%w %q in table %s", listener.ErrNoCheckpoint, name, s.table)
+	}
+	listener.ReportCheckpointID(ctx, id.String)
+	return s.parse(&r)
+}
+
+// Save implements listener.Store.
+func (s *Store[T]) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+	return s.wrap(ctx, name, s.change(ctx, name, sqltx.IdleLimit, func(tx T, r *row) error {
+		return s.saveWithID(ctx, tx, r, at, noLease)
+	}))
+}
+
+// Remove implements listener.Remover.
+func (s *Store[T]) Remove(ctx context.Context, name string) error {
+	return s.wrap(ctx, name, s.change(ctx, name, sqltx.IdleLimit, func(tx T, _ *row) error {
+		if err := s.db.Exec(ctx, tx, s.sql.forget, name); err != nil {
+			return err
+		}
+		if err := s.db.Exec(ctx, tx, s.sql.clean, idName(name)); err != nil {
+			return err
+		}
+		return s.db.Exec(ctx, tx, s.sql.clean, name)
+	}))
+}
+
+// InTx implements listener.TxStore.
+func (s *Store[T]) InTx(ctx context.Context, name string, do Work[T]) error {
+	return s.inTx(ctx, name, noLease, func(*row) error { return nil }, do)
+}
+
+// inTx calls do and saves its result, in a transaction that has locked the row, if onLocked returns nil for that row.
+func (s *Store[T]) inTx(ctx context.Context, name string, t terms, onLocked func(*row) error, do Work[T]) error {
+	var hasWorked, isCommitting bool // in any transaction, and in the last one
+	attempt := func(do Work[T]) error {
+		return s.change(ctx, name, t.ttl, func(tx T, r *row) error {
+			isCommitting = false
+			if err := onLocked(r); err != nil {
+				return err
+			}
+			at, err := s.parse(r)
+			if err != nil {
+				return err
+			}
+			hasWorked = true
+			next, err := do(tx, at)
+			if err != nil {
+				return sqltx.NotBusy{Err: err}
+			}
+			isCommitting = true
+			if next == at { // its ID stays
+				return s.save(ctx, tx, r, next, t)
+			}
+			return s.saveWithID(ctx, tx, r, next, t)
+		})
+	}
+	err := attempt(do)
+	if isOwnTimeout(ctx, err) && !s.db.IsSQLite() {
+		// The event may be slow, or a migration may hold a lock. A transaction that does not wait for locks shows which.
+		err = attempt(func(tx T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+			if err := s.db.Exec(ctx, tx, `SET LOCAL lock_timeout = 1`); err != nil {
+				return at, err
+			}
+			return do(tx, at)
+		})
+	}
+	if hasWorked {
+		err = explain(ctx, err, isCommitting)
+	}
+	return s.wrap(ctx, name, err)
+}
+
+// save replaces the checkpoint of a locked row, and renews the lease.
+func (s *Store[T]) save(ctx context.Context, tx T, r *row, at eventstore.Checkpoint, t terms) error {
+	return s.db.Exec(ctx, tx, s.sql.save, r.name, at.String(), r.transaction, t.token, t.ttl.Milliseconds())
+}
+
+// saveWithID is save that also replaces or removes the ID.
+func (s *Store[T]) saveWithID(ctx context.Context, tx T, r *row, at eventstore.Checkpoint, t terms) error {
+	id := listener.CheckpointID(ctx)
+	if id != "" {
+		return s.db.Exec(ctx, tx, s.sql.saveWithID, r.name, at.String(), r.transaction, idName(r.name), id, t.token, t.ttl.Milliseconds())
+	}
+	if err := s.save(ctx, tx, r, at, t); err != nil {
+		return err
+	}
+	return s.db.Exec(ctx, tx, s.sql.clean, idName(r.name))
+}
+
+// read runs a query. Like every statement, it is in a transaction, so that a pooler keeps it on one connection.
+func (s *Store[T]) read(ctx context.Context, query string, args []any, into ...any) error {
+	return s.db.Do(ctx, func(tx T) error { return s.db.QueryRow(ctx, tx, query, args, into...) })
+}
+
+// change calls f in a transaction that has locked the row of a checkpoint. PostgreSQL ends the transaction when it is idle
+// for longer than idleLimit, unless that is 0, so that a failed machine cannot keep the lock.
+func (s *Store[T]) change(ctx context.Context, name string, idleLimit time.Duration, f func(tx T, r *row) error) error {
+	if err := checkName(name); err != nil {
+		return err
+	}
+	if s.turns != nil {
+		if err := s.turns.take(ctx); err != nil {
+			return err
+		}
+		defer s.turns.end()
+	}
+	return s.db.Do(ctx, func(tx T) error {
+		r, err := s.lock(ctx, tx, name, idleLimit)
+		if err != nil {
+			return err
+		}
+		return f(tx, &r)
+	})
+}
+
+// lock locks the row of a checkpoint, and adds it if it does not exist. SQLite locks the whole database from the first
+// write on, and what a transaction has read before may be out of date, so there it always begins with the write.
+func (s *Store[T]) lock(ctx context.Context, tx T, name string, idleLimit time.Duration) (row, error) {
+	r := row{name: name}
+	limit := strconv.FormatInt(idleLimit.Milliseconds(), 10)
+	args := []any{limit, name}
+	into := append(r.columns(), &r.transaction, &r.server, new(string))
+	if !s.db.IsSQLite() {
+		err := s.db.QueryRow(ctx, tx, s.sql.lock, args, into...)
+		if !errors.Is(err, sql.ErrNoRows) {
+			return r, err
+		}
+	}
+	if err := s.db.Exec(ctx, tx, s.sql.insert, name, limit); err != nil {
+		return r, err
+	}
+	err := s.db.QueryRow(ctx, tx, s.sql.lock, args, into...)
+	return r, err
+}
+
+func (s *Store[T]) parse(r *row) (at eventstore.Checkpoint, err error) {
+	if !r.checkpoint.Valid {
+		return at, nil
+	}
+	if err := at.UnmarshalText([]byte(r.checkpoint.String)); err != nil {
+		return at, fmt.Errorf("checkpoint %q in table %s is not valid; set it to NULL to start over: %w", r.name, s.table, err)
+	}
+	return at, nil
+}
+
+// checkName returns an error for a name that PostgreSQL cannot store as text.
+func checkName(name string) error {
+	if !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
+		return fmt.Errorf("%w: checkpoint %q: the name must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, name)
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package pgxstore
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/goeventstore/eventstore/listener/internal/table"
+)
+
+// Tx is the transaction of a handler. It is a [pgx.Tx], so the code that sqlc generates accepts it, and adds [Tx.Queue].
+// The other methods first execute what was queued, so a query sees it. A Tx is not safe for concurrent use, and is valid
+// only until the handler returns.
+type Tx struct{ queue *queue }
+
+var _ pgx.Tx = (*Tx)(nil)
+
+// Queue adds one statement to the transaction without waiting for its result. Statements are executed in order, and
+// travel in chunks while the handler goes on; the last chunk also has the checkpoint and the commit. If one fails, the
+// transaction is rolled back, and the listener finds the event that has queued it and applies its OnFailure policy.
+//
+// The arguments are those of [pgx.Conn.Exec]. Queue encodes them before it returns, unless rows of a query are open: then
+// you must not change them before the handler returns. A store's first use of a statement with arguments takes one round
+// trip, to learn their types. A pgx tracer does not see queued statements.
+func (tx *Tx) Queue(sql string, args ...any) { tx.queue.add(sql, args) }
+
+// Exec executes a statement and waits for its result. Prefer [Tx.Queue] if you do not need it.
+func (tx *Tx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
+	if err := tx.queue.flush(); err != nil {
+		return pgconn.CommandTag{}, err
+	}
+	return tx.queue.conn.Exec(ctx, sql, args...)
+}
+
+// Query is [pgx.Conn.Query] in the transaction.
+func (tx *Tx) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	if err := tx.queue.flush(); err != nil {
+		args = []any{failure{err}}
+	}
+	return tx.queue.conn.Query(ctx, sql, args...) //nolint:sqlclosecheck // the caller closes them
+}
+
+// QueryRow is [pgx.Conn.QueryRow] in the transaction.
+func (tx *Tx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
+	if err := tx.queue.flush(); err != nil {
+		args = []any{failure{err}}
+	}
+	return tx.queue.conn.QueryRow(ctx, sql, args...)
+}
+
+// SendBatch is [pgx.Conn.SendBatch] in the transaction.
+func (tx *Tx) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	if err := tx.queue.flush(); err != nil {
+		b = new(pgx.Batch)
+		b.Queue("", failure{err})
+	}
+	return tx.queue.conn.SendBatch(ctx, b)
+}
+
+// CopyFrom is [pgx.Conn.CopyFrom] in the transaction.
+func (tx *Tx) CopyFrom(ctx context.Context, into pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
+	if err := tx.queue.flush(); err != nil {
+		return 0, err
+	}
+	return tx.queue.conn.CopyFrom(ctx, into, columns, rows)
+}
+
+// Prepare is [pgx.Conn.Prepare] in the transaction. Queue does not accept the name.
+func (tx *Tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
+	if err := tx.queue.flush(); err != nil {
+		return nil, err
+	}
+	return tx.queue.conn.Prepare(ctx, name, sql)
+}
+
+// Conn returns the connection. You may use it until the next call of Queue.
+func (tx *Tx) Conn() *pgx.Conn {
+	_ = tx.queue.flush() // an error fails the commit
+	return tx.queue.conn
+}
+
+// LargeObjects returns the large objects of the transaction. You may use them until the next call of Queue.
+func (tx *Tx) LargeObjects() pgx.LargeObjects {
+	inner, err := tx.Conn().BeginTx(tx.queue.ctx, pgx.TxOptions{BeginQuery: "SELECT"}) // only pgx's own type can make them
+	if err != nil {
+		panic(fmt.Errorf("pgxstore: large objects: %w", err)) // the listener recovers, and retries
+	}
+	return inner.LargeObjects()
+}
+
+// Begin sets a savepoint, for statements whose failure the handler wants to survive. A failed statement of Queue still
+// fails the whole transaction.
+func (tx *Tx) Begin(ctx context.Context) (pgx.Tx, error) {
+	tx.queue.savepoints++
+	name := fmt.Sprint("eventstore_", tx.queue.savepoints)
+	if _, err := tx.Exec(ctx, "SAVEPOINT "+name); err != nil {
+		return nil, err
+	}
+	return &savepoint{Tx: tx, name: name}, nil
+}
+
+// Commit only returns an error, because the listener commits the transaction with the checkpoint.
+func (*Tx) Commit(context.Context) error { return table.ErrEnded }
+
+// Rollback only returns an error. To roll the transaction back, return an error from the handler.
+func (*Tx) Rollback(context.Context) error { return table.ErrEnded }
+
+// savepoint is a nested transaction.
+type savepoint struct {
+	*Tx
+	name    string
+	isEnded bool
+}
+
+func (s *savepoint) Commit(ctx context.Context) error   { return s.end(ctx, "RELEASE ") }
+func (s *savepoint) Rollback(ctx context.Context) error { return s.end(ctx, "ROLLBACK TO ") }
+
+func (s *savepoint) end(ctx context.Context, command string) error {
+	if s.isEnded {
+		return pgx.ErrTxClosed
+	}
+	s.isEnded = true
+	_, err := s.Exec(ctx, command+s.name)
+	return err
+}
+
+// failure is an argument that makes a query fail with err before it is sent. Then pgx makes the failed result itself,
+// which matters because it adds methods to those interfaces.
+type failure struct{ err error }
+
+func (f failure) RewriteQuery(context.Context, *pgx.Conn, string, []any) (string, []any, error) {
+	return "", nil, f.err
+}
