@@ -98,7 +98,6 @@ func (f *trial) names() {
 	}
 }
 
-// builder creates a listener with the store that is being tested.
 type builder func(*eventstore.Client, listener.Config) (*listener.Listener, error)
 
 func listen(s listener.Store) builder {
@@ -189,7 +188,6 @@ func (f *trial) leased() {
 	f.NoError(err)
 	f.ErrorIs(another.Save(f.ctx, f.name, eventstore.Start), eventstore.ErrArgument)
 	f.NoError(another.Release(f.ctx))
-	f.NoError(l.Renew(f.ctx))
 	f.loadAndSave(l)
 	f.rule("Renew can run concurrently with Save, and never changes the checkpoint. Load never returns one from before the last Save.")
 	for n := range int64(10) {

@@ -43,7 +43,8 @@ func (e Effects[T]) put(ctx context.Context, f *trial, s listener.Store, next ev
 	})
 }
 
-func commit[T any](T) error { return nil }
+func commit[T any](T) error           { return nil }
+func errOf(_ string, err error) error { return err }
 
 // has asserts that a transaction of another process sees the result of a put of want. It leaves that unchanged.
 func (e Effects[T]) has(f *trial, want eventstore.Checkpoint) {
@@ -76,8 +77,7 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 	f.Error(e.put(f.ctx, f, s, eventstore.After(6), func(T) error { return errHandler }))
 	f.PanicsWithValue(errHandler, func() { _ = e.put(f.ctx, f, s, eventstore.After(6), func(T) error { panic(errHandler) }) })
 	e.has(f, last)
-	f.rule("If its context ends, InTx either commits and returns nil, or rolls back and returns the error of the context. " +
-		"If it has already ended, InTx does not begin a transaction.")
+	f.rule("If its context ends, InTx commits all or nothing, returns nil only after a commit, and begins no further transaction.")
 	ctx, cancel := context.WithCancel(f.ctx)
 	defer cancel()
 	err = e.put(ctx, f, s, eventstore.After(7), func(T) error {
@@ -85,9 +85,11 @@ func (e Effects[T]) atomicity(f *trial, s listener.Store) {
 		return nil
 	})
 	f.nilOr(err, context.Canceled)
-	if err == nil {
-		last = eventstore.After(7)
-	}
+	f.NoError(f.other.(listener.TxStore[T]).InTx(f.ctx, f.name, func(_ T, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+		last = at
+		return at, nil
+	}))
+	f.True(err != nil || last == eventstore.After(7), "InTx has returned nil, but the checkpoint is %q", last)
 	f.ErrorIs(e.put(ctx, f, s, eventstore.After(8), commit), context.Canceled)
 	e.has(f, last)
 }
@@ -133,7 +135,7 @@ func (e Effects[T]) outlast(f *trial) {
 		"Renew must return nil during that time, without waiting for the transaction or its lock.")
 	var expires time.Time
 	f.NoError(e.put(f.ctx, f, l, eventstore.After(1), func(tx T) error {
-		busy := func() error { return e.Put(f.ctx, tx, f.name, eventstore.After(1).String()) } // a database may end an idle transaction
+		busy := func() error { return errOf(e.Get(f.ctx, tx, f.name)) } // a database may end an idle transaction
 		f.keeps(standby, func() error {
 			ctx, cancel := context.WithTimeout(f.ctx, f.ttl/2)
 			defer cancel()
