@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -51,8 +52,14 @@ func (d *database) once(ctx context.Context, f func(*Tx) error) (err error) {
 		return err
 	}
 	q := &queue{ctx: ctx, conn: conn.Conn(), types: &d.types, prepared: make(map[string]*statement)}
+	// The pipeline of pgx can watch a context too, but leaks a goroutine if its connection is lost.
+	socket := q.conn.PgConn().Conn()
+	stopWatching := context.AfterFunc(ctx, func() { _ = socket.SetDeadline(time.Now()) })
 	defer func() { // also after a panic
 		q.close()
+		if !stopWatching() {
+			_ = q.conn.Close(ctx)
+		}
 		if !q.conn.IsClosed() {
 			conn.Release()
 			return
@@ -67,6 +74,7 @@ func (d *database) once(ctx context.Context, f func(*Tx) error) (err error) {
 	if err != nil {
 		return q.firstFailure(err)
 	}
+	q.fail(ctx.Err())
 	q.add(`COMMIT`, nil)
 	return q.flush()
 }

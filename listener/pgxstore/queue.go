@@ -93,7 +93,7 @@ func (q *queue) encode(text string, args []any) (err error) {
 		return err
 	}
 	if q.pipeline == nil {
-		q.pipeline = q.conn.PgConn().StartPipeline(q.ctx)
+		q.pipeline = q.conn.PgConn().StartPipeline(context.Background()) // database.once watches the context
 	}
 	s := q.prepared[text]
 	if s == nil {
