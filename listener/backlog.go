@@ -53,6 +53,17 @@ func (t *tracker) noteTaken(events int, oldest *eventstore.ResolvedEvent) {
 	}
 }
 
+// addTaken notes that the listener has taken one more event.
+func (t *tracker) addTaken(e *eventstore.ResolvedEvent) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	b := &t.backlog
+	b.taken++
+	if !b.isBusy {
+		b.isBusy, b.oldest, b.first = true, e.Original().Created, e.Checkpoint()
+	}
+}
+
 // passed returns the point before which every event has been handled or left out. It can be far ahead of the checkpoint,
 // which moves over events that are left out only from time to time. t.mu must be locked, and t.sub must not be nil.
 func (t *tracker) passed() eventstore.Checkpoint {

@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"math"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
@@ -34,18 +35,29 @@ func NewBatch(c *eventstore.Client, cfg Config, h BatchHandler) (*Listener, erro
 // batchSink is the sink of NewBatch.
 type batchSink struct {
 	sinkBase
-	handle BatchHandler
+	handle   BatchHandler
+	failedTo eventstore.Checkpoint // after the last batch that has failed; the events up to there are handled one at a time
 }
 
-func (*batchSink) batching(cfg *Config) batching {
-	return batching{maxEvents: cfg.SaveEvery, waitForMore: true, saveEvery: 1}
+func (s *batchSink) batching() batching {
+	return batching{maxEvents: s.cfg.SaveEvery, maxBytes: math.MaxInt, waitForMore: true, saveEvery: 1}
 }
 
 func (s *batchSink) apply(
-	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
-) (progress, int, error) {
-	if err := s.calls.do(func() error { return s.handle(ctx, events) }); err != nil {
-		return progress{}, -1, err
+	ctx, deliveryCtx context.Context, after eventstore.Checkpoint, events []eventstore.ResolvedEvent,
+) (progress, error) {
+	last := events[len(events)-1].Checkpoint()
+	if last == s.failedTo {
+		events = events[:1]
 	}
-	return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, 0, nil
+	err := s.calls.do(func() error { return s.handle(ctx, events) })
+	switch {
+	case err == nil:
+		return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, nil
+	case len(events) == 1, isStoreError(err), ctx.Err() != nil:
+		return progress{}, err
+	}
+	s.failedTo = last
+	s.noteFailure(err)
+	return s.apply(ctx, deliveryCtx, after, events)
 }

@@ -18,6 +18,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 )
 
 // FileStore returns a store that keeps each checkpoint in a file in dir, and creates the directory whenever a save
@@ -31,9 +32,12 @@ import (
 // Each file is named after its checkpoint. To keep the name valid on every system, all characters except lowercase
 // letters, digits, dots, hyphens and underscores are percent-encoded, and a very long name is shortened and given a
 // checksum.
-func FileStore(dir string) Store { return &fileStore{dir: dir} }
+func FileStore(dir string) Store {
+	return &fileStore{Place: checkpoints.At(filepath.Clean(dir)), dir: dir}
+}
 
 type fileStore struct {
+	checkpoints.Place
 	dir        string
 	preparing  sync.Mutex // guards isPrepared
 	isPrepared bool       // old temporary files are removed

@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,8 +93,9 @@ const stableAfter = 10 * time.Second
 func (f *follower) followsAgain(err error) bool {
 	switch {
 	case errors.Is(err, errCheckpointMoved):
+		f.cfg.Logger.Warn("a listener continues at the stored checkpoint", slog.String("listener", f.cfg.Name), slog.Any("err", err))
 		return true
-	case errors.Is(err, errNoLease), isFinal(err), errors.Is(err, eventstore.ErrHistoryChanged):
+	case errors.Is(err, errNoLease), errors.Is(err, errBadStore), isFinal(err), errors.Is(err, eventstore.ErrHistoryChanged):
 		return false
 	case isStoreError(err):
 		f.problems.report(storeFails, err)
@@ -110,6 +112,7 @@ func (f *follower) followsAgain(err error) bool {
 // the checkpoint at the end.
 func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
 	from, err := f.sinks.ids.load(deliveryCtx, store, f.cfg.Name)
+	_, isLeased := store.(Lease)
 	fresh := errors.Is(err, ErrNoCheckpoint)
 	switch {
 	case fresh:
@@ -117,7 +120,7 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 		f.noteNoCheckpoint(ctx, err)
 	case err != nil:
 		err = fmt.Errorf("load the checkpoint: %w", err)
-		if _, isLeased := store.(Lease); isLeased || f.hasFollowed() {
+		if isLeased || f.hasFollowed() {
 			err = wrapStoreError(err)
 		}
 		return unlessEnded(deliveryCtx, err), nil
@@ -125,6 +128,10 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
 	r := run{follower: f, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
+	r.saved = &lastSaved{cfg: &f.cfg, store: store}
+	if !fresh {
+		r.saved.set(from.Checkpoint)
+	}
 	r.onNotice = func(n subscription.Notice) { r.receiveNotice(ctx, n) }
 	caughtUp := false
 	trail, began := &history.Trail{Point: from}, origin{from.Mark, f.client.Transport().Connection()}
@@ -165,6 +172,13 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	watcher.Go(func() { f.watchCalls(watching, &f.sinks.calls, handlerHangs, errHangs) })
 	watcher.Go(func() { f.watchCalls(watching, &f.saves, saveHangs, errSaveHangs) })
 	watcher.Go(func() { f.tracker.watchEnd(watching) })
+	if isLeased {
+		watcher.Go(func() {
+			if err := r.saved.watch(watching); err != nil {
+				end(err)
+			}
+		})
+	}
 	defer func() { stopWatching(); watcher.Wait() }()
 	if fresh {
 		err := f.retrier.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from.Checkpoint, r.point) })
@@ -187,7 +201,13 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	if err = unlessEnded(deliveryCtx, err); err != nil && errors.Is(saveErr, errNoLease) {
 		saveErr = nil // another instance has the lease and continues; Run must return err
 	}
-	switch cause := context.Cause(deliveryCtx); {
+	if errors.Is(saveErr, errCheckpointMoved) {
+		saveErr = nil // the next run begins there
+	}
+	cause := context.Cause(deliveryCtx)
+	switch {
+	case errors.Is(cause, errCheckpointMoved) && ctx.Err() == nil:
+		err = cmp.Or(err, cause)
 	case errors.As(cause, new(pastEndError)):
 		err = cause
 	case errors.Is(cause, eventstore.ErrHistoryChanged) && !errors.Is(context.Cause(ctx), cause): // not from the caller of Run

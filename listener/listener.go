@@ -20,7 +20,8 @@ type Handler func(ctx context.Context, e eventstore.ResolvedEvent) error
 
 // Config configures a [Listener]. Only Stream is required.
 type Config struct {
-	// Name is the name of the checkpoint in the store. Default: Stream.
+	// Name is the name of the checkpoint in the store, so each read model needs its own. Default: Stream. On a store without
+	// leases, Run refuses to share that default with another listener that is running in this process.
 	Name string
 	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams; the package documentation
 	// compares the choices.
@@ -44,12 +45,12 @@ type Config struct {
 	// PageSize is the number of stored events requested per read, from 1 to [eventstore.MaxPageSize]. By default it
 	// starts at 500, grows during a fast catch-up, and shrinks if the events are large.
 	PageSize int
-	// SaveEvery is the number of events handled between checkpoint saves. With NewTx and NewBatch it is the maximum
-	// number of events in a transaction or batch. Default: 100. If it is not set, a listener that is catching up also
-	// saves at most once per second, unless SaveAfter is shorter or the listener uses NewTx.
+	// SaveEvery is the number of events handled between checkpoint saves. It is also the maximum number of events in a
+	// batch or a transaction. Default: 100, but a listener that is catching up saves at most once per second, unless
+	// SaveAfter is shorter, and transactions grow; see [NewTx].
 	SaveEvery int
 	// SaveAfter is the maximum time between handling an event and saving the checkpoint, although a handler call that
-	// is still running can delay the save. With NewTx and NewBatch it is how long the listener waits for more events.
+	// is still running can delay the save. With NewBatch it is how long the listener waits for more events.
 	// Default: 1 s.
 	SaveAfter time.Duration
 	// Owner is the display name under which this instance holds its lease. Default: the host name, the process ID and a
@@ -142,7 +143,10 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 	}
 	l := &Listener{settings: s, recent: &recent{stream: cfg.Stream}}
 	l.failures = &failureLog{client: c, cfg: &s.cfg, stream: s.cfg.failureStream()}
-	l.sinks = &sinks{ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)}, newSink: newSink}
+	l.sinks = &sinks{
+		cfg: &s.cfg, newSink: newSink, txSize: newTxSize(s), ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)},
+		noteFailure: func(err error) { l.tracker.noteFailure(handlerFails, err) },
+	}
 	problems := &problems{cfg: &s.cfg}
 	first := snapshot{status: Status{Checkpoint: cfg.From}, changed: make(chan struct{})}
 	l.tracker = &tracker{settings: s, problems: problems, now: first}
@@ -162,7 +166,7 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 // Run handles events until ctx is done or Stop is called, and then saves the checkpoint and returns nil. It returns an
 // error if
 //
-//   - the listener is already running,
+//   - the listener is already running, or another one in this process would share its checkpoint; see [Config.Name],
 //   - OnInit fails,
 //   - the checkpoint cannot be loaded at the start, or cannot be saved within 5 s at the end,
 //   - the checkpoint is past the end of the stream ([*BeyondEndError]),
@@ -222,6 +226,9 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	if l.stop != nil {
 		return nil, fmt.Errorf("listener %q: already running", l.cfg.Name)
 	}
+	if err := l.claimName(); err != nil {
+		return nil, err
+	}
 	l.tracker.begin()
 	ctx, l.stop = context.WithCancel(context.WithValue(l.pauser.markInside(ctx), describedKey{l.cfg.Name}, l.tracker))
 	return ctx, nil
@@ -232,6 +239,7 @@ func (l *Listener) end(err error) {
 	defer l.mu.Unlock()
 	l.stop()
 	l.stop = nil
+	l.releaseName()
 	l.tracker.end(err)
 }
 

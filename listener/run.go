@@ -8,7 +8,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
-	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -20,15 +19,15 @@ type run struct {
 	*follower
 	sink       sink
 	sub        source
+	saved      *lastSaved
 	point      history.Point // after the last handled event
 	isUnsaved  bool          // point is not saved
 	sinceSave  int           // events handled since the last attempt to save
 	savedAt    time.Time     // of that attempt
 	isCaughtUp bool          // as the last notice says
 
-	batch         []eventstore.ResolvedEvent // taken from the subscription, not handled yet
-	heldNotices   []subscription.Notice      // received after the events in batch, reported when these are handled
-	stopGathering context.CancelFunc         // ends the wait for more events in gatherBatch; nil outside of that wait
+	next  gathered
+	spare []eventstore.ResolvedEvent // the memory of the last batch
 
 	onNotice func(subscription.Notice) // called by the subscription, between two events
 
@@ -45,10 +44,10 @@ func (r *run) loop(ctx context.Context) error {
 	defer func() { r.cancelWait() }()
 	r.stopSaveTimer()
 	for {
-		err := r.gatherBatch() //nolint:contextcheck // waitCtx is derived from ctx
+		err := r.gather() //nolint:contextcheck // waitCtx is derived from ctx
 		switch {
 		case r.deliveryCtx.Err() != nil:
-			if len(r.batch) == 0 { // otherwise the events in batch are delivered again
+			if len(r.next.events) == 0 && r.next.err == nil { // otherwise they are delivered again
 				_ = r.advancePastOthers(ctx) // if it fails, the next run reads more events
 			}
 			return r.deliveryCtx.Err()
@@ -63,7 +62,6 @@ func (r *run) loop(ctx context.Context) error {
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
-		r.reportHeldNotices(ctx)
 		switch {
 		case r.isUnsaved && (r.hasEnoughToSave() || r.waitCtx.Err() != nil):
 			if err := r.saveOrRetryLater(ctx); err != nil {
@@ -79,99 +77,44 @@ func (r *run) loop(ctx context.Context) error {
 // may have seen the end of ctx already.
 func (r *run) deliveryError(ctx context.Context) error { return cmp.Or(r.deliveryCtx.Err(), ctx.Err()) }
 
-// gatherBatch waits for an event, and then takes as many more as the sink wants.
-func (r *run) gatherBatch() error {
-	clear(r.batch)
-	r.batch = r.batch[:0]
-	r.tracker.noteTaken(0, nil)
-	if err := r.gatherEvent(r.waitCtx); err != nil {
+// handleBatch handles the gathered events.
+func (r *run) handleBatch(ctx context.Context) error {
+	events, notices := r.next.events, r.next.notices
+	r.next = gathered{events: r.spare[:0], err: r.next.err}
+	r.tracker.noteTaken(len(events), &events[0])
+	handle := func() error { return r.handleEvents(ctx, events) }
+	var err error
+	if r.readsAhead() && len(notices) == 0 {
+		err = r.readAhead(r.sink.batching(), handle)
+	} else {
+		err = handle()
+	}
+	clear(events)
+	r.spare = events
+	if len(r.next.events) == 0 {
+		notices, r.next.notices = append(notices, r.next.notices...), nil
+	}
+	if err := cmp.Or(err, r.deliveryError(ctx)); err != nil {
 		return err
 	}
-	g := r.sink.batching(&r.cfg)
-	if g.maxEvents == 1 {
-		return nil
-	}
-	// Recv can wait although events are buffered, when the next page is not read yet.
-	wait, cancel := context.WithTimeout(r.deliveryCtx, r.cfg.SaveAfter)
-	defer cancel()
-	if g.waitForMore {
-		r.stopGathering = cancel
-		defer func() { r.stopGathering = nil }()
-	}
-	isMoreExpected := func() bool {
-		if g.waitForMore {
-			return len(r.heldNotices) == 0
-		}
-		return r.sub.Stats().Buffered > 0
-	}
-	for len(r.batch) < g.maxEvents && isMoreExpected() {
-		if err := r.gatherEvent(wait); err != nil {
-			break // the next Recv returns the error again, after these events are handled
-		}
+	for _, n := range notices {
+		r.reportNotice(ctx, n)
 	}
 	return nil
 }
 
-// gatherEvent adds the next event to the batch.
-func (r *run) gatherEvent(ctx context.Context) error {
-	for {
-		e, err := r.receivePicked(ctx)
-		if err != nil {
+// readsAhead reports whether the next batch is gathered while this one is handled.
+func (r *run) readsAhead() bool { return r.sink.batching().readsAhead && !r.isCaughtUp }
+
+// handleEvents passes events to the sink until it has handled or skipped all of them.
+func (r *run) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent) error {
+	for len(events) > 0 {
+		s := r.newStep(events)
+		if err := s.do(ctx, r.deliveryCtx); err != nil {
 			return err
 		}
-		if c, err := e.Checkpoint().Compare(r.point.Checkpoint); err == nil && c <= 0 {
-			continue // another process has already handled it
-		}
-		if r.isOwnFailure(&e) {
-			continue
-		}
-		r.batch = append(r.batch, e)
-		r.tracker.noteTaken(len(r.batch), &r.batch[0])
-		return nil
-	}
-}
-
-// receivePicked returns the next event that Config.Pick picks.
-func (r *run) receivePicked(ctx context.Context) (eventstore.ResolvedEvent, error) {
-	for {
-		e, err := r.sub.Recv(ctx)
-		if err != nil {
-			return e, err
-		}
-		filters.Unresolve(r.filter, &e)
-		if picked, err := r.isPicked(e); picked || err != nil {
-			return e, err
-		}
-		if ctx.Err() != nil { // Recv may still have events in memory
-			return e, ctx.Err()
-		}
-	}
-}
-
-// handleBatch handles the events of the batch. If that fails, it handles them one at a time, so that only the event
-// that fails is retried, and Config.OnFailure counts the attempts of that event alone.
-func (r *run) handleBatch(ctx context.Context) error {
-	all := r.newStep(r.batch)
-	failure := all.attempt(ctx, r.deliveryCtx)
-	if failure == nil {
-		r.problems.solved(handlerFails)
-		r.advance(&all)
-		return nil
-	}
-	if err := interruption(ctx, r.deliveryCtx, failure); err != nil {
-		return err
-	}
-	for i := range r.batch {
-		one, first := r.newStep(r.batch[i:i+1]), failure
-		if i != all.failed && len(r.batch) > 1 {
-			first = one.attempt(ctx, r.deliveryCtx)
-		} else { // the events before it have cleared the error
-			r.tracker.update(func(s *Status) { s.State, s.LastError = StateRetrying, failure })
-		}
-		if err := one.retry(ctx, r.deliveryCtx, first); err != nil {
-			return err
-		}
-		r.advance(&one)
+		s.events, events = events[:s.result.events], events[s.result.events:]
+		r.advance(&s)
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
@@ -190,7 +133,9 @@ func (r *run) advance(done *step) {
 	r.problems.solved(streamEmpty)
 	r.point = p.point
 	r.tracker.advance(p, len(done.events))
-	if !p.saved {
+	if p.saved {
+		r.saved.set(p.point.Checkpoint)
+	} else {
 		r.countUnsaved(p.events)
 	}
 }
@@ -198,7 +143,7 @@ func (r *run) advance(done *step) {
 // hasEnoughToSave reports whether so many events are handled that the checkpoint is saved before the timer expires. A save
 // to a disk takes longer than a hundred fast calls of a handler, so a listener that catches up saves less often.
 func (r *run) hasEnoughToSave() bool {
-	return r.sinceSave >= r.sink.batching(&r.cfg).saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.savePause)
+	return r.sinceSave >= r.sink.batching().saveEvery && (r.isCaughtUp || time.Since(r.savedAt) >= r.savePause())
 }
 
 // countUnsaved counts handled events whose checkpoint is not saved, and starts the save timer with the first one.
@@ -207,26 +152,6 @@ func (r *run) countUnsaved(events int) {
 		r.isUnsaved = true
 		r.startSaveTimer(r.cfg.SaveAfter)
 	}
-}
-
-// receiveNotice is called by the subscription, between two events. While a batch is gathered, the events before the
-// notice are not handled yet, so the notice has to wait. NoticeCaughtUp promises that they are handled.
-func (r *run) receiveNotice(ctx context.Context, n subscription.Notice) {
-	if len(r.batch) > 0 {
-		r.heldNotices = append(r.heldNotices, n)
-		if r.stopGathering != nil {
-			r.stopGathering() // no more events are available now
-		}
-		return
-	}
-	r.reportNotice(ctx, n)
-}
-
-func (r *run) reportHeldNotices(ctx context.Context) {
-	for _, n := range r.heldNotices {
-		r.reportNotice(ctx, n)
-	}
-	r.heldNotices = nil
 }
 
 func (r *run) reportNotice(ctx context.Context, n subscription.Notice) {
@@ -270,7 +195,9 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	r.problems.solved(streamEmpty)
 	r.point = p.point
 	r.tracker.moveTo(r.point)
-	if !p.saved {
+	if p.saved {
+		r.saved.set(p.point.Checkpoint)
+	} else {
 		r.isUnsaved = true
 	}
 	return nil
@@ -301,13 +228,13 @@ func (r *run) startSaveTimer(d time.Duration) {
 	r.waitCtx, r.cancelWait = context.WithTimeout(r.deliveryCtx, d)
 }
 
-// saveOrRetryLater saves the checkpoint. It returns an error only if the lease is lost. After any other error the
-// next save retries.
+// saveOrRetryLater saves the checkpoint. It returns an error only if the lease is lost or the checkpoint has moved
+// back. After any other error the next save retries.
 func (r *run) saveOrRetryLater(ctx context.Context) error {
 	r.sinceSave, r.savedAt = 0, time.Now()
 	err := r.save(bookkeeping.Mark(ctx))
 	switch {
-	case errors.Is(err, errNoLease):
+	case errors.Is(err, errNoLease), errors.Is(err, errCheckpointMoved):
 		return err
 	case err != nil && ctx.Err() != nil:
 		// The run ends, and saveAtTheEnd tries again.
@@ -343,9 +270,13 @@ func (r *run) save(ctx context.Context) error {
 	}
 	r.saves.active.Add(1)
 	defer r.saves.end()
+	if err := r.saved.check(ctx); err != nil {
+		return err
+	}
 	if err := r.sink.save(ctx, r.point); err != nil {
 		return err
 	}
+	r.saved.set(r.point.Checkpoint)
 	r.isUnsaved = false
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -21,19 +22,25 @@ type settings struct {
 	client *eventstore.Client
 	cfg    Config
 	filter *eventstore.Filter // nil: all events
-	// savePause is the least time between two saves that a number of events causes while the listener catches up.
-	savePause time.Duration
+
+	hasDefaultName, hasDefaultSaveEvery bool
+}
+
+const defaultSaveEvery = 100
+
+// savePause is the least time between two saves that a number of events causes while the listener catches up.
+func (s *settings) savePause() time.Duration {
+	if s.hasDefaultSaveEvery {
+		return time.Second
+	}
+	return 0
 }
 
 // newSettings sets the defaults, and checks what New, NewBatch and NewTx have in common.
 func newSettings(c *eventstore.Client, cfg Config) (*settings, error) {
-	if cfg.Name == "" {
-		cfg.Name = cfg.Stream
-	}
-	var savePause time.Duration
-	if cfg.SaveEvery == 0 {
-		cfg.SaveEvery, savePause = 100, time.Second
-	}
+	s := &settings{client: c, hasDefaultName: cfg.Name == "", hasDefaultSaveEvery: cfg.SaveEvery == 0}
+	cfg.Name = cmp.Or(cfg.Name, cfg.Stream)
+	cfg.SaveEvery = cmp.Or(cfg.SaveEvery, defaultSaveEvery)
 	if cfg.SaveAfter == 0 {
 		cfg.SaveAfter = time.Second
 	}
@@ -88,7 +95,12 @@ func newSettings(c *eventstore.Client, cfg Config) (*settings, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = c.Logger()
 	}
-	return &settings{client: c, cfg: cfg, filter: filter, savePause: savePause}, nil
+	s.cfg, s.filter = cfg, filter
+	if s.hasDefaultName && s.picks() {
+		cfg.Logger.Warn("a listener with a filter has no Config.Name, so other listeners of its stream would share its checkpoint; "+
+			"to keep the checkpoint, set Name to the present name", slog.String("listener", cfg.Name))
+	}
+	return s, nil
 }
 
 func (cfg Config) invalid(format string, args ...any) error {

@@ -9,30 +9,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/history"
 )
 
-// sink handles events and stores the checkpoint. New, NewBatch and NewTx have one each.
+// sink handles events and stores the checkpoint. New and NewBatch have one each, and NewTx and NewTxBatch share one.
 type sink interface {
 	// begin is called before the first event if the store has no checkpoint. from is Config.From, and start is the
 	// checkpoint where the subscription began.
 	begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error
 	// batching returns how many events one call of apply may get, and how often save is called.
-	batching(cfg *Config) batching
-	// apply handles events, which are in order. The checkpoint before them is after. If it fails, none of the events
-	// count as handled, and failed is the index of the event that the handler failed on, or -1. When deliveryCtx or ctx
-	// has ended, it may leave out the last events.
-	apply(
-		ctx, deliveryCtx context.Context, after eventstore.Checkpoint, events []eventstore.ResolvedEvent,
-	) (p progress, failed int, err error)
+	batching() batching
+	// apply handles one or more of the events, beginning with the first. The checkpoint before them is after. If it fails,
+	// none of them count as handled.
+	apply(ctx, deliveryCtx context.Context, after eventstore.Checkpoint, events []eventstore.ResolvedEvent) (progress, error)
 	// skipTo moves the checkpoint to a later one without handling events.
 	skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point) (progress, error)
 	// save stores a checkpoint that apply or skipTo has not stored.
 	save(ctx context.Context, at history.Point) error
-}
-
-// batching says how a run passes events to a sink.
-type batching struct {
-	maxEvents   int  // per call of apply
-	waitForMore bool // up to Config.SaveAfter; otherwise only buffered events are taken
-	saveEvery   int  // handled events between two saves
 }
 
 // progress is the result of handling or skipping events.
@@ -46,27 +36,30 @@ type progress struct {
 
 // sinks makes the sinks of a listener.
 type sinks struct {
-	newSink func(sinkBase) (sink, error) // of New, NewBatch or NewTx
+	cfg     *Config
+	newSink func(sinkBase) (sink, error) // of the constructor
+	txSize  *txSize
 	ids     *checkpointIDs
 	calls   calls // of the handler
+	// noteFailure reports a failed batch that is repeated with fewer events.
+	noteFailure func(error)
 }
 
 // open returns a sink that stores its checkpoint under this name.
 func (s *sinks) open(name string, store Store) (sink, error) {
-	return s.newSink(sinkBase{name: name, store: store, ids: s.ids, calls: &s.calls})
+	return s.newSink(sinkBase{sinks: s, name: name, store: store})
 }
 
 // forPatch returns a sink that calls h and has no checkpoint.
 func (s *sinks) forPatch(h Handler) sink {
-	return &handlerSink{sinkBase: sinkBase{calls: &s.calls}, handle: h}
+	return &handlerSink{sinkBase: sinkBase{sinks: s}, handle: h}
 }
 
 // sinkBase is what every sink needs. Its methods store the checkpoint in a Store.
 type sinkBase struct {
+	*sinks
 	name  string
 	store Store
-	ids   *checkpointIDs
-	calls *calls
 }
 
 func (k *sinkBase) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
@@ -94,15 +87,15 @@ type handlerSink struct {
 	handle Handler
 }
 
-func (*handlerSink) batching(cfg *Config) batching {
-	return batching{maxEvents: 1, saveEvery: cfg.SaveEvery}
+func (s *handlerSink) batching() batching {
+	return batching{maxEvents: 1, saveEvery: s.cfg.SaveEvery}
 }
 
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
-) (progress, int, error) {
+) (progress, error) {
 	if err := s.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
-		return progress{}, 0, err
+		return progress{}, err
 	}
-	return progress{point: history.After(&events[0]), events: 1, handled: 1}, 0, nil
+	return progress{point: history.After(&events[0]), events: 1, handled: 1}, nil
 }

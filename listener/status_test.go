@@ -31,7 +31,7 @@ func TestTheFiguresOfEachKind(t *testing.T) {
 			t.Run(name+" on "+stream, func(t *testing.T) {
 				bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
 					var fails atomic.Bool
-					cfg := listener.Config{Stream: stream, Where: eventstore.StreamPrefix("s"), Backoff: constant, SaveAfter: time.Millisecond}
+					cfg := listener.Config{Name: "l", Stream: stream, Where: eventstore.StreamPrefix("s"), Backoff: constant, SaveAfter: time.Millisecond}
 					l, err := kind(c, cfg, func(context.Context, eventstore.ResolvedEvent) error {
 						if fails.Load() {
 							return errors.New("no table")

@@ -24,7 +24,7 @@ type retrier struct {
 }
 
 // step passes events to a sink, retries after a failure, and gives up as Config.OnFailure says. Runs, patches and
-// replays all call their handlers through it. Only a step with a single event is retried.
+// replays all call their handlers through it. A failure is that of the first event.
 //
 // Its methods take two contexts. ctx is that of the handler. deliveryCtx ends the waits between attempts.
 type step struct {
@@ -34,7 +34,6 @@ type step struct {
 	events []eventstore.ResolvedEvent
 
 	result    progress // after a success
-	failed    int      // after a failure, the index of the event that has failed, or -1
 	attempts  int      // calls of the handler that have failed
 	lastError error    // of the handler
 	isGivenUp bool     // the last attempt has failed; next, the link to the event is stored
@@ -43,12 +42,7 @@ type step struct {
 
 // do makes attempts until the event is handled or skipped, or the work must end.
 func (s *step) do(ctx, deliveryCtx context.Context) error {
-	return s.retry(ctx, deliveryCtx, s.attempt(ctx, deliveryCtx))
-}
-
-// retry is do after a first attempt that has returned failure.
-func (s *step) retry(ctx, deliveryCtx context.Context, failure error) error {
-	for ; failure != nil; failure = s.attempt(ctx, deliveryCtx) {
+	for failure := s.attempt(ctx, deliveryCtx); failure != nil; failure = s.attempt(ctx, deliveryCtx) {
 		if err := interruption(ctx, deliveryCtx, failure); err != nil {
 			return err
 		}
@@ -71,7 +65,7 @@ func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 		return s.skip(ctx)
 	}
 	err := s.untilStoreWorks(ctx, deliveryCtx, func() (err error) {
-		s.result, s.failed, err = s.sink.apply(ctx, deliveryCtx, s.after, s.events)
+		s.result, err = s.sink.apply(ctx, deliveryCtx, s.after, s.events)
 		return err
 	})
 	if err != nil && interruption(ctx, deliveryCtx, err) == nil {
@@ -146,7 +140,7 @@ func finalError(ctx context.Context, failure error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
-	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease):
+	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease), errors.Is(failure, errBadStore):
 		return failure
 	}
 	return nil

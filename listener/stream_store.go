@@ -274,12 +274,10 @@ func newStreamLease(s *streamStore, name, stream string, acquired storedRecord) 
 
 // updateRecord replaces the last record if it belongs to this lease.
 func (l *streamLease) updateRecord(ctx context.Context, to func(record) record) error {
-	select {
-	case <-l.lock:
-		defer func() { l.lock <- struct{}{} }()
-	case <-ctx.Done():
-		return ctx.Err()
+	if err := waitFor(ctx, l.lock); err != nil {
+		return err
 	}
+	defer func() { l.lock <- struct{}{} }()
 	return l.store.updateRecord(ctx, l.stream, &l.last, func(r record) (record, error) {
 		if r.Lease != l.acquired.Lease {
 			return r, fmt.Errorf("%w: %s", ErrFenced, holderOf(&r))
@@ -306,7 +304,19 @@ func (l *streamLease) Load(ctx context.Context, name string) (eventstore.Checkpo
 	if err := l.check(name); err != nil {
 		return eventstore.Checkpoint{}, err
 	}
-	return l.store.Load(ctx, name)
+	seen, err := l.store.readLast(ctx, l.stream)
+	if err != nil {
+		return eventstore.Checkpoint{}, err
+	}
+	if err := waitFor(ctx, l.lock); err != nil {
+		return eventstore.Checkpoint{}, err
+	}
+	defer func() { l.lock <- struct{}{} }()
+	if seen.version < l.last.version { // a follower of a cluster may not have the last record yet
+		seen = l.last
+	}
+	ReportCheckpointID(ctx, seen.ID)
+	return seen.checkpoint(l.stream)
 }
 
 func (l *streamLease) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {

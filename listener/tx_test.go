@@ -149,7 +149,7 @@ func TestTxFailedEventDelaysOnlyLaterEvents(t *testing.T) {
 					require.ErrorAs(t, err, &failed)
 					require.EqualValues(t, 5, failed.Number)
 					require.Equal(t, attempts+1, failed.Attempts)
-					require.Equal(t, attempts+1, calls)
+					require.Equal(t, attempts+2, calls, "the failure among other events is no attempt")
 					s.want(t, 0, 5)
 					require.EqualValues(t, calls, l.Status().Failures)
 				}

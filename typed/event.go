@@ -89,6 +89,15 @@ func TxHandler[Tx, E any](r *Registry[E], handle func(ctx context.Context, tx Tx
 	}
 }
 
+// TxBatchHandler is like [BatchHandler], but for [listener.NewTxBatch]. Tx is the checkpoint store's transaction type.
+func TxBatchHandler[Tx, E any](
+	r *Registry[E], handle func(ctx context.Context, tx Tx, batch []Event[E]) error,
+) func(context.Context, Tx, []eventstore.ResolvedEvent) error {
+	return func(ctx context.Context, tx Tx, batch []eventstore.ResolvedEvent) error {
+		return BatchHandler(r, func(ctx context.Context, events []Event[E]) error { return handle(ctx, tx, events) })(ctx, batch)
+	}
+}
+
 // otherEvents says what happens to events that cannot be decoded.
 type otherEvents int
 

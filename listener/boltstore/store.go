@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -27,9 +28,12 @@ import (
 // the ID of each checkpoint (see [listener.CheckpointID]) under the key "$id:" followed by the name. A Store is safe
 // for concurrent use.
 type Store struct {
+	place
 	db     *bbolt.DB
 	bucket []byte
 }
+
+type place = checkpoints.Place
 
 var (
 	_ listener.TxStore[*bbolt.Tx] = (*Store)(nil)
@@ -45,7 +49,7 @@ func New(db *bbolt.DB, bucket string) (*Store, error) {
 	if db == nil {
 		return nil, fmt.Errorf("boltstore: %w: the database is nil", eventstore.ErrArgument)
 	}
-	s := &Store{db: db, bucket: []byte(bucket)}
+	s := &Store{place: checkpoints.At([2]any{db, bucket}), db: db, bucket: []byte(bucket)}
 	err := db.Update(func(tx *bbolt.Tx) error {
 		_, err := tx.CreateBucketIfNotExists(s.bucket)
 		return err

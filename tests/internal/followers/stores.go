@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/listener"
 )
 
@@ -51,6 +52,7 @@ func (s *recordingStore) Load(ctx context.Context, name string) (eventstore.Chec
 	at, err := s.inner.Load(ctx, name)
 	switch {
 	case name != s.life.Name(): // the checkpoint of a replay
+	case bookkeeping.IsMarked(ctx): // the listener compares it with the last one that it has saved
 	case errors.Is(err, listener.ErrNoCheckpoint):
 		s.life.startListener(s.life.rules.from())
 	case err == nil:

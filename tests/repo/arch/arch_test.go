@@ -134,7 +134,7 @@ var table = []row{
 		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic",
 	}},
 	{pkg: "listener/storetest", imports: []string{".", "listener", "eventstoretest"}, tests: []string{"internal/base/pause"}},
-	{pkg: "listener/boltstore", imports: []string{".", "listener"}},
+	{pkg: "listener/boltstore", imports: []string{".", "listener", "internal/app/checkpoints"}},
 	{pkg: "listener/internal/table", imports: []string{".", "listener", "internal/base/pause", "internal/base/sqltx"}},
 	{pkg: "listener/sqlstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},
 	{pkg: "listener/pgxstore", imports: []string{".", "listener", "listener/internal/table", "internal/base/sqltx"}},

@@ -1,0 +1,18 @@
+package checkpoints
+
+// Place says where a store keeps its checkpoints. A store embeds it if two of its values can use the same data.
+type Place struct{ key any }
+
+// At returns the place with a comparable key.
+func At(key any) Place { return Place{key} }
+
+func (p Place) where() any { return p.key }
+
+// PlaceOf returns the key of the store's Place, or the store itself if it has none.
+func PlaceOf(store any) any {
+	placed, ok := store.(interface{ where() any })
+	if !ok {
+		return store
+	}
+	return placed.where()
+}

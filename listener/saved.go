@@ -1,0 +1,74 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// errCheckpointMoved ends followOnce when another process or a failover of the store has moved the checkpoint back. The
+// listener then continues from there.
+var errCheckpointMoved = errors.New("a failover of the store or another process has moved the checkpoint")
+
+// checkNotMovedBack returns errCheckpointMoved if the checkpoint in the store is before the expected one.
+func checkNotMovedBack(at, expected eventstore.Checkpoint) error {
+	c, err := at.Compare(expected)
+	if err == nil && c < 0 {
+		err = fmt.Errorf("%w back from %q to %q", errCheckpointMoved, expected, at)
+	}
+	return err
+}
+
+// lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
+// commits, and probably the rows of those events too.
+type lastSaved struct {
+	cfg   *Config
+	store Store
+	at    atomic.Pointer[eventstore.Checkpoint] // nil while there is none
+}
+
+func (s *lastSaved) set(at eventstore.Checkpoint) { s.at.Store(&at) }
+
+// check returns errCheckpointMoved if the store has an older checkpoint.
+func (s *lastSaved) check(ctx context.Context) error {
+	expected := s.at.Load() // first, because a save may happen during the call
+	if expected == nil {
+		return nil
+	}
+	at, err := s.store.Load(bookkeeping.Mark(ctx), s.cfg.Name)
+	switch {
+	case errors.Is(err, ErrNoCheckpoint):
+		at = s.cfg.From
+	case err != nil:
+		return wrapStoreError(fmt.Errorf("load the checkpoint: %w", err))
+	}
+	if !ordering.Before(at, *expected) {
+		return nil
+	}
+	lease, isLeased := s.store.(Lease)
+	if isLeased { // the checkpoint may be that of another instance
+		if err := lease.Renew(bookkeeping.Mark(ctx)); errors.Is(err, ErrFenced) {
+			return wrapFenced(err)
+		}
+	}
+	return checkNotMovedBack(at, *expected)
+}
+
+// watch checks as often as a lease is renewed, so that an idle listener notices it too. It returns errCheckpointMoved, or
+// nil when ctx ends. The renewals report other errors of the store.
+func (s *lastSaved) watch(ctx context.Context) error {
+	for pause.For(ctx, s.cfg.LeaseTTL/3) == nil {
+		err := invoke.Handler(func() error { return s.check(ctx) })
+		if errors.Is(err, errCheckpointMoved) {
+			return err
+		}
+	}
+	return nil
+}

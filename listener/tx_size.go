@@ -1,0 +1,43 @@
+package listener
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	// maxTxTime is how long a transaction takes on further events. The cost of its commit is small by then, and other
+	// writers do not wait long for its locks.
+	maxTxTime = 250 * time.Millisecond
+	// maxTxBytes is the memory of the events after which a transaction takes no more.
+	maxTxBytes = 8 << 20
+)
+
+// txSize is how large the next transaction may be. A failure sets it to one event, and it doubles while transactions are
+// full and quick. It outlasts a lease, because a transaction that is too large can cost the lease.
+type txSize struct {
+	events, maxEvents int
+	time              time.Duration
+}
+
+func newTxSize(s *settings) *txSize {
+	size := &txSize{events: s.cfg.SaveEvery, maxEvents: s.cfg.SaveEvery, time: s.cfg.LeaseTTL / 3}
+	if s.hasDefaultSaveEvery {
+		size.maxEvents, size.time = math.MaxInt, min(size.time, s.cfg.SaveAfter, maxTxTime)
+	}
+	return size
+}
+
+// adapt is called after a commit. Up to defaultSaveEvery events, time says little, because a distant database takes
+// that long for any transaction.
+func (s *txSize) adapt(events int, took time.Duration) {
+	switch {
+	case events < s.events && took <= 2*s.time:
+	case took < s.time:
+		s.events = min(2*s.events, s.maxEvents)
+	case s.events < defaultSaveEvery:
+		s.events = min(2*s.events, defaultSaveEvery, s.maxEvents)
+	case took > 2*s.time:
+		s.events = max(events/2, defaultSaveEvery)
+	}
+}
