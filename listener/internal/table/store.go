@@ -118,7 +118,7 @@ func (s *Store[T]) inTx(ctx context.Context, name string, t terms, onLocked func
 				return err
 			}
 			hasWorked = true
-			next, err := do(tx, at)
+			next, err := s.guard(ctx, tx, at, do)
 			if err != nil {
 				return sqltx.NotBusy{Err: err}
 			}
@@ -143,6 +143,25 @@ func (s *Store[T]) inTx(ctx context.Context, name string, t terms, onLocked func
 		err = explain(ctx, err, isCommitting)
 	}
 	return s.wrap(ctx, name, err)
+}
+
+// guard calls do, and returns ErrEnded if that has ended a transaction of SQLite. In PostgreSQL the save notices that.
+func (s *Store[T]) guard(ctx context.Context, tx T, at eventstore.Checkpoint, do Work[T]) (eventstore.Checkpoint, error) {
+	if !s.db.IsSQLite() {
+		return do(tx, at)
+	}
+	if err := s.db.Exec(ctx, tx, `SAVEPOINT eventstore`); err != nil {
+		return at, err
+	}
+	next, err := do(tx, at)
+	if err != nil {
+		return at, err
+	}
+	err = s.db.Exec(ctx, tx, `RELEASE eventstore`)
+	if containsAny(err, "no such savepoint") {
+		err = ErrEnded
+	}
+	return next, err
 }
 
 // save replaces the checkpoint of a locked row, and renews the lease.
