@@ -58,12 +58,36 @@ func Run(tb testing.TB) *Server {
 }
 
 // Start starts a server with the empty database postgres, and returns when it accepts connections.
-func Start() (_ *Server, err error) {
+func Start() (*Server, error) {
+	return create(func(s *Server) error {
+		return s.run("initdb", "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
+	})
+}
+
+// Replica starts a read-only standby with the data that s has now. It receives no later commits, like a replica whose
+// replication has stalled.
+func (s *Server) Replica() (*Server, error) {
+	return create(func(replica *Server) error {
+		err := replica.run("pg_basebackup", "-D", "data", "-d", s.Source("postgres"), "--checkpoint=fast", "--no-sync", "--no-manifest")
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(replica.folder, "data", "standby.signal"), nil, 0o644) // #nosec G306 -- the server can run as another user
+	})
+}
+
+// Promote turns a replica into a primary, and returns when it accepts writes.
+func (s *Server) Promote() error { return s.run("pg_ctl", "promote", "-D", "data", "--wait") }
+
+// create starts a server in a new directory, after fill has created its data there.
+func create(fill func(*Server) error) (_ *Server, err error) {
 	s := new(Server)
-	if s.programs, err = programs(); err != nil {
+	s.programs, err = programs()
+	if err != nil {
 		return nil, err
 	}
-	if s.folder, err = os.MkdirTemp("", "pg"); err != nil { // short, because the path of a socket is limited
+	s.folder, err = os.MkdirTemp("", "pg") // short, because the path of a socket is limited
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -71,12 +95,12 @@ func Start() (_ *Server, err error) {
 			err = errors.Join(err, os.RemoveAll(s.folder))
 		}
 	}()
-	if s.attributes, err = attributes(s.folder); err != nil {
+	s.attributes, err = attributes(s.folder)
+	if err != nil {
 		return nil, err
 	}
-	initdb := s.command(filepath.Join(s.programs, "initdb"), "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
-	if out, err := initdb.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
+	if err := fill(s); err != nil {
+		return nil, err
 	}
 	return s, s.start()
 }
@@ -118,7 +142,8 @@ func (s *Server) Stop() error {
 // programs returns the folder of the initdb in PATH, or else that of the newest version that Debian has installed.
 func programs() (string, error) {
 	if path, err := exec.LookPath("initdb"); err == nil {
-		return filepath.Dir(path), nil
+		path, err = filepath.EvalSymlinks(path) // the other programs may have no links
+		return filepath.Dir(path), err
 	}
 	found, err := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if err != nil || len(found) == 0 {
@@ -135,6 +160,15 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(context.Background(), name, args...) // #nosec G204 -- a program of PostgreSQL, which Stop ends
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.folder, append(os.Environ(), "LC_ALL=C"), s.attributes
 	return cmd
+}
+
+// run runs a program of PostgreSQL in the server's directory.
+func (s *Server) run(program string, args ...string) error {
+	out, err := s.command(filepath.Join(s.programs, program), args...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%s: %w\n%s", program, err, out)
+	}
+	return nil
 }
 
 // start returns when PostgreSQL accepts connections.
@@ -161,7 +195,7 @@ func (s *Server) start() error {
 	var said []string
 	for lines := bufio.NewScanner(log); lines.Scan(); {
 		said = append(said, lines.Text())
-		if strings.Contains(lines.Text(), "ready to accept connections") {
+		if strings.Contains(lines.Text(), "database system is ready to accept") { // a replica adds "read-only"
 			go func() { _, _ = io.Copy(io.Discard, log) }() // ends with the server
 			return nil
 		}
