@@ -25,6 +25,7 @@ import (
 type Server struct {
 	programs   string // the folder with the programs of PostgreSQL
 	folder     string
+	settings   []string
 	attributes *syscall.SysProcAttr
 	cmd        *exec.Cmd
 	in         io.Closer // ends the server when it is closed, also when this process ends
@@ -57,9 +58,11 @@ func Run(tb testing.TB) *Server {
 	return s
 }
 
-// Start starts a server with the empty database postgres, and returns when it accepts connections.
-func Start() (*Server, error) {
+// Start starts a server with the empty database postgres, and returns when it accepts connections. Settings such as
+// "fsync=on" replace those for tests.
+func Start(settings ...string) (*Server, error) {
 	return create(func(s *Server) error {
+		s.settings = settings
 		return s.run("initdb", "-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync")
 	})
 }
@@ -178,6 +181,9 @@ func (s *Server) start() error {
 	s.cmd = s.command("/bin/sh", "-c", `"$@" & exec 2>&-; read -r _; kill -INT $!; wait $!`, "sh",
 		filepath.Join(s.programs, "postgres"), "-D", "data", "-k", s.folder, "-p", "5432", "-c", "listen_addresses=", "-c", "fsync=off",
 		"-c", "max_connections=200", "-c", "lc_messages=C")
+	for _, setting := range s.settings {
+		s.cmd.Args = append(s.cmd.Args, "-c", setting)
+	}
 	log, err := s.cmd.StderrPipe()
 	if err != nil {
 		return err
