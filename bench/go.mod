@@ -46,6 +46,7 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/dynamodb v1.76.1
 	github.com/cenkalti/backoff/v4 v4.3.0 // indirect
 	github.com/goeventstore/eventstore/eventsrc/dynamostorage v0.0.0
+	github.com/goeventstore/eventstore/listener/pgxstore v0.0.0
 	github.com/goeventstore/eventstore/plugin/otel v0.0.0
 	github.com/hallgren/eventsourcing v0.8.0
 	github.com/hallgren/eventsourcing/core v0.4.0
@@ -64,5 +65,7 @@ replace (
 )
 
 replace github.com/goeventstore/eventstore/eventsrc/dynamostorage => ../eventsrc/dynamostorage
+
+replace github.com/goeventstore/eventstore/listener/pgxstore => ../listener/pgxstore
 
 replace github.com/goeventstore/eventstore/plugin/otel => ../plugin/otel

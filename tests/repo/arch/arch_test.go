@@ -282,6 +282,10 @@ var table = []row{
 	{pkg: "bench/canned", imports: []string{"messages"}},
 	{pkg: "bench/chart"},
 	{pkg: "bench/contend"},
+	{pkg: "bench/contend/orders", imports: []string{"bench/contend"}},
+	{pkg: "bench/readmodel", imports: []string{
+		".", "server", "listener", "listener/pgxstore", "listener/sqlstore", "bench/contend", "bench/contend/orders", "internal/testkit/postgres",
+	}},
 	{pkg: "bench/aggregates", imports: []string{
 		".", "server", "eventsrc", "eventsrc/boltstorage", "eventsrc/dynamostorage", "eventsrc/sqlstorage", "listener/sqlstore", "typed", "bench/contend",
 		"atomicstore", "internal/testkit/npm", "internal/testkit/postgres",
@@ -290,6 +294,7 @@ var table = []row{
 	{pkg: "bench/gesclient", imports: []string{"bench/contend"}},
 	{pkg: "bench/gesclient/scenarios"},
 	{pkg: "bench/official", imports: []string{"bench/contend"}},
+	{pkg: "bench/official/readmodel", imports: []string{"bench/contend/orders"}},
 	{pkg: "plugin/otel", imports: []string{".", "internal/app/bookkeeping", "listener", "persistent", "messages"}},
 	{pkg: "eventsrc/dynamostorage", imports: []string{".", "eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
 	{pkg: "eventsrc/redissnapshots", imports: []string{"eventsrc"}, tests: []string{"eventsrc/storagetest", "typed"}},
