@@ -5,6 +5,7 @@ go 1.25.0
 require (
 	github.com/cenkalti/backoff/v4 v4.3.0
 	github.com/goeventstore/eventstore v0.0.0
+	github.com/goeventstore/eventstore/listener/pgxstore v0.0.0
 	github.com/jackc/pgx/v5 v5.8.0
 	github.com/stretchr/testify v1.12.1
 	go.uber.org/goleak v1.3.0
@@ -56,3 +57,5 @@ require (
 )
 
 replace github.com/goeventstore/eventstore => ../..
+
+replace github.com/goeventstore/eventstore/listener/pgxstore => ../../listener/pgxstore

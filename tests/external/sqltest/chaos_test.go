@@ -76,5 +76,8 @@ func someSQLite(t *testing.T) database {
 // The same plans must find a store that saves the checkpoint in a separate transaction.
 func TestRandomFaultsFindABrokenStore(t *testing.T) {
 	testenv.FullLaneOnly(t)
-	followers.RequireCaught(t, underFire(someSQLite, func(s *sqlstore.Store) listener.TxStore[*sql.Tx] { return apartStore{s} }), "effect")
+	broken := func(s *sqlstore.Store) listener.TxStore[*sql.Tx] {
+		return buggyStore[*sql.Tx]{TxStore: s, bug: savesApart}
+	}
+	followers.RequireCaught(t, underFire(someSQLite, broken), "effect")
 }

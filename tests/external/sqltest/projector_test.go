@@ -2,111 +2,153 @@ package sqltest
 
 import (
 	"context"
-	"database/sql"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
-	"strconv"
-	"time"
-
-	"github.com/cenkalti/backoff/v4"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
-// The kill tests start this test program again with this environment variable, which says what kind of listener to
-// run. The arguments are the target of the server, the driver, the database and its dialect. The process ends when
-// its standard input ends, which happens when the test ends.
+// The tests with counters start this test program again with this environment variable, which holds a projector as
+// JSON. The process ends when its standard input ends, which happens when the test ends.
 const projectorVariable = "SQLTEST_PROJECTOR"
 
-// The kinds of listeners.
+// projector is a process that counts events. It prints the number of each event that it handles.
+type projector struct {
+	Target, Source string
+	Kind           storeKind
+	Batches        bool // use NewTxBatch
+	Attempts       int
+	Bug            bug
+}
+
+// The types of bad events. Each fails after it has changed a counter.
 const (
-	leased = "leased"
-	apart  = "apart" // without leases, and with the checkpoint in a separate transaction: applies events twice
+	returnsError   = "returns an error"
+	panics         = "panics"
+	breaksCheck    = "breaks a constraint"
+	breaksCommit   = "breaks a deferred constraint"
+	hasZeroByte    = "has a zero byte"
+	cannotBeSent   = "has an argument that cannot be encoded"
+	ignoresFailure = "ignores a failed statement"
 )
 
-const (
-	stream     = "movements"
-	checkpoint = "projector"
-	leaseTTL   = 500 * time.Millisecond
+var (
+	badEverywhere = []string{returnsError, panics, breaksCheck, cannotBeSent}
+	badInPostgres = append([]string{breaksCommit, hasZeroByte, ignoresFailure}, badEverywhere...)
 )
+
+// misbehave does what the type of a bad event says.
+func misbehave(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
+	const addNote = `INSERT INTO effects (n, note) VALUES (0, $1)`
+	switch e.Event.Type {
+	case returnsError:
+		return errors.New("a bad event")
+	case panics:
+		panic("a bad event")
+	case breaksCheck:
+		return tx.write(ctx, addEffect, -1)
+	case breaksCommit:
+		return tx.write(ctx, addNote+`, (0, $1)`, "twice")
+	case hasZeroByte:
+		return tx.write(ctx, addNote, "a\x00b")
+	case cannotBeSent:
+		return tx.write(ctx, addEffect, struct{ C chan int }{})
+	case ignoresFailure:
+		_ = tx.exec(ctx, addEffect, -1)
+	}
+	return nil
+}
+
+// Event n adds n+1 to the counter n%counters.
+const (
+	counters     = 7
+	addToCounter = `UPDATE counters SET total = total + $1 WHERE id = $2`
+)
+
+func countEvent(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
+	n := e.Event.Number
+	fmt.Println(n)
+	if err := tx.write(ctx, addToCounter, n+1, n%counters); err != nil {
+		return err
+	}
+	if e.Event.Type != goodEvent {
+		return misbehave(ctx, tx, e)
+	}
+	return apply(ctx, tx, e)
+}
+
+func countBatch(ctx context.Context, tx txn, batch []eventstore.ResolvedEvent) error {
+	sums := map[int64]int64{}
+	var rows [][]any
+	for _, e := range batch {
+		n := e.Event.Number
+		fmt.Println(n)
+		sums[n%counters] += n + 1
+		rows = append(rows, []any{n})
+	}
+	for id, sum := range sums {
+		if err := tx.write(ctx, addToCounter, sum, id); err != nil {
+			return err
+		}
+	}
+	if err := tx.insert(ctx, "effects", []string{"n"}, rows); err != nil {
+		return err
+	}
+	for _, e := range batch {
+		if err := misbehave(ctx, tx, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func projectorMain() {
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		os.Exit(3)
 	}()
-	dialect, err := strconv.Atoi(os.Args[4])
+	var p projector
+	err := json.Unmarshal([]byte(os.Getenv(projectorVariable)), &p)
 	if err == nil {
-		err = project(os.Getenv(projectorVariable), os.Args[1], os.Args[2], os.Args[3], sqlstore.Dialect(dialect))
+		err = p.run(context.Background())
 	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	os.Exit(0)
+	fmt.Fprintln(os.Stderr, "the projector has ended:", err)
+	os.Exit(1)
 }
 
-func project(kind, target, driver, source string, dialect sqlstore.Dialect) error {
-	ctx := context.Background()
-	client, err := eventstore.Connect(ctx, target)
+func (p projector) run(ctx context.Context) error {
+	client, err := eventstore.Connect(ctx, p.Target)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = client.Close() }()
-	db, err := sql.Open(driver, source)
+	store, err := p.Kind.open(ctx, p.Source)
+	for sqltx.State(err) == "57014" { // a busy machine has exceeded statement_timeout
+		store, err = p.Kind.open(ctx, p.Source)
+	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = db.Close() }()
-	store, err := sqlstore.New(ctx, db, dialect, "checkpoints")
+	if p.Bug != noBug {
+		store.plant(p.Bug)
+	}
+	cfg := shortLease()
+	cfg.OnFailure = listener.RetryThenSkip(p.Attempts)
+	cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	var l *listener.Listener
+	if p.Batches {
+		l, err = store.newTxBatch(client, cfg, countBatch)
+	} else {
+		l, err = store.newTx(client, cfg, countEvent)
+	}
 	if err != nil {
 		return err
 	}
-	var to listener.TxStore[*sql.Tx] = store
-	if kind == apart {
-		to = apartStore{store}
-	}
-	insert := `INSERT INTO effects (n, owner) VALUES (?, ?)`
-	if dialect == sqlstore.Postgres {
-		insert = `INSERT INTO effects (n, owner) VALUES ($1, $2)`
-	}
-	l, err := listener.NewTx(client, listener.Config{
-		Name: checkpoint, Stream: stream, SaveEvery: 10, LeaseTTL: leaseTTL,
-		Backoff: func() backoff.BackOff { return backoff.NewConstantBackOff(10 * time.Millisecond) },
-	}, to, func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
-		fmt.Println("handle", e.Event.Number)
-		_, err := tx.ExecContext(ctx, insert, e.Event.Number, os.Getpid())
-		return err
-	})
-	if err != nil {
-		return err
-	}
+	fmt.Println("ready")
 	return l.Run(ctx)
-}
-
-// apartStore commits the results, and then the checkpoint in another transaction.
-type apartStore struct{ store *sqlstore.Store }
-
-func (s apartStore) Load(ctx context.Context, name string) (eventstore.Checkpoint, error) {
-	return s.store.Load(ctx, name)
-}
-
-func (s apartStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
-	return s.store.Save(ctx, name, at)
-}
-
-func (s apartStore) InTx(ctx context.Context, name string, do func(tx *sql.Tx, at eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
-	var next eventstore.Checkpoint
-	err := s.store.InTx(ctx, name, func(tx *sql.Tx, at eventstore.Checkpoint) (_ eventstore.Checkpoint, err error) {
-		next, err = do(tx, at)
-		return at, err
-	})
-	if err != nil {
-		return err
-	}
-	time.Sleep(5 * time.Millisecond) // gives the other listener, or a kill, time
-	return s.store.Save(ctx, name, next)
 }
