@@ -67,6 +67,7 @@ func TestRowsThatAFailoverLosesAreWrittenAgain(t *testing.T) {
 	}
 	for _, s := range all {
 		s.await("the lost rows of "+s.name, s.hasAllRows)
+		s.stopLast() // before the replica stops, or its last save would wait
 	}
 }
 

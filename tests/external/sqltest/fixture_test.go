@@ -47,6 +47,7 @@ type fixture struct {
 	checkpoints *sqlstore.Store
 
 	listeners []*listener.Listener
+	stopLast  func() // stops the last of them
 }
 
 // each runs a test for some kinds of stores, in parallel.
@@ -231,8 +232,8 @@ func (f *fixture) followPlainly(s anyStore, cfg listener.Config) *listener.Liste
 	return l
 }
 
-// run runs a listener until the test ends or stop is called.
-func (f *fixture) run(l *listener.Listener) (stop func()) {
+// run runs a listener until the test ends or stopLast is called.
+func (f *fixture) run(l *listener.Listener) {
 	f.listeners = append(f.listeners, l)
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var running sync.WaitGroup
@@ -242,12 +243,11 @@ func (f *fixture) run(l *listener.Listener) (stop func()) {
 			f.t.Errorf("Run has returned: %v", err)
 		}
 	})
-	stop = func() {
+	f.stopLast = func() {
 		cancel()
 		running.Wait()
 	}
-	f.t.Cleanup(stop)
-	return stop
+	f.t.Cleanup(f.stopLast)
 }
 
 // runToEnd returns the result of a listener that must end by itself.

@@ -300,7 +300,7 @@ func TestSwitchingBetweenTheStores(t *testing.T) {
 		f.kind = kind
 		l, err := f.open("").newTx(f.client, shortLease(), apply)
 		require.NoError(t, err)
-		stop := f.run(l)
+		f.run(l)
 		f.write(200)
 		f.await("the lease or its owner", func() bool {
 			s := l.Status()
@@ -308,7 +308,7 @@ func TestSwitchingBetweenTheStores(t *testing.T) {
 		})
 		f.write(200)
 		stopPrevious()
-		stopPrevious = stop
+		stopPrevious = f.stopLast
 		f.write(10)
 		f.requireExact()
 		f.await("events in the new instance", func() bool { return l.Status().Handled > 0 })
