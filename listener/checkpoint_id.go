@@ -10,8 +10,8 @@ import (
 )
 
 // CheckpointID returns the ID that a [Store] should keep with a checkpoint, so that listeners can detect a restored
-// backup across restarts. Call it with the context passed to Save. In InTx it returns the ID of the checkpoint that do
-// returned; if do left the checkpoint unchanged, keep the stored ID.
+// backup across restarts. Call it with the context passed to Save. In InTx, call it after do has returned; if do
+// left the checkpoint unchanged, keep the stored ID. Acquire, Renew and Release keep it too.
 //
 // The ID identifies the history before the checkpoint, and is a single line of at most 255 ASCII characters. Store it
 // atomically with the checkpoint, and pass it to [ReportCheckpointID] in Load. It is empty if the listener does not

@@ -14,13 +14,14 @@
 //	}
 //	return l.Run(ctx) // blocks until ctx is done
 //
-// There are three kinds of listener:
+// There are four kinds of listener:
 //
 //   - [New] calls the handler with one event at a time. With [Config.Parallel], events with different keys are handled
 //     concurrently.
 //   - [NewBatch] calls the handler with many events, for example to insert many rows with one statement.
 //   - [NewTx] calls the handler in a database transaction that also saves the checkpoint, so that each event takes
-//     effect exactly once. Packages boltstore and sqlstore provide stores for it.
+//     effect exactly once. Packages pgxstore, sqlstore and boltstore provide stores for it.
+//   - [NewTxBatch] calls the handler with all events of such a transaction, for example to use COPY.
 //
 // A [Policy] decides what happens when the handler fails. [Listener.WaitFor] blocks until a write has reached the read
 // model, and [Listener.Status] reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore],

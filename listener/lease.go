@@ -48,19 +48,25 @@ var ErrFenced = errors.New("the lease is lost")
 // starts, so its effects outside a transaction can happen late and more than once. Use NewTx if that matters. After a
 // suspended machine wakes up, the listener notices the lost lease within a fifteenth of LeaseTTL.
 type Leaser interface {
-	// Acquire blocks until the lease for name is free or expired, and then takes it for ttl. Each call creates a new
-	// lease. owner is a display name and does not have to be unique. An implementation may call [MayReclaimLease], and
-	// [ReportLeaseOwner] while it waits.
+	// Acquire blocks until the lease for name is free or expired, checking at least every tenth of ttl, and then takes it
+	// for ttl with a token that this name has never had. owner is a display name and does not have to be unique. Acquire
+	// does not create or change a checkpoint, and the lease outlasts ctx. It should call [MayReclaimLease], and may call
+	// [ReportLeaseOwner] while it waits. The store's own Save, InTx and Remove work during a lease, and do not end it.
 	Acquire(ctx context.Context, name, owner string, ttl time.Duration) (Lease, error)
 }
 
 // Lease is a [Store] that is valid for one name, and only while this instance holds the lease. Its methods check the
-// lease's token atomically with each change, and return [ErrFenced] if another instance has acquired the lease since.
-// They are safe for concurrent use, and return when their context is done. The lease of a TxStore[T] must also be a
-// TxStore[T].
+// lease's token atomically with each change, and return [ErrFenced] after Release or once another instance has acquired
+// the lease. They return [eventstore.ErrArgument] for other names, are safe for concurrent use, and return when their
+// context is done. Load also sees what was saved without the lease, and Save extends the lease like Renew.
+//
+// The lease of a TxStore[T] must also be a TxStore[T]. While its transaction is open, no other instance may acquire the
+// lease, even after ttl, and the commit extends the lease.
 type Lease interface {
 	Store
-	// Renew extends the lease to ttl from now.
+	// Renew extends the lease to ttl from now. The listener also calls it during a transaction of the lease, and gives it a
+	// fifth of ttl, so it must not wait for that transaction or its lock. Otherwise a slow handler never commits. It should
+	// then check that the transaction is still alive, and return [ErrFenced] if the lease has expired without one.
 	Renew(ctx context.Context) error
 	// Release frees the lease, so that another instance can acquire it immediately.
 	Release(ctx context.Context) error

@@ -17,13 +17,21 @@ var errNotCheckpoint = errors.New("is not a valid checkpoint")
 
 // Store keeps checkpoints by name. Its methods must be safe for concurrent use. A listener never passes an empty name.
 //
+// Names are case-sensitive, can be long, and can contain any character. A store may refuse only those with NUL bytes or
+// invalid UTF-8, with [eventstore.ErrArgument]. A method that fails because its context is done must return an error that
+// matches the context's error. An error that a retry can solve must not match ErrArgument, ErrClosed, ErrAccessDenied,
+// ErrReadOnly or ErrStreamDeleted of package eventstore, because those can end Run.
+//
 // A store should also keep an ID with each checkpoint, so that listeners can detect a restored backup across restarts;
-// see [CheckpointID].
+// see [CheckpointID]. Package [github.com/goeventstore/eventstore/listener/storetest] tests the rules for stores.
 type Store interface {
-	// Load returns the checkpoint, or an error that matches [ErrNoCheckpoint] if there is none.
+	// Load returns the checkpoint, or an error that matches [ErrNoCheckpoint] if there is none. It must see every save
+	// that has returned, because a listener loads the checkpoint before each save and goes back if it is older than the
+	// last one saved.
 	Load(ctx context.Context, name string) (eventstore.Checkpoint, error)
-	// Save replaces the checkpoint, which is as durable as the store once Save returns nil. A checkpoint that you save
-	// yourself has no ID, which is why a listener accepts it after [eventstore.ErrHistoryChanged].
+	// Save replaces the checkpoint with any other, including Start, which is different from having none. It is as durable
+	// as the store once Save returns nil. A checkpoint that you save yourself has no ID, which is why a listener accepts it
+	// after [eventstore.ErrHistoryChanged].
 	Save(ctx context.Context, name string, at eventstore.Checkpoint) error
 }
 

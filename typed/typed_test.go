@@ -268,6 +268,20 @@ func TestEveryConsumerGetsGoValues(t *testing.T) {
 		require.ErrorIs(t, l.Run(ctx), errAll)
 		require.Equal(t, want, got)
 	})
+	t.Run("listener with batches in transactions", func(t *testing.T) {
+		var got []accountEvent
+		handle := typed.TxBatchHandler(accountEvents, func(_ context.Context, tx string, batch []typed.Event[accountEvent]) error {
+			require.Equal(t, "the transaction", tx)
+			for _, e := range batch {
+				got = append(got, e.Value)
+			}
+			return nil
+		})
+		page, err := c.ReadPage(ctx, cfg.Stream, eventstore.Start, 100)
+		require.NoError(t, err)
+		require.NoError(t, handle(ctx, "the transaction", page.Events))
+		require.Equal(t, want, got)
+	})
 	t.Run("fan-out", func(t *testing.T) {
 		fan, err := listener.NewFanout(c, listener.FanoutConfig{Stream: "account-2"})
 		require.NoError(t, err)

@@ -2,7 +2,6 @@ package examples_test
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 	"os"
 	"time"
@@ -10,7 +9,6 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/sqlstore"
 )
 
 // What the code of this page calls.
@@ -33,28 +31,6 @@ func _(ctx context.Context, client *eventstore.Client) error {
 		}
 		return updateBalance(ctx, e)
 	})
-	if err != nil {
-		return err
-	}
-	return l.Run(ctx)
-}
-
-func _(ctx context.Context, client *eventstore.Client, db *sql.DB) error {
-	if err := sqlstore.CreateTable(ctx, db, sqlstore.Postgres, "checkpoints"); err != nil {
-		return err
-	}
-	store, err := sqlstore.New(ctx, db, sqlstore.Postgres, "checkpoints")
-	if err != nil {
-		return err
-	}
-	l, err := listener.NewTx(client, listener.Config{Name: "balances", Stream: "$ce-account"}, store,
-		func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
-			if e.Event == nil {
-				return nil
-			}
-			_, err := tx.ExecContext(ctx, "UPDATE balances SET changes = changes + 1 WHERE account = $1", e.StreamKey())
-			return err
-		})
 	if err != nil {
 		return err
 	}

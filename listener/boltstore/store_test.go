@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
 	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/listener/boltstore"
 	"github.com/goeventstore/eventstore/listener/storetest"
@@ -42,6 +43,27 @@ func TestStore(t *testing.T) {
 			return string(tx.Bucket(bucket).Get([]byte(key))), nil
 		},
 	})
+}
+
+func TestTwoStoresOfABucketDoNotShareTheDefaultName(t *testing.T) {
+	db := open(t, filepath.Join(t.TempDir(), "test.db"))
+	client := eventstoretest.Run(t).Client(t)
+	run := func(bucket string, onCaughtUp func()) error {
+		store, err := boltstore.New(db, bucket)
+		require.NoError(t, err)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		l, err := listener.NewTx(client, listener.Config{Stream: "s", OnCaughtUp: func(context.Context) {
+			onCaughtUp()
+			cancel()
+		}}, store, func(context.Context, *bbolt.Tx, eventstore.ResolvedEvent) error { return nil })
+		require.NoError(t, err)
+		return l.Run(ctx)
+	}
+	var sameBucket, otherBucket error
+	require.NoError(t, run("a", func() { sameBucket, otherBucket = run("a", func() {}), run("b", func() {}) }))
+	require.ErrorIs(t, sameBucket, eventstore.ErrArgument)
+	require.NoError(t, otherBucket)
 }
 
 func TestStoresInTwoBuckets(t *testing.T) {

@@ -1,7 +1,7 @@
 // Package sqlstore stores listener checkpoints in a PostgreSQL or SQLite table. If the handler writes to the same
 // database, [listener.NewTx] commits its changes and the checkpoint in one transaction, so that each event takes effect
 // exactly once. The store also grants leases, so that you can run standby instances. It uses [database/sql] with a
-// driver of your choice.
+// driver of your choice. For PostgreSQL, package pgxstore is several times as fast and uses the same table.
 //
 //	err := sqlstore.CreateTable(ctx, db, sqlstore.Postgres, "checkpoints") // or create the table yourself
 //	store, err := sqlstore.New(ctx, db, sqlstore.Postgres, "checkpoints")
@@ -28,9 +28,24 @@
 //
 // # PostgreSQL
 //
-// Transactions use the READ COMMITTED isolation level, regardless of the database's default. PostgreSQL aborts a
-// transaction that is idle for longer than the lease, so that a failed machine cannot keep the lock. If your handler
-// has to wait that long for something else, increase [listener.Config.LeaseTTL].
+// Transactions use the READ COMMITTED isolation level, regardless of the database's default. New looks up the schema of
+// the table, so a handler may change its search_path. If it changes its role, that role needs access to the table.
+//
+// A transaction that sends nothing for longer than the lease is aborted, so that a failed machine cannot keep the lock.
+// If your handler has to wait that long for something else, increase [listener.Config.LeaseTTL]. A statement may take
+// longer, as long as the pool has a spare connection, on which the store asks whether the transaction is still alive.
+// A connection that has gone silent is given up after about LeaseTTL, and one to a read-only server at once.
+//
+// A failover can lose the rows that a handler of [listener.New] has written since the last save. So the first save after
+// a restart or a failover of the database gives up the lease, and the listener continues at the stored checkpoint.
+//
+// # Errors that never count against an event
+//
+// Some errors can hit a good event although an empty transaction works, so the listener waits instead of applying
+// [listener.Config.OnFailure]: a lost connection, a deadlock, lock_timeout, statement_timeout, a denied permission, a full
+// disk, and a server that stops or is read-only. The handler must return the driver's error, preferably wrapped with %w.
+// If a deadline of the handler itself has passed, the store first repeats the transaction without waiting for locks, to
+// see whether a migration was the cause. It also repeats one whose prepared statements may be outdated.
 //
 // # PgBouncer
 //
@@ -47,10 +62,11 @@
 // # SQLite
 //
 // Because SQLite allows only one write transaction at a time, listeners that share a database take turns, and a handler
-// deadlocks if it writes in another transaction than the one it is given. With PRAGMA journal_mode = WAL, other
-// connections can read during a transaction. Without it, a commit waits for all readers, and after 5 s the transaction
-// is retried, calling the handler again. The store sets the connection's busy_timeout itself during its transactions.
-// All instances must run on the machine that holds the database, whose clock times the leases.
+// deadlocks if it writes in another transaction than the one it is given. A busy Store rests for a fifth of the time, so
+// that your application can write too, which works best if all listeners of a process share one Store. With PRAGMA
+// journal_mode = WAL, other connections can read during a transaction. Without it, a commit waits for all readers, and
+// after 5 s the transaction is retried, calling the handler again. The store sets the connection's busy_timeout itself
+// during its transactions. All instances must run on the machine that holds the database, whose clock times the leases.
 //
 // Each connection to ":memory:" has its own database, so call SetMaxOpenConns(1), or the table will be missing on the
 // second connection.

@@ -1,0 +1,116 @@
+package listener_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/locked"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+func TestASaveNeverCoversAnOlderCheckpoint(t *testing.T) {
+	for _, parallel := range []int{1, 4} {
+		bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
+			store := listener.MemoryStore()
+			var got seen
+			l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: store, Parallel: parallel}, got.handle)
+			require.NoError(t, err)
+			stop := start(t, l)
+			write(t, c, 0, 4)
+			time.Sleep(time.Minute)
+			require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
+			write(t, c, 4, 1)
+			time.Sleep(time.Minute)
+			require.NoError(t, stop())
+			require.Equal(t, []int64{0, 1, 2, 3, 4, 2, 3, 4}, got.numbers)
+			require.Contains(t, log.String(), `back from \"after 3\" to \"after 1\"`)
+		})
+	}
+}
+
+func TestTheLastSaveLeavesAnOlderCheckpoint(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		store := listener.MemoryStore()
+		require.NoError(t, store.Save(t.Context(), "l", eventstore.After(3)))
+		write(t, c, 0, 5)
+		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: store}, new(seen).handle)
+		require.NoError(t, err)
+		stop := start(t, l)
+		require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
+		require.NoError(t, stop())
+		at, err := store.Load(t.Context(), "l")
+		require.NoError(t, err)
+		require.Equal(t, eventstore.After(1), at)
+	})
+}
+
+func TestAnIdleOwnerNoticesAnOlderCheckpoint(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		store := listener.StreamStore(c, "checkpoint-")
+		write(t, c, 0, 4)
+		var got seen
+		l, err := listener.New(c, listener.Config{Name: "l", Stream: "s", Store: store}, got.handle)
+		require.NoError(t, err)
+		stop := start(t, l)
+		time.Sleep(time.Minute)
+		require.NoError(t, store.Save(t.Context(), "l", eventstore.After(1)))
+		time.Sleep(6 * time.Second)
+		require.NoError(t, stop())
+		require.Equal(t, []int64{0, 1, 2, 3, 2, 3}, got.numbers)
+	})
+}
+
+func TestListenersDoNotShareTheDefaultName(t *testing.T) {
+	dir, memory := t.TempDir(), listener.MemoryStore()
+	for name, test := range map[string]struct {
+		first, second listener.Config
+		isRefused     bool
+	}{
+		"one store":         {listener.Config{Store: memory}, listener.Config{Store: memory}, true},
+		"one folder":        {listener.Config{Store: listener.FileStore(dir)}, listener.Config{Store: listener.FileStore(dir + "/")}, true},
+		"one chosen name":   {listener.Config{Store: memory}, listener.Config{Store: memory, Name: "s"}, true},
+		"two chosen names":  {listener.Config{Store: memory, Name: "s"}, listener.Config{Store: memory, Name: "s"}, false},
+		"another name":      {listener.Config{Store: memory}, listener.Config{Store: memory, Name: "other"}, false},
+		"the default store": {listener.Config{}, listener.Config{}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				build := func(cfg listener.Config) *listener.Listener {
+					cfg.Stream = "s"
+					l, err := listener.New(c, cfg, new(seen).handle)
+					require.NoError(t, err)
+					return l
+				}
+				stop, second := start(t, build(test.first)), build(test.second)
+				err := start(t, second)()
+				if test.isRefused {
+					require.ErrorIs(t, err, eventstore.ErrArgument)
+					require.ErrorContains(t, err, "give each read model its own Config.Name")
+				} else {
+					require.NoError(t, err)
+				}
+				require.NoError(t, stop())
+				require.NoError(t, start(t, second)(), "the name is free again")
+			})
+		})
+	}
+}
+
+func TestAFilteredListenerWithoutANameWarns(t *testing.T) {
+	bubbleWithLog(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client, log *locked.Text) {
+		handle := func(context.Context, eventstore.ResolvedEvent) error { return nil }
+		cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
+		_, err := listener.New(c, cfg, handle)
+		require.NoError(t, err)
+		require.Empty(t, log.String())
+		cfg.Name = ""
+		_, err = listener.New(c, cfg, handle)
+		require.NoError(t, err)
+		require.Contains(t, log.String(), "has no Config.Name")
+	})
+}
