@@ -85,7 +85,7 @@ func (r *run) handleBatch(ctx context.Context) error {
 	handle := func() error { return r.handleEvents(ctx, events) }
 	var err error
 	if r.readsAhead() && len(notices) == 0 {
-		err = r.readAhead(r.sink.batching(), handle)
+		err = r.readAhead(r.sink.batching(), handle) //nolint:contextcheck // deliveryCtx is derived from ctx
 	} else {
 		err = handle()
 	}

@@ -82,6 +82,9 @@ func (q *queue) fail(err error) {
 	}
 }
 
+// encode appends a statement to the pipeline.
+//
+//nolint:contextcheck,nolintlint // the context is that of the transaction; contextcheck reads this line itself
 func (q *queue) encode(text string, args []any) (err error) {
 	if len(args) > 0 {
 		rewriter, ok := args[0].(pgx.QueryRewriter)
@@ -93,7 +96,7 @@ func (q *queue) encode(text string, args []any) (err error) {
 		return err
 	}
 	if q.pipeline == nil {
-		q.pipeline = q.conn.PgConn().StartPipeline(context.Background()) // database.once watches the context
+		q.pipeline = q.conn.PgConn().StartPipeline(context.WithoutCancel(q.ctx)) // database.once watches it
 	}
 	s := q.prepared[text]
 	if s == nil {
