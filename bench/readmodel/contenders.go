@@ -98,7 +98,7 @@ func queueEvent(_ context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) 
 	if err != nil {
 		return err
 	}
-	tx.Queue(statement, args...) //nolint:contextcheck // it uses the context of the transaction
+	tx.Queue(statement, args...)
 	return nil
 }
 

@@ -206,7 +206,7 @@ func (t pgxTxn) write(ctx context.Context, statement string, args ...any) error 
 	if !t.queues {
 		return t.exec(ctx, statement, args...)
 	}
-	t.tx.Queue(statement, args...) //nolint:contextcheck // it uses the context of the transaction
+	t.tx.Queue(statement, args...)
 	return nil
 }
 

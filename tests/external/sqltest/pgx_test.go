@@ -31,7 +31,7 @@ func TestPgxstoreFollowsTheRulesOfStores(t *testing.T) {
 		return s
 	}, storetest.Effects[*pgxstore.Tx]{
 		Put: func(_ context.Context, tx *pgxstore.Tx, key, value string) error {
-			tx.Queue(`INSERT INTO effects VALUES ($1, $2) ON CONFLICT (k) DO UPDATE SET v = excluded.v`, key, value) //nolint:contextcheck // it uses the context of the transaction
+			tx.Queue(`INSERT INTO effects VALUES ($1, $2) ON CONFLICT (k) DO UPDATE SET v = excluded.v`, key, value)
 			return nil
 		},
 		Get: func(ctx context.Context, tx *pgxstore.Tx, key string) (value string, err error) {
