@@ -276,7 +276,7 @@ func (r *run) save(ctx context.Context) error {
 	if err := r.sink.save(ctx, r.point); err != nil {
 		return err
 	}
-	r.saved.set(r.point.Checkpoint)
+	r.saved.noteSave(ctx, r.point.Checkpoint)
 	r.isUnsaved = false
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/goeventstore/eventstore"
@@ -31,10 +32,31 @@ func checkNotMovedBack(at, expected eventstore.Checkpoint) error {
 type lastSaved struct {
 	cfg   *Config
 	store Store
-	at    atomic.Pointer[eventstore.Checkpoint] // nil while there is none
+	at    atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
+
+	// Only the goroutine of the run uses these fields:
+	hasSaved, forgetsSaves bool
 }
 
 func (s *lastSaved) set(at eventstore.Checkpoint) { s.at.Store(&at) }
+
+// noteSave is set after a call of Store.Save. It reads the first save back, because a store may ignore saves and derive its
+// checkpoint from the read model. The listener would then go back forever.
+func (s *lastSaved) noteSave(ctx context.Context, at eventstore.Checkpoint) {
+	if s.forgetsSaves {
+		return
+	}
+	s.set(at)
+	if !s.hasSaved {
+		s.hasSaved = true
+		s.forgetsSaves = errors.Is(s.check(ctx), errCheckpointMoved)
+	}
+	if s.forgetsSaves {
+		s.at.Store(nil)
+		s.cfg.Logger.InfoContext(ctx, "the listener's store does not return the checkpoint that was saved, "+
+			"so the listener cannot notice if the store loses data", slog.String("listener", s.cfg.Name))
+	}
+}
 
 // check returns errCheckpointMoved if the store has an older checkpoint.
 func (s *lastSaved) check(ctx context.Context) error {

@@ -33,6 +33,26 @@ func TestASaveNeverCoversAnOlderCheckpoint(t *testing.T) {
 	}
 }
 
+// forgetful is a store that ignores saves.
+type forgetful struct{ listener.Store }
+
+func (forgetful) Save(context.Context, string, eventstore.Checkpoint) error { return nil }
+
+func TestAStoreThatIgnoresSavesRepeatsNoEvent(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		var got seen
+		l, err := listener.New(c, listener.Config{Stream: "s", Store: forgetful{listener.MemoryStore()}}, got.handle)
+		require.NoError(t, err)
+		stop := start(t, l)
+		for i := range 3 {
+			write(t, c, i, 1)
+			time.Sleep(time.Minute)
+		}
+		require.NoError(t, stop())
+		got.want(t, 0, 3)
+	})
+}
+
 func TestTheLastSaveLeavesAnOlderCheckpoint(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		store := listener.MemoryStore()
