@@ -188,9 +188,15 @@ func (l *Listener) Run(ctx context.Context) error {
 		return err
 	}
 	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
-		if store, ok := l.cfg.Store.(Leaser); ok {
-			return l.leases.run(ctx, store)
+		leaser, hasLeases := l.cfg.Store.(Leaser)
+		if hasLeases {
+			return l.leases.run(ctx, leaser)
 		}
+		release, err := l.claimName()
+		if err != nil {
+			return err
+		}
+		defer release()
 		return l.follower.followWithRestarts(ctx, l.cfg.Store)
 	})
 	if err != nil {
@@ -226,9 +232,6 @@ func (l *Listener) begin(ctx context.Context) (context.Context, error) {
 	if l.stop != nil {
 		return nil, fmt.Errorf("listener %q: already running", l.cfg.Name)
 	}
-	if err := l.claimName(); err != nil {
-		return nil, err
-	}
 	l.tracker.begin()
 	ctx, l.stop = context.WithCancel(context.WithValue(l.pauser.markInside(ctx), describedKey{l.cfg.Name}, l.tracker))
 	return ctx, nil
@@ -239,7 +242,6 @@ func (l *Listener) end(err error) {
 	defer l.mu.Unlock()
 	l.stop()
 	l.stop = nil
-	l.releaseName()
 	l.tracker.end(err)
 }
 

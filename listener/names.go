@@ -1,10 +1,12 @@
 package listener
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 	"sync"
 
+	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 )
 
@@ -20,38 +22,25 @@ type checkpointKey struct {
 	name  string
 }
 
-// checkpointKey returns false if leases keep listeners apart, or if the store cannot be compared with others.
-func (s *settings) checkpointKey() (checkpointKey, bool) {
-	_, hasLeases := s.cfg.Store.(Leaser)
-	place := checkpoints.PlaceOf(s.cfg.Store)
-	return checkpointKey{place, s.cfg.Name}, !hasLeases && reflect.ValueOf(place).Comparable()
-}
-
 // claimName refuses to share a checkpoint with a running listener, unless both have chosen its name.
-func (s *settings) claimName() error {
-	key, ok := s.checkpointKey()
-	if !ok {
-		return nil
+func (s *settings) claimName() (release func(), err error) {
+	key := checkpointKey{checkpoints.PlaceOf(s.cfg.Store), s.cfg.Name}
+	if !reflect.ValueOf(key.place).Comparable() {
+		return func() {}, nil
 	}
 	running.Lock()
 	defer running.Unlock()
 	if slices.ContainsFunc(running.at[key], func(other *settings) bool { return s.hasDefaultName || other.hasDefaultName }) {
-		return s.cfg.invalid("another listener is running with the same checkpoint, because Name defaults to the stream; " +
-			"give each read model its own Config.Name")
+		return nil, fmt.Errorf("%w: another listener is running with the same checkpoint, because Name defaults to the stream; "+
+			"give each read model its own Config.Name", eventstore.ErrArgument)
 	}
 	running.at[key] = append(running.at[key], s)
-	return nil
-}
-
-func (s *settings) releaseName() {
-	key, ok := s.checkpointKey()
-	if !ok {
-		return
-	}
-	running.Lock()
-	defer running.Unlock()
-	running.at[key] = slices.DeleteFunc(running.at[key], func(other *settings) bool { return other == s })
-	if len(running.at[key]) == 0 {
-		delete(running.at, key)
-	}
+	return func() {
+		running.Lock()
+		defer running.Unlock()
+		running.at[key] = slices.DeleteFunc(running.at[key], func(other *settings) bool { return other == s })
+		if len(running.at[key]) == 0 {
+			delete(running.at, key)
+		}
+	}, nil
 }

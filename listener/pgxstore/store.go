@@ -12,6 +12,7 @@
 //
 // The table, the leases and the guarantees are those of package [github.com/goeventstore/eventstore/listener/sqlstore],
 // which describes them. A service can switch between the two stores without a rebuild, even in a rolling deployment.
+// When the server is read-only or does not answer, the store resets the pool, so that new connections can reach the primary.
 //
 // # PgBouncer
 //
