@@ -64,9 +64,6 @@ type anyStore interface {
 	close()
 }
 
-// oneConnection is a setting that limits the pool of either store.
-const oneConnection = " pool_max_conns=1"
-
 // open opens a store in the table checkpoints, which must exist.
 func (k storeKind) open(ctx context.Context, source string) (anyStore, error) {
 	switch k {
@@ -113,13 +110,9 @@ type sqlStore struct {
 }
 
 func openSQL(ctx context.Context, d database) (anyStore, error) {
-	source, isLimited := strings.CutSuffix(d.source, oneConnection)
-	db, err := sql.Open(d.driver, source)
+	db, err := sql.Open(d.driver, d.source)
 	if err != nil {
 		return nil, err
-	}
-	if isLimited {
-		db.SetMaxOpenConns(1)
 	}
 	s, err := sqlstore.New(ctx, db, d.dialect, "checkpoints")
 	if err != nil {

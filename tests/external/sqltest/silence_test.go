@@ -74,7 +74,7 @@ func TestSilenceInTheStore(t *testing.T) {
 	})
 }
 
-// The same for a row that exists already, and has no owner whose lease could tell how long to wait.
+// The row has no owner whose lease could tell how long to wait for the frozen transaction.
 func TestSilenceAfterALeaseWasReleased(t *testing.T) {
 	t.Parallel()
 	eachFreeze(t, bothStores, map[string]place{"inside Acquire": insidePipeline("set owner")}, func(f *fixture, arm func()) {
@@ -123,16 +123,15 @@ func TestATransactionMayOutlastTheLease(t *testing.T) {
 		return err
 	}
 	for name, c := range map[string]struct {
-		kinds    []storeKind
-		settings string
-		work     func(context.Context, txn) error
+		kinds []storeKind
+		work  func(context.Context, txn) error
 	}{
-		"one statement":   {onPostgres, "", longStatement},
-		"many statements": {everywhere, "", manyStatements},
+		"one statement":   {onPostgres, longStatement},
+		"many statements": {everywhere, manyStatements},
 	} {
 		each(t, name, c.kinds, func(_ *testing.T, f *fixture) {
 			f.write(3)
-			for _, s := range []anyStore{f.open(c.settings), f.open(c.settings)} {
+			for _, s := range []anyStore{f.open(""), f.open("")} {
 				f.follow(s, shortLease(), func(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
 					err := apply(ctx, tx, e)
 					if err != nil || e.Event.Number != 1 {
