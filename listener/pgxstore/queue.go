@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/jackc/pgx/v5"
@@ -100,7 +101,8 @@ func (q *queue) encode(text string, args []any) (err error) {
 	}
 	s := q.prepared[text]
 	if s == nil {
-		s = q.prepare(text, q.types.of(text))
+		s = q.prepare(text)
+		q.expectTypes(s, text)
 	}
 	// It fails if the types of the parameters are not known yet, or if a migration has changed them.
 	if q.encoder.Build(q.conn.TypeMap(), s, args) != nil {
@@ -121,7 +123,7 @@ func (q *queue) encode(text string, args []any) (err error) {
 }
 
 // prepare appends the preparation of a statement to the chunk. An earlier transaction may have left one with its name.
-func (q *queue) prepare(text string, types []uint32) *statement {
+func (q *queue) prepare(text string) *statement {
 	if len(q.prepared) == maxStatements {
 		clear(q.prepared)
 	}
@@ -130,16 +132,30 @@ func (q *queue) prepare(text string, types []uint32) *statement {
 		s = &statement{Name: "eventstore_" + strconv.Itoa(len(q.prepared))}
 		q.prepared[text] = s
 	}
-	s.ParamOIDs = types
 	q.pipeline.SendDeallocate(s.Name)
-	q.pipeline.SendPrepare(s.Name, text, types)
+	q.pipeline.SendPrepare(s.Name, text, nil)
 	q.bytes += len(text)
 	return s
 }
 
+// checkTypes fails with an error for sqltx.MayBeOutdated if a prepared statement has other types than expected. It looks
+// for the text, because a pooler may change the name.
+const checkTypes = `SELECT quote_ident('outdated types of ' || name)::regproc FROM pg_prepared_statements
+	WHERE statement = $1 AND parameter_types::oid[] <> string_to_array($2, ' ')::oid[]`
+
+// expectTypes gives a statement the types that an earlier transaction has learned. A migration may have changed them, and
+// would then get wrong values. The server has to check that, because the commit may be in the same chunk.
+func (q *queue) expectTypes(s *statement, text string) {
+	s.ParamOIDs = q.types.of(text)
+	if len(s.ParamOIDs) > 0 {
+		types := strings.Trim(fmt.Sprint(s.ParamOIDs), "[]")
+		q.pipeline.SendQueryParams(checkTypes, [][]byte{[]byte(text), []byte(types)}, nil, nil, nil)
+	}
+}
+
 // describe prepares a statement, and waits for the server to tell the types of its parameters.
 func (q *queue) describe(text string) (*statement, error) {
-	s := q.prepare(text, nil)
+	s := q.prepare(text)
 	err := q.send(0, func(result any) error {
 		described, ok := result.(*statement)
 		if ok {

@@ -14,11 +14,17 @@
 // which describes them. A service can switch between the two stores without a rebuild, even in a rolling deployment.
 // When the server is read-only or does not answer, the store resets the pool, so that new connections can reach the primary.
 //
+// # Migrations
+//
+// Queue notices when a column gets another type. The prepared statements of pgx and of PgBouncer do not, and can round a
+// value to the old type. So after such a migration, reset the pool if your handler uses Exec or Query, and give PgBouncer
+// the command RECONNECT if it has max_prepared_statements.
+//
 // # PgBouncer
 //
 // The store and Queue work in transaction mode without any setting. For statements that go through pgx, such as those of
-// [Tx.Query], add default_query_exec_mode=exec to the connection string, or set max_prepared_statements in PgBouncer 1.21
-// or later. Otherwise the store has to repeat many transactions.
+// [Tx.Query], add default_query_exec_mode=cache_describe to the connection string, or set max_prepared_statements in
+// PgBouncer 1.21 or later. Otherwise the store has to repeat many transactions.
 package pgxstore
 
 import (

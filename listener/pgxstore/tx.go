@@ -21,9 +21,10 @@ var _ pgx.Tx = (*Tx)(nil)
 // travel in chunks while the handler goes on; the last chunk also has the checkpoint and the commit. If one fails, the
 // transaction is rolled back, and the listener finds the event that has queued it and applies its OnFailure policy.
 //
-// The arguments are those of [pgx.Conn.Exec]. Queue encodes them before it returns, unless rows of a query are open: then
-// you must not change them before the handler returns. A store's first use of a statement with arguments takes one round
-// trip, to learn their types. A pgx tracer does not see queued statements.
+// The arguments are values or [pgx.NamedArgs], which Queue encodes as pgx does by default. It does so before it returns,
+// unless rows of a query are open: then you must not change them before the handler returns. A store's first use of a
+// statement with arguments takes one round trip, to learn their types, and so does the first after a migration has changed
+// them. A pgx tracer does not see queued statements. For COPY, use [Tx.CopyFrom].
 func (tx *Tx) Queue(sql string, args ...any) { tx.queue.add(sql, args) }
 
 // Exec executes a statement and waits for its result. Prefer [Tx.Queue] if you do not need it.
@@ -131,5 +132,5 @@ func (s *savepoint) end(ctx context.Context, command string) error {
 type failure struct{ err error }
 
 func (f failure) RewriteQuery(context.Context, *pgx.Conn, string, []any) (string, []any, error) {
-	return "", nil, f.err
+	return "", nil, fmt.Errorf("send the queued statements: %w", f.err)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 const (
@@ -43,6 +44,9 @@ func IsMisplaced(err error) bool {
 // MayBeOutdated reports whether a statement may have failed only because it was prepared before a migration changed its
 // columns.
 func MayBeOutdated(err error) bool {
+	if err != nil && strings.Contains(err.Error(), "failed to encode args") { // as pgx says it
+		return true
+	}
 	return slices.Contains([]string{"0A000", "42804", "42883", "XX000"}, State(err)) // a result, a value or an operator has another type, or a type is gone
 }
 

@@ -217,6 +217,22 @@ func TestANewColumnTypeCostsNoEvent(t *testing.T) {
 	})
 }
 
+// pgx refuses the value before it sends anything, because it remembers the old type.
+func TestAWiderColumnCostsNoEvent(t *testing.T) {
+	t.Parallel()
+	each(t, "int to bigint", allDrivers, func(_ *testing.T, f *fixture) {
+		f.exec(`ALTER TABLE effects ADD COLUMN more INT`)
+		f.follow(f.open(""), strict(), func(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
+			return tx.write(ctx, `INSERT INTO effects (n, more) VALUES ($1, $2)`, e.Event.Number, e.Event.Number<<30)
+		})
+		f.write(2)
+		f.requireExact()
+		f.exec(`ALTER TABLE effects ALTER more TYPE BIGINT`)
+		f.write(1) // alone, so that its first failure would count
+		f.requireExact()
+	})
+}
+
 // Each event fits into the lock table, but the backlog does not. The test has its own server, because the table is shared.
 func TestABatchThatExhaustsTheLockTableShrinks(t *testing.T) {
 	t.Parallel()

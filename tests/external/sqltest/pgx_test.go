@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -267,9 +268,36 @@ func TestQueueHoldsBoundedMemory(t *testing.T) {
 }
 
 // Each transaction gets another connection, which has other prepared statements.
+// With the old type, the statement would succeed and store a wrong value.
+func TestQueueUsesTheTypesOfAMigration(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		from, to, want string
+		value          any
+	}{
+		{"INT", "NUMERIC", "12.75", 12.75},
+		{"BIGINT", "FLOAT8", "12.75", 12.75},
+		{"INT", "TEXT", "'007'", "007"},
+		{"TIMESTAMP", "TIMESTAMPTZ", "'2020-01-02 01:00+00'", time.Date(2020, 1, 2, 3, 0, 0, 0, time.FixedZone("", 7200))},
+	} {
+		each(t, c.from+" to "+c.to, []storeKind{viaQueue}, func(t *testing.T, f *fixture) {
+			f.exec(`ALTER TABLE effects ADD COLUMN more ` + c.from)
+			f.follow(f.open(""), strict(), func(ctx context.Context, tx txn, e eventstore.ResolvedEvent) error {
+				return tx.write(ctx, `INSERT INTO effects (n, more) VALUES ($1, $2)`, e.Event.Number, c.value)
+			})
+			f.write(1)
+			f.requireExact()
+			f.exec(`ALTER TABLE effects ALTER more TYPE ` + c.to + ` USING NULL`)
+			f.write(1)
+			f.requireExact()
+			require.Equal(t, []int64{1}, f.numbers(f.db, `SELECT n FROM effects WHERE more = `+c.want))
+		})
+	}
+}
+
 func TestPgxstoreWorksBehindAPooler(t *testing.T) {
 	t.Parallel()
-	for _, settings := range []string{"", " default_query_exec_mode=exec"} {
+	for _, settings := range []string{"", " default_query_exec_mode=cache_describe"} {
 		each(t, "settings"+settings, []storeKind{viaPgx, viaQueue}, func(t *testing.T, f *fixture) {
 			pooled := behindPooler(t, f.direct, 3)
 			pooled.source += settings
