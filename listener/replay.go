@@ -25,6 +25,9 @@ const replayBatch = 100
 // The listener is paused during the replay, and does not have to be running. ReplayFailed does not take the lease, so
 // call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
 // by "/failed", so that events are replayed at least once, and with NewTx exactly once.
+//
+// A record does not show whether the listener has handled its event since. That happens after a rebuild, after a restore
+// of the store, and when the listener stops while it skips the event. ReplayFailed then applies the event a second time.
 func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
