@@ -69,9 +69,11 @@ func (t *tracker) addTaken(e *eventstore.ResolvedEvent) {
 func (t *tracker) passed() eventstore.Checkpoint {
 	at := t.sub.Checkpoint()
 	if t.backlog.taken > 0 {
-		if p, ok := t.backlog.first.Position(); ok {
+		p, isPosition := t.backlog.first.Position()
+		n, isNumber := t.backlog.first.Number()
+		if isPosition {
 			at = eventstore.AtPosition(p)
-		} else if n, ok := t.backlog.first.Number(); ok {
+		} else if isNumber {
 			at = eventstore.At(n)
 		}
 	}

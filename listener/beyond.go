@@ -62,7 +62,8 @@ func (s *settings) historyOf(stream string) history.Stream {
 // checkStored returns eventstore.ErrHistoryChanged or a *BeyondEndError unless a patch or a replay may continue at a
 // point that it has stored under this name.
 func (s *settings) checkStored(ctx context.Context, stream, name string, p history.Point) error {
-	switch verdict, err := s.historyOf(stream).Check(ctx, p.Mark); verdict {
+	verdict, err := s.historyOf(stream).Check(ctx, p.Mark)
+	switch verdict {
 	case history.Changed:
 		return changedError(err, name)
 	case history.Unreached:

@@ -73,7 +73,8 @@ func (c *checkpointIDs) load(ctx context.Context, store Store, name string) (his
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch known := c.unstored[name]; at {
+	known := c.unstored[name]
+	switch at {
 	case known.saved.Checkpoint:
 		return known.saved, nil
 	case known.failed.Checkpoint:

@@ -115,7 +115,8 @@ type failureLog struct {
 func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) error {
 	o := e.Original()
 	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: attempts, Error: cause.Error()}
-	if before, ok := parseFailure(e); ok && o.Stream == l.stream { // ReplayFailed has read it
+	before, ok := parseFailure(e)
+	if ok && o.Stream == l.stream { // ReplayFailed has read it
 		m.Stream, m.Number, m.Attempts = before.Stream, before.Number, before.Attempts+m.Attempts
 	}
 	m.Error = strings.ToValidUTF8(m.Error[:min(len(m.Error), maxErrorText)], "")
@@ -197,7 +198,8 @@ func (l *failureLog) checkRecord(ctx context.Context, e *eventstore.ResolvedEven
 	if failed.stream != event.stream || !isConcerned {
 		return nil
 	}
-	if replayed, err := l.loadReplayed(ctx); err != nil || ordering.After(replayed, placeOf(e)) {
+	replayed, err := l.loadReplayed(ctx)
+	if err != nil || ordering.After(replayed, placeOf(e)) {
 		return err // ReplayFailed cannot always remove the records that it has passed
 	}
 	return fmt.Errorf("%w: %d@%s is recorded in %q; fix the cause and call ReplayFailed: %s",

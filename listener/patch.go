@@ -210,7 +210,9 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 		if c == 0 {
 			return nil
 		}
-		if since := time.Since(p.savedAt); p.unsaved >= p.cfg.SaveEvery && since >= p.savePause() || since >= p.cfg.SaveAfter {
+		since := time.Since(p.savedAt)
+		hasEnough := p.unsaved >= p.cfg.SaveEvery && since >= p.savePause()
+		if hasEnough || since >= p.cfg.SaveAfter {
 			if err := p.saveProgress(saving); err != nil {
 				return err
 			}

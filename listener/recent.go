@@ -105,7 +105,8 @@ func (r *recent) isNamed(name eventName, created time.Time) func(*recentEvent) b
 func (r *recent) recall(w *waiter) (e recentEvent, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if found := r.newest(r.isNamed(w.event, w.created)); found != nil {
+	found := r.newest(r.isNamed(w.event, w.created))
+	if found != nil {
 		return *found, true
 	}
 	return e, false
@@ -137,7 +138,8 @@ func (r *recent) noteReplayed(f *Failure) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if e := r.newest(r.isNamed(eventName{f.Stream, f.Number}, time.Time{})); e != nil {
+	e := r.newest(r.isNamed(eventName{f.Stream, f.Number}, time.Time{}))
+	if e != nil {
 		e.givenUpAt = 0
 	}
 }

@@ -71,7 +71,8 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
 		return fmt.Errorf("load the checkpoint: %w", err)
 	}
-	if n, ok := r.point.Checkpoint.Number(); ok && n > last {
+	n, ok := r.point.Checkpoint.Number()
+	if ok && n > last {
 		return &BeyondEndError{Checkpoint: r.point.Checkpoint, End: end}
 	}
 	if err := r.checkStored(ctx, stream, name, r.point); err != nil {

@@ -76,7 +76,8 @@ func (s *lastSaved) check(ctx context.Context) error {
 	}
 	lease, isLeased := s.store.(Lease)
 	if isLeased { // the checkpoint may be that of another instance
-		if err := lease.Renew(bookkeeping.Mark(ctx)); errors.Is(err, ErrFenced) {
+		err := lease.Renew(bookkeeping.Mark(ctx))
+		if errors.Is(err, ErrFenced) {
 			return wrapFenced(err)
 		}
 	}

@@ -106,7 +106,8 @@ type problems struct {
 func (ps *problems) describe(s *Status) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if exist := ps.exist.Load(); exist != 0 {
+	exist := ps.exist.Load()
+	if exist != 0 {
 		p := problem(bits.TrailingZeros32(exist))
 		s.Problem, s.Next, s.ProblemSince = problemTexts[p].what, ps.next(p), ps.since[p]
 	}

@@ -112,7 +112,8 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 	if err := filters.CheckPattern(g.filter); err != nil {
 		return fmt.Errorf("WaitFor applies Config.Where itself: %w", err)
 	}
-	if err := g.checkFollows(stream); err != nil || number == -1 {
+	err := g.checkFollows(stream)
+	if err != nil || number == -1 {
 		return err
 	}
 	for {
@@ -120,11 +121,13 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 		if err != nil {
 			return err
 		}
-		switch err := g.await(ctx, w); {
+		err = g.await(ctx, w)
+		switch {
 		case err == nil:
 			return g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
-			if err := g.checkNotGivenUp(ctx, w, false); errors.Is(err, ErrGivenUp) {
+			err := g.checkNotGivenUp(ctx, w, false)
+			if errors.Is(err, ErrGivenUp) {
 				return err
 			}
 			return g.unconfirmed(w.removed)
@@ -152,7 +155,8 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 	if err != nil {
 		return nil, err
 	}
-	if wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-"); ok && name.stream != g.cfg.Stream && event.Type != wanted {
+	wanted, ok := strings.CutPrefix(g.cfg.Stream, "$et-")
+	if ok && name.stream != g.cfg.Stream && event.Type != wanted {
 		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, g.cfg.Stream, event.Type)
 	}
 	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(g.filter) != ""
@@ -171,7 +175,8 @@ func (g *waiting) confirm(ctx context.Context, w *waiter) error {
 		w.created = time.Unix(0, e.created)
 	}
 	isHandled := isKnown && e.givenUpAt == 0
-	if err := g.checkNotGivenUp(ctx, w, isHandled); err != nil || isHandled {
+	err := g.checkNotGivenUp(ctx, w, isHandled)
+	if err != nil || isHandled {
 		return err
 	}
 	return g.checkNotRemoved(ctx, w)
@@ -214,7 +219,8 @@ func (g *waiting) readWritten(ctx context.Context, name eventName) (*eventstore.
 			return page.Events[0].Original(), nil
 		case page.Last >= name.number:
 			// After an append to a deleted stream, the server needs a moment to restore the stream.
-			if _, isKnown := g.recent.recall(&waiter{event: name}); err == nil || isKnown || time.Since(began) >= restoreTimeout {
+			_, isKnown := g.recent.recall(&waiter{event: name})
+			if err == nil || isKnown || time.Since(began) >= restoreTimeout {
 				return nil, errDeleted
 			}
 		case time.Since(began) >= pastEndTimeout:

@@ -46,7 +46,8 @@ func (g *waiting) recallDoubtful(list []*waiter) {
 		if w.doubtUntil.IsZero() {
 			continue
 		}
-		if e, ok := g.recent.recall(w); ok {
+		e, ok := g.recent.recall(w)
+		if ok {
 			w.found(e.place, e.place)
 			w.doubtUntil, w.passedBy = time.Time{}, eventstore.Start
 			if w.created.IsZero() {
@@ -131,7 +132,8 @@ func (g *waiting) checkNotGivenUp(ctx context.Context, w *waiter, isHandled bool
 	if isHandled && !isGivenUp {
 		return nil
 	}
-	switch isLost, err := g.failures.mayHaveLostRecords(ctx, kept, w.created); {
+	isLost, err := g.failures.mayHaveLostRecords(ctx, kept, w.created)
+	switch {
 	case err != nil || !isLost:
 		return err
 	case isGivenUp:
@@ -157,7 +159,8 @@ func (g *waiting) checkNotRemoved(ctx context.Context, w *waiter) error {
 			r = w.ownRecord()
 		}
 	}
-	switch hasRecord, hasTarget, err := g.exists(ctx, r); {
+	hasRecord, hasTarget, err := g.exists(ctx, r)
+	switch {
 	case err != nil:
 		return err
 	case !hasRecord && r.needsTarget:

@@ -123,7 +123,8 @@ func (g *waiting) await(ctx context.Context, w *waiter) error {
 
 // indexHint says why a listener that has no events to handle has not reached an event. It is empty without an index.
 func (g *waiting) indexHint(s *Status) string {
-	switch x := g.index(); {
+	x := g.index()
+	switch {
 	case x.Name == "" || s.State != StateFollowing || s.Lag != 0:
 		return ""
 	case x.IsUserDefined():
@@ -182,7 +183,8 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 			return err
 		})
 		g.finishWaiters(ws, list, at, err)
-		if now := g.progress.snapshot().status.Checkpoint; now != before { // it has moved while wakeAfter was End
+		now := g.progress.snapshot().status.Checkpoint
+		if now != before { // it has moved while wakeAfter was End
 			g.wake(now, false)
 		}
 
@@ -214,7 +216,8 @@ func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoi
 	if at.IsEnd() { // the listener has not begun yet
 		at = eventstore.Start
 	}
-	if _, isPosition := at.Position(); !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
+	_, isPosition := at.Position()
+	if !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
 	}
 	searchErr := findPlaces(ctx, g.settings, list, at)
@@ -232,7 +235,8 @@ func (g *waiting) finishWaiters(ws *waiters, list []*waiter, at eventstore.Check
 	if isFinal(err) || errors.As(err, new(*PanicError)) {
 		final = err
 	}
-	if _, hasLeases := g.cfg.Store.(Leaser); !now.isRunning && now.runErr != nil {
+	_, hasLeases := g.cfg.Store.(Leaser)
+	if !now.isRunning && now.runErr != nil {
 		isBeyondEnd := isOtherHistory(now.runErr)
 		if isBeyondEnd || !hasLeases {
 			final = fmt.Errorf("the listener has failed: %w", now.runErr)
