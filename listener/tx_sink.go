@@ -74,8 +74,9 @@ func (s *txSink[T]) change(ctx context.Context, do func(tx T, at eventstore.Chec
 	return err
 }
 
+// batching asks for enough events for a transaction that has grown, because they are read before that is decided.
 func (s *txSink[T]) batching() batching {
-	return batching{maxEvents: s.txSize.events, maxBytes: maxTxBytes, readsAhead: true}
+	return batching{maxEvents: s.txSize.doubled(), maxBytes: maxTxBytes, readsAhead: true}
 }
 
 // apply commits as many of the events as fit into a transaction. An experiment decides who is at fault for a failure: it

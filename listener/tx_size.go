@@ -28,15 +28,17 @@ func newTxSize(s *settings) *txSize {
 	return size
 }
 
+func (s *txSize) doubled() int { return min(2*s.events, s.maxEvents) }
+
 // adapt is called after a commit. Up to defaultSaveEvery events, time says little, because a distant database takes
 // that long for any transaction.
 func (s *txSize) adapt(events int, took time.Duration) {
 	switch {
 	case events < s.events && took <= 2*s.time:
 	case took < s.time:
-		s.events = min(2*s.events, s.maxEvents)
+		s.events = s.doubled()
 	case s.events < defaultSaveEvery:
-		s.events = min(2*s.events, defaultSaveEvery, s.maxEvents)
+		s.events = min(s.doubled(), defaultSaveEvery)
 	case took > 2*s.time:
 		s.events = max(events/2, defaultSaveEvery)
 	}

@@ -20,12 +20,15 @@ const (
 	chunkBytes      = 1 << 20
 )
 
+// chunksAhead is how many chunks the database may have while the next one is filled. One is done too soon to cover a round trip.
+const chunksAhead = 3
+
 // maxStatements is how many different statements a transaction prepares, and a store remembers, before it starts over.
 const maxStatements = 1000
 
 // queue sends the statements of a transaction through a pipeline. It encodes each one at once into a chunk. When the chunk
-// is full, it sends it and then reads the results of the chunk before. So the database always has work while the handler
-// runs, and at most two chunks are in memory.
+// is full, it sends it and then reads the results of an earlier one. So the database always has work while the handler
+// runs, and only a few chunks are in memory.
 //
 // Each transaction prepares its statements anew, which costs no round trip, because a pooler may give it any connection.
 type queue struct {
@@ -65,7 +68,7 @@ func (q *queue) add(text string, args []any) {
 	}
 	isFull := q.statements >= chunkStatements || q.bytes >= chunkBytes
 	if isFull && q.err == nil {
-		q.fail(q.send(1, nil))
+		q.fail(q.send(chunksAhead, nil))
 	}
 }
 
