@@ -243,7 +243,7 @@ func TestAQueuedStatementIsChargedToItsEvent(t *testing.T) {
 // not block that.
 func TestQueueHoldsBoundedMemory(t *testing.T) {
 	t.Parallel()
-	const held = 4 << 20
+	const held = 5 << 20 // four chunks, each of which ends with the statement that exceeds 1 MiB
 	for name, c := range map[string]struct {
 		statement string
 		size      int
