@@ -40,7 +40,7 @@ type lastSaved struct {
 
 func (s *lastSaved) set(at eventstore.Checkpoint) { s.at.Store(&at) }
 
-// noteSave is set after a call of Store.Save. It reads the first save back, because a store may ignore saves and derive its
+// noteSave is called after Store.Save. It reads the first save back, because a store may ignore saves and derive its
 // checkpoint from the read model. The listener would then go back forever.
 func (s *lastSaved) noteSave(ctx context.Context, at eventstore.Checkpoint) {
 	if s.forgetsSaves {

@@ -17,11 +17,12 @@ const (
 // full and quick. It outlasts a lease, because a transaction that is too large can cost the lease.
 type txSize struct {
 	events, maxEvents int
-	time              time.Duration
+	time              time.Duration // after which it takes no further event
+	safeTime          time.Duration // that does not endanger the lease
 }
 
 func newTxSize(s *settings) *txSize {
-	size := &txSize{events: s.cfg.SaveEvery, maxEvents: s.cfg.SaveEvery, time: s.cfg.LeaseTTL / 3}
+	size := &txSize{events: s.cfg.SaveEvery, maxEvents: s.cfg.SaveEvery, time: s.cfg.LeaseTTL / 3, safeTime: s.cfg.LeaseTTL / 3}
 	if s.hasDefaultSaveEvery {
 		size.maxEvents, size.time = math.MaxInt, min(size.time, s.cfg.SaveAfter, maxTxTime)
 	}
@@ -30,16 +31,18 @@ func newTxSize(s *settings) *txSize {
 
 func (s *txSize) doubled() int { return min(2*s.events, s.maxEvents) }
 
-// adapt is called after a commit. Up to defaultSaveEvery events, time says little, because a distant database takes
-// that long for any transaction.
+// adapt is called after a commit. Only the lease keeps a transaction below defaultSaveEvery events, because a distant
+// database takes long for any transaction.
 func (s *txSize) adapt(events int, took time.Duration) {
 	switch {
-	case events < s.events && took <= 2*s.time:
+	case took > s.safeTime:
+		s.events = max(events/2, 1)
+	case took > 2*s.time && events > defaultSaveEvery:
+		s.events = max(events/2, defaultSaveEvery)
+	case events < s.events, 2*took > s.safeTime:
 	case took < s.time:
 		s.events = s.doubled()
 	case s.events < defaultSaveEvery:
 		s.events = min(s.doubled(), defaultSaveEvery)
-	case took > 2*s.time:
-		s.events = max(events/2, defaultSaveEvery)
 	}
 }

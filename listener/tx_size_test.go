@@ -104,6 +104,15 @@ func TestASlowHandlerCommitsEachEvent(t *testing.T) {
 	})
 }
 
+func TestTransactionsShrinkUntilTheyFitIntoTheLease(t *testing.T) {
+	eachTxKind(t, func(t *testing.T, r txRun) {
+		write(t, r.client, 0, 400)
+		r.follow(listener.Config{}, taking(time.Second))
+		r.store.want(t, 0, 400)
+		require.LessOrEqual(t, slices.Max(r.store.committed[5:]), 5, "a third of the lease")
+	})
+}
+
 // Each commit takes longer than a transaction should. Smaller ones would only be slower.
 func TestADistantDatabaseGetsNoSmallTransactions(t *testing.T) {
 	eachTxKind(t, func(t *testing.T, r txRun) {
