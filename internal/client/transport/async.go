@@ -30,11 +30,11 @@ func (a *async) reset() {
 // Start sends the request without waiting for the reply. ctx applies to the whole operation. When the call is settled,
 // the transport releases the slots taken by EnterAppend.
 func (c *Call) Start(ctx context.Context) {
+	c.async.ctx = ctx //nolint:fatcontext // first, because Discard needs it after a hook has panicked
 	if c.isTimed() {
-		ctx = c.reportStart(ctx)
+		c.async.ctx = c.reportStart(ctx)
 	}
-	c.async.ctx = ctx //nolint:fatcontext // reportStart has wrapped it once
-	c.send(ctx)
+	c.send(c.async.ctx) //nolint:contextcheck // it is ctx, as the hooks have wrapped it
 }
 
 // Wait blocks until a started call is settled and returns true, after which Err has the result. It returns false if ctx
