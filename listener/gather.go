@@ -9,7 +9,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/panics"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -79,11 +79,14 @@ func (r *run) readAhead(limits batching, handle func() error) error {
 	after := r.point.Checkpoint
 	var isHandled atomic.Bool
 	var reader sync.WaitGroup
-	reader.Go(func() { r.fill(ctx, after, limits, func() bool { return !isHandled.Load() && ctx.Err() == nil }) })
+	var end panics.Relay // reading calls the client's hooks
+	goOn := func() bool { return !isHandled.Load() && ctx.Err() == nil }
+	reader.Go(func() { end.Run(func() { r.fill(ctx, after, limits, goOn) }) })
 	defer func() { // also after a panic
 		cancel()
 		reader.Wait()
 		r.next.stop = nil
+		end.Raise()
 	}()
 	if err := handle(); err != nil {
 		return err
@@ -113,13 +116,19 @@ func (r *run) gatherEvent(ctx context.Context, after eventstore.Checkpoint) erro
 			}
 			return err
 		}
-		if ordering.After(e.Checkpoint(), after) && !r.isOwnFailure(&e) {
+		if !isPassed(&e, after) && !r.isOwnFailure(&e) {
 			r.next.events = append(r.next.events, e)
 			r.next.bytes += eventOverhead + sizeOf(&e)
 			r.tracker.addTaken(&e)
 			return nil
 		}
 	}
+}
+
+// isPassed reports whether a checkpoint is at or after the end of an event. One of another kind is not.
+func isPassed(e *eventstore.ResolvedEvent, at eventstore.Checkpoint) bool {
+	order, err := e.Checkpoint().Compare(at)
+	return err == nil && order <= 0
 }
 
 // receivePicked returns the next event that Config.Pick picks.

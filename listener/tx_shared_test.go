@@ -244,3 +244,17 @@ func length(t *testing.T, c *eventstore.Client) int {
 	require.NoError(t, err)
 	return int(e.Event.Number) + 1
 }
+
+// Another listener with the same name, but of another stream, saves first.
+func TestACheckpointOfAnotherKindHidesNoEvent(t *testing.T) {
+	eachTxKind(t, func(t *testing.T, r txRun) {
+		foreign := eventstore.AfterPosition(eventstore.Position{Commit: 7, Prepare: 7})
+		time.AfterFunc(time.Second, func() {
+			require.NoError(t, r.store.Save(t.Context(), "l", foreign))
+			write(t, r.client, 0, 3)
+		})
+		status := r.follow(listener.Config{}, record)
+		require.ErrorIs(t, status.LastError, eventstore.ErrArgument)
+		require.Equal(t, eventstore.Start, status.Checkpoint)
+	})
+}

@@ -124,8 +124,11 @@ func (s *txSink[T]) commit(
 	p, err = s.inTx(ctx, expected, func(ctx context.Context, tx T, p *progress) (err error) {
 		began := time.Now()
 		isDue := func() bool { return deliveryCtx.Err() != nil || time.Since(began) >= s.txSize.time }
+		if _, err := events[0].Checkpoint().Compare(p.point.Checkpoint); err != nil {
+			return err // the checkpoint is that of another stream
+		}
 		// Another process may have handled the first events.
-		first := sort.Search(len(events), func(i int) bool { return ordering.After(events[i].Checkpoint(), p.point.Checkpoint) })
+		first := sort.Search(len(events), func(i int) bool { return !isPassed(&events[i], p.point.Checkpoint) })
 		if first < len(events) {
 			p.handled, err = s.work(ctx, tx, events[first:], &s.calls, isDue)
 		}

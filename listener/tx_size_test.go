@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -262,4 +263,27 @@ func TestAfterCommitWithoutATransactionCallsAtOnce(t *testing.T) {
 	isCalled := false
 	listener.AfterCommit(t.Context(), func() { isCalled = true })
 	require.True(t, isCalled)
+}
+
+// hookPanics panics in each call of a client once it is armed.
+type hookPanics struct{ isArmed atomic.Bool }
+
+func (h *hookPanics) OnCallStart(eventstore.CallStartInfo) {
+	if h.isArmed.Load() {
+		panic("broken hook")
+	}
+}
+
+func TestAPanicWhileReadingAheadReachesTheCallerOfRun(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 300)
+		hook := new(hookPanics)
+		l := newTx(t, srv.Client(t, eventstore.WithHooks(hook)), newTxStore(), func(context.Context, *txData, eventstore.ResolvedEvent) error {
+			hook.isArmed.Store(true)
+			time.Sleep(time.Millisecond)
+			return nil
+		}, func(cfg *listener.Config) { cfg.PageSize = 10 })
+		srv.Intercept(func(*eventstoretest.Frame) eventstoretest.Fault { return eventstoretest.Delay(time.Millisecond) })
+		require.PanicsWithValue(t, "broken hook", func() { _ = l.Run(t.Context()) })
+	})
 }

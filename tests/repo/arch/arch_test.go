@@ -131,7 +131,7 @@ var table = []row{
 	{pkg: "listener", imports: []string{
 		".", "messages/pb", "subscription", "internal/app/bookkeeping", "internal/app/checkpoints", "internal/app/history",
 		"internal/base/pause", "internal/protocol/index", "internal/app/ordering", "internal/app/filters", "internal/app/invoke",
-		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic",
+		"internal/app/causation", "internal/app/resubscribe", "internal/base/throttle", "internal/app/logtopic", "internal/base/panics",
 	}},
 	{pkg: "listener/storetest", imports: []string{".", "listener", "eventstoretest"}, tests: []string{"internal/base/pause"}},
 	{pkg: "listener/boltstore", imports: []string{".", "listener", "internal/app/checkpoints"}},
