@@ -41,9 +41,7 @@ import (
 	"fmt"
 	"iter"
 	"regexp"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/google/uuid"
 
@@ -245,7 +243,7 @@ func (s *Storage) inTx(ctx context.Context, stream string, limit time.Duration, 
 }
 
 func checkName(stream string) error {
-	if !isText(stream) {
+	if !sqltx.IsText(stream) {
 		return fmt.Errorf("%w: stream %q: the name must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, stream)
 	}
 	return nil
@@ -254,12 +252,9 @@ func checkName(stream string) error {
 // prepare returns the events of an append, each with an id and a type that the database can store.
 func prepare(events []eventstore.EventData) ([]eventstore.EventData, error) {
 	for _, e := range events {
-		if !isText(e.Type) {
+		if !sqltx.IsText(e.Type) {
 			return nil, fmt.Errorf("%w: event type %q: it must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, e.Type)
 		}
 	}
 	return dbstorage.Prepare(events)
 }
-
-// isText reports whether PostgreSQL can store a string as text.
-func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }

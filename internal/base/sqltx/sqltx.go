@@ -8,7 +8,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -59,10 +58,10 @@ func (e NotBusy) Unwrap() error { return e.Err }
 //
 // Do repeats the transaction while SQLite is busy.
 //
-// It also repeats it once when a prepared statement may be outdated, and when one is misplaced. By default pgx prepares each statement once per
-// connection, and never again. Behind a pooler, its connection to the pooler and that of the pooler to PostgreSQL then
-// know different statements. So the next attempt has a new connection to the pooler, and PostgreSQL forgets its
-// statements. The pool of database/sql can still have other old connections, so that this may take several attempts.
+// It also repeats it once if a prepared statement may be outdated, and several times if one is misplaced. By default pgx
+// prepares each statement once per connection, and never again. Behind a pooler, its connection to the pooler and that of
+// the pooler to PostgreSQL then know different statements. So the next attempt has a new connection to the pooler, and
+// PostgreSQL forgets its statements. The pool of database/sql can still have other old connections.
 func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) error) error {
 	for resets := 0; ; {
 		err := db.once(ctx, limit, resets > 0, f)
@@ -85,8 +84,7 @@ func (db DB) Do(ctx context.Context, limit time.Duration, f func(tx *sql.Tx) err
 // for this.
 func (db DB) isBusy(err error) bool {
 	var other NotBusy
-	return db.SQLite && err != nil && !errors.As(err, &other) &&
-		slices.ContainsFunc([]string{"database is locked", "table is locked", "SQLITE_BUSY"}, func(text string) bool { return strings.Contains(err.Error(), text) })
+	return db.SQLite && !errors.As(err, &other) && Mentions(err, "database is locked", "table is locked", "SQLITE_BUSY")
 }
 
 func (db DB) once(ctx context.Context, limit time.Duration, reset bool, f func(tx *sql.Tx) error) (err error) {
@@ -191,15 +189,15 @@ func (t *transaction) commit(ctx context.Context) error {
 		return err // COMMIT was not sent
 	}
 	err := t.Commit()
-	if err != nil && !t.db.SQLite && !IsRefused(err) {
+	if err != nil && !t.db.SQLite && !isRefused(err) {
 		return fmt.Errorf("%w: %w", ErrCommitLost, err)
 	}
 	return err
 }
 
-// IsRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
+// isRefused reports whether an error of Commit says that the transaction was rolled back. An error of PostgreSQL says so,
 // unless it is about the connection or the end of the server, or says that the outcome is unknown.
-func IsRefused(err error) bool {
+func isRefused(err error) bool {
 	const completionUnknown = "40003"
 	state := State(err)
 	return errors.Is(err, sql.ErrTxDone) ||

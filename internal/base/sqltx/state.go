@@ -34,6 +34,11 @@ func State(err error) string {
 	return found[1]
 }
 
+// Mentions reports whether the text of an error contains one of the texts. SQLite's drivers have no common error codes.
+func Mentions(err error, texts ...string) bool {
+	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
 // IsMisplaced reports whether a driver has prepared a statement on another connection than the one that executes it, or
 // has prepared it there before. A pooler such as PgBouncer causes this, because it gives each transaction another
 // connection to PostgreSQL.
@@ -44,10 +49,8 @@ func IsMisplaced(err error) bool {
 // MayBeOutdated reports whether a statement may have failed only because it was prepared before a migration changed its
 // columns.
 func MayBeOutdated(err error) bool {
-	if err != nil && strings.Contains(err.Error(), "failed to encode args") { // as pgx says it
-		return true
-	}
-	return slices.Contains([]string{"0A000", "42804", "42883", "XX000"}, State(err)) // a result, a value or an operator has another type, or a type is gone
+	return Mentions(err, "failed to encode args") || // as pgx says it
+		slices.Contains([]string{"0A000", "42804", "42883", "XX000"}, State(err)) // a result, a value or an operator has another type, or a type is gone
 }
 
 // IsReadOnly reports whether the server cannot write. After a switchover it stays a standby, while a new connection may

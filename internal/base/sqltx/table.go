@@ -3,28 +3,51 @@ package sqltx
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"strings"
+	"unicode/utf8"
 )
 
-// CreateTable executes the statement create unless the quoted name already resolves to a table. CREATE TABLE IF NOT
-// EXISTS is not enough, because it looks only at the first schema of the search path, or at the main database of
-// SQLite, where a new empty table would hide the one that other programs use.
+// ErrNoTable means that a name leads to no table.
+var ErrNoTable = errors.New("no such table")
+
+// QueryRow scans the first row of a query, or returns sql.ErrNoRows.
+type QueryRow func(query string, args []any, into ...any) error
+
+// FindTable returns the name of the table that a quoted name leads to, in PostgreSQL with its schema, or ErrNoTable.
+//
+// Call it before you create a table. CREATE TABLE IF NOT EXISTS looks only at the first schema of the search path, or at
+// the main database of SQLite, where a new empty table would hide the one that other programs use.
+func FindTable(quoted string, isSQLite bool, queryRow QueryRow) (string, error) {
+	if isSQLite {
+		err := queryRow(`SELECT 1 FROM `+quoted+` LIMIT 0`, nil)
+		switch {
+		case errors.Is(err, sql.ErrNoRows):
+			return quoted, nil
+		case Mentions(err, "no such table"):
+			return "", ErrNoTable
+		}
+		return "", err
+	}
+	var qualified string
+	err := queryRow(`SELECT relnamespace::regnamespace || '.' || quote_ident(relname) FROM pg_class WHERE oid = to_regclass($1::text)`,
+		[]any{quoted}, &qualified)
+	if errors.Is(err, sql.ErrNoRows) {
+		return "", ErrNoTable
+	}
+	return qualified, err
+}
+
+// CreateTable executes the statement create unless FindTable finds the quoted name.
 func (db DB) CreateTable(ctx context.Context, tx *sql.Tx, quoted, create string) error {
-	exists, err := db.hasTable(ctx, tx, quoted)
-	if err == nil && !exists {
+	_, err := FindTable(quoted, db.SQLite, func(query string, args []any, into ...any) error {
+		return tx.QueryRowContext(ctx, query, args...).Scan(into...)
+	})
+	if errors.Is(err, ErrNoTable) {
 		_, err = tx.ExecContext(ctx, create)
 	}
 	return err
 }
 
-func (db DB) hasTable(ctx context.Context, tx *sql.Tx, quoted string) (exists bool, err error) {
-	if !db.SQLite {
-		err = tx.QueryRowContext(ctx, `SELECT to_regclass($1::text) IS NOT NULL`, quoted).Scan(&exists)
-		return exists, err
-	}
-	_, err = tx.ExecContext(ctx, `SELECT 1 FROM `+quoted+` LIMIT 0`) // #nosec G202 -- the callers have checked the name
-	if err != nil && strings.Contains(err.Error(), "no such table") {
-		return false, nil
-	}
-	return err == nil, err
-}
+// IsText reports whether PostgreSQL can store a string as text.
+func IsText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }

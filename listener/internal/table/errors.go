@@ -23,7 +23,7 @@ func explain(ctx context.Context, err error, isCommitting bool) error {
 	switch {
 	case err == nil, ctx.Err() != nil:
 		return err
-	case containsAny(err, endedByHandler):
+	case sqltx.Mentions(err, endedByHandler):
 		return fmt.Errorf("%w: %w, which only the listener may do", eventstore.ErrArgument, ErrEnded)
 	case isBeforeHandler, isExcused(ctx, err):
 		return fmt.Errorf("%w: %w", listener.ErrStoreUnavailable, err)
@@ -42,16 +42,15 @@ func isExcused(ctx context.Context, err error) bool {
 	if isState(err, "08P01") { // on a live connection, a zero byte in a statement
 		return false
 	}
-	return sqltx.IsMisplaced(err) || isState(err,
+	return sqltx.IsMisplaced(err) || sqltx.IsReadOnly(err) || isState(err,
 		"08",             // the connection to a foreign server
-		"25006",          // the server is a standby
 		"40",             // deadlocks and other conflicts of transactions
 		"42501",          // permissions
 		"53100", "53300", // disk and connections
 		"55P03", // a lock timeout
 		"57",    // a statement timeout, or the server stops or starts
 		"58",    // the operating system
-	) || containsAny(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
+	) || sqltx.Mentions(err, "database is locked", "SQLITE_BUSY", "disk I/O error", "disk is full")
 }
 
 // isOwnTimeout reports whether a deadline that the handler has set has passed. Drivers then close the connection.
@@ -63,10 +62,6 @@ func isOwnTimeout(ctx context.Context, err error) bool {
 func isState(err error, prefixes ...string) bool {
 	state := sqltx.State(err)
 	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(state, prefix) })
-}
-
-func containsAny(err error, texts ...string) bool {
-	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
 // wrap adds the name of the checkpoint to an error, and why ctx has ended, because some drivers return another error.

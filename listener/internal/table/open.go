@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+
+	"github.com/goeventstore/eventstore/internal/base/sqltx"
 )
 
 // Open returns the store in an existing table.
@@ -19,21 +21,24 @@ func Open[T any](ctx context.Context, db Database[T], name string) (*Store[T], e
 	return s, nil
 }
 
-// Create creates a table unless its name already leads to one. CREATE TABLE IF NOT EXISTS is not enough, because it looks
-// only at the first schema of the search path, where a new empty table would hide the one that other programs use.
+// Create creates a table unless its name already leads to one.
 func Create[T any](ctx context.Context, db Database[T], name string) error {
 	s, quoted, err := connect(ctx, db, name)
 	if err != nil {
 		return err
 	}
-	err = s.find(ctx, quoted)
-	if errors.Is(err, errNoTable) {
-		err = db.Do(ctx, func(tx T) error { return db.Exec(ctx, tx, s.sql.create) })
-		if err != nil && s.find(ctx, quoted) == nil {
-			return nil // PostgreSQL returns an error if two processes create the table at the same time
+	err = db.Do(ctx, func(tx T) error {
+		queryRow := func(query string, args []any, into ...any) error { return db.QueryRow(ctx, tx, query, args, into...) }
+		if err := queryRow(s.sql.limitIdle, []any{milliseconds(sqltx.IdleLimit)}, new(string)); err != nil {
+			return err
 		}
-	}
-	if err != nil && !errors.Is(err, errColumns) {
+		_, err := sqltx.FindTable(quoted, db.IsSQLite(), queryRow)
+		if errors.Is(err, sqltx.ErrNoTable) {
+			return db.Exec(ctx, tx, s.sql.create)
+		}
+		return err
+	})
+	if err != nil && s.find(ctx, quoted) != nil { // PostgreSQL returns an error if two processes create it at the same time
 		return fmt.Errorf("create table %s: %w", name, err)
 	}
 	return nil
@@ -56,31 +61,17 @@ func connect[T any](ctx context.Context, db Database[T], name string) (s *Store[
 	return s, quoted, nil
 }
 
-var (
-	errNoTable = errors.New("no such table")
-	errColumns = errors.New("the table cannot be read")
-)
-
 // find checks the table. From then on the statements name its schema, so that the search path of a handler cannot redirect them.
 func (s *Store[T]) find(ctx context.Context, quoted string) error {
-	if !s.db.IsSQLite() {
-		err := s.read(ctx, qualify, []any{quoted}, &quoted)
-		if errors.Is(err, sql.ErrNoRows) {
-			return errNoTable
-		}
-		if err != nil {
-			return err
-		}
-		s.sql = newStatements(quoted, false)
+	read := func(query string, args []any, into ...any) error { return s.read(ctx, query, args, into...) }
+	qualified, err := sqltx.FindTable(quoted, s.db.IsSQLite(), read)
+	if err != nil {
+		return err
 	}
-	err := s.read(ctx, s.sql.probe, nil)
-	switch {
-	case errors.Is(err, sql.ErrNoRows):
+	s.sql = newStatements(qualified, s.db.IsSQLite())
+	err = read(s.sql.probe, nil)
+	if errors.Is(err, sql.ErrNoRows) {
 		return nil
-	case containsAny(err, errNoTable.Error()): // as SQLite says it
-		return errNoTable
-	case containsAny(err, "no such column"), isState(err, "42"):
-		return fmt.Errorf("%w: %w", errColumns, err)
 	}
 	return err
 }

@@ -13,9 +13,10 @@ import (
 type statements struct {
 	create, probe string
 	clock         string // reads the time of the database
+	limitIdle     string // limits how long the transaction may be idle
 	load          string // reads a checkpoint and its ID
 	look          string // reads a row without a lock
-	insert        string // adds a row if it does not exist, and limits how long the transaction may be idle
+	insert        string // adds a row if it does not exist, with that limit
 	lock          string // reads and locks a row, with the same limit
 	holders       string // counts the live transactions that have locked a row; only for PostgreSQL
 
@@ -76,12 +77,13 @@ func newStatements(quoted string, isSQLite bool) statements {
 	token      BIGINT NOT NULL DEFAULT 0,
 	expires    BIGINT NOT NULL DEFAULT 0
 )`),
-		probe:  in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
-		clock:  in(`SELECT {now}`),
-		load:   in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
-		look:   in(columns + named),
-		insert: in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
-		lock:   in(columns + `, {transaction}, {server}, {idle limit}` + named + `{lock}`),
+		probe:     in(`SELECT name, checkpoint, owner, token, expires FROM {table} WHERE 1 = 0`),
+		clock:     in(`SELECT {now}`),
+		limitIdle: in(`SELECT {idle limit}`),
+		load:      in(`SELECT checkpoint, (SELECT checkpoint` + named + `)` + named),
+		look:      in(columns + named),
+		insert:    in(`INSERT INTO {table} (name) SELECT CAST(? AS TEXT) WHERE {idle limit} IS NOT NULL ON CONFLICT (name) DO NOTHING`),
+		lock:      in(columns + `, {transaction}, {server}, {idle limit}` + named + `{lock}`),
 		// A server process that has received half of a pipeline is not idle, so the idle limit does not end it.
 		holders: in(`SELECT count(*) FILTER (WHERE CASE
 			WHEN state = 'active' AND wait_event_type = 'Client' AND state_change < clock_timestamp() - ?::bigint * interval '1 ms'
@@ -96,9 +98,6 @@ func newStatements(quoted string, isSQLite bool) statements {
 		release:    in(`UPDATE {table} SET owner = '', expires = 0 WHERE name = ?`),
 	}
 }
-
-// qualify returns the quoted name of a table with its schema, or no row if the search path has no such table.
-const qualify = `SELECT relnamespace::regnamespace || '.' || quote_ident(relname) FROM pg_class WHERE oid = to_regclass($1::text)`
 
 // tableName matches names that are safe to quote. PostgreSQL cuts longer names, so that two of them could be the same
 // table.

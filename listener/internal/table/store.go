@@ -8,9 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/base/sqltx"
@@ -158,7 +156,7 @@ func (s *Store[T]) guard(ctx context.Context, tx T, at eventstore.Checkpoint, do
 		return at, err
 	}
 	err = s.db.Exec(ctx, tx, `RELEASE eventstore`)
-	if containsAny(err, "no such savepoint") {
+	if sqltx.Mentions(err, "no such savepoint") {
 		err = ErrEnded
 	}
 	return next, err
@@ -211,7 +209,7 @@ func (s *Store[T]) change(ctx context.Context, name string, idleLimit time.Durat
 // write on, and what a transaction has read before may be out of date, so there it always begins with the write.
 func (s *Store[T]) lock(ctx context.Context, tx T, name string, idleLimit time.Duration) (row, error) {
 	r := row{name: name}
-	limit := strconv.FormatInt(idleLimit.Milliseconds(), 10)
+	limit := milliseconds(idleLimit)
 	args := []any{limit, name}
 	into := append(r.columns(), &r.transaction, &r.server, new(string))
 	if !s.db.IsSQLite() {
@@ -227,6 +225,9 @@ func (s *Store[T]) lock(ctx context.Context, tx T, name string, idleLimit time.D
 	return r, err
 }
 
+// milliseconds returns the value of a setting of PostgreSQL.
+func milliseconds(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+
 func (s *Store[T]) parse(r *row) (at eventstore.Checkpoint, err error) {
 	if !r.checkpoint.Valid {
 		return at, nil
@@ -239,7 +240,7 @@ func (s *Store[T]) parse(r *row) (at eventstore.Checkpoint, err error) {
 
 // checkName returns an error for a name that PostgreSQL cannot store as text.
 func checkName(name string) error {
-	if !utf8.ValidString(name) || strings.ContainsRune(name, 0) {
+	if !sqltx.IsText(name) {
 		return fmt.Errorf("%w: checkpoint %q: the name must be valid UTF-8 without NUL bytes", eventstore.ErrArgument, name)
 	}
 	return nil
