@@ -2,6 +2,7 @@ package listener
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/goeventstore/eventstore"
@@ -15,28 +16,32 @@ type backlog struct {
 	taken  int       // events that the subscription has returned, and that are not handled yet
 	isBusy bool      // the listener does not wait for the subscription: it handles events, or saves their checkpoint
 	oldest time.Time // when the oldest of the taken events was written, or the last one if all are handled
-	end    int64     // the number after the last event of the stream, as watchEnd has read it; 0 if it has not
 
 	first eventstore.Checkpoint // of the oldest taken event
+	end   eventstore.Checkpoint // of the stream, as it was last read; Start if it was not
 }
 
-// describeBacklog sets Heard, Lag and Behind. t.mu must be locked.
+// describeBacklog sets Heard, Lag, Behind, Progress and Remaining. t.mu must be locked.
 func (t *tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
+	end := b.end
 	if t.sub != nil {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
-		if b.end > 0 {
-			s.Lag = max(s.Lag, b.end-ordering.NextNumber(t.sub.Checkpoint()))
+		end = later(end, stats.End)
+		if next := ordering.NextNumber(b.end); next > 0 {
+			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
 		}
 		if s.Lag >= 0 {
 			s.Lag += int64(b.taken)
 		}
 		if stats.Live && !b.isBusy {
+			s.Progress = 1
 			return
 		}
 	}
+	s.Progress, s.Remaining = t.speed.estimate(s.Checkpoint, end)
 	if t.now.isRunning && s.State != StateWaiting && !b.oldest.IsZero() {
 		s.Behind = max(0, time.Since(b.oldest))
 	}
@@ -77,10 +82,15 @@ func (t *tracker) passed() eventstore.Checkpoint {
 			at = eventstore.At(n)
 		}
 	}
-	if ordering.After(at, t.now.status.Checkpoint) {
-		return at
+	return later(t.now.status.Checkpoint, at)
+}
+
+// later returns b if it is after a, and otherwise a.
+func later(a, b eventstore.Checkpoint) eventstore.Checkpoint {
+	if ordering.After(b, a) {
+		return b
 	}
-	return t.now.status.Checkpoint
+	return a
 }
 
 // noteNoBacklog notes that all events up to now are handled, unless the listener still has some.
@@ -112,7 +122,7 @@ const endInterval = 5 * time.Second
 // only when the listener takes some. So the lag would not grow while a handler fails or hangs.
 func (t *tracker) watchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
-	for t.cfg.Stream != eventstore.AllStreams && pause.For(ctx, endInterval) == nil {
+	for pause.For(ctx, endInterval) == nil {
 		end := eventstore.Start
 		if t.report().Behind >= endInterval {
 			var err error
@@ -122,7 +132,47 @@ func (t *tracker) watchEnd(ctx context.Context) {
 			}
 		}
 		t.mu.Lock()
-		t.backlog.end = ordering.NextNumber(end)
+		t.backlog.end = end
+		t.speed.note(t.now.status.Checkpoint)
 		t.mu.Unlock()
 	}
+}
+
+// speedWindow is the shortest time over which the speed is averaged, once it was watched for that long.
+const speedWindow = 10 * time.Second
+
+// speed says how fast a checkpoint moves.
+type speed struct{ older, newer sample }
+
+// sample is the offset of a checkpoint at some time.
+type sample struct {
+	offset float64
+	time   time.Time
+}
+
+// offsetOf returns how many events of a stream, or bytes of the log, are before a checkpoint.
+func offsetOf(at eventstore.Checkpoint) float64 {
+	if p, isPosition := at.Position(); isPosition {
+		return float64(p.Commit)
+	}
+	return float64(ordering.NextNumber(at))
+}
+
+func (v *speed) note(at eventstore.Checkpoint) {
+	now := sample{offsetOf(at), time.Now()}
+	switch {
+	case v.newer.time.IsZero(), now.offset < v.newer.offset: // the read model is rebuilt
+		v.older, v.newer = now, now
+	case now.time.Sub(v.newer.time) >= speedWindow:
+		v.older, v.newer = v.newer, now
+	}
+}
+
+// estimate returns Status.Progress and Status.Remaining.
+func (v *speed) estimate(at, end eventstore.Checkpoint) (part float64, remaining time.Duration) {
+	done, all := offsetOf(at), offsetOf(end)
+	if moved := done - v.older.offset; moved > 0 && done < all && !v.older.time.IsZero() {
+		remaining = time.Duration(min(float64(time.Since(v.older.time))*(all-done)/moved, math.MaxInt64/2))
+	}
+	return min(done/max(all, 1), 1), remaining
 }

@@ -69,7 +69,12 @@ type Status struct {
 	// the lease. If the next event has not been received yet, it is the age of the previous one. If the listener had
 	// caught up before a pause or a lost connection, it is the time since then. Ages compare this machine's clock with
 	// the server's timestamps, so they include any clock skew.
-	Behind    time.Duration
+	Behind time.Duration
+	// Progress is the part of the stream that is handled, from 0 to 1. It counts events, and on $all bytes of the log.
+	Progress float64
+	// Remaining estimates how long a catch-up will take at the speed of the last 10 to 20 s. It is 0 if the listener has
+	// caught up or is making no progress.
+	Remaining time.Duration
 	Heard     time.Time // when data last arrived from the server; zero while not subscribed
 	Rate      float64   // events handled per second over the last 10 s
 	LastError error     // from the handler, the store or the subscription; cleared when an event is handled

@@ -18,6 +18,7 @@ type tracker struct {
 	mu      sync.Mutex // guards the fields below
 	now     snapshot
 	rate    rate
+	speed   speed
 	backlog backlog
 	sub     source // nil when the listener is not subscribed
 }
@@ -128,6 +129,7 @@ func (t *tracker) noteSubscribed(sub source, began origin, at history.Point) {
 		s.State, s.Checkpoint, t.now.mark = StateFollowing, at.Checkpoint, at.Mark
 		t.now.origin, t.now.hasCheckpoint, t.now.hasSubscribed = began, true, true
 		t.useSource(sub)
+		t.speed.note(at.Checkpoint)
 	})
 }
 
