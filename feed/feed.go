@@ -102,7 +102,7 @@ func New[D any](c *eventstore.Client, cfg Config, source Source[D], index Index[
 		return nil, err
 	}
 	holder := cfg.Listener
-	holder.OnInit = f.work
+	holder.OnInit, holder.Report = f.work, false // the generations report
 	var err error
 	f.holder, err = listener.New(c, holder, func(context.Context, eventstore.ResolvedEvent) error { return nil })
 	return f, err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -260,8 +261,11 @@ func (f *Feed) delete(ctx context.Context, number int) {
 	})
 }
 
-// forget removes the checkpoint of a generation.
+// forget removes the report and the checkpoint of a generation.
 func (f *Feed) forget(ctx context.Context, number int) error {
+	if f.cfg.Listener.Report { // a failure must not stop the feed, and "eventstore status" names a report that is left
+		_, _ = f.client.Delete(ctx, checkpoints.ReportPrefix+f.checkpointName(number), eventstore.Any, f.cfg.Listener.CallOptions...)
+	}
 	if store, ok := f.cfg.Listener.Store.(listener.Remover); ok {
 		return store.Remove(ctx, f.checkpointName(number))
 	}

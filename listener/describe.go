@@ -1,7 +1,9 @@
 package listener
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
@@ -15,65 +17,101 @@ type describedKey struct{ name string }
 // failedKey is true in the context with which a listener releases its lease, if Run is about to return an error.
 type failedKey struct{}
 
-// describe returns what the listener follows and does.
-func (t *tracker) describe() *checkpoints.Listener {
+// observation is what a listener follows and does, with the facts from which that was derived.
+type observation struct {
+	checkpoints.Listener
+
+	status                Status
+	hasCheckpoint, isBusy bool
+}
+
+func (t *tracker) observe() observation {
 	filter, fits := checkpoints.FilterOf(t.filter)
-	d := &checkpoints.Listener{Name: t.cfg.Name, Stream: t.cfg.Stream, From: t.cfg.From, Filter: filter, Picks: !fits || t.cfg.Pick != nil}
+	d := checkpoints.Listener{
+		Name: t.cfg.Name, Stream: t.cfg.Stream, From: t.cfg.From, Filter: filter, Picks: !fits || t.cfg.Pick != nil, Failures: t.cfg.failureStream(),
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.fullStatus()
 	switch {
-	case t.cfg.OnInit != nil && !t.now.hasCheckpoint && s.State != StatePaused:
-		d.State = checkpoints.Starting
 	case s.State == StatePaused:
 		d.State = checkpoints.Paused
+	case t.cfg.OnInit != nil && !t.now.hasCheckpoint:
+		d.State = checkpoints.Starting
 	case t.sub != nil && s.Lag == 0 && s.Behind == 0:
 		d.State = checkpoints.CaughtUp
 	}
-	if s.State != StateWaiting { // otherwise the problem is the lease, which it gets with this record
-		d.Problem = s.Problem
+	if s.State != StateWaiting && s.Problem != "" { // otherwise the problem is the lease, which it gets with this record
+		d.Problem, d.Error = s.Problem, shortError(s.LastError)
 	}
 	if t.sub != nil {
+		handled := s.Checkpoint
 		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
-			s.Checkpoint = t.passed()
+			handled = t.passed()
 		}
-		d.Handled = &s.Checkpoint
+		d.Handled = &handled
 	}
-	return d
+	return observation{Listener: d, status: s, hasCheckpoint: t.now.hasCheckpoint, isBusy: t.backlog.isBusy}
+}
+
+// shortError returns the start of the text of an error, which may be nil. It is short because each record repeats it.
+func shortError(err error) string {
+	if err == nil {
+		return ""
+	}
+	return fmt.Sprintf("%.500s", err.Error())
 }
 
 // withListener adds the description of a listener to the record that follows last. If ctx is not that of the listener, it keeps
 // what the listener follows.
 func withListener(ctx context.Context, name string, last, next record) record {
 	t, isListener := ctx.Value(describedKey{name}).(*tracker)
-	switch was := last.Listener; {
+	switch {
 	case isListener:
-		next.Listener = t.describe()
+		seen := t.observe()
+		next.Listener = &seen.Listener
 		if ctx.Value(failedKey{}) == true {
 			next.Listener.State = checkpoints.Failed
 		}
-	case was != nil:
-		d := *was
-		d.Handled, d.Furthest, d.State = nil, nil, ""
-		next.Listener = &d
+	case last.Listener != nil:
+		d := last.Listener
+		next.Listener = &checkpoints.Listener{Name: d.Name, Stream: d.Stream, From: d.From, Filter: d.Filter, Picks: d.Picks, Failures: d.Failures}
 	default:
 		return next
 	}
+	continueFrom(&last, &next)
+	return next
+}
+
+// continueFrom completes the description in next with what depends on the record before it.
+func continueFrom(last, next *record) {
 	d := next.Listener
 	if d.Handled != nil && next.Checkpoint != nil && !ordering.After(*d.Handled, *next.Checkpoint) {
 		d.Handled = nil
 	}
-	if last.Listener == nil {
+	if last.Listener == nil || hasMoved(last, next) {
 		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
-		return next
+		return
 	}
-	d.Advanced = last.Listener.Advanced
-	switch reached := last.Reached(); {
-	case ordering.After(next.Position(), reached):
-		d.Advanced = time.Now().UTC().Truncate(time.Millisecond)
-	case last.Checkpoint != nil && (next.Checkpoint == nil || ordering.After(*last.Checkpoint, *next.Checkpoint)): // it was set back on purpose
-	case ordering.After(reached, next.Position()):
+	was, reached := last.Listener, last.Reached()
+	d.Advanced = was.Advanced
+	if ordering.After(reached, next.Position()) {
 		d.Furthest = &reached
 	}
-	return next
+	if was.Stuck != "" && d.Problem == "" && d.State != checkpoints.CaughtUp { // the lease changes hands, or the listener has restarted
+		d.Problem, d.Stuck, d.Error = was.Problem, was.Stuck, cmp.Or(d.Error, was.Error)
+	}
+}
+
+// hasMoved reports whether a listener has got further than ever, or was set back on purpose.
+func hasMoved(last, next *record) bool {
+	switch {
+	case ordering.After(next.Position(), last.Reached()):
+		return true
+	case last.Reached().IsEnd(): // it is Config.From, and nothing is after it
+		return !next.Position().IsEnd()
+	case last.Checkpoint == nil:
+		return false
+	}
+	return next.Checkpoint == nil || ordering.After(*last.Checkpoint, *next.Checkpoint)
 }

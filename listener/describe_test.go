@@ -3,6 +3,7 @@ package listener_test
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
@@ -39,7 +40,7 @@ func TestARecordDescribesItsListener(t *testing.T) {
 		require.NoError(t, stop())
 		require.JSONEq(t, `{`+follows+`}`, described("l"))
 		require.NoError(t, store.Save(t.Context(), "l", eventstore.Start))
-		require.JSONEq(t, `{`+follows+`}`, described("l"))
+		require.JSONEq(t, `{`+strings.Replace(follows, "00:00:05", "00:01:00", 1)+`}`, described("l"))
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
@@ -93,8 +94,11 @@ func (cfg *Config) failureStream() string {
 func (cfg *Config) replayName() string { return cfg.Name + "/failed" }
 
 // isOwnFailure reports whether e is a link that this listener has stored for a failed event. A listener of $all
-// receives these links too.
+// receives these links too. The same goes for the reports of all listeners, which would cause further reports.
 func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
+	if e.All && checkpoints.IsReport(e.Original()) {
+		return true
+	}
 	return e.Link != nil && e.Link.Stream == s.cfg.failureStream()
 }
 

@@ -78,6 +78,11 @@ type Config struct {
 	OnCaughtUp func(ctx context.Context)
 	// OnNotice is called with the subscription's notices, each after all events before it have been handled.
 	OnNotice func(subscription.Notice)
+	// Report makes the listener write its state to the stream "listener_report-" followed by Name, so that "eventstore
+	// status" and the web UI show it whatever its Store is. Name must then be unique on the server. The active instance
+	// reports at most every 2 s, and not while it is idle. A failure to report is only logged. No listener on $all
+	// receives reports as events.
+	Report bool
 	// Logger receives the listener's log messages. Default: the client's logger.
 	Logger *slog.Logger
 	// CallOptions apply to every request that the listener makes.
@@ -187,6 +192,7 @@ func (l *Listener) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	endReports := startReports(ctx, l.tracker)
 	err = whileOpen(ctx, l.client, func(ctx context.Context) error {
 		leaser, hasLeases := l.cfg.Store.(Leaser)
 		if hasLeases {
@@ -199,6 +205,7 @@ func (l *Listener) Run(ctx context.Context) error {
 		defer release()
 		return l.follower.followWithRestarts(ctx, l.cfg.Store)
 	})
+	endReports(err)
 	if err != nil {
 		err = fmt.Errorf("listener %q: %w", l.cfg.Name, err)
 	}

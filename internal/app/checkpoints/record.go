@@ -1,4 +1,5 @@
-// Package checkpoints defines the format in which listener.StreamStore stores checkpoints. Package health reads it too.
+// Package checkpoints defines the format in which listener.StreamStore stores checkpoints, and in which listeners report.
+// Package health reads it too.
 package checkpoints
 
 import (
@@ -37,11 +38,18 @@ type Listener struct {
 	Filter *Filter               `json:"filter,omitempty"`
 	Picks  bool                  `json:"picks,omitempty"` // it leaves out further events, which Filter does not describe
 
-	State    string                 `json:"state,omitempty"`     // Starting, Paused, CaughtUp, Failed, or empty
+	Failures string `json:"failures,omitempty"` // the stream for listener.Failures, if its policy has one
+
+	State    string                 `json:"state,omitempty"`     // one of the constants below, or empty
 	Problem  string                 `json:"problem,omitempty"`   // such as "the handler fails"
 	Handled  *eventstore.Checkpoint `json:"handled,omitempty"`   // set if it is ahead of the saved checkpoint
 	Furthest *eventstore.Checkpoint `json:"furthest,omitempty"`  // set while it repeats events that it had handled before a crash
-	Advanced time.Time              `json:"advancedAt,omitzero"` // when Reached last grew, by the clock of the listener
+	Advanced time.Time              `json:"advancedAt,omitzero"` // when Reached last changed, by the clock of the listener
+
+	Stuck     string  `json:"stuck,omitempty"`            // the event on which the handler fails or hangs, such as "3@order-2"
+	Error     string  `json:"error,omitempty"`            // the start of the error behind Problem, Stuck or Failed
+	Progress  float64 `json:"progress,omitempty"`         // of a catch-up, from 0 to 1
+	Remaining int64   `json:"remainingSeconds,omitempty"` // of a catch-up
 }
 
 // The values of Listener.State.
@@ -49,8 +57,15 @@ const (
 	Starting = "starting" // its OnInit has not returned. That of a feed never does
 	Paused   = "paused"
 	CaughtUp = "caught up"
-	Failed   = "failed" // Run has returned an error
+	Failed   = "failed"  // Run has returned an error
+	Exited   = "exited"  // Run has returned nil. Only in a report
+	Waiting  = "waiting" // the instance has lost or released its lease. Only in a report
 )
+
+// IsInactive reports whether the instance had stopped working when it wrote the record.
+func (l *Listener) IsInactive() bool {
+	return l.State == Failed || l.State == Exited || l.State == Waiting
+}
 
 // Position returns the listener's progress. r.Listener must not be nil.
 func (r *Record) Position() eventstore.Checkpoint {

@@ -178,7 +178,7 @@ var table = []row{
 	{
 		pkg: "feed", imports: []string{
 			".", "listener", "typed", "eventsrc", "internal/base/pause", "internal/base/erasure", "internal/app/filters",
-			"internal/app/invoke", "internal/app/ordering", "internal/base/throttle",
+			"internal/app/invoke", "internal/app/ordering", "internal/base/throttle", "internal/app/checkpoints",
 		},
 		tests: []string{"atomicstore"},
 	},

@@ -1,0 +1,137 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+	"github.com/goeventstore/eventstore/internal/base/throttle"
+)
+
+const (
+	reportInterval = 2 * time.Second  // shorter than the time for which "eventstore status" watches a listener
+	reportRecheck  = 10 * time.Second // how often an instance without a change reads the last report
+	reportLimit    = 10 * time.Second // for one report
+	lastReport     = time.Second      // how long the reports may delay the end of Run
+)
+
+// reporter implements Config.Report for one call of Run. One goroutine uses it at a time.
+type reporter struct {
+	*tracker
+
+	reported activity  // at the last report, even if that was left to another instance
+	checked  time.Time // when that was, or when the last report was read
+	failing  throttle.Reminder
+}
+
+// activity is what causes a report when it changes.
+type activity struct {
+	handled                    int64
+	since                      time.Time
+	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
+	state, problem, stuck, err string
+}
+
+// startReports reports in the background until end is called with the result of Run.
+func startReports(ctx context.Context, t *tracker) (end func(error)) {
+	if !t.cfg.Report {
+		return func(error) {}
+	}
+	r := &reporter{tracker: t}
+	running, stop := context.WithCancel(context.WithoutCancel(bookkeeping.Mark(ctx)))
+	writing, cancel := withGrace(running, lastReport)
+	var loop sync.WaitGroup
+	loop.Go(func() {
+		for pause.For(running, reportInterval) == nil {
+			r.reportChange(writing)
+		}
+	})
+	return func(err error) {
+		defer cancel()
+		stop()
+		loop.Wait()
+		seen := t.observe()
+		seen.State = checkpoints.Exited
+		if err != nil {
+			seen.State, seen.Error = checkpoints.Failed, shortError(err)
+		}
+		r.write(writing, &seen, true)
+	}
+}
+
+func (r *reporter) reportChange(ctx context.Context) {
+	seen := r.observe()
+	s := &seen.status
+	isIdle := seen.State == "" && seen.Problem == "" && !seen.isBusy && s.Handled == r.reported.handled
+	switch {
+	case s.State == StateWaiting && r.problems.has(leaseFails):
+		seen.State, seen.Problem, seen.Error = checkpoints.Waiting, problemTexts[leaseFails].what, shortError(s.LastError)
+	case s.State == StateWaiting:
+		seen.State = checkpoints.Waiting
+	case isIdle && r.reported.state == checkpoints.CaughtUp: // it is passing events that are left out, or reconnecting
+		seen.State = checkpoints.CaughtUp
+	}
+	now := activity{handled: s.Handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
+	if seen.State != checkpoints.CaughtUp {
+		now.at = s.Checkpoint
+	}
+	hasChanged := now != r.reported
+	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
+	if isDue && r.write(ctx, &seen, hasChanged) {
+		r.reported, r.checked = now, time.Now()
+	}
+}
+
+// write is replaceLast with a time limit. It logs an error, and reports whether there was none.
+func (r *reporter) write(ctx context.Context, seen *observation, hasChanged bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	stream := checkpoints.ReportPrefix + r.cfg.Name
+	err := r.replaceLast(ctx, stream, seen, hasChanged)
+	if err == nil {
+		r.failing.Over()
+		return true
+	}
+	isDue, _ := r.failing.Due()
+	if isDue && !errors.Is(err, eventstore.ErrClosed) {
+		r.cfg.Logger.WarnContext(ctx, "a listener cannot report its state, but continues",
+			slog.String("listener", r.cfg.Name), slog.String("stream", stream), slog.Any("err", err))
+	}
+	return false
+}
+
+// replaceLast appends a report, unless the last one is as good. An instance without the lease replaces only its own
+// report: then no other instance has taken over. The active instance also replaces a report that another one wrote
+// when it ended or lost its lease, even if it has no change itself.
+func (r *reporter) replaceLast(ctx context.Context, stream string, seen *observation, hasChanged bool) error {
+	e, err := r.client.LastEvent(ctx, stream, eventstore.Options(r.cfg.CallOptions...))
+	if err != nil && !isMissing(err) {
+		return err
+	}
+	var last record
+	isFirst := err != nil || e.Original().Decode(&last) != nil || last.Listener == nil
+	isOwn := last.Owner == r.cfg.Owner
+	switch {
+	case seen.status.State == StateWaiting && !isOwn:
+		return nil
+	case hasChanged, isFirst:
+	case isOwn, !last.Listener.IsInactive():
+		return nil
+	}
+	next := record{Checkpoint: last.Checkpoint, Owner: r.cfg.Owner, Listener: &seen.Listener}
+	if seen.hasCheckpoint {
+		next.Checkpoint = &seen.status.Checkpoint
+	}
+	continueFrom(&last, &next)
+	written, err := r.client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(checkpoints.Type, next), r.cfg.CallOptions...)
+	if err == nil && (isFirst || written.Last%checkpoints.Kept == 0) {
+		bookkeeping.Limit(ctx, r.client, stream, checkpoints.Kept, r.cfg.CallOptions...)
+	}
+	return err
+}
