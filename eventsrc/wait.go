@@ -1,10 +1,16 @@
 package eventsrc
 
-import "context"
+import (
+	"context"
+	"errors"
+
+	"github.com/goeventstore/eventstore/listener"
+)
 
 // ReadModel is a consumer that handles events asynchronously after they are stored, such as a *listener.Listener.
 type ReadModel interface {
-	// WaitFor returns nil once the events of a stream have been handled up to and including the given number.
+	// WaitFor returns nil once the events of a stream have been handled up to and including the given number. For the
+	// number -1 it does not wait, but still returns [listener.ErrNotFollowed] if it receives no events of the stream.
 	WaitFor(ctx context.Context, stream string, number int64) error
 }
 
@@ -15,7 +21,7 @@ type ReadModel interface {
 //	err = eventsrc.WaitFor(ctx, balances, after.Token())
 //
 // The read model must receive the events of every token's stream, and ctx should have a deadline. WaitFor returns the
-// first error that the read model reports; see the WaitFor method of listener.Listener.
+// first error that the read model reports; see [listener.Listener.WaitFor]. For a transaction, use [WaitForTx].
 func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 	for _, t := range tokens {
 		if err := model.WaitFor(ctx, t.Stream, t.Sequence); err != nil {
@@ -23,4 +29,21 @@ func WaitFor(ctx context.Context, model ReadModel, tokens ...Token) error {
 		}
 	}
 	return nil
+}
+
+// WaitForTx is like [WaitFor] for all tokens of a transaction, but leaves out the streams that the read model does not
+// follow. If it follows none of them, you are waiting for the wrong read model, and the error matches
+// [listener.ErrNotFollowed]. For a transaction that stored no events, WaitForTx returns nil.
+func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
+	var followed []Token
+	for _, t := range result.Tokens {
+		// Ask about the stream and not the event, because a model that excludes the last event may receive earlier ones.
+		if err := model.WaitFor(ctx, t.Stream, -1); !errors.Is(err, listener.ErrNotFollowed) {
+			followed = append(followed, t)
+		}
+	}
+	if len(followed) == 0 {
+		followed = result.Tokens // so that the model reports the mistake
+	}
+	return WaitFor(ctx, model, followed...)
 }

@@ -169,7 +169,7 @@ var table = []row{
 	{pkg: "internal/base/jsonshape"},
 	{
 		pkg: "eventsrc", imports: []string{
-			".", "subscription", "typed", "internal/app/bookkeeping", "internal/base/pause", "internal/base/quickjson", "internal/base/jsonshape",
+			".", "subscription", "listener", "typed", "internal/app/bookkeeping", "internal/base/pause", "internal/base/quickjson", "internal/base/jsonshape",
 			"internal/client/transport", "internal/app/engine", "internal/base/erasure", "internal/move/scope", "internal/move/transfer",
 			"internal/app/history",
 		},
