@@ -1,10 +1,13 @@
 package typed
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 )
@@ -17,6 +20,20 @@ type Event[E any] struct {
 	Erased bool
 	// Err is the reason why the event has no Value. It is always nil unless the registry comes from [Registry.Keep].
 	Err error
+}
+
+// EventForTest returns the event that a handler would receive if value were the first event of a stream, such as
+// "account-7", so that a test can call the handler without a server. The value is encoded and decoded as in production,
+// and EventForTest panics if that fails. To test with another number, time or metadata, set the fields of Event.Event.
+func (r *Registry[E]) EventForTest(stream string, value E) Event[E] {
+	data := r.Encode(value)[0]
+	stored := &eventstore.Event{Stream: stream, ID: data.ID, Type: data.Type, JSON: data.JSON, Data: data.Data, Created: time.Now().UTC()}
+	event, err := r.Decode(eventstore.ResolvedEvent{Event: stored})
+	err = cmp.Or(data.Err(), err)
+	if err != nil {
+		panic(fmt.Errorf("typed: make a test event for %q: %w", stream, err))
+	}
+	return event
 }
 
 // Events decodes the events of a read, a subscription or a fan-out consumer. The sequence ends after the first error.

@@ -459,3 +459,19 @@ func TestRawEvents(t *testing.T) {
 	_, err = c.Append(t.Context(), "s", eventstore.Any, r.Encode(typed.Raw{}))
 	require.ErrorContains(t, err, "the event type is empty")
 }
+
+func TestAnEventForATest(t *testing.T) {
+	e := accountEvents.EventForTest("account-eu-7", deposited{Cents: 5})
+	require.Equal(t, "eu-7", e.StreamKey())
+	require.Equal(t, deposited{Cents: 5}, e.Value)
+	require.Equal(t, "money-deposited.v2", e.Event.Type)
+	require.JSONEq(t, `{"Cents":5}`, string(e.Event.Data))
+	require.NotZero(t, e.Event.ID)
+	require.NotZero(t, e.Event.Created)
+
+	defer func() {
+		err, _ := recover().(error)
+		require.ErrorContains(t, err, "pass the value instead of a pointer")
+	}()
+	accountEvents.EventForTest("account-7", &deposited{})
+}
