@@ -25,7 +25,7 @@ import (
 // semantics.
 type Filter struct {
 	byType   bool
-	category bool      // the only prefix is a category and a dash
+	category bool      // each prefix is a category and a dash
 	prefixes *[]string // a pointer, so that programs can compare persistent.Settings with ==
 	pattern  *filterPattern
 	err      error
@@ -46,17 +46,34 @@ func StreamPrefix(prefixes ...string) Filter {
 
 // Category selects the events of streams whose names start with the category and a hyphen, such as account-7 for
 // "account". It excludes links and other events whose types start with $. The name must not contain a hyphen or start
-// with $.
+// with $. [Filter.Or] adds more categories.
 //
 // It works on every server version, and its checkpoints remain valid after an upgrade. On servers from
 // 26.1 on, forward reads and subscriptions use the index of the category to avoid scanning the log. They continue in the
 // log where the index ends, so it does not matter how far the index lags. The index can miss events of explicit
 // transactions, so use [StreamPrefix] for streams that have those.
-func Category(name string) Filter {
-	f := prefixFilter(false, []string{name + "-"})
-	if f.category = true; name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
-		f.err = argument("a category must not be empty, contain a dash or begin with $, got %q; use StreamPrefix for such streams", name)
+func Category(name string) Filter { return Filter{category: true}.Or(name) }
+
+// Or returns a copy of a [Category] filter that also selects the events of more categories, all in the order of the log:
+//
+//	eventstore.Category("order").Or("payment", "refund")
+//
+// A read of several categories uses no index, so the server scans the log. On any other kind of filter, Or returns an
+// invalid filter, with which a call fails with [ErrArgument].
+func (f Filter) Or(categories ...string) Filter {
+	if !f.category {
+		return Filter{err: argument("Or(%q) needs a filter from Category; pass several prefixes to StreamPrefix or EventTypePrefix", categories)}
 	}
+	prefixes := slices.Clone(f.prefixList())
+	for _, name := range categories {
+		if name == "" || strings.Contains(name, "-") || strings.HasPrefix(name, "$") {
+			f.err = argument("a category must not be empty, contain a dash or begin with $, got %q; use StreamPrefix for such streams", name)
+		}
+		prefixes = append(prefixes, name+"-")
+	}
+	slices.Sort(prefixes)
+	prefixes = slices.Compact(prefixes)
+	f.prefixes = &prefixes
 	return f
 }
 

@@ -18,7 +18,8 @@ type categoryIndex struct {
 func (r *pageReader) chooseFilter() {
 	f := r.options.filter
 	r.serverFilter, r.category = f.message(), nil
-	if f.category && !r.options.backward && r.c.transport.HasIndexes() {
+	hasIndex := f.category && len(f.prefixList()) == 1 // a server reads only one index at a time
+	if hasIndex && !r.options.backward && r.c.transport.HasIndexes() {
 		r.serverFilter, r.category = f.indexMessage(), new(categoryIndex)
 	}
 }

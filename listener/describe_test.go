@@ -47,7 +47,7 @@ func TestARecordDescribesItsListener(t *testing.T) {
 func TestFiltersSurviveInARecord(t *testing.T) {
 	for _, f := range []eventstore.Filter{
 		eventstore.Category("a"), eventstore.StreamPrefix("a-"), eventstore.StreamPrefix("a,b", "c"), eventstore.StreamPrefix("$idx-et-a"),
-		eventstore.EventTypePrefix("a"), eventstore.StreamRegexp("^a"), eventstore.ExcludeSystemEvents(),
+		eventstore.EventTypePrefix("a"), eventstore.StreamRegexp("^a"), eventstore.ExcludeSystemEvents(), eventstore.Category("b").Or("a"),
 	} {
 		stored, fits := checkpoints.FilterOf(&f)
 		require.True(t, fits)

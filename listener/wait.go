@@ -159,7 +159,7 @@ func (g *waiting) newWaiter(ctx context.Context, name eventName) (*waiter, error
 	if ok && name.stream != g.cfg.Stream && event.Type != wanted {
 		return nil, fmt.Errorf("%w: it follows %q, and the event has the type %q", ErrNotFollowed, g.cfg.Stream, event.Type)
 	}
-	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoryOf(g.filter) != ""
+	followsCategory := g.cfg.Stream == eventstore.AllStreams && filters.CategoriesOf(g.filter) != nil
 	likeIndex := g.index().Name != "" || followsCategory
 	if likeIndex && !g.filter.Match(event) {
 		return nil, fmt.Errorf("%w: Config.Where excludes its type %q", ErrNotFollowed, event.Type)

@@ -56,6 +56,7 @@ func TestWaitForAnEventThatTheIndexCannotHave(t *testing.T) {
 			}
 		}
 		check(eventstore.Category("account"), event{"other-1", 0}, event{"account", 0})
+		check(eventstore.Category("a").Or("account"), event{"other-1", 0}, event{"account", 0})
 		check(indexes["category index"], event{"other-1", 0})
 		check(indexes["type index"], event{"account-1", 1})
 		check(userIndex)

@@ -26,7 +26,8 @@ func TestAGroupOnAnIndexIsRefused(t *testing.T) {
 			{eventstore.AllStreams, eventstore.StreamPrefix("$idx-ce-account"), `cannot follow the index "$idx-ce-account"`},
 			{eventstore.AllStreams, eventstore.StreamPrefix("$idx-user-large"), `cannot follow the index "$idx-user-large"`},
 			{"$idx-et-opened", eventstore.Filter{}, `cannot follow the index "$idx-et-opened"`},
-			{eventstore.AllStreams, eventstore.Category("account"), `set Category("account") as Config.Where`},
+			{eventstore.AllStreams, eventstore.Category("account"), "set it as Config.Where"},
+			{eventstore.AllStreams, eventstore.Category("account").Or("order"), "set it as Config.Where"},
 		} {
 			s.Where = test.where
 			for _, err := range []error{

@@ -131,9 +131,8 @@ func (s *Settings) check(stream string) error {
 	if _, err := s.Where.Message(); err != nil && !s.Where.IsZero() {
 		all = append(all, err)
 	}
-	category := filters.CategoryOf(&s.Where)
-	refuse(onAll && category != "",
-		"Where must not be a Category, because a server cannot apply that to a group: set Category(%q) as Config.Where in the workers", category)
+	refuse(onAll && filters.CategoriesOf(&s.Where) != nil,
+		"Where must not be a Category, because a server cannot apply that to a group: set it as Config.Where in the workers")
 	followed := cmp.Or(filters.IndexOf(stream, &s.Where).Name, stream)
 	refuse(index.IsName(followed), "a group cannot follow the index %q, because the server would deliver nothing: "+
 		"create it on %s, and filter its events with Config.Where", followed, eventstore.AllStreams)

@@ -33,7 +33,9 @@ func TestAWorkerAcknowledgesWhatItsFilterLeavesOut(t *testing.T) {
 func TestAFilteredWorkerOnAllGetsEachEventOnce(t *testing.T) {
 	inWorlds(t, overGRPC, func(t *testing.T, w *world) {
 		w.add("order-1", "other-1")
-		filters := map[string]eventstore.Filter{"category": eventstore.Category("order"), "streams": eventstore.StreamPrefix("order-")}
+		filters := map[string]eventstore.Filter{
+			"category": eventstore.Category("order"), "categories": eventstore.Category("invoice").Or("order"), "streams": eventstore.StreamPrefix("order-"),
+		}
 		for name := range filters {
 			require.NoError(t, persistent.Create(t.Context(), w.client, all, name, persistent.DefaultSettings()))
 		}

@@ -90,7 +90,7 @@ func (s *Subscription) openExchange(ctx context.Context) (x *transport.Exchange,
 	}
 	err = session.WithFilter(s.filter.CheckMatch(), func(serverFilters bool) error {
 		// Of a Category, the server applies only the prefix.
-		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || filters.CategoryOf(s.filter) != ""
+		s.serverFilters, s.clientFilters = serverFilters, !serverFilters || filters.CategoriesOf(s.filter) != nil
 		x, confirmed, err = s.openOnce(ctx, session)
 		return err
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/testkit/restore"
 	"github.com/goeventstore/eventstore/messages"
 	"github.com/goeventstore/eventstore/messages/pb"
+	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/subscription"
 )
 
@@ -62,4 +63,52 @@ func TestACategoryScansOnlyWhatIsNotIndexed(t *testing.T) {
 		require.Less(t, firstScan.Load(), indexEnd.Position.Commit)
 		require.Positive(t, firstScan.Load())
 	})
+}
+
+func TestSeveralCategories(t *testing.T) {
+	for _, test := range []struct {
+		dialect server.Dialect
+		target  func(*eventstoretest.Server) string
+	}{
+		{server.Dialect{}, (*eventstoretest.Server).URL},        // the client applies the filter
+		{server.Dialect261(), (*eventstoretest.Server).GRPCURL}, // each category has an index
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			test.dialect.TLS = false
+			srv := eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.NoAuth(), eventstoretest.WithServer(server.Config{Dialect: test.dialect}))
+			ctx := t.Context()
+			c, err := es.Connect(ctx, test.target(srv), es.WithDialer(srv.Dial))
+			require.NoError(t, err)
+			defer c.Close()
+			write := func() {
+				for _, name := range []string{"order-1", "orders-1", "account-1", "order", "other-1"} {
+					_, err := c.Append(ctx, name, es.Any, []es.EventData{{Type: "happened"}, {Type: "$system"}})
+					require.NoError(t, err)
+				}
+			}
+			write()
+			time.Sleep(time.Second) // for the indexes
+			one := es.Category("order")
+			both := one.Or("account", "order")
+			require.Equal(t, []string{"0@order-1"}, mustNames(t, c.ReadAll(ctx, es.Start, one)))
+			require.Equal(t, []string{"0@order-1", "0@account-1"}, mustNames(t, c.ReadAll(ctx, es.Start, both)))
+			require.Equal(t, []string{"0@account-1", "0@order-1"}, mustNames(t, c.ReadAll(ctx, es.End, both, es.Backward())))
+
+			sub, err := subscription.Open(ctx, c, subscription.Config{Stream: es.AllStreams, Where: both})
+			require.NoError(t, err)
+			defer sub.Close()
+			require.Equal(t, []string{"0@order-1", "0@account-1"}, mustNames(t, sub.Events(forAWhile(t))))
+			write()
+			require.Equal(t, []string{"2@order-1", "2@account-1"}, mustNames(t, sub.Events(forAWhile(t))))
+		})
+	}
+}
+
+func TestOrRejectsWhatIsNoCategory(t *testing.T) {
+	for _, invalid := range []es.Filter{
+		es.Category("a").Or("b", ""), es.Category("a").Or("b-c", "d"), es.Category("$a").Or("b"), es.StreamPrefix("a-").Or("b"), es.Filter{}.Or("b"),
+	} {
+		_, err := invalid.Message()
+		require.ErrorIs(t, err, es.ErrArgument)
+	}
 }

@@ -91,7 +91,8 @@ func (r *Record) Reached() eventstore.Checkpoint {
 type Filter struct {
 	groupconfig.Filter
 
-	Category string `json:"category,omitempty"`
+	Category   string   `json:"category,omitempty"`
+	Categories []string `json:"categories,omitempty"` // if there are several; older programs use Prefixes instead
 }
 
 // maxFilter is how many bytes the texts of a Filter may have, because each record repeats them.
@@ -107,14 +108,16 @@ func FilterOf(f *eventstore.Filter) (*Filter, bool) {
 	for _, text := range m.GetData() {
 		size += len(text) + len(`"",`)
 	}
-	stored := &Filter{Category: filters.CategoryOf(f)}
+	categories := filters.CategoriesOf(f)
+	stored := new(Filter)
 	stored.ByType = m.GetContext() == pb.Filter_EventType
 	switch {
 	case size > maxFilter:
 		return nil, false
-	case stored.Category != "":
+	case len(categories) == 1:
+		stored.Category = categories[0]
 	case m.GetType() != pb.Filter_Regex:
-		stored.Prefixes = m.GetData()
+		stored.Prefixes, stored.Categories = m.GetData(), categories
 	case m.GetData()[0] == "": // it matches everything
 		return nil, true
 	default:
@@ -130,6 +133,8 @@ func (f *Filter) Where() eventstore.Filter {
 		return eventstore.Filter{}
 	case f.Category != "":
 		return eventstore.Category(f.Category)
+	case len(f.Categories) > 0:
+		return eventstore.Category(f.Categories[0]).Or(f.Categories[1:]...)
 	}
 	return f.Filter.Where()
 }

@@ -11,18 +11,20 @@ import (
 	"github.com/goeventstore/eventstore/internal/protocol/index"
 )
 
-// CategoryOf returns the name that eventstore.Category has made a filter from, or "" for any other filter. f may be nil.
-func CategoryOf(f *eventstore.Filter) string {
+// CategoriesOf returns the names of a filter from eventstore.Category, or nil for any other filter. f may be nil.
+func CategoriesOf(f *eventstore.Filter) []string {
 	if f == nil {
-		return ""
+		return nil
 	}
 	m, _ := f.Message() // nil if the filter is not valid
-	if prefixes := m.GetData(); len(prefixes) == 1 {
-		if name := strings.TrimSuffix(prefixes[0], "-"); reflect.DeepEqual(*f, eventstore.Category(name)) {
-			return name
-		}
+	var names []string
+	for _, prefix := range m.GetData() {
+		names = append(names, strings.TrimSuffix(prefix, "-"))
 	}
-	return ""
+	if names == nil || !reflect.DeepEqual(*f, eventstore.Category(names[0]).Or(names[1:]...)) {
+		return nil
+	}
+	return names
 }
 
 // Index is a secondary index that a subscription follows.

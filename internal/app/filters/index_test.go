@@ -11,11 +11,15 @@ import (
 
 func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 	for _, test := range []struct {
-		filter          eventstore.Filter
-		index, category string
-		isUserDefined   bool
+		filter        eventstore.Filter
+		index         string
+		categories    []string
+		isUserDefined bool
 	}{
-		{filter: eventstore.Category("account"), category: "account"},
+		{filter: eventstore.Category("account"), categories: []string{"account"}},
+		{filter: eventstore.Category("b").Or("a", "b"), categories: []string{"a", "b"}},
+		{filter: eventstore.StreamPrefix("a-", "b-")},
+		{filter: eventstore.StreamRegexp("a-")},
 		{filter: eventstore.StreamPrefix("$idx-ce-account"), index: "$idx-ce-account"},
 		{filter: eventstore.StreamPrefix("$idx-user-large"), index: "$idx-user-large", isUserDefined: true},
 		{filter: eventstore.StreamPrefix("account-")},
@@ -26,11 +30,11 @@ func TestTheIndexAndTheCategoryOfAFilter(t *testing.T) {
 		x := filters.IndexOf(eventstore.AllStreams, &test.filter)
 		require.Equal(t, test.index, x.Name)
 		require.Equal(t, test.isUserDefined, x.IsUserDefined())
-		require.Equal(t, test.category, filters.CategoryOf(&test.filter))
+		require.Equal(t, test.categories, filters.CategoriesOf(&test.filter))
 		require.Zero(t, filters.IndexOf("s", &test.filter), "the client filters a single stream")
 	}
 	require.Zero(t, filters.IndexOf(eventstore.AllStreams, nil))
-	require.Empty(t, filters.CategoryOf(nil))
+	require.Empty(t, filters.CategoriesOf(nil))
 }
 
 func TestOnlyAllStreamsTakesAUserDefinedIndex(t *testing.T) {
