@@ -1,0 +1,28 @@
+package brokers
+
+import (
+	"context"
+
+	"github.com/nats-io/nats.go/jetstream"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// The code of how-to/read-models.md.
+
+func _(client *eventstore.Client, cfg listener.Config, kafka *kgo.Client) (*listener.Listener, error) {
+	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+		record := &kgo.Record{Topic: "rooms", Key: []byte(e.Event.Stream), Value: e.Event.Data}
+		record.Headers = []kgo.RecordHeader{{Key: "id", Value: []byte(e.Event.ID.String())}, {Key: "type", Value: []byte(e.Event.Type)}}
+		return kafka.ProduceSync(ctx, record).FirstErr()
+	})
+}
+
+func _(client *eventstore.Client, cfg listener.Config, js jetstream.JetStream) (*listener.Listener, error) {
+	return listener.New(client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+		_, err := js.Publish(ctx, "rooms."+e.Event.Type, e.Event.Data, jetstream.WithMsgID(e.Event.ID.String()))
+		return err
+	})
+}
