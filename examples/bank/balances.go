@@ -45,10 +45,9 @@ type balances map[string]*account
 // follow applies the events of all accounts to the read model, and returns after the last event of the plan.
 func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan) error {
 	var l *listener.Listener
-	l, err := listener.New(client, listener.Config{Name: "balances", Stream: p.categoryStream()}, func(_ context.Context, e eventstore.ResolvedEvent) error {
-		if p.isLast(e) {
-			l.Stop()
-		}
+	handled := 0
+	cfg := listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category(p.Category)}
+	l, err := listener.New(client, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
 		var m movement
 		if err := e.Event.Decode(&m); err != nil {
 			return err
@@ -57,6 +56,10 @@ func (b balances) follow(ctx context.Context, client *eventstore.Client, p plan)
 			b[m.Account] = new(account)
 		}
 		b[m.Account].apply(e.Event.Type, m)
+		handled++
+		if handled == p.Events {
+			l.Stop()
+		}
 		return nil
 	})
 	if err != nil {

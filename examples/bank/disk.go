@@ -24,7 +24,7 @@ type disk struct {
 }
 
 var (
-	accountBucket = []byte("accounts") // maps account names to JSON
+	accountBucket = []byte("accounts") // maps account names to JSON; its sequence counts the applied events
 	runBucket     = []byte("run")      // the plan as JSON
 	planKey       = []byte("plan")
 )
@@ -57,7 +57,7 @@ func openDisk(dir string) (*disk, error) {
 
 // begin returns the plan that is stored in the directory, and the number of events that the read model has handled. If
 // there is no stored plan, it stores p. It returns an error if a flag that the user set contradicts the stored plan.
-func (d *disk) begin(ctx context.Context, p plan, set map[string]bool) (stored plan, projected int, err error) {
+func (d *disk) begin(p plan, set map[string]bool) (stored plan, projected int, err error) {
 	stored = p
 	err = d.Update(func(tx *bbolt.Tx) error {
 		for _, name := range [][]byte{accountBucket, runBucket} {
@@ -81,32 +81,38 @@ func (d *disk) begin(ctx context.Context, p plan, set map[string]bool) (stored p
 		return p, 0, fmt.Errorf("%s contains a run with -seed %d -events %d: use these values or another directory",
 			filepath.Dir(d.Path()), stored.Seed, stored.Events)
 	}
-	at, err := d.checkpoints.Load(ctx, checkpointName)
-	if errors.Is(err, listener.ErrNoCheckpoint) {
-		return stored, 0, nil
-	}
-	if err != nil {
-		return p, 0, err
-	}
-	number, _ := at.Number()
-	return stored, int(number) + 1, nil
+	projected, err = d.applied()
+	return stored, projected, err
+}
+
+// applied returns the number of events that the read model has handled.
+func (d *disk) applied() (n int, err error) {
+	err = d.View(func(tx *bbolt.Tx) error {
+		n = int(tx.Bucket(accountBucket).Sequence())
+		return nil
+	})
+	return n, err
 }
 
 // follow applies the events of all accounts to the read model, and returns after the last event of the plan. Because
 // the accounts and the checkpoint are stored in the same transaction, each event is applied exactly once.
 func (d *disk) follow(ctx context.Context, client *eventstore.Client, p plan) error {
-	at, err := d.checkpoints.Load(ctx, checkpointName)
-	if err == nil && at == eventstore.After(int64(p.Events)-1) {
-		return nil // an earlier run handled all events
+	applied, err := d.applied()
+	if err != nil || applied == p.Events { // an earlier run may have handled all events
+		return err
 	}
 	var l *listener.Listener
-	l, err = listener.NewTx(client, listener.Config{Name: checkpointName, Stream: p.categoryStream(), SaveEvery: batchSize}, d.checkpoints,
-		func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
-			if p.isLast(e) {
-				l.Stop()
-			}
-			return apply(tx, e.Event)
-		})
+	cfg := listener.Config{Name: checkpointName, Stream: eventstore.AllStreams, Where: eventstore.Category(p.Category), SaveEvery: batchSize}
+	l, err = listener.NewTx(client, cfg, d.checkpoints, func(_ context.Context, tx *bbolt.Tx, e eventstore.ResolvedEvent) error {
+		n, err := tx.Bucket(accountBucket).NextSequence()
+		if err != nil {
+			return err
+		}
+		if int(n) == p.Events {
+			l.Stop()
+		}
+		return apply(tx, e.Event)
+	})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,5 @@
 // Command bank writes events for a set of bank accounts, one stream per account, while a listener computes their
-// balances. At the end it prints the balances and the throughput. The listener follows the accounts' category stream,
-// which the server's system projections maintain.
+// balances. At the end it prints the balances and the throughput.
 //
 //	go run ./examples/bank                    # starts the embedded server
 //	go run ./examples/bank -connect 'kurrentdb://admin:changeit@127.0.0.1:2113?tls=false'
@@ -10,8 +9,7 @@
 // With -db, the balances and the listener's checkpoint are stored in a file in DIR and updated in one transaction. If
 // you kill the program and start it again with the same directory, it resumes the run and arrives at the same balances.
 //
-// To use your own server, enable its system projections with --run-projections=System
-// --start-standard-projections=true, or run "eventstore serve" with --projections system.
+// On your own server, the user must be allowed to read $all.
 package main
 
 import (
@@ -20,7 +18,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"strings"
@@ -30,7 +27,6 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/server"
-	"github.com/goeventstore/eventstore/subscription"
 )
 
 func main() {
@@ -62,7 +58,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return fmt.Errorf("-events must be at least 1, got %d", *events)
 	}
 	if *target == "" {
-		srv, err := server.Start(server.Config{DB: *dir, Projections: true})
+		srv, err := server.Start(server.Config{DB: *dir})
 		if err != nil {
 			return err
 		}
@@ -86,7 +82,8 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 			return err
 		}
 		defer func() { _ = d.Close() }()
-		if p, projected, err = d.begin(ctx, p, changedFlags(flags)); err != nil {
+		p, projected, err = d.begin(p, changedFlags(flags))
+		if err != nil {
 			return err
 		}
 		model = d
@@ -103,14 +100,6 @@ type plan struct {
 
 // stream returns the name of the stream of an account.
 func (p plan) stream(account string) string { return p.Category + "-" + account }
-
-// categoryStream returns the name of the stream that links to the events of all accounts.
-func (p plan) categoryStream() string { return "$ce-" + p.Category }
-
-// isLast reports whether e is the last event of the run. The links to the events are numbered from 0.
-func (p plan) isLast(e eventstore.ResolvedEvent) bool {
-	return e.Original().Number == int64(p.Events)-1
-}
 
 // changedFlags returns the names of the flags that the user has set.
 func changedFlags(flags *flag.FlagSet) map[string]bool {
@@ -145,9 +134,6 @@ func execute(ctx context.Context, client *eventstore.Client, p plan, model readM
 	go func() { followed <- model.follow(ctx, client, p) }()
 	err = write(ctx, client, p, lengths)
 	wrote := time.Since(start)
-	if err == nil {
-		err = waitForProjections(ctx, client, p)
-	}
 	if err != nil {
 		cancel()
 		<-followed
@@ -172,35 +158,10 @@ func execute(ctx context.Context, client *eventstore.Client, p plan, model readM
 	return err
 }
 
-// projectionTimeout limits the wait for the first link. It is a variable so that a test can shorten it.
-var projectionTimeout = 10 * time.Second
-
-// waitForProjections waits for the first link in the category stream. A server without projections writes no links, so
-// the read model would otherwise wait forever.
-func waitForProjections(ctx context.Context, client *eventstore.Client, p plan) error {
-	opening, stop := context.WithTimeout(ctx, 30*time.Second)
-	defer stop()
-	s, err := subscription.Open(opening, client, subscription.Config{Stream: p.categoryStream()})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = s.Close() }()
-	wait, cancel := context.WithTimeout(ctx, projectionTimeout)
-	defer cancel()
-	if _, err := s.Recv(wait); err != nil {
-		if ctx.Err() == nil && wait.Err() != nil {
-			err = fmt.Errorf("the stream %s has no events after %v: start the server with system projections", p.categoryStream(), projectionTimeout)
-		}
-		return err
-	}
-	return nil
-}
-
 func connect(ctx context.Context, target string) (*eventstore.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	// Logging is disabled, because the client would warn that the new category's stream has no events yet.
-	return eventstore.Connect(ctx, target, eventstore.WithName("bank"), eventstore.WithLogger(slog.New(slog.DiscardHandler)))
+	return eventstore.Connect(ctx, target, eventstore.WithName("bank"))
 }
 
 // lengthsOf returns the number of events in each account's stream, and their total.

@@ -32,7 +32,7 @@ func cut(out string) string {
 // startServer starts a server that continues after a run, and returns its target.
 func startServer(t *testing.T) string {
 	t.Helper()
-	srv, err := server.Start(server.Config{Projections: true})
+	srv, err := server.Start(server.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, srv.Close()) })
 	return strings.Replace(srv.URL(), "tcp://", "tcp://admin:changeit@", 1)
@@ -55,18 +55,6 @@ func TestAnySizeWorks(t *testing.T) {
 	for _, n := range []string{"1", "2", "10", "11", "12", "13", "499", "500", "501"} {
 		table(t, "-events", n)
 	}
-}
-
-// Without projections the run ends with an error that says what to do.
-func TestErrorWithoutProjections(t *testing.T) {
-	srv, err := server.Start(server.Config{})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, srv.Close()) }()
-	defer func(before time.Duration) { projectionTimeout = before }(projectionTimeout)
-	projectionTimeout = 200 * time.Millisecond
-	var out bytes.Buffer
-	err = run(t.Context(), []string{"-events", "20", "-connect", strings.Replace(srv.URL(), "tcp://", "tcp://admin:changeit@", 1)}, &out)
-	require.ErrorContains(t, err, "start the server with system projections")
 }
 
 func TestErrorWithoutServer(t *testing.T) {
