@@ -2,8 +2,10 @@
 // rebuild the index without downtime, because the old copy serves searches until the new one is complete.
 //
 //	f, err := feed.New(client, feed.Config{
-//		Listener: listener.Config{Name: "search", Stream: "$ce-article", Store: store},
-//		Rate:     500, // documents per second
+//		Listener: listener.Config{
+//			Name: "search", Stream: eventstore.AllStreams, Where: eventstore.Category("article"), Store: store,
+//		},
+//		Rate: 500, // documents per second
 //	}, feed.Values(articles, nil), index)
 //	if err != nil {
 //		return err

@@ -24,7 +24,7 @@ type FanoutConfig struct {
 	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams, which requires permission to
 	// read $all.
 	Stream string
-	// Where filters the events, for example with eventstore.StreamPrefix("account-"). On $all the server applies the
+	// Where filters the events, for example with eventstore.Category("account"). On $all the server applies the
 	// filter; see [subscription.Config]. Default: all events.
 	Where eventstore.Filter
 	// OnNotice is called between events with the subscription's notices. It must not wait for a consumer, because no

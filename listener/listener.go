@@ -26,7 +26,7 @@ type Config struct {
 	// Stream is the stream to follow. Use [eventstore.AllStreams] to follow all streams; the package documentation
 	// compares the choices.
 	Stream string
-	// Where filters the events, for example with eventstore.StreamPrefix("account-"). The server applies the filter on
+	// Where filters the events, for example with eventstore.Category("account"). The server applies the filter on
 	// $all, and the client on a single stream; see [subscription.Config]. Default: all events.
 	Where eventstore.Filter
 	// Pick filters events in the client, for conditions that Where cannot express. Events for which it returns false

@@ -30,7 +30,7 @@ type Config struct {
 	// From is where the subscription begins: Start, End (live events only), or At or After an event number. For
 	// AllStreams, use AtPosition or AfterPosition instead of an event number. Default: Start.
 	From eventstore.Checkpoint
-	// Where filters the events, for example with eventstore.StreamPrefix("account-"). Default: all events.
+	// Where filters the events, for example with eventstore.Category("account"). Default: all events.
 	//
 	// On AllStreams the server applies the filter. On a single stream, or with a server older than 20.6, the client
 	// receives all events and filters them itself. A link is matched by its own stream and type on AllStreams, and by

@@ -17,7 +17,8 @@ func _(
 	f, err := feed.New(client, feed.Config{
 		Listener: listener.Config{
 			Name:   "search",
-			Stream: "$ce-account",
+			Stream: eventstore.AllStreams,
+			Where:  eventstore.Category("account"),
 			Store:  listener.StreamStore(client, "checkpoint-"),
 		},
 		Rate: 500, // documents per second

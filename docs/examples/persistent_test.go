@@ -65,7 +65,7 @@ func _(ctx context.Context, connectionString string) error {
 func _(ctx context.Context, client *eventstore.Client) error {
 	sub, err := persistent.CreateAndJoin(ctx, client, persistent.Config{
 		Stream: eventstore.AllStreams, Group: "billing",
-		Where: eventstore.StreamPrefix("order-", "invoice-"), Window: 256,
+		Where: eventstore.Category("order").Or("invoice"), Window: 256,
 	}, persistent.DefaultSettings())
 	if err != nil {
 		return err

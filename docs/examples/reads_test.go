@@ -30,7 +30,7 @@ func _(ctx context.Context, client *eventstore.Client) error {
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
-	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.StreamPrefix("account-")) {
+	for e, err := range client.ReadAll(ctx, eventstore.Start, eventstore.Category("account")) {
 		if err != nil {
 			return err
 		}

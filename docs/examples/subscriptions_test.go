@@ -28,7 +28,7 @@ func _(ctx context.Context, client *eventstore.Client) error {
 }
 
 func _(ctx context.Context, client *eventstore.Client) error {
-	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: "$ce-account"})
+	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: eventstore.AllStreams, Where: eventstore.Category("account")})
 	if err != nil {
 		return err
 	}

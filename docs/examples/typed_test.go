@@ -62,7 +62,8 @@ func writeAndRead(ctx context.Context, client *eventstore.Client, report func(ba
 }
 
 func _(client *eventstore.Client) error {
-	l, err := listener.New(client, listener.Config{Stream: "$ce-account"}, typed.Handler(accountEvents,
+	cfg := listener.Config{Name: "log", Stream: eventstore.AllStreams, Where: eventstore.Category("account")}
+	l, err := listener.New(client, cfg, typed.Handler(accountEvents,
 		func(_ context.Context, e typed.Event[AccountEvent]) error {
 			fmt.Println(e.Event.Stream, e.Value)
 			return nil

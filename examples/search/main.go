@@ -151,7 +151,7 @@ func (s *search) feed(ctx context.Context) error {
 	f, err := feed.New(s.client, feed.Config{
 		Listener: listener.Config{
 			Name: "search", Store: s.store,
-			Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix("article-"),
+			Stream: eventstore.AllStreams, Where: eventstore.Category("article"),
 		},
 		Generation: s.generation,
 		Rate:       1000,

@@ -4,7 +4,8 @@
 //
 //	err := pgxstore.CreateTable(ctx, pool, "checkpoints") // or create the table yourself
 //	store, err := pgxstore.New(ctx, pool, "checkpoints")
-//	l, err := listener.NewTx(client, listener.Config{Name: "orders", Stream: "$ce-order"}, store,
+//	cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
+//	l, err := listener.NewTx(client, cfg, store,
 //		func(ctx context.Context, tx *pgxstore.Tx, e eventstore.ResolvedEvent) error {
 //			tx.Queue("UPDATE orders SET changes = changes + 1 WHERE id = $1", e.StreamKey())
 //			return nil
