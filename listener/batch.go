@@ -50,7 +50,7 @@ func (s *batchSink) apply(
 	if last == s.failedTo {
 		events = events[:1]
 	}
-	err := s.calls.do(func() error { return s.handle(ctx, events) })
+	err := s.calls.doFor(&events[0], func() error { return s.handle(ctx, events) })
 	switch {
 	case err == nil:
 		return progress{point: history.After(&events[len(events)-1]), events: len(events), handled: len(events)}, nil

@@ -61,8 +61,15 @@ type checkpointIDs struct {
 	unstored map[string]unstoredIDs // by the name of the checkpoint
 }
 
-// load loads a checkpoint with its id.
+// load loads a checkpoint with its id, and without the note of held events.
 func (c *checkpointIDs) load(ctx context.Context, store Store, name string) (history.Point, error) {
+	p, err := c.loadNoted(ctx, store, name)
+	p.Checkpoint, _ = splitNote(p.Checkpoint)
+	return p, err
+}
+
+// loadNoted is load for a caller that needs the note.
+func (c *checkpointIDs) loadNoted(ctx context.Context, store Store, name string) (history.Point, error) {
 	var call storeCall
 	at, err := store.Load(call.in(ctx), name)
 	if err != nil {

@@ -120,7 +120,7 @@ func TestEachModeEndsWhenTheClientIsClosed(t *testing.T) {
 		},
 		"replay": func(t *testing.T, _ *eventstore.Client, b build, cfg listener.Config, h listener.Handler) work {
 			t.Helper()
-			cfg.OnFailure, cfg.From = listener.RetryThenSkip(1), eventstore.At(299)
+			cfg.OnFailure, cfg.From, cfg.Store = listener.RetryThenSkip(1), eventstore.At(299), newTxStore()
 			require.NoError(t, start(t, b(cfg, handlers["fails"]))())
 			cfg.OnFailure = listener.RetryThenSkip(1000)
 			return func(ctx context.Context) error {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -17,7 +18,7 @@ import (
 )
 
 // SkippedStream returns the name of the stream in which the named listener records the events that [RetryThenSkip] has
-// skipped.
+// skipped. [Failures] also finds the keys of [RetryThenHold] under this name.
 func SkippedStream(name string) string { return "skipped-" + name }
 
 // linkTo is the event type of links.
@@ -26,7 +27,7 @@ const linkTo = "$>"
 // maxErrorText is how many bytes of a handler's error are stored.
 const maxErrorText = 8 << 10
 
-// Failure describes an event that a listener has skipped or parked.
+// Failure describes an event that a listener has skipped or parked, or the first event of a key that it holds.
 type Failure struct {
 	// Event holds the failed event, with the failure record as its Link. Event.Event is nil if the event can no longer
 	// be read.
@@ -36,33 +37,80 @@ type Failure struct {
 	Number   int64
 	Attempts int    // handler calls, including those made by ReplayFailed
 	Error    string // error message of the last call
+	Key      string // the held key
+	Held     int    // how many events of that key are held; 0 for an event that was skipped or parked
 }
 
 // failureRecord is the metadata of the link to an event that a listener has given up on.
 type failureRecord struct {
-	Listener string `json:"listener"`
-	Stream   string `json:"stream"`
-	Number   int64  `json:"number"`
-	Attempts int    `json:"attempts"`
-	Error    string `json:"error"`
+	Listener string                `json:"listener"`
+	Stream   string                `json:"stream"`
+	Number   int64                 `json:"number"`
+	Attempts int                   `json:"attempts"`
+	Error    string                `json:"error"`
+	At       eventstore.Checkpoint `json:"at,omitzero"` // after the event, if it was read from $all; earlier releases omit it
 }
 
-// Failures returns an iterator over the skipped or parked events that are recorded in stream, oldest first. Pass the
-// stream that you gave to [RetryThenPark], or [SkippedStream] for [RetryThenSkip]. A stream that does not exist has no
-// failures. [Listener.ReplayFailed] removes the events that it has handled.
+// errorText returns as much of a handler's error as is stored.
+func errorText(err error) string {
+	text := err.Error()
+	return strings.ToValidUTF8(text[:min(len(text), maxErrorText)], "")
+}
+
+// Failures returns an iterator over the events that a listener has given up on. Pass the stream that you gave to
+// [RetryThenPark], or [SkippedStream] for [RetryThenSkip] and [RetryThenHold]. Skipped and parked events come first, oldest
+// first, followed by the held keys. A stream that does not exist has no failures.
+//
+// An event leaves the list when [Listener.ReplayFailed] or a retry has handled it, and when the listener starts at an earlier
+// checkpoint, as in a rebuild.
 func Failures(
 	ctx context.Context, c *eventstore.Client, stream string, opts ...eventstore.ReadOption,
 ) iter.Seq2[Failure, error] {
 	return func(yield func(Failure, error) bool) {
-		for e, err := range c.ReadStream(ctx, stream, eventstore.Start, opts...) {
-			if errors.Is(err, eventstore.ErrStreamNotFound) {
-				return
-			}
+		for r, err := range readRecords(ctx, c, stream, opts) {
 			if err != nil {
 				yield(Failure{}, err)
 				return
 			}
-			if f, ok := parseFailure(e); ok && !yield(f, nil) {
+			if !r.isVoid && !yield(r.failure(), nil) {
+				return
+			}
+		}
+		if strings.HasPrefix(stream, SkippedStream("")) {
+			heldRecords{c, stream + heldSuffix, opts}.failures(ctx, yield)
+		}
+	}
+}
+
+// readRecord is a failure record as it was read.
+type readRecord struct {
+	failureRecord
+	event  eventstore.ResolvedEvent
+	isVoid bool
+}
+
+func (r *readRecord) failure() Failure {
+	return Failure{Event: r.event, Listener: r.Listener, Stream: r.Stream, Number: r.Number, Attempts: r.Attempts, Error: r.Error}
+}
+
+// readRecords returns the records of a stream with failures, including void ones.
+func readRecords(ctx context.Context, c *eventstore.Client, stream string, opts []eventstore.ReadOption) iter.Seq2[readRecord, error] {
+	return func(yield func(readRecord, error) bool) {
+		voids := sync.OnceValues(func() (voidList, error) { return readVoids(ctx, c, stream, opts) })
+		for e, err := range c.ReadStream(ctx, stream, eventstore.Start, opts...) {
+			if errors.Is(err, eventstore.ErrStreamNotFound) {
+				return
+			}
+			var list voidList
+			if err == nil {
+				list, err = voids()
+			}
+			if err != nil {
+				yield(readRecord{}, err)
+				return
+			}
+			m, ok := parseFailure(&e)
+			if ok && !yield(readRecord{m, e, list.covers(&m, e.Link.Number)}, nil) {
 				return
 			}
 		}
@@ -70,18 +118,15 @@ func Failures(
 }
 
 // parseFailure returns false for an event that no listener has written.
-func parseFailure(e eventstore.ResolvedEvent) (Failure, bool) {
-	var m failureRecord
-	if e.Link == nil || json.Unmarshal(e.Link.Metadata, &m) != nil || m.Attempts == 0 {
-		return Failure{}, false
-	}
-	return Failure{Event: e, Listener: m.Listener, Stream: m.Stream, Number: m.Number, Attempts: m.Attempts, Error: m.Error}, true
+func parseFailure(e *eventstore.ResolvedEvent) (m failureRecord, ok bool) {
+	ok = e.Link != nil && json.Unmarshal(e.Link.Metadata, &m) == nil && m.Attempts != 0
+	return m, ok
 }
 
 // failureStream returns the stream for events that the policy gives up on, or "" if it never gives up.
 func (cfg *Config) failureStream() string {
 	switch cfg.OnFailure.action {
-	case skip:
+	case skip, hold:
 		return SkippedStream(cfg.Name)
 	case park:
 		return cfg.OnFailure.stream
@@ -94,13 +139,15 @@ func (cfg *Config) failureStream() string {
 func (cfg *Config) replayName() string { return cfg.Name + "/failed" }
 
 // isOwnFailure reports whether e is a link that this listener has stored for a failed event. A listener of $all
-// receives these links too. The same goes for the reports of all listeners, which would cause further reports.
+// receives these links too. The same goes for the reports and held records of all listeners, which could cause further ones.
 func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
-	if e.All && checkpoints.IsReport(e.Original()) {
+	if e.All && isBookkeeping(e.Original()) {
 		return true
 	}
 	return e.Link != nil && e.Link.Stream == s.cfg.failureStream()
 }
+
+func isBookkeeping(e *eventstore.Event) bool { return e.Type == heldType || checkpoints.IsReport(e) }
 
 // failureLog is the stream in which a listener records the events that it has given up on. ReplayFailed has a checkpoint
 // in that stream.
@@ -115,22 +162,26 @@ type failureLog struct {
 // When the run ends before the checkpoint is saved, the next run stores the same link again. Both have the same id,
 // so that the server keeps only one. After ReplayFailed the event can fail again, for example because the listener has
 // begun again from the start. Then the link must be stored again although the server knows the id. So the id also
-// depends on the checkpoint of ReplayFailed, and on where it has truncated the stream.
-func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) error {
+// depends on the checkpoint of ReplayFailed, on where it has truncated the stream, and on which records are void.
+//
+// The guard fails if another process may have made the record void in the meantime.
+func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attempts int, cause error) (guard, error) {
 	o := e.Original()
-	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: attempts, Error: cause.Error()}
-	before, ok := parseFailure(e)
-	if ok && o.Stream == l.stream { // ReplayFailed has read it
-		m.Stream, m.Number, m.Attempts = before.Stream, before.Number, before.Attempts+m.Attempts
+	m := failureRecord{Listener: l.cfg.Name, Stream: o.Stream, Number: o.Number, Attempts: attempts, Error: errorText(cause)}
+	if e.All {
+		m.At = e.Checkpoint()
 	}
-	m.Error = strings.ToValidUTF8(m.Error[:min(len(m.Error), maxErrorText)], "")
+	before, ok := parseFailure(&e)
+	if ok && o.Stream == l.stream { // ReplayFailed has read it
+		m.Stream, m.Number, m.At, m.Attempts = before.Stream, before.Number, before.At, before.Attempts+m.Attempts
+	}
 	metadata, err := json.Marshal(m)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	current, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
 	if err != nil {
-		return fmt.Errorf("record the failed event: %w", err)
+		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
 	var target []byte
 	if e.Event != nil {
@@ -140,20 +191,24 @@ func (l *failureLog) add(ctx context.Context, e eventstore.ResolvedEvent, attemp
 	}
 	replayed, err := l.cfg.Store.Load(ctx, l.cfg.replayName())
 	if err != nil && !errors.Is(err, ErrNoCheckpoint) {
-		return fmt.Errorf("record the failed event: load the checkpoint of ReplayFailed: %w", err)
+		return nil, fmt.Errorf("record the failed event: load the checkpoint of ReplayFailed: %w", err)
 	}
 	name := fmt.Appendf(nil, "%q %q %q %d %d", l.stream, l.cfg.Name, o.Stream, o.Number, current.TruncateBefore)
 	if err == nil {
 		name = fmt.Appendf(name, " %v", replayed)
+	}
+	voidEnd := voidsOf(&current).end(l.cfg.Name)
+	if voidEnd > 0 {
+		name = fmt.Appendf(name, " void %d", voidEnd)
 	}
 	id := uuid.NewSHA1(uuid.NameSpaceURL, name)
 	_, err = l.client.Append(ctx, l.stream, eventstore.Any, []eventstore.EventData{
 		{ID: id, Type: linkTo, Data: target, Metadata: metadata},
 	}, l.cfg.CallOptions...)
 	if err != nil {
-		return fmt.Errorf("record the failed event: %w", err)
+		return nil, fmt.Errorf("record the failed event: %w", err)
 	}
-	return nil
+	return func(ctx context.Context, _ eventstore.Checkpoint) error { return l.checkVoidEnd(ctx, voidEnd) }, nil
 }
 
 // check returns ErrGivenUp if there is a record of the event from the time written on, or of an earlier one of its stream,
@@ -188,7 +243,7 @@ func (l *failureLog) check(ctx context.Context, event eventName, written time.Ti
 
 // checkRecord returns ErrGivenUp if e is the record of a failure that concerns the event, and was not replayed.
 func (l *failureLog) checkRecord(ctx context.Context, e *eventstore.ResolvedEvent, event eventName, written time.Time) error {
-	f, ok := parseFailure(*e)
+	f, ok := parseFailure(e)
 	if !ok || f.Listener != l.cfg.Name {
 		return nil
 	}
@@ -205,6 +260,10 @@ func (l *failureLog) checkRecord(ctx context.Context, e *eventstore.ResolvedEven
 	replayed, err := l.loadReplayed(ctx)
 	if err != nil || ordering.After(replayed, placeOf(e)) {
 		return err // ReplayFailed cannot always remove the records that it has passed
+	}
+	m, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
+	if err != nil || voidsOf(&m).covers(&f, e.Link.Number) {
+		return err
 	}
 	return fmt.Errorf("%w: %d@%s is recorded in %q; fix the cause and call ReplayFailed: %s",
 		ErrGivenUp, failed.number, failed.stream, l.stream, f.Error)
@@ -261,16 +320,25 @@ const lostUntilKey = "failuresLostUntil"
 
 // noteLostRecords stores that the records before this one were lost.
 func (l *failureLog) noteLostRecords(ctx context.Context, before *eventstore.Event) error {
-	m, err := l.client.Metadata(ctx, before.Stream, l.cfg.CallOptions...)
-	if err == nil {
-		if m.Custom == nil {
-			m.Custom = make(map[string]json.RawMessage)
-		}
-		m.Custom[lostUntilKey] = fmt.Appendf(nil, "%q", before.Created.Format(time.RFC3339Nano))
-		_, err = l.client.SetMetadata(ctx, before.Stream, m.Version, m, l.cfg.CallOptions...)
-	}
+	err := l.setCustom(ctx, lostUntilKey, func(*eventstore.StreamMetadata) any { return before.Created })
 	if err != nil {
 		return fmt.Errorf("record in the metadata of %q that it has lost records: %w", before.Stream, err)
 	}
 	return nil
+}
+
+// setCustom replaces a value in the metadata of the stream.
+func (l *failureLog) setCustom(ctx context.Context, key string, value func(*eventstore.StreamMetadata) any) error {
+	m, err := l.client.Metadata(ctx, l.stream, l.cfg.CallOptions...)
+	if err != nil {
+		return err
+	}
+	if m.Custom == nil {
+		m.Custom = make(map[string]json.RawMessage)
+	}
+	m.Custom[key], err = json.Marshal(value(&m))
+	if err == nil {
+		_, err = l.client.SetMetadata(ctx, l.stream, m.Version, m, l.cfg.CallOptions...)
+	}
+	return err
 }

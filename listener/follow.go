@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/resubscribe"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -26,6 +27,7 @@ type follower struct {
 	retrier  *retrier
 	sinks    *sinks
 	recent   *recent
+	holder   *holder
 
 	saves   calls               // of the checkpoint
 	trouble resubscribe.Trouble // of the subscriptions and leases
@@ -39,7 +41,7 @@ func (f *follower) mayRecover(err error) bool { return f.hasFollowed() && f.trou
 // followWithRestarts follows the stream from the checkpoint in the store. It starts again from the stored checkpoint
 // after each pause, and when another process has moved the checkpoint back.
 func (f *follower) followWithRestarts(ctx context.Context, store Store) error {
-	to, err := f.sinks.open(f.cfg.Name, store)
+	to, err := f.sinks.open(f.cfg.Name, store, f.holder)
 	if err != nil {
 		return err
 	}
@@ -95,7 +97,7 @@ func (f *follower) followsAgain(err error) bool {
 	case errors.Is(err, errCheckpointMoved):
 		f.cfg.Logger.Warn("a listener continues at the stored checkpoint", slog.String("listener", f.cfg.Name), slog.Any("err", err))
 		return true
-	case errors.Is(err, errNoLease), errors.Is(err, errBadStore), isFinal(err), errors.Is(err, eventstore.ErrHistoryChanged):
+	case errors.Is(err, errNoLease), errors.Is(err, errGiveWay), errors.Is(err, errBadStore), isFinal(err), errors.Is(err, eventstore.ErrHistoryChanged):
 		return false
 	case isStoreError(err):
 		f.problems.report(storeFails, err)
@@ -111,7 +113,7 @@ func (f *follower) followsAgain(err error) bool {
 // handler; when it ends, deliveryCtx ends too. followOnce returns the error that ended it, and the error of saving
 // the checkpoint at the end.
 func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to sink) (runErr, saveErr error) {
-	from, err := f.sinks.ids.load(deliveryCtx, store, f.cfg.Name)
+	from, err := f.sinks.ids.loadNoted(deliveryCtx, store, f.cfg.Name)
 	_, isLeased := store.(Lease)
 	fresh := errors.Is(err, ErrNoCheckpoint)
 	switch {
@@ -125,9 +127,15 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 		}
 		return unlessEnded(deliveryCtx, err), nil
 	}
+	var note string
+	from.Checkpoint, note = splitNote(from.Checkpoint)
+	if err := f.holder.load(deliveryCtx, note); err != nil {
+		return unlessEnded(deliveryCtx, wrapStoreError(err)), nil
+	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
 	r := run{follower: f, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
+	r.sharesLease = isLeased && !checkpoints.IsShard(f.cfg.Store)
 	r.saved = &lastSaved{cfg: &f.cfg, store: store}
 	if !fresh {
 		r.saved.set(from.Checkpoint)
@@ -167,24 +175,9 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	f.recent.forgetFrom(r.point.Checkpoint)
 	f.tracker.noteSubscribed(r.sub, began, r.point)
 	defer f.tracker.noteUnsubscribed()
-	watching, stopWatching := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
-	var watcher sync.WaitGroup
-	watcher.Go(func() { f.watchCalls(watching, &f.sinks.calls, handlerHangs, errHangs) })
-	watcher.Go(func() { f.watchCalls(watching, &f.saves, saveHangs, errSaveHangs) })
-	watcher.Go(func() { f.tracker.watchEnd(watching) })
-	if isLeased {
-		watcher.Go(func() {
-			if err := r.saved.watch(watching); err != nil {
-				end(err)
-			}
-		})
-	}
-	defer func() { stopWatching(); watcher.Wait() }()
-	if fresh {
-		err := f.retrier.untilStoreWorks(ctx, deliveryCtx, func() error { return to.begin(ctx, from.Checkpoint, r.point) })
-		if err != nil {
-			return unlessEnded(deliveryCtx, err), nil
-		}
+	defer r.startWatching(ctx, end)()
+	if err := r.prepare(ctx, from.Checkpoint, fresh); err != nil {
+		return unlessEnded(deliveryCtx, err), nil
 	}
 	if f.cfg.Parallel > 1 {
 		err = newParallel(&r).loop(ctx)
@@ -206,7 +199,7 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	}
 	cause := context.Cause(deliveryCtx)
 	switch {
-	case errors.Is(cause, errCheckpointMoved) && ctx.Err() == nil:
+	case errors.Is(cause, errCheckpointMoved) && ctx.Err() == nil, errors.Is(cause, errGiveWay) && ctx.Err() == nil:
 		err = cmp.Or(err, cause)
 	case errors.As(cause, new(pastEndError)):
 		err = cause
@@ -216,6 +209,50 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 		err = changedError(err, f.cfg.Name)
 	}
 	return err, saveErr
+}
+
+// startWatching starts the goroutines that notice what the loop of a run cannot. They call end if the run must end.
+func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // a handler can also hang when the run ends
+	var watcher sync.WaitGroup
+	watcher.Go(func() { r.watchCalls(ctx, &r.sinks.calls, handlerHangs, errHangs) })
+	watcher.Go(func() { r.watchCalls(ctx, &r.saves, saveHangs, errSaveHangs) })
+	watcher.Go(func() { r.tracker.watchEnd(ctx) })
+	_, isLeased := r.saved.store.(Lease)
+	_, isTx := r.sink.(heldCommitter)
+	every := r.cfg.LeaseTTL / 3
+	if isTx {
+		r.saved.holder, every = r.holder, min(every, resetCheck)
+	}
+	if isLeased || isTx {
+		watcher.Go(func() {
+			if err := r.saved.watch(ctx, every); err != nil {
+				end(err)
+			}
+		})
+	}
+	if r.sharesLease {
+		watcher.Go(func() {
+			if r.waitUntilStuck(ctx) {
+				end(errGiveWay)
+			}
+		})
+	}
+	return func() {
+		cancel()
+		watcher.Wait()
+	}
+}
+
+// prepare makes the changes that precede the first event. from is the checkpoint at which the run has subscribed.
+func (r *run) prepare(ctx context.Context, from eventstore.Checkpoint, isFresh bool) error {
+	if isFresh {
+		err := r.retrier.untilStoreWorks(ctx, r.deliveryCtx, func() error { return r.sink.begin(ctx, from, r.point) })
+		if err != nil {
+			return err
+		}
+	}
+	return r.retrier.untilStoreWorks(ctx, r.deliveryCtx, func() error { return r.voidFailures(r.deliveryCtx) })
 }
 
 // open subscribes to the stream at the point of the trail.

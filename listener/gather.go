@@ -47,7 +47,7 @@ func (r *run) gather() error {
 		if r.next.err != nil {
 			return r.next.err
 		}
-		if err := r.gatherEvent(r.waitCtx, r.point.Checkpoint); err != nil {
+		if err := r.gatherFirst(); err != nil {
 			return err
 		}
 	}
@@ -61,14 +61,31 @@ func (r *run) gather() error {
 	}
 	wait, cancel := context.WithTimeout(r.deliveryCtx, patience)
 	defer cancel()
+	r.next.stop = cancel
+	defer func() { r.next.stop = nil }()
 	isReady := func() bool { return r.sub.Stats().Buffered > 0 }
 	if limits.waitForMore {
-		r.next.stop = cancel
-		defer func() { r.next.stop = nil }()
 		isReady = func() bool { return len(r.next.notices) == 0 }
 	}
 	r.fill(wait, r.point.Checkpoint, limits, isReady)
 	return nil
+}
+
+// errRetryDue ends the wait for an event when it is time to retry the held ones.
+var errRetryDue = errors.New("the retry of the held events is due")
+
+func (r *run) gatherFirst() error {
+	due, isHolding := r.holder.nextRetry()
+	if !isHolding {
+		return r.gatherEvent(r.waitCtx, r.point.Checkpoint)
+	}
+	wait, cancel := context.WithDeadline(r.waitCtx, due)
+	defer cancel()
+	err := r.gatherEvent(wait, r.point.Checkpoint)
+	if r.waitCtx.Err() == nil && wait.Err() != nil && errors.Is(err, wait.Err()) {
+		return errRetryDue
+	}
+	return err
 }
 
 // readAhead gathers the next batch on another goroutine while handle runs, so that a catch-up keeps the database busy.

@@ -28,12 +28,17 @@ var ErrFenced = errors.New("the lease is lost")
 //	free, expired -> held     an instance acquires the lease, which gets a new token
 //	held          -> held     the instance renews it, with each save and every third of Config.LeaseTTL
 //	held          -> held     a new instance with the same owner reclaims it, with a new token
-//	held          -> free     Run returns and releases it
+//	held          -> free     Run returns, or the instance is stuck and lets a standby try
 //	held          -> expired  it was not renewed for Config.LeaseTTL
 //
 // When Run returns, another instance takes over within a tenth of [Config.LeaseTTL]. When an instance crashes or loses
 // its connection to the store, the failover takes LeaseTTL. The new instance starts at the last saved checkpoint, so
 // later events are handled again, although with [NewTx] each still takes effect exactly once.
+//
+// A standby may be the release that fixes a failing handler. So an instance that has retried an event without limit for up to
+// a minute releases the lease for an eighth of LeaseTTL, and then competes for it again. One that holds events (see
+// [RetryThenHold]) does so for each standby that has not had the lease yet. A handler that hangs keeps the lease, because
+// nothing can end its call, so give it a timeout.
 //
 // Leases make these guarantees:
 //
@@ -123,6 +128,8 @@ type leasedWork interface {
 	followWithRestarts(ctx context.Context, store Store) error
 	// mayRecover reports whether rejected credentials may be accepted again.
 	mayRecover(err error) bool
+	// askForTurn asks the instance that has the lease to offer it, if that instance holds events.
+	askForTurn(ctx context.Context)
 }
 
 // leaseHolder acquires, renews and releases the lease of a listener. One goroutine uses it at a time.
@@ -141,6 +148,13 @@ func (h *leaseHolder) run(ctx context.Context, store Leaser) error {
 	for {
 		began := time.Now()
 		err := h.holdLease(ctx, store)
+		if errors.Is(err, errGiveWay) {
+			h.giveWay(ctx)
+			if ctx.Err() != nil {
+				return nil
+			}
+			continue
+		}
 		if !errors.Is(err, errNoLease) {
 			return err
 		}
@@ -185,7 +199,7 @@ func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
 	}
 	stopRenewing()
 	if !errors.Is(err, errNoLease) {
-		release(context.WithValue(ctx, failedKey{}, err != nil), lease)
+		release(context.WithValue(ctx, failedKey{}, err != nil && !errors.Is(err, errGiveWay)), lease)
 	}
 	return err
 }
@@ -208,7 +222,11 @@ func (h *leaseHolder) acquire(ctx context.Context, store Leaser) (Lease, error) 
 	var reporter sync.WaitGroup
 	reporter.Go(func() {
 		for wait := shortWait; pause.For(ctx, wait) == nil; wait = time.Minute {
+			h.problems.forget(handlerFails, holdsTooMany, storeFails, eventsHeld) // they are those of the other instance now
 			h.problems.report(leaseTaken, nil)
+			if !h.hadLease {
+				h.work.askForTurn(ctx)
+			}
 		}
 	})
 	lease, err := store.Acquire(h.withReclaim(bookkeeping.Mark(ctx)), h.cfg.Name, h.cfg.Owner, h.cfg.LeaseTTL)

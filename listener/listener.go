@@ -92,8 +92,8 @@ type Config struct {
 	// handled one at a time and in order, and the checkpoint never passes an unhandled event. Up to 64 times Parallel
 	// events are held in memory, and may be redelivered after a crash. Only New supports it. Default: 1.
 	Parallel int
-	// Key returns the ordering key of an event for Parallel. Default: the event's stream, or for a link the stream of
-	// its target.
+	// Key returns the ordering key of an event, for Parallel and [RetryThenHold]. It must be safe for concurrent use.
+	// Default: the event's stream, or for a link the stream of its target.
 	Key func(eventstore.ResolvedEvent) string
 
 	// OnInit is called when Run starts, before the checkpoint is loaded. With a [Leaser] it is called each time this
@@ -123,6 +123,7 @@ type Listener struct {
 	leases   *leaseHolder
 	recent   *recent
 	failures *failureLog
+	heldLog  *heldLog
 	waiting  *waiting
 
 	mu   sync.Mutex         // guards stop
@@ -152,17 +153,20 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 		cfg: &s.cfg, newSink: newSink, txSize: newTxSize(s), ids: &checkpointIDs{cfg: &s.cfg, unstored: make(map[string]unstoredIDs)},
 		noteFailure: func(err error) { l.tracker.noteFailure(handlerFails, err) },
 	}
+	l.heldLog = &heldLog{settings: s, ids: l.sinks.ids, records: s.heldRecords()}
 	problems := &problems{cfg: &s.cfg}
-	first := snapshot{status: Status{Checkpoint: cfg.From}, changed: make(chan struct{})}
+	first := snapshot{status: Status{Checkpoint: cfg.From}, held: noneHeld, changed: make(chan struct{})}
 	l.tracker = &tracker{settings: s, problems: problems, now: first}
 	l.pauser = &pauser{settings: s, tracker: l.tracker, problems: problems, replaySlot: make(chan struct{}, 1)}
 	l.waiting = &waiting{
-		settings: s, progress: l.tracker, ids: l.sinks.ids, recent: l.recent, failures: l.failures, isInside: l.pauser.isInside,
+		settings: s, progress: l.tracker, ids: l.sinks.ids, recent: l.recent, failures: l.failures, heldLog: l.heldLog,
+		isInside: l.pauser.isInside,
 	}
 	l.tracker.onUpdate = l.waiting.wake
 	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems, failures: l.failures}
 	l.follower = &follower{
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,
+		holder: &holder{retrier: l.retrier, log: l.heldLog},
 	}
 	l.leases = &leaseHolder{cfg: &s.cfg, tracker: l.tracker, problems: problems, work: l.follower}
 	return l, nil

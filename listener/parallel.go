@@ -69,10 +69,10 @@ type delayedNotice struct {
 
 // pendingEvent is an event that was received, or a checkpoint without an event.
 type pendingEvent struct {
-	event [1]eventstore.ResolvedEvent
-	point history.Point // after the event
-	step  step
-	done  bool
+	event           [1]eventstore.ResolvedEvent
+	point           history.Point // after the event
+	step            step
+	done, hasFailed bool
 }
 
 // keyQueue holds the events of one key, in order.
@@ -102,6 +102,7 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 	}()
 	p.stopSaveTimer()
 	for {
+		heldDue := p.retryHeldIfFree(ctx)
 		p.checkContexts(ctx)
 		for !p.skipReady && p.handling < p.cfg.Parallel && len(p.ready) > 0 {
 			l := p.ready[0]
@@ -140,9 +141,25 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 			p.delayed--
 			p.ready = append(p.ready, l)
 		case <-due:
+		case <-heldDue:
 		case <-stop:
 		}
 	}
+}
+
+// retryHeldIfFree retries held events in the place of a free worker. The channel, which may be nil, says when to call it again.
+func (p *parallel) retryHeldIfFree(ctx context.Context) <-chan time.Time {
+	if p.isEnding || p.handling >= p.cfg.Parallel {
+		return nil
+	}
+	if err := p.retryHeld(ctx); err != nil {
+		p.fail(err)
+	}
+	due, isHolding := p.holder.nextRetry()
+	if !isHolding {
+		return nil
+	}
+	return time.After(time.Until(due))
 }
 
 // checkContexts ends the loop after all received events when deliveryCtx has ended, and after the events that are
@@ -252,7 +269,7 @@ func (p *parallel) finish(ctx context.Context, l *keyQueue) {
 	f.done = true
 	p.recent.add(&f.step)
 	p.unhandled--
-	if f.step.attempts > 0 {
+	if f.hasFailed {
 		p.failing--
 	}
 	l.events[0] = nil
@@ -301,7 +318,8 @@ func (p *parallel) scheduleRetry(ctx context.Context, l *keyQueue, f *pendingEve
 	if interruption(ctx, p.deliveryCtx, l.lastError) != nil {
 		return // the next run handles it again
 	}
-	if f.step.attempts == 0 {
+	if !f.hasFailed {
+		f.hasFailed = true
 		p.failing++
 	}
 	d, err := f.step.nextWait(l.lastError)

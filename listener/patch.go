@@ -200,7 +200,7 @@ func (p *patch) handleRange(ctx, saving context.Context, h Handler) error {
 			return nil
 		}
 		if !p.isOwnFailure(&e) {
-			s := step{retrier: p.retrier, sink: to, events: []eventstore.ResolvedEvent{e}}
+			s := step{retrier: p.retrier, sink: to, events: []eventstore.ResolvedEvent{e}, mustNotSkip: p.cfg.OnFailure.action == hold}
 			if err := s.do(ctx, ctx); err != nil {
 				return err
 			}

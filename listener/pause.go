@@ -124,6 +124,7 @@ func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, er
 			if errors.Is(err, ErrNoCheckpoint) {
 				return p.cfg.From, nil
 			}
+			at, _ = splitNote(at)
 			return at, err
 		}
 		if err := waitFor(ctx, now.changed); err != nil {
@@ -135,7 +136,7 @@ func (p *pauser) waitUntilPaused(ctx context.Context) (eventstore.Checkpoint, er
 // whilePaused pauses the listener for a patch or a replay, and calls work with the checkpoint of the listener.
 func (p *pauser) whilePaused(ctx context.Context, work func(context.Context, eventstore.Checkpoint) error) error {
 	if p.isInside(ctx) {
-		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener", eventstore.ErrArgument)
+		return fmt.Errorf("%w: a handler cannot call Patch or ReplayFailed on its own listener, nor Reset", eventstore.ErrArgument)
 	}
 	return whileOpen(ctx, p.client, func(ctx context.Context) error {
 		select {

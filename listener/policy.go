@@ -20,6 +20,7 @@ const (
 	stop failureAction = iota
 	skip
 	park
+	hold
 )
 
 // RetryForever retries the handler until it succeeds. No event is skipped, so the listener makes no progress until the
@@ -30,9 +31,29 @@ var RetryForever = Policy{}
 // [*HandlerError] without advancing the checkpoint past the event.
 func RetryThenStop(n int) Policy { return Policy{attempts: max(n, 1)} }
 
+// RetryThenHold is the policy for read models. It calls the handler up to n times, and at least once. If every attempt
+// fails, it sets the event aside, along with all later events of its [Config.Key], and continues with the other keys.
+//
+// The listener retries the held keys whenever it starts, and then every minute, so deploying a fix repairs the read model.
+// The events of a key stay in order, and with [NewTx] each takes effect exactly once. Once 100 keys or 10,000 events are
+// held, the listener waits instead of holding more, because the release is then more likely at fault than the data.
+// [Status.Held] and [Failures] list the held keys with their errors.
+//
+// The listener records the held events in the stream [SkippedStream] + "/held", which must not lose records while any are
+// held. The stored checkpoint names the record that counts, so the two agree after a crash, a failover or a restore of the
+// store. Saving a checkpoint of your own therefore drops the held events. A listener that has held events keeps retrying them
+// under any other policy, and should keep its Config.Key until they are handled.
+//
+// If the server removes a held event, it is recorded as with [RetryThenSkip], and its key continues. [Listener.RunPatch] holds
+// nothing and returns a [*HandlerError] instead.
+func RetryThenHold(n int) Policy { return Policy{attempts: max(n, 1), action: hold} }
+
 // RetryThenSkip calls the handler up to n times, and at least once. If every attempt fails, it appends a link to the
 // event, with the error and the number of attempts, to [SkippedStream], and skips the event only once that link is
 // stored. See [Failures] and [Listener.ReplayFailed].
+//
+// Later events of the same stream are handled in the meantime, so a replay comes out of order and can leave an outdated
+// row. Use [RetryThenHold] if the order matters.
 func RetryThenSkip(n int) Policy { return Policy{attempts: max(n, 1), action: skip} }
 
 // RetryThenPark is like [RetryThenSkip], but appends the links to the given dead-letter stream. Prefer one stream per

@@ -10,7 +10,7 @@ import (
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 )
 
-// maxRecent is how many events a listener remembers. Each takes 56 bytes.
+// maxRecent is how many events a listener remembers. Each takes 72 bytes.
 const maxRecent = 4096
 
 // recent has the last events that the listener has handled or given up on in this process. With it, WaitFor has an

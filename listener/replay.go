@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
@@ -15,7 +16,7 @@ import (
 const replayBatch = 100
 
 // ReplayFailed passes the events that the listener has skipped or parked to its handler again, and returns how many
-// were handled. It requires [RetryThenSkip] or [RetryThenPark]. The handler receives the failed event as
+// were handled. It requires [RetryThenSkip], [RetryThenPark] or [RetryThenHold]. The handler receives the failed event as
 // ResolvedEvent.Event and the failure record as ResolvedEvent.Link.
 //
 // ReplayFailed processes the events that [Failures] lists when it starts, and removes them by truncating the failure
@@ -26,8 +27,12 @@ const replayBatch = 100
 // call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
 // by "/failed", so that events are replayed at least once, and with NewTx exactly once.
 //
-// A record does not show whether the listener has handled its event since. That happens after a rebuild, after a restore
-// of the store, and when the listener stops while it skips the event. ReplayFailed then applies the event a second time.
+// A replay comes out of order, after any later events of the same key. ReplayFailed logs a warning if the event's stream has
+// later events, and always if Config.Key is set. [RetryThenHold] keeps the order and needs no replay.
+//
+// A listener that starts before a recorded event, as after a rebuild or a crash, makes the record void, because it gets the
+// event again. It notes that under the key "voidFailures" in the metadata of the failure stream, so keep that key. If you
+// restore the store to a time between a skip and its replay, the event is lost, because its record is gone.
 func (l *Listener) ReplayFailed(ctx context.Context) (handled int, err error) {
 	if l.cfg.failureStream() == "" {
 		return 0, l.cfg.invalid("ReplayFailed requires OnFailure to be RetryThenSkip or RetryThenPark")
@@ -58,7 +63,7 @@ type failureReplay struct {
 
 func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 	stream, name := r.failures.stream, r.cfg.replayName()
-	r.sink, err = sinks.open(name, r.cfg.Store)
+	r.sink, err = sinks.open(name, r.cfg.Store, nil)
 	if err != nil {
 		return err
 	}
@@ -79,12 +84,18 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 		return err
 	}
 	r.next = ordering.NextNumber(r.point.Checkpoint)
-	for f, err := range Failures(ctx, r.client, stream, r.readOptions()...) {
-		if err == nil && f.Event.Link.Number > last {
+	passed, err := r.passedByListener(ctx)
+	if err != nil {
+		return err
+	}
+	for record, err := range readRecords(ctx, r.client, stream, r.readOptions()) {
+		isNew := err == nil && record.event.Link.Number > last
+		isAhead := record.Listener == r.cfg.Name && !record.isVoid && record.isAfter(passed)
+		if isNew || isAhead {
 			break
 		}
 		if err == nil {
-			err = r.replayNext(ctx, f)
+			err = r.replayNext(ctx, record.failure(), record.isVoid)
 		}
 		if err != nil {
 			return errors.Join(err, r.saveAndTruncate(ctx))
@@ -93,7 +104,31 @@ func (r *failureReplay) run(ctx context.Context, sinks *sinks) (err error) {
 	return r.saveAndTruncate(ctx)
 }
 
-func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
+// passedByListener returns the checkpoint after which no event may be replayed, because a listener with transactions is still
+// going to apply it. For other listeners that is End, because they may repeat events.
+func (r *failureReplay) passedByListener(ctx context.Context) (eventstore.Checkpoint, error) {
+	_, isTx := r.sink.(heldCommitter)
+	if !isTx {
+		return eventstore.End, nil
+	}
+	at, err := r.cfg.Store.Load(ctx, r.cfg.Name)
+	if errors.Is(err, ErrNoCheckpoint) {
+		return r.cfg.From, nil
+	}
+	return at, err
+}
+
+// warnOfOrder logs that an event was replayed after later ones, unless it is the last of its key.
+func (r *failureReplay) warnOfOrder(ctx context.Context, f *Failure) {
+	name := targetOf(&f.Event)
+	end, err := r.endOf(ctx, name.stream)
+	if err != nil || !r.hasDefaultKey || ordering.After(end, eventstore.After(name.number)) {
+		r.cfg.Logger.WarnContext(ctx, "a listener replayed an event out of order", slog.String("listener", r.cfg.Name),
+			slog.String("event", name.String()), slog.String("advice", "check what it has overwritten; RetryThenHold keeps the order"))
+	}
+}
+
+func (r *failureReplay) replayNext(ctx context.Context, f Failure, isVoid bool) error {
 	if ctx.Err() != nil {
 		return pause.ContextError(ctx, nil)
 	}
@@ -107,15 +142,25 @@ func (r *failureReplay) replayNext(ctx context.Context, f Failure) error {
 		r.hasForeign = true
 		return nil
 	}
-	if c, err := f.Event.Checkpoint().Compare(r.point.Checkpoint); err != nil {
+	order, err := f.Event.Checkpoint().Compare(r.point.Checkpoint)
+	switch {
+	case err != nil:
 		return err
-	} else if c > 0 {
+	case order > 0 && isVoid:
+		p, err := r.sink.skipTo(ctx, r.point.Checkpoint, history.After(&f.Event), nil)
+		if err != nil {
+			return err
+		}
+		r.point = p.point
+		r.unsaved++
+	case order > 0:
 		s := step{retrier: r.retrier, sink: r.sink, after: r.point.Checkpoint, events: []eventstore.ResolvedEvent{f.Event}}
 		if err := s.do(ctx, ctx); err != nil {
 			return err
 		}
 		if s.result.handled > 0 {
 			r.recent.noteReplayed(&f)
+			r.warnOfOrder(ctx, &f)
 		}
 		r.point = s.result.point
 		r.handled += s.result.handled

@@ -26,10 +26,13 @@ type run struct {
 	savedAt    time.Time     // of that attempt
 	isCaughtUp bool          // as the last notice says
 
+	sharesLease bool // a standby may be waiting for it
+
 	next  gathered
 	spare []eventstore.ResolvedEvent // the memory of the last batch
 
-	onNotice func(subscription.Notice) // called by the subscription, between two events
+	onNotice  func(subscription.Notice)   // called by the subscription, between two events
+	meanwhile func(context.Context) error // retryHeld, which as a method value would be allocated for each event
 
 	// deliveryCtx ends when the listener must not begin to handle another event. The context of the handler is
 	// another one, so that Pause lets the handler finish. waitCtx also ends when the checkpoint is to be saved.
@@ -43,7 +46,11 @@ type run struct {
 func (r *run) loop(ctx context.Context) error {
 	defer func() { r.cancelWait() }()
 	r.stopSaveTimer()
+	r.meanwhile = r.retryHeld
 	for {
+		if err := r.retryHeld(ctx); err != nil {
+			return err
+		}
 		err := r.gather() //nolint:contextcheck // waitCtx is derived from ctx
 		switch {
 		case r.deliveryCtx.Err() != nil:
@@ -53,6 +60,8 @@ func (r *run) loop(ctx context.Context) error {
 			return r.deliveryCtx.Err()
 		case err == nil:
 			err = r.handleBatch(ctx)
+		case errors.Is(err, errRetryDue):
+			err = nil
 		case r.waitCtx.Err() != nil && errors.Is(err, r.waitCtx.Err()):
 			err = r.advancePastOthers(ctx) // the save timer has expired
 		}
@@ -110,6 +119,7 @@ func (r *run) readsAhead() bool { return r.sink.batching().readsAhead && !r.isCa
 func (r *run) handleEvents(ctx context.Context, events []eventstore.ResolvedEvent) error {
 	for len(events) > 0 {
 		s := r.newStep(events)
+		s.meanwhile = r.meanwhile
 		if err := s.do(ctx, r.deliveryCtx); err != nil {
 			return err
 		}
@@ -123,7 +133,7 @@ func (r *run) handleEvents(ctx context.Context, events []eventstore.ResolvedEven
 }
 
 func (r *run) newStep(events []eventstore.ResolvedEvent) step {
-	return step{retrier: r.retrier, sink: r.sink, after: r.point.Checkpoint, events: events}
+	return step{retrier: r.retrier, sink: r.sink, holder: r.holder, after: r.point.Checkpoint, events: events}
 }
 
 // advance moves the checkpoint after the sink has handled or skipped the events of a step.
@@ -184,7 +194,7 @@ func (r *run) advancePastOthers(ctx context.Context) error {
 	if !ordering.After(to.Checkpoint, r.point.Checkpoint) {
 		return nil
 	}
-	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to)
+	p, err := r.sink.skipTo(ctx, r.point.Checkpoint, to, nil)
 	if err != nil {
 		if finalError(ctx, err) == nil {
 			r.tracker.noteProblem(saveFails, err) // the next event or the next timer retries it

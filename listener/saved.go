@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
@@ -27,12 +28,22 @@ func checkNotMovedBack(at, expected eventstore.Checkpoint) error {
 	return err
 }
 
+// checkNote returns errCheckpointMoved if the checkpoint in the store names other held events than expected.
+func checkNote(note, expected string) error {
+	if note != expected {
+		return fmt.Errorf("%w: its held events are %q instead of %q", errCheckpointMoved, note, expected)
+	}
+	return nil
+}
+
 // lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
 // commits, and probably the rows of those events too.
 type lastSaved struct {
 	cfg   *Config
 	store Store
-	at    atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
+	// holder is nil unless each change of the held events is stored at once, as with NewTx.
+	holder *holder
+	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
 
 	// Only the goroutine of the run uses these fields:
 	hasSaved, forgetsSaves bool
@@ -64,6 +75,8 @@ func (s *lastSaved) check(ctx context.Context) error {
 	if expected == nil {
 		return nil
 	}
+	isUnchanged := s.holder.watch()
+	note := s.holder.note()
 	at, err := s.store.Load(bookkeeping.Mark(ctx), s.cfg.Name)
 	switch {
 	case errors.Is(err, ErrNoCheckpoint):
@@ -71,7 +84,14 @@ func (s *lastSaved) check(ctx context.Context) error {
 	case err != nil:
 		return wrapStoreError(fmt.Errorf("load the checkpoint: %w", err))
 	}
-	if !ordering.Before(at, *expected) {
+	at, storedNote := splitNote(at)
+	var moved error
+	switch {
+	case ordering.Before(at, *expected):
+		moved = checkNotMovedBack(at, *expected)
+	case storedNote != note && isUnchanged():
+		moved = checkNote(storedNote, note)
+	default:
 		return nil
 	}
 	lease, isLeased := s.store.(Lease)
@@ -81,13 +101,13 @@ func (s *lastSaved) check(ctx context.Context) error {
 			return wrapFenced(err)
 		}
 	}
-	return checkNotMovedBack(at, *expected)
+	return moved
 }
 
-// watch checks as often as a lease is renewed, so that an idle listener notices it too. It returns errCheckpointMoved, or
-// nil when ctx ends. The renewals report other errors of the store.
-func (s *lastSaved) watch(ctx context.Context) error {
-	for pause.For(ctx, s.cfg.LeaseTTL/3) == nil {
+// watch repeats check, so that an idle listener notices it too. It returns errCheckpointMoved, or nil when ctx ends. Saves
+// and renewals report other errors of the store.
+func (s *lastSaved) watch(ctx context.Context, every time.Duration) error {
+	for pause.For(ctx, every) == nil {
 		err := invoke.Handler(func() error { return s.check(ctx) })
 		if errors.Is(err, errCheckpointMoved) {
 			return err

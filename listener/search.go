@@ -3,6 +3,7 @@ package listener
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -32,17 +33,24 @@ type eventName struct {
 	number int64
 }
 
+func (n eventName) String() string { return fmt.Sprintf("%d@%s", n.number, n.stream) }
+
+// parseEventName is the opposite of String. It returns zero for another text.
+func parseEventName(text string) eventName {
+	digits, stream, _ := strings.Cut(text, "@")
+	number, err := strconv.ParseInt(digits, 10, 64)
+	if err != nil {
+		return eventName{}
+	}
+	return eventName{stream, number}
+}
+
 // targetOf returns the name of an event. For a link it is that of its target, also when the target cannot be read.
 func targetOf(e *eventstore.ResolvedEvent) eventName {
 	if e.Event != nil {
 		return eventName{e.Event.Stream, e.Event.Number}
 	}
-	text, stream, _ := strings.Cut(string(e.Link.Data), "@")
-	number, err := strconv.ParseInt(text, 10, 64)
-	if err != nil {
-		return eventName{}
-	}
-	return eventName{stream, number}
+	return parseEventName(string(e.Link.Data))
 }
 
 // placeOf returns the checkpoint at an event in the stream that was read.

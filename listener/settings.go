@@ -23,7 +23,7 @@ type settings struct {
 	cfg    Config
 	filter *eventstore.Filter // nil: all events
 
-	hasDefaultName, hasDefaultSaveEvery bool
+	hasDefaultName, hasDefaultSaveEvery, hasDefaultKey bool
 }
 
 const defaultSaveEvery = 100
@@ -38,7 +38,7 @@ func (s *settings) savePause() time.Duration {
 
 // newSettings sets the defaults, and checks what New, NewBatch and NewTx have in common.
 func newSettings(c *eventstore.Client, cfg Config) (*settings, error) {
-	s := &settings{client: c, hasDefaultName: cfg.Name == "", hasDefaultSaveEvery: cfg.SaveEvery == 0}
+	s := &settings{client: c, hasDefaultName: cfg.Name == "", hasDefaultSaveEvery: cfg.SaveEvery == 0, hasDefaultKey: cfg.Key == nil}
 	cfg.Name = cmp.Or(cfg.Name, cfg.Stream)
 	cfg.SaveEvery = cmp.Or(cfg.SaveEvery, defaultSaveEvery)
 	if cfg.SaveAfter == 0 {

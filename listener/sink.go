@@ -19,11 +19,14 @@ type sink interface {
 	// apply handles one or more of the events, beginning with the first. The checkpoint before them is after. If it fails,
 	// none of them count as handled.
 	apply(ctx, deliveryCtx context.Context, after eventstore.Checkpoint, events []eventstore.ResolvedEvent) (progress, error)
-	// skipTo moves the checkpoint to a later one without handling events.
-	skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point) (progress, error)
+	// skipTo moves the checkpoint to a later one without handling events, unless guard fails. guard may be nil.
+	skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point, guard guard) (progress, error)
 	// save stores a checkpoint that apply or skipTo has not stored.
 	save(ctx context.Context, at history.Point) error
 }
+
+// guard gets the current checkpoint. With NewTx, no other process can move that during the call.
+type guard func(ctx context.Context, at eventstore.Checkpoint) error
 
 // progress is the result of handling or skipping events.
 type progress struct {
@@ -31,6 +34,7 @@ type progress struct {
 	events  int           // that the checkpoint has passed
 	handled int           // events, without those that were handled before or given up
 	givenUp int           // events that were skipped after their last attempt
+	note    string        // of the held events; only within a transaction
 	saved   bool          // the checkpoint is stored
 }
 
@@ -45,9 +49,9 @@ type sinks struct {
 	noteFailure func(error)
 }
 
-// open returns a sink that stores its checkpoint under this name.
-func (s *sinks) open(name string, store Store) (sink, error) {
-	return s.newSink(sinkBase{sinks: s, name: name, store: store})
+// open returns a sink that stores its checkpoint under this name. holder is nil unless that is the name of the listener.
+func (s *sinks) open(name string, store Store, holder *holder) (sink, error) {
+	return s.newSink(sinkBase{sinks: s, name: name, store: store, holder: holder})
 }
 
 // forPatch returns a sink that calls h and has no checkpoint.
@@ -58,8 +62,9 @@ func (s *sinks) forPatch(h Handler) sink {
 // sinkBase is what every sink needs. Its methods store the checkpoint in a Store.
 type sinkBase struct {
 	*sinks
-	name  string
-	store Store
+	name   string
+	store  Store
+	holder *holder
 }
 
 func (k *sinkBase) begin(ctx context.Context, from eventstore.Checkpoint, start history.Point) error {
@@ -70,11 +75,17 @@ func (k *sinkBase) begin(ctx context.Context, from eventstore.Checkpoint, start 
 	return k.save(ctx, start)
 }
 
-func (*sinkBase) skipTo(_ context.Context, _ eventstore.Checkpoint, to history.Point) (progress, error) {
+func (*sinkBase) skipTo(ctx context.Context, after eventstore.Checkpoint, to history.Point, guard guard) (progress, error) {
+	if guard != nil {
+		if err := guard(ctx, after); err != nil {
+			return progress{}, err
+		}
+	}
 	return progress{point: to, events: 1}, nil
 }
 
 func (k *sinkBase) save(ctx context.Context, at history.Point) error {
+	at.Checkpoint = withNote(at.Checkpoint, k.holder.note())
 	if err := k.ids.save(ctx, k.store, k.name, at); err != nil {
 		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", at.Checkpoint, err))
 	}
@@ -94,7 +105,8 @@ func (s *handlerSink) batching() batching {
 func (s *handlerSink) apply(
 	ctx, _ context.Context, _ eventstore.Checkpoint, events []eventstore.ResolvedEvent,
 ) (progress, error) {
-	if err := s.calls.do(func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) }); err != nil {
+	err := s.calls.doFor(&events[0], func() error { return s.handle(causation.HandlerContext(ctx, events[0]), events[0]) })
+	if err != nil {
 		return progress{}, err
 	}
 	return progress{point: history.After(&events[0]), events: 1, handled: 1}, nil

@@ -20,7 +20,7 @@ import (
 //	idle, following,    -> paused     Pause, Patch, RunPatch or ReplayFailed was called
 //	retrying
 //	paused              -> idle       Resume was called, and no patch or replay is running
-//	all but stopped     -> waiting    the lease was lost, or may have been
+//	all but stopped     -> waiting    the lease was lost, or may have been, or was offered to a standby
 //	any                 -> stopped    ctx is done, Stop was called, or Run returned an error
 //
 // A listener that was paused while waiting or stopped enters paused instead of idle. After a patch or a replay it
@@ -85,6 +85,10 @@ type Status struct {
 	// Next says what the listener is doing about Problem. While it is waiting for the lease, Next also says who holds
 	// the lease and until when, if the store reports that.
 	Next string
+	// Stuck names the event on which the handler fails or hangs in this instance, such as "3@order-7". For a link it names
+	// the target, and for a batch that hangs its first event.
+	Stuck string
+	Held  *Held // what RetryThenHold has set aside; nil if there is nothing
 }
 
 // Name returns the listener's name; see [Config.Name].

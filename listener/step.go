@@ -30,13 +30,18 @@ type retrier struct {
 type step struct {
 	*retrier
 	sink   sink
-	after  eventstore.Checkpoint // before the events
-	events []eventstore.ResolvedEvent
+	holder *holder // nil in a patch or a replay
+	// meanwhile is called between two attempts, unless it is nil.
+	meanwhile func(context.Context) error
+	// mustNotSkip is set in a patch under RetryThenHold, which has no way to keep a key in order.
+	mustNotSkip bool
+	after       eventstore.Checkpoint // before the events
+	events      []eventstore.ResolvedEvent
 
 	result    progress // after a success
 	attempts  int      // calls of the handler that have failed
 	lastError error    // of the handler
-	isGivenUp bool     // the last attempt has failed; next, the link to the event is stored
+	isGivenUp bool     // the last attempt has failed; next, the event is recorded
 	waits     backoff.BackOff
 }
 
@@ -50,6 +55,9 @@ func (s *step) do(ctx, deliveryCtx context.Context) error {
 		if err == nil && d > 0 {
 			err = pause.For(deliveryCtx, d)
 		}
+		if err == nil && s.meanwhile != nil {
+			err = s.meanwhile(ctx)
+		}
 		if err != nil {
 			return err
 		}
@@ -58,36 +66,69 @@ func (s *step) do(ctx, deliveryCtx context.Context) error {
 	return nil
 }
 
-// attempt calls the handler, or skips an event that is given up. Errors of the store are not failures of an event, so
-// it waits until the store works.
+// attempt calls the handler, or skips or holds an event that is given up. Errors of the store are not failures of an event,
+// so it waits until the store works.
 func (s *step) attempt(ctx, deliveryCtx context.Context) error {
 	if s.isGivenUp {
-		return s.skip(ctx)
+		err := s.giveUp(ctx)
+		if !errors.Is(err, errFull) { // otherwise the handler is the only way on
+			return err
+		}
 	}
 	err := s.untilStoreWorks(ctx, deliveryCtx, func() (err error) {
-		s.result, err = s.sink.apply(ctx, deliveryCtx, s.after, s.events)
+		s.result, err = s.holder.apply(ctx, deliveryCtx, s)
+		if isStoreError(err) {
+			s.nameEvent(storeFails)
+		}
 		return err
 	})
-	if err != nil && interruption(ctx, deliveryCtx, err) == nil {
+	switch {
+	case err == nil:
+		s.problems.solved(holdsTooMany)
+	case errors.Is(err, errFull):
+		s.noteProblem(holdsTooMany, err)
+	case interruption(ctx, deliveryCtx, err) == nil:
+		s.nameEvent(handlerFails)
 		s.tracker.noteFailure(handlerFails, err)
 	}
 	return err
 }
 
-// skip stores a link to the event that is given up, and then moves the checkpoint past it.
+func (s *step) nameEvent(p problem) { s.problems.setEvent(p, targetOf(&s.events[0]).String()) }
+
+func (s *step) noteProblem(p problem, err error) {
+	s.nameEvent(p)
+	s.tracker.noteProblem(p, err)
+}
+
+// giveUp records the first event, and moves the checkpoint past it.
+func (s *step) giveUp(ctx context.Context) (err error) {
+	if s.cfg.OnFailure.action == hold && s.holder != nil {
+		s.result, err = s.holder.holdFailed(ctx, s)
+	} else {
+		err = s.skip(ctx)
+	}
+	switch {
+	case err == nil:
+		s.problems.solved(storeFails)
+		s.problems.solved(holdsTooMany)
+	case errors.Is(err, errFull):
+		s.noteProblem(holdsTooMany, err)
+	case finalError(ctx, err) == nil:
+		s.noteProblem(storeFails, err)
+	}
+	return err
+}
+
 func (s *step) skip(ctx context.Context) error {
-	err := s.failures.add(ctx, s.events[0], s.attempts, s.lastError)
+	isStillValid, err := s.failures.add(ctx, s.events[0], s.attempts, s.lastError)
 	if err == nil {
-		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]))
+		s.result, err = s.sink.skipTo(ctx, s.after, history.After(&s.events[0]), isStillValid)
 	}
 	if err != nil {
-		if finalError(ctx, err) == nil {
-			s.tracker.noteProblem(storeFails, err)
-		}
 		return err
 	}
 	s.result.givenUp = 1
-	s.problems.solved(storeFails)
 	o := s.events[0].Original()
 	s.cfg.Logger.LogAttrs(logtopic.With(ctx, logtopic.SkippedEvent), slog.LevelWarn, "a listener gave up on an event",
 		slog.String("listener", s.cfg.Name),
@@ -99,6 +140,9 @@ func (s *step) skip(ctx context.Context) error {
 // nextWait is called after a failed attempt. It returns how long to wait before the next one, or the error that ends
 // the work.
 func (s *step) nextWait(failure error) (time.Duration, error) {
+	if errors.Is(failure, errFull) {
+		return time.Second, nil
+	}
 	policy := s.cfg.OnFailure
 	if s.waits == nil {
 		if s.waits = s.cfg.Backoff(); policy.attempts == 0 {
@@ -114,7 +158,7 @@ func (s *step) nextWait(failure error) (time.Duration, error) {
 	if d != backoff.Stop && (policy.attempts == 0 || s.attempts < policy.attempts) {
 		return d, nil
 	}
-	if policy.action == stop {
+	if policy.action == stop || s.mustNotSkip {
 		return 0, s.handlerError(failure)
 	}
 	s.isGivenUp, s.waits = true, pause.Endless(s.cfg.Backoff())

@@ -27,6 +27,7 @@ type tracker struct {
 type snapshot struct {
 	status        Status       // without the figures and the problem, which tracker.report adds
 	mark          history.Mark // of status.Checkpoint
+	held          *heldSet     // at status.Checkpoint or later; never nil
 	origin        origin       // of the current subscription
 	isRunning     bool
 	isSubscribed  bool
@@ -134,6 +135,11 @@ func (t *tracker) noteSubscribed(sub source, began origin, at history.Point) {
 }
 
 func (t *tracker) noteUnsubscribed() { t.update(func(*Status) { t.useSource(nil) }) }
+
+// noteHeld replaces the held events.
+func (t *tracker) noteHeld(set *heldSet) {
+	t.update(func(s *Status) { t.now.held, s.Held = set, set.summary })
+}
 
 // moveTo sets the checkpoint.
 func (t *tracker) moveTo(at history.Point) {

@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -65,9 +66,11 @@ const (
 	streamFails
 	handlerHangs
 	saveHangs
+	holdsTooMany
 	handlerFails
 	saveFails
 	renewFails
+	eventsHeld
 	streamEmpty
 	problemCount
 )
@@ -76,6 +79,8 @@ const (
 // description in its records, so that text is part of a stored format.
 var problemTexts = [problemCount]struct{ what, next string }{
 	handlerFails: {"the handler fails", "the listener retries according to Config.OnFailure"},
+	holdsTooMany: {"too many events are held", "the listener waits until the handler accepts held events; deploy a fix"},
+	eventsHeld:   {"events are held", "the listener handles the other keys, and retries the held ones every minute"},
 	handlerHangs: {"the handler hangs", "the listener waits for the handler to return"},
 	storeFails:   {"the store cannot be used", "the listener retries until the store recovers"},
 	saveFails:    {"the checkpoint cannot be saved", "the listener keeps handling events and retries the save"},
@@ -98,6 +103,7 @@ type problems struct {
 	mu         sync.Mutex // guards the fields below
 	reminders  [problemCount]throttle.Reminder
 	since      [problemCount]time.Time // when each problem began
+	events     [problemCount]string    // on which the listener is stuck, if a problem has one
 	emptyErr   error                   // why the stream has no events
 	leaseOwner leaseOwner              // the instance that has the lease, while this one waits for it
 }
@@ -111,6 +117,18 @@ func (ps *problems) describe(s *Status) {
 		p := problem(bits.TrailingZeros32(exist))
 		s.Problem, s.Next, s.ProblemSince = problemTexts[p].what, ps.next(p), ps.since[p]
 	}
+	for p := range problemCount {
+		if ps.has(p) {
+			s.Stuck = cmp.Or(s.Stuck, ps.events[p])
+		}
+	}
+}
+
+// setEvent names the event of a problem that is about to be reported.
+func (ps *problems) setEvent(p problem, name string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.events[p] = name
 }
 
 func (ps *problems) setLeaseOwner(o leaseOwner) {
@@ -121,8 +139,13 @@ func (ps *problems) setLeaseOwner(o leaseOwner) {
 
 func (ps *problems) has(p problem) bool { return ps.exist.Load()&(1<<p) != 0 }
 
-// forget removes a problem without logging that it is solved.
-func (ps *problems) forget(p problem) { ps.exist.And(^uint32(1 << p)) }
+// forget removes problems without logging that they are solved.
+func (ps *problems) forget(list ...problem) {
+	for _, p := range list {
+		ps.exist.And(^uint32(1 << p))
+		ps.setEvent(p, "")
+	}
+}
 
 func (ps *problems) forgetAll() { ps.exist.Store(0) }
 
@@ -142,7 +165,7 @@ func (ps *problems) report(p problem, err error) {
 	due, since := ps.reminders[p].Due()
 	isNew := !since.Equal(ps.since[p])
 	ps.since[p] = since
-	next := ps.next(p)
+	next, event := ps.next(p), ps.events[p]
 	ps.mu.Unlock()
 	ps.exist.Or(1 << p)
 	if !due {
@@ -152,6 +175,8 @@ func (ps *problems) report(p problem, err error) {
 	began, then := slog.Time("since", since), slog.String("next", next)
 	ctx := logtopic.With(context.Background(), problemTopics[p])
 	switch {
+	case event != "":
+		log.WarnContext(ctx, "a listener has a problem", name, what, slog.String("event", event), began, slog.Any("err", err), then)
 	case p != leaseTaken:
 		log.WarnContext(ctx, "a listener has a problem", name, what, began, slog.Any("err", err), then)
 	case isNew: // a warning, because the default logger drops lower levels, and the owner may have crashed

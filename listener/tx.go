@@ -66,7 +66,7 @@ func NewTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxHandler[T]
 			if i > 0 && isDue() {
 				return i, nil
 			}
-			if err := calls.do(func() error { return h(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
+			if err := calls.doFor(&e, func() error { return h(causation.HandlerContext(ctx, e), tx, e) }); err != nil {
 				return i, err
 			}
 		}
@@ -82,7 +82,7 @@ func NewTxBatch[T any](c *eventstore.Client, cfg Config, s TxStore[T], h TxBatch
 	}
 	return newTx(c, cfg, s, func(ctx context.Context, tx T, events []eventstore.ResolvedEvent, calls *calls, _ func() bool) (int, error) {
 		batch := slices.Clone(events) // the checkpoint must not depend on whether h sorts it
-		if err := calls.do(func() error { return h(ctx, tx, batch) }); err != nil {
+		if err := calls.doFor(&events[0], func() error { return h(ctx, tx, batch) }); err != nil {
 			return 0, err
 		}
 		return len(events), nil

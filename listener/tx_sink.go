@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,7 +108,7 @@ func (s *txSink[T]) apply(
 
 // confirm returns the failure of an event if an empty transaction works, and otherwise the error of the store.
 func (s *txSink[T]) confirm(ctx context.Context, expected eventstore.Checkpoint, failure error) error {
-	_, err := s.skipTo(ctx, expected, history.Point{Checkpoint: expected})
+	_, err := s.skipTo(ctx, expected, history.Point{Checkpoint: expected}, nil)
 	switch {
 	case err == nil:
 		return failure
@@ -143,14 +144,42 @@ func (s *txSink[T]) commit(
 	return p, good, err
 }
 
-func (s *txSink[T]) skipTo(ctx context.Context, expected eventstore.Checkpoint, to history.Point) (progress, error) {
-	return s.inTx(ctx, expected, func(_ context.Context, _ T, p *progress) error {
+// guardTime limits how long a transaction waits for the server, because other writers may be waiting for its locks.
+const guardTime = 2 * time.Second
+
+func (s *txSink[T]) skipTo(ctx context.Context, expected eventstore.Checkpoint, to history.Point, guard guard) (progress, error) {
+	return s.inTx(ctx, expected, func(ctx context.Context, _ T, p *progress) error {
+		if guard != nil {
+			ctx, cancel := context.WithTimeout(ctx, guardTime)
+			defer cancel()
+			if err := guard(ctx, p.point.Checkpoint); err != nil {
+				return err
+			}
+		}
 		p.events = 1
 		if ordering.Before(p.point.Checkpoint, to.Checkpoint) { // otherwise another process was first
 			p.point = to
 		}
 		return nil
 	})
+}
+
+// commitHeld implements heldCommitter.
+func (s *txSink[T]) commitHeld(ctx context.Context, c *heldChange) (progress, error) {
+	p, err := s.inTx(ctx, c.after, func(ctx context.Context, tx T, p *progress) (err error) {
+		if ordering.After(p.point.Checkpoint, c.after) {
+			return fmt.Errorf("%w: it is %q now", errCheckpointMoved, p.point.Checkpoint)
+		}
+		p.point, p.note = c.to, c.set.note
+		if len(c.released) > 0 {
+			p.handled, err = s.work(ctx, tx, c.released, &s.calls, nil)
+		}
+		return err
+	})
+	if err != nil && !isStoreError(err) && finalError(ctx, err) == nil {
+		err = s.confirm(ctx, c.after, err)
+	}
+	return p, err
 }
 
 // inTx calls do in a transaction, with the stored checkpoint in p, and stores the checkpoint that do leaves there.
@@ -169,13 +198,14 @@ func (s *txSink[T]) inTx(
 			earlier = s.unsure
 		}
 		s.unsure, this = nil, new(committed)
-		p = progress{point: history.Point{Checkpoint: at}, saved: true}
-		cause = checkNotMovedBack(at, expected)
+		p = progress{saved: true}
+		p.point.Checkpoint, p.note = splitNote(at)
+		cause = cmp.Or(checkNotMovedBack(p.point.Checkpoint, expected), checkNote(p.note, s.holder.note()))
 		if cause == nil {
 			cause = do(context.WithValue(longer, committedKey{}, this), tx, &p)
 		}
-		this.at = p.point.Checkpoint
-		return p.point, cause
+		this.at = withNote(p.point.Checkpoint, p.note)
+		return history.Point{Checkpoint: this.at, Mark: p.point.Mark}, cause
 	})
 	earlier.run(ctx, s.cfg.Logger, s.name)
 	err = explainTx(err, cause, this != nil)

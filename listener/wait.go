@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/filters"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/protocol/index"
@@ -21,6 +22,8 @@ var (
 	ErrNotFollowed = errors.New("the listener does not follow this event")
 	// ErrGivenUp means that the listener has skipped or parked the event, so the read model does not reflect it.
 	ErrGivenUp = errors.New("the listener has given up on an event")
+	// ErrHeld comes with the error of a wait or a check if only events that [RetryThenHold] has set aside are missing.
+	ErrHeld = errors.New("the listener holds events back")
 	// ErrUnconfirmed means that the listener may or may not have handled the event, because the server has removed the
 	// event, its link, or records of skipped and parked events. Waiting longer rarely helps.
 	ErrUnconfirmed = errors.New("cannot tell whether the listener has handled the event")
@@ -48,7 +51,10 @@ var (
 // index or an [eventstore.Category] cannot contain the event. The client cannot tell whether a user-defined index has
 // excluded an event or is lagging, so for an excluded event WaitFor waits until the listener has handled a later one.
 //
-// # Skipped and removed events
+// # Held, skipped and removed events
+//
+// WaitFor keeps waiting while [RetryThenHold] holds the event or an earlier one of its stream. When ctx is done, the error
+// then also matches [ErrHeld].
 //
 // If the listener has skipped or parked the event, or an earlier event of the same stream since the write, the error is
 // [ErrGivenUp] until ReplayFailed has handled that event. A client that reads from a lagging follower can miss this, in
@@ -94,6 +100,7 @@ type waiting struct {
 	ids      *checkpointIDs
 	recent   *recent
 	failures *failureLog
+	heldLog  *heldLog
 	isInside func(context.Context) bool // the context is that of the handler
 
 	mu      sync.Mutex // wake locks it during an update, so progress must not be called while it is locked
@@ -122,7 +129,12 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 			return err
 		}
 		err = g.await(ctx, w)
+		wasHeld := false
+		if err == nil {
+			wasHeld, err = g.awaitRelease(ctx, w.event)
+		}
 		switch {
+		case err == nil && wasHeld: // a reset ends the hold too, so it looks at the checkpoint again
 		case err == nil:
 			return g.confirm(ctx, w)
 		case errors.Is(err, errDoubtful):
@@ -135,6 +147,34 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 			return err
 		}
 	}
+}
+
+// awaitRelease waits while the event, or an earlier one of its stream, is held.
+func (g *waiting) awaitRelease(ctx context.Context, name eventName) (wasHeld bool, err error) {
+	var reason error
+	for polls := pause.Doubling(firstPoll, lastPoll); ctx.Err() == nil; _ = pause.For(ctx, polls.NextBackOff()) {
+		now := g.progress.snapshot()
+		set := now.held
+		if !now.isSubscribed {
+			_, set, err = g.heldLog.stored(bookkeeping.Mark(ctx))
+		}
+		switch {
+		case isFinal(err):
+			return false, err
+		case err != nil && ctx.Err() == nil:
+			reason, err = err, nil
+		case err == nil:
+			reason = set.holdsUpTo(name)
+			if reason == nil {
+				return wasHeld, nil
+			}
+		}
+		wasHeld = true
+	}
+	if reason == nil {
+		return false, ctx.Err()
+	}
+	return false, fmt.Errorf("%w; %w", ctx.Err(), reason)
 }
 
 // newWaiter reads an event, and checks that the listener gets it.

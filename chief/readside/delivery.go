@@ -26,7 +26,7 @@ import (
 func (w *worker) config(onFailure listener.Policy) listener.Config {
 	cfg := listener.Config{
 		Name: w.side, Stream: eventstore.AllStreams, Where: eventstore.StreamPrefix(w.cfg.Service + "-"),
-		Pick: w.pick, OnNotice: w.noteNotice, Fanout: w.fanout, From: w.from, Store: shardStore{w}, SaveEvery: 1000,
+		Pick: w.pick, OnNotice: w.noteNotice, Fanout: w.fanout, From: w.from, Store: shardStore{w: w}, SaveEvery: 1000,
 		Logger: slog.New(w.quiet), Owner: partWorker, LeaseTTL: w.cfg.LeaseTTL / 2, OnFailure: onFailure, // see processes.life
 	}
 	if w.settings.OnFailure == ReplayStop || w.settings.OnFailure == ReplaySkip {

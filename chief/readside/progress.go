@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	stores "github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/listener"
@@ -33,7 +34,10 @@ func (w *worker) noteNotice(n subscription.Notice) {
 
 // shardStore has the checkpoint of a shard. All listeners of a read side have the same name, so that each of them can replay
 // the skipped events of all.
-type shardStore struct{ w *worker }
+type shardStore struct {
+	stores.Shard
+	w *worker
+}
 
 func (s shardStore) name(name string) string {
 	if name == s.w.side {

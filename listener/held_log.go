@@ -1,0 +1,212 @@
+package listener
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+)
+
+// Each change of the held events is a record in a stream, and names the record that it builds on. A record counts only if the
+// stored checkpoint leads to it through its note: "after 5 held 17" has the events that record 17 lists, and "after 5 held 17-3"
+// has them without the one with index 3. The note is committed with the handler's writes. So nothing depends on a record whose
+// transaction failed, was lost in a failover, or came from an instance without the lease.
+
+const (
+	heldSuffix = "/held" // follows SkippedStream
+	heldType   = "listener-held"
+	noteWord   = " held "
+)
+
+// heldRecord is the data of a record.
+type heldRecord struct {
+	Listener string                `json:"listener"`
+	Previous eventstore.Checkpoint `json:"previous,omitzero"` // Start if nothing was held before
+	Changes  []heldEvent           `json:"changes,omitzero"`
+}
+
+// splitNote returns a stored checkpoint without its note, and the note, which is empty if nothing is held.
+func splitNote(stored eventstore.Checkpoint) (at eventstore.Checkpoint, note string) {
+	place, note, hasNote := strings.Cut(stored.String(), noteWord)
+	if hasNote {
+		_ = stored.UnmarshalText([]byte(place)) // it comes from String
+	}
+	return stored, note
+}
+
+func withNote(at eventstore.Checkpoint, note string) eventstore.Checkpoint {
+	if note != "" {
+		_ = at.UnmarshalText([]byte(at.String() + noteWord + note)) // it comes from noteOf or noteWithout
+	}
+	return at
+}
+
+// noteOf returns the note for the events of a set that has a record.
+func noteOf(s *heldSet) string { return strconv.FormatInt(ordering.NextNumber(s.record), 10) }
+
+// noteWithout returns the note for all events but one. It needs no new record, so that a retry that fails writes nothing.
+func noteWithout(s *heldSet, index int) string {
+	if len(s.events) == 1 {
+		return ""
+	}
+	return fmt.Sprintf("%s-%d", noteOf(s), index)
+}
+
+// heldRecords is the stream with the records.
+type heldRecords struct {
+	client *eventstore.Client
+	stream string
+	opts   []eventstore.ReadOption
+}
+
+func (s *settings) heldRecords() heldRecords {
+	return heldRecords{s.client, SkippedStream(s.cfg.Name) + heldSuffix, []eventstore.ReadOption{eventstore.Options(s.cfg.CallOptions...)}}
+}
+
+// read returns the events that a record lists, or the last one for End. It reads no further back than the record of known.
+func (r heldRecords) read(ctx context.Context, record eventstore.Checkpoint, known *heldSet) (set *heldSet, listener string, err error) {
+	var changes [][]heldEvent
+	next := record
+	opts := append(slices.Clip(r.opts), eventstore.Backward(), eventstore.RawLinks(), eventstore.Limit(math.MaxInt))
+	for e, err := range r.client.ReadStream(ctx, r.stream, record, opts...) {
+		if isMissing(err) {
+			break
+		}
+		if err != nil {
+			return nil, "", fmt.Errorf("read the held events: %w", err)
+		}
+		at := eventstore.At(e.Event.Number)
+		if record.IsEnd() {
+			record, next = at, at
+		}
+		if record == known.record {
+			return known, "", nil
+		}
+		var data heldRecord
+		if at != next || e.Event.Type != heldType || json.Unmarshal(e.Event.Data, &data) != nil {
+			continue
+		}
+		changes, next = append(changes, data.Changes), data.Previous
+		if next.IsStart() {
+			known = noneHeld
+		}
+		if next == known.record {
+			slices.Reverse(changes)
+			set = known.with(slices.Concat(changes...)...)
+			set.record = record
+			return set, data.Listener, nil
+		}
+	}
+	if record.IsEnd() {
+		return noneHeld, "", nil
+	}
+	return nil, "", fmt.Errorf("%w: %q has no record %v, so restore that stream or rebuild the read model", errRecordMissing, r.stream, next)
+}
+
+var errRecordMissing = errors.New("the list of held events is incomplete")
+
+// failures passes the held keys of the last record to yield.
+func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bool) {
+	set, listener, err := r.read(ctx, eventstore.End, noneHeld)
+	if err != nil {
+		yield(Failure{}, err)
+		return
+	}
+	if set.summary == nil {
+		return
+	}
+	for _, key := range set.summary.Keys {
+		first := &set.events[set.first[key.Key]]
+		name, target := parseEventName(first.Name), parseEventName(first.Target)
+		f := Failure{
+			Listener: listener, Stream: name.stream, Number: name.number, Attempts: first.Attempts, Error: first.Error, Key: key.Key, Held: key.Events,
+		}
+		e, err := r.client.ReadEvent(ctx, target.stream, eventstore.At(target.number), r.opts...)
+		if isMissing(err) || errors.Is(err, eventstore.ErrAccessDenied) || target.stream == "" {
+			err = nil
+		}
+		f.Event.Event = e.Event
+		f.Event.Link = &eventstore.Event{Stream: r.stream, Number: ordering.NextNumber(set.record), Type: linkTo, Data: []byte(first.Target)}
+		if !yield(f, err) || err != nil {
+			return
+		}
+	}
+}
+
+// heldLog reads and writes the held events of a listener. Its methods are safe for concurrent use.
+type heldLog struct {
+	*settings
+	ids     *checkpointIDs
+	records heldRecords
+	last    atomic.Pointer[heldSet] // of the last record that a note has named; nil before the first
+}
+
+// stored loads the checkpoint with its held events. It returns Config.From if the store has none.
+func (l *heldLog) stored(ctx context.Context) (history.Point, *heldSet, error) {
+	p, err := l.ids.loadNoted(ctx, l.cfg.Store, l.cfg.Name)
+	switch {
+	case errors.Is(err, ErrNoCheckpoint):
+		return history.Point{Checkpoint: l.cfg.From}, noneHeld, nil
+	case err != nil:
+		return p, nil, fmt.Errorf("load the checkpoint: %w", err)
+	}
+	var note string
+	p.Checkpoint, note = splitNote(p.Checkpoint)
+	set, err := l.named(ctx, note)
+	return p, set, err
+}
+
+// named returns the events that a note names.
+func (l *heldLog) named(ctx context.Context, note string) (*heldSet, error) {
+	if note == "" {
+		return noneHeld, nil
+	}
+	invalid := fmt.Errorf("%q %w; rebuild the read model", noteWord[1:]+note, errNotCheckpoint)
+	numberText, indexText, hasIndex := strings.Cut(note, "-")
+	number, err := strconv.ParseInt(numberText, 10, 64)
+	if err != nil {
+		return nil, invalid
+	}
+	set := cmp.Or(l.last.Load(), noneHeld)
+	if set.record != eventstore.At(number) {
+		set, _, err = l.records.read(ctx, eventstore.At(number), set)
+		if err != nil {
+			return nil, err
+		}
+		l.last.Store(set)
+	}
+	if !hasIndex {
+		return set, nil
+	}
+	index, err := strconv.ParseUint(indexText, 10, 31)
+	if err != nil || int(index) >= len(set.events) {
+		return nil, invalid
+	}
+	return set.with(heldEvent{At: set.events[index].At, IsReleased: true}), nil
+}
+
+// append stores a record, and returns the checkpoint at it.
+func (l *heldLog) append(
+	ctx context.Context, expected eventstore.ExpectedVersion, previous eventstore.Checkpoint, changes ...heldEvent,
+) (eventstore.Checkpoint, error) {
+	data := eventstore.JSONEvent(heldType, heldRecord{Listener: l.cfg.Name, Previous: previous, Changes: changes})
+	written, err := l.client.AppendOne(ctx, l.records.stream, expected, data, l.cfg.CallOptions...)
+	at := eventstore.At(int64(written.Last))
+	if err == nil && !ordering.After(at, previous) {
+		err = fmt.Errorf("%w: %q has lost its record %v, so rebuild the read model", errRecordMissing, l.records.stream, previous)
+	}
+	if err != nil {
+		return at, fmt.Errorf("record the held events: %w", err)
+	}
+	return at, nil
+}

@@ -1,0 +1,304 @@
+package listener
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+)
+
+const (
+	maxHeldKeys   = 100
+	maxHeldEvents = 10_000
+	maxKey        = 200 // bytes that are stored
+	maxChanges    = 100 // in one record
+)
+
+var errFull = fmt.Errorf("the listener holds at most %d keys and %d events", maxHeldKeys, maxHeldEvents)
+
+// holder sets aside the events of keys that fail; see RetryThenHold. Its methods are safe for concurrent use.
+type holder struct {
+	*retrier
+	log *heldLog
+	set atomic.Pointer[heldSet] // as the store has it, or gets it with the next save
+	due atomic.Pointer[time.Time]
+
+	mu        sync.Mutex            // is locked during each change of set, and guards the fields below
+	end       eventstore.Checkpoint // at the last record, unless another instance has written one
+	untried   []string              // the keys that the current round of retries has not finished
+	hasFailed map[string]bool       // the keys whose error this run has recorded
+	isProbed  bool                  // the store keeps notes
+}
+
+// heldChange is a change of the held events and the checkpoint.
+type heldChange struct {
+	after    eventstore.Checkpoint // the checkpoint before
+	to       history.Point
+	set      *heldSet
+	released []eventstore.ResolvedEvent // for the handler
+}
+
+// heldCommitter is a sink with transactions.
+type heldCommitter interface {
+	// commitHeld makes the whole change or none of it.
+	commitHeld(ctx context.Context, c *heldChange) (progress, error)
+}
+
+// note returns the note for the checkpoint. h may be nil.
+func (h *holder) note() string {
+	if h == nil {
+		return ""
+	}
+	return h.set.Load().note
+}
+
+// watch returns a function that reports whether no change has begun since. If h is nil, it reports false.
+func (h *holder) watch() (isUnchanged func() bool) {
+	if h == nil {
+		return func() bool { return false }
+	}
+	before := h.set.Load()
+	return func() bool {
+		if !h.mu.TryLock() {
+			return false
+		}
+		defer h.mu.Unlock()
+		return h.set.Load() == before
+	}
+}
+
+// load continues with the events that the stored checkpoint names.
+func (h *holder) load(ctx context.Context, note string) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.log.last.Store(nil) // the server may have been restored
+	named, err := h.log.named(ctx, note)
+	if err != nil {
+		return err
+	}
+	set := *named
+	set.note = note
+	if note != "" || h.cfg.OnFailure.action == hold {
+		set.record, err = h.makeLast(ctx, named)
+		if err != nil {
+			return err
+		}
+	}
+	now := time.Now()
+	h.due.Store(&now)
+	h.untried, h.hasFailed = nil, make(map[string]bool)
+	h.publish(&set)
+	return nil
+}
+
+// makeLast makes the last record list the events of a set, because Failures reads that one.
+func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Checkpoint, err error) {
+	base := cmp.Or(h.log.last.Load(), noneHeld) // it may have one event more
+	last, _, err := h.log.records.read(ctx, eventstore.End, base)
+	switch {
+	case errors.Is(err, errRecordMissing):
+	case err != nil:
+		return eventstore.Start, err
+	case slices.Equal(last.events, set.events):
+		h.end = last.record
+		return h.end, nil
+	case len(set.events) == 0:
+		h.cfg.Logger.WarnContext(ctx, "a listener forgets held events, because its checkpoint does not name them",
+			slog.String("listener", h.cfg.Name), slog.Int("events", len(last.events)),
+			slog.String("advice", "this is normal after a rebuild or a crash; if you have moved the checkpoint past them, rebuild"))
+	}
+	var changes []heldEvent
+	for i := range base.events {
+		_, isHeld := set.find(base.events[i].At)
+		if !isHeld {
+			changes = append(changes, heldEvent{At: base.events[i].At, IsReleased: true})
+		}
+	}
+	h.end, err = h.log.append(ctx, eventstore.Any, base.record, changes...)
+	return h.end, err
+}
+
+func (h *holder) publish(set *heldSet) {
+	h.set.Store(set)
+	h.tracker.noteHeld(set)
+	if len(set.events) == 0 {
+		h.problems.solved(eventsHeld)
+	}
+}
+
+// keyOf calls Config.Key, and returns a key that fits into a record. The error is a panic.
+func (h *holder) keyOf(e *eventstore.ResolvedEvent) (key string, err error) {
+	err = invoke.Handler(func() error {
+		key = h.cfg.Key(*e)
+		return nil
+	})
+	if len(key) > maxKey || !utf8.ValidString(key) {
+		key = fmt.Sprintf("%s...%x", strings.ToValidUTF8(key[:min(len(key), maxKey)], ""), sha256.Sum256([]byte(key)))
+	}
+	return key, err
+}
+
+// apply is sink.apply for the events of a step, except that it holds those of held keys. h may be nil.
+func (h *holder) apply(ctx, deliveryCtx context.Context, s *step) (progress, error) {
+	if h == nil || h.note() == "" {
+		return s.sink.apply(ctx, deliveryCtx, s.after, s.events)
+	}
+	p, free, err := h.holdLater(ctx, s)
+	if free == 0 {
+		return p, err
+	}
+	return s.sink.apply(ctx, deliveryCtx, s.after, s.events[:free])
+}
+
+// holdLater holds the first events of a step if their keys are held. Otherwise it returns how many are free.
+func (h *holder) holdLater(ctx context.Context, s *step) (_ progress, free int, _ error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	set := h.set.Load()
+	var changes []heldEvent
+	for i := range s.events {
+		key, err := h.keyOf(&s.events[i])
+		if err != nil && i == 0 {
+			return progress{}, 0, err
+		}
+		isHeld := set.has(key)
+		hasRoom := len(changes) < min(maxChanges, maxHeldEvents-len(set.events))
+		switch {
+		case err == nil && !isHeld && len(changes) == 0:
+			free++
+			continue
+		case err == nil && isHeld && free == 0 && hasRoom:
+			changes = append(changes, set.known(newHeldEvent(&s.events[i], key)))
+			continue
+		}
+		break
+	}
+	if free > 0 {
+		return progress{}, free, nil
+	}
+	if len(changes) == 0 {
+		return progress{}, 0, errFull
+	}
+	p, err := h.hold(ctx, s, changes)
+	return p, 0, err
+}
+
+// holdFailed holds the first event of a step after its last attempt.
+func (h *holder) holdFailed(ctx context.Context, s *step) (progress, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	set := h.set.Load()
+	if len(set.first) >= maxHeldKeys || len(set.events) >= maxHeldEvents {
+		return progress{}, errFull
+	}
+	key, err := h.keyOf(&s.events[0])
+	if err == nil {
+		err = h.probe(ctx)
+	}
+	if err != nil {
+		return progress{}, err
+	}
+	if len(set.events) == 0 {
+		h.retryIn(retryEvery)
+	}
+	e := newHeldEvent(&s.events[0], key)
+	e.Attempts, e.Error = s.attempts, errorText(s.lastError)
+	p, err := h.hold(ctx, s, []heldEvent{e})
+	if err != nil {
+		return p, err
+	}
+	h.hasFailed[key] = true
+	h.cfg.Logger.WarnContext(ctx, "a listener holds the events of a key", slog.String("listener", h.cfg.Name), slog.String("key", key),
+		slog.String("event", e.Target), slog.Int("attempts", s.attempts), slog.Any("err", s.lastError))
+	h.problems.report(eventsHeld, e.err())
+	return p, nil
+}
+
+// hold records the first events of a step, and moves the checkpoint past them.
+func (h *holder) hold(ctx context.Context, s *step, events []heldEvent) (progress, error) {
+	next, err := h.record(ctx, events...)
+	if err != nil {
+		return progress{}, err
+	}
+	p, err := h.commit(ctx, s.sink, &heldChange{after: s.after, to: history.After(&s.events[len(events)-1]), set: next})
+	p.events = len(events)
+	return p, err
+}
+
+// record stores changes of the held events, and returns the set that a commit can then make the current one.
+func (h *holder) record(ctx context.Context, changes ...heldEvent) (*heldSet, error) {
+	set := h.set.Load()
+	next := set.with(changes...)
+	previous := set.record
+	if len(set.events) == 0 {
+		previous = eventstore.Start
+	}
+	var err error
+	next.record, err = h.append(ctx, previous, changes...)
+	next.note = noteOf(next)
+	return next, err
+}
+
+func (h *holder) append(ctx context.Context, previous eventstore.Checkpoint, changes ...heldEvent) (eventstore.Checkpoint, error) {
+	at, err := h.log.append(ctx, eventstore.Any, previous, changes...)
+	if err != nil {
+		return at, storeError{err}
+	}
+	if h.end.IsStart() {
+		h.end = at
+	} else {
+		h.end = eventstore.At(ordering.NextNumber(h.end) + 1)
+	}
+	return at, nil
+}
+
+// commit makes a change. Without transactions, the next save stores it.
+func (h *holder) commit(ctx context.Context, to sink, c *heldChange) (p progress, err error) {
+	tx, isTx := to.(heldCommitter)
+	switch {
+	case isTx:
+		p, err = tx.commitHeld(ctx, c)
+	case len(c.released) > 0:
+		p, err = to.apply(ctx, ctx, c.after, c.released)
+	}
+	if err != nil {
+		return progress{}, err
+	}
+	h.publish(c.set)
+	p.point = c.to
+	return p, nil
+}
+
+// probe returns an error if the store drops the note of a checkpoint, which would lose the held events.
+func (h *holder) probe(ctx context.Context) error {
+	if h.isProbed {
+		return nil
+	}
+	store, name, sample := h.cfg.Store, h.cfg.Name+heldSuffix, withNote(eventstore.At(0), "0")
+	if err := store.Save(ctx, name, sample); err != nil {
+		return fmt.Errorf("save the checkpoint %q: %w", name, err)
+	}
+	at, err := store.Load(ctx, name)
+	if err != nil || at != sample {
+		return errors.Join(err, fmt.Errorf("the store returned %q for %q; RetryThenHold needs one that keeps the result of MarshalText", at, sample))
+	}
+	h.isProbed = true
+	remover, ok := store.(Remover)
+	if ok {
+		_ = remover.Remove(ctx, name) // it does no harm if it stays
+	}
+	return nil
+}

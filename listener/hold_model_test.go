@@ -1,0 +1,264 @@
+package listener_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/faultnet"
+	"github.com/goeventstore/eventstore/internal/testkit/testenv"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+// poisonRun writes events, some of which only a later release can handle, while instances start, stop, freeze and die, and the
+// database loses commits or is reset. Each row lists the events of its key, so it shows a loss, a repetition and a wrong order.
+type poisonRun struct {
+	t     *testing.T
+	srv   *eventstoretest.Server
+	db    *leasedTxStore
+	kind  string
+	cfg   listener.Config
+	alive []*poisonInstance
+
+	mu       sync.Mutex
+	random   *rand.Rand
+	isCalm   bool
+	mostHeld int
+}
+
+const lastRelease = 4
+
+var errKilled = errors.New("the process was killed")
+
+func (r *poisonRun) oneIn(n int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.isCalm && r.random.IntN(n) == 0
+}
+
+// poisonInstance is a process, and its view of the store.
+type poisonInstance struct {
+	*listener.Listener
+	run    *poisonRun
+	client *eventstore.Client
+	isDead atomic.Bool
+	ended  chan struct{}
+}
+
+// call calls the store. The process can freeze before that, and die or miss the reply on either side of it.
+func (p *poisonInstance) call(f func() error) error {
+	if p.run.oneIn(60) {
+		time.Sleep(20 * time.Second)
+	}
+	if p.isDead.Load() || p.run.oneIn(150) {
+		return p.kill()
+	}
+	err := f()
+	switch {
+	case p.run.oneIn(150):
+		return p.kill()
+	case err == nil && p.run.oneIn(60):
+		return errors.New("the reply was lost")
+	}
+	return err
+}
+
+func (p *poisonInstance) kill() error {
+	p.isDead.Store(true)
+	_ = p.client.Close()
+	return errKilled
+}
+
+type mortalStore struct {
+	listener.TxStore[*txData]
+	process *poisonInstance
+}
+
+func (s mortalStore) Save(ctx context.Context, name string, at eventstore.Checkpoint) error {
+	return s.process.call(func() error { return s.TxStore.Save(ctx, name, at) })
+}
+
+func (s mortalStore) InTx(ctx context.Context, name string, do func(*txData, eventstore.Checkpoint) (eventstore.Checkpoint, error)) error {
+	return s.process.call(func() error { return s.TxStore.InTx(ctx, name, do) })
+}
+
+type mortalLeaser struct{ mortalStore }
+
+func (s mortalLeaser) Acquire(ctx context.Context, name, owner string, ttl time.Duration) (listener.Lease, error) {
+	lease, err := s.process.run.db.Acquire(ctx, name, owner, ttl)
+	if err != nil {
+		return nil, err
+	}
+	return mortalLease{mortalStore{lease.(listener.TxStore[*txData]), s.process}, lease}, nil
+}
+
+type mortalLease struct {
+	mortalStore
+	lease listener.Lease
+}
+
+func (l mortalLease) Renew(ctx context.Context) error {
+	return l.process.call(func() error { return l.lease.Renew(ctx) })
+}
+
+func (l mortalLease) Release(ctx context.Context) error {
+	return l.process.call(func() error { return l.lease.Release(ctx) })
+}
+
+// listEvent adds an event to its row. Its type is "KEY INDEX RELEASE". Without transactions, it ignores a repetition.
+func listEvent(tx *txData, e *eventstore.ResolvedEvent, release int, isIdempotent bool) error {
+	fields := strings.Fields(e.Event.Type)
+	index, _ := strconv.Atoi(fields[1])
+	needed, _ := strconv.Atoi(fields[2])
+	if isIdempotent && index < strings.Count(tx.values[fields[0]], " ") {
+		return nil
+	}
+	tx.values[fields[0]] += " " + fields[1] // before the failure, which must undo it
+	if needed > release {
+		return errors.New("poison")
+	}
+	return nil
+}
+
+func (r *poisonRun) start(release int) {
+	p := &poisonInstance{run: r, client: r.srv.Client(r.t), ended: make(chan struct{})}
+	var store listener.TxStore[*txData] = mortalLeaser{mortalStore{r.db, p}}
+	inTx := func(_ context.Context, tx *txData, e eventstore.ResolvedEvent) error { return listEvent(tx, &e, release, false) }
+	var err error
+	switch r.kind {
+	case "tx without leases":
+		p.Listener, err = listener.NewTx(p.client, r.cfg, mortalStore{r.db, p}, inTx)
+	case "NewTx", "NewTxBatch":
+		p.Listener, err = txKinds[r.kind](p.client, r.cfg, store, inTx)
+	default:
+		cfg := r.cfg
+		cfg.Store = store
+		p.Listener, err = kinds[r.kind](p.client, cfg, func(ctx context.Context, e eventstore.ResolvedEvent) error {
+			return r.db.InTx(ctx, "rows", func(tx *txData, at eventstore.Checkpoint) (eventstore.Checkpoint, error) {
+				return at, listEvent(tx, &e, release, true)
+			})
+		})
+	}
+	require.NoError(r.t, err)
+	r.alive = append(r.alive, p)
+	go func() {
+		defer close(p.ended)
+		_ = p.Run(r.t.Context()) // the rows show what matters
+	}()
+}
+
+func (r *poisonRun) stopOldest() {
+	p := r.alive[0]
+	r.alive = r.alive[1:]
+	_ = p.client.Close()
+	<-p.ended
+}
+
+// play returns the rows at the end, and those of a run without faults.
+func (r *poisonRun) play(seed uint64) (got, want map[string]string) {
+	t, random, client := r.t, rand.New(rand.NewPCG(seed, 1)), r.srv.Client(r.t)
+	_, isAtLeastOnce := kinds[r.kind]
+	want = map[string]string{}
+	var backup txData
+	r.db.locked(t, func() { backup = r.db.data })
+	for step := range 80 {
+		for range random.IntN(5) {
+			key, needed := fmt.Sprint("k", random.IntN(8)), 0
+			if random.IntN(8) == 0 {
+				needed = 1 + random.IntN(lastRelease)
+			}
+			index := strings.Count(want[key], " ")
+			want[key] += fmt.Sprint(" ", index)
+			stream := "order-" + key
+			if r.cfg.Stream == "order-all" {
+				stream = r.cfg.Stream
+			}
+			writeTypes(t, client, stream, fmt.Sprint(key, " ", index, " ", needed))
+		}
+		switch fault := random.IntN(20); {
+		case len(r.alive) == 0, fault < 5:
+			r.start(step*lastRelease/80 + random.IntN(2)) // releases overlap, and are rolled back
+			if len(r.alive) > 2 {
+				r.stopOldest()
+			}
+		case fault == 5:
+			r.alive[random.IntN(len(r.alive))].Stop()
+		case fault == 6:
+			r.srv.Cut()
+			require.NoError(t, client.Close())
+			client = r.srv.Client(t)
+		case fault < 9:
+			r.db.locked(t, func() { backup = r.db.data })
+		case isAtLeastOnce: // a restore needs the help of the store, and a reset needs transactions
+		case fault < 11:
+			r.db.locked(t, func() { r.db.data = backup })
+		case fault == 11 && step < 40:
+			_ = listener.Reset(t.Context(), r.alive[0].Listener, func(_ context.Context, tx *txData) error { // it may be dead
+				clear(tx.values)
+				return nil
+			})
+		}
+		time.Sleep(time.Duration(random.IntN(20_000)) * time.Millisecond)
+		r.mostHeld = max(r.mostHeld, len(failures(t, client, listener.SkippedStream("l"))))
+	}
+	r.mu.Lock()
+	r.isCalm = true
+	r.mu.Unlock()
+	r.start(lastRelease) // the earlier releases keep running
+	time.Sleep(20 * time.Minute)
+	_, err := r.alive[len(r.alive)-1].ReplayFailed(t.Context())
+	require.NoError(t, err)
+	for len(r.alive) > 0 {
+		r.stopOldest()
+	}
+	r.db.locked(t, func() { got = maps.Clone(r.db.data.values) })
+	return got, want
+}
+
+func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want map[string]string, mostHeld int) {
+	t.Helper()
+	sources := []listener.Config{
+		{Stream: "order-all", Key: func(e eventstore.ResolvedEvent) string { return e.Event.Type[:2] }},
+		{Stream: "$ce-order"},
+		{Stream: eventstore.AllStreams, Where: eventstore.Category("order")},
+	}
+	names := []string{"NewTx", "NewTxBatch", "tx without leases", "NewTx", "plain", "batch", "parallel"}
+	synctest.Test(t, func(t *testing.T) {
+		r := poisonRun{
+			t: t, srv: eventstoretest.Run(t, eventstoretest.InMemory(), eventstoretest.Dev()), db: newLeasedTxStore(),
+			kind: names[seed%uint64(len(names))], cfg: sources[seed%uint64(len(sources))], random: rand.New(rand.NewPCG(seed, 2)),
+		}
+		r.cfg.Name, r.cfg.OnFailure = "l", policy
+		got, want = r.play(seed)
+		mostHeld = r.mostHeld
+	})
+	return got, want, mostHeld
+}
+
+func TestHeldKeysEndAsInACleanRun(t *testing.T) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(21, 420)) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			got, want, mostHeld := playPoison(t, seed, listener.RetryThenHold(2))
+			require.Equal(t, want, got)
+			require.Positive(t, mostHeld)
+		})
+	}
+}
+
+func TestSkippedEventsDoNotEndAsInACleanRun(t *testing.T) {
+	got, want, _ := playPoison(t, 0, listener.RetryThenSkip(2))
+	require.NotEqual(t, want, got)
+}
