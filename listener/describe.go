@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
@@ -38,13 +39,19 @@ func (t *tracker) observe() observation {
 		d.State = checkpoints.Paused
 	case t.cfg.OnInit != nil && !t.now.hasCheckpoint:
 		d.State = checkpoints.Starting
-	case t.sub != nil && s.Lag == 0 && s.Behind == 0:
+	case t.sub != nil && t.sub.Stats().Live && s.Lag == 0 && !t.backlog.isBusy:
 		d.State = checkpoints.CaughtUp
 	}
 	if s.State != StateWaiting && s.Problem != "" { // otherwise the problem is the lease, which it gets with this record
-		d.Problem, d.Error = s.Problem, shortError(s.LastError)
+		d.Problem, d.Stuck = s.Problem, s.Stuck
+		if s.Problem != problemTexts[eventsHeld].what { // their errors are in d.Failures
+			d.Error = shortError(s.LastError)
+		}
 	}
 	if t.sub != nil {
+		if d.State != checkpoints.CaughtUp {
+			d.Progress, d.Remaining = math.Floor(s.Progress*1000)/1000, int64(s.Remaining/time.Second)
+		}
 		handled := s.Checkpoint
 		if d.Picks { // a monitor cannot tell which events are left out, and would count them as waiting
 			handled = t.passed()

@@ -32,7 +32,7 @@ type reporter struct {
 
 // activity is what causes a report when it changes.
 type activity struct {
-	handled                    int64
+	handled, failures          int64
 	since                      time.Time
 	at                         eventstore.Checkpoint // zero if it has caught up, because it then only passes events that are left out
 	state, problem, stuck, err string
@@ -68,7 +68,7 @@ func startReports(ctx context.Context, t *tracker) (end func(error)) {
 func (r *reporter) reportChange(ctx context.Context) {
 	seen := r.observe()
 	s := &seen.status
-	isIdle := seen.State == "" && seen.Problem == "" && !seen.isBusy && s.Handled == r.reported.handled
+	isIdle := seen.State == "" && !seen.isBusy && seen.Problem == r.reported.problem && s.Handled == r.reported.handled
 	switch {
 	case s.State == StateWaiting && r.problems.has(leaseFails):
 		seen.State, seen.Problem, seen.Error = checkpoints.Waiting, problemTexts[leaseFails].what, shortError(s.LastError)
@@ -80,6 +80,9 @@ func (r *reporter) reportChange(ctx context.Context) {
 	now := activity{handled: s.Handled, since: s.Since, state: seen.State, problem: seen.Problem, stuck: seen.Stuck, err: seen.Error}
 	if seen.State != checkpoints.CaughtUp {
 		now.at = s.Checkpoint
+	}
+	if seen.Stuck != "" { // each retry shows that it is alive, and keeps its report where a search finds it
+		now.failures = s.Failures
 	}
 	hasChanged := now != r.reported
 	isDue := hasChanged || time.Since(r.checked) >= reportRecheck
