@@ -38,6 +38,8 @@ const (
 	nackKey        = attribute.Key("db.eventstoredb.message.nack")
 	listenerKey    = attribute.Key("eventstoredb.listener.name")
 	stateKey       = attribute.Key("eventstoredb.listener.state")
+	heldKey        = attribute.Key("eventstoredb.listener.key")
+	heldErrorKey   = attribute.Key("eventstoredb.listener.error")
 )
 
 // serverOf returns the attributes of a server's address, none for "".

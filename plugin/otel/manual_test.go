@@ -72,7 +72,8 @@ func TestTheManualNamesEachMetric(t *testing.T) {
 		c := srv.Client(t, eventstore.WithHooks(r))
 		_, err := r.Observe(c)
 		require.NoError(t, err)
-		l, err := listener.New(c, listener.Config{Stream: "orders"}, func(context.Context, eventstore.ResolvedEvent) error { return nil })
+		cfg := listener.Config{Stream: "orders", OnFailure: listener.RetryThenHold(1)}
+		l, err := listener.New(c, cfg, func(context.Context, eventstore.ResolvedEvent) error { return os.ErrInvalid })
 		require.NoError(t, err)
 		_, err = r.ObserveListener(l)
 		require.NoError(t, err)

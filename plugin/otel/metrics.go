@@ -1,8 +1,10 @@
 package eventstoreotel
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -31,7 +33,8 @@ type instruments struct {
 	// ObserveListener reads these from a listener.
 	listenerState, listenerLag                         metric.Int64ObservableUpDownCounter
 	listenerHandled, listenerFailures, listenerGivenUp metric.Int64ObservableCounter
-	listenerProblem, listenerBehind                    metric.Float64ObservableGauge
+	listenerHeldKeys, listenerHeldEvents, listenerHeld metric.Int64ObservableUpDownCounter
+	listenerProblem, listenerBehind, listenerProgress  metric.Float64ObservableGauge
 
 	// answered has the attributes of calls without an error, a metric.MeasurementOption for each callKind.
 	answered sync.Map
@@ -61,11 +64,16 @@ func newInstruments(m metric.Meter) *instruments {
 		reconnects:   total(m, "eventstoredb.client.connection.reconnects", "{connection}", "Connections after the first."),
 		traffic:      total(m, "eventstoredb.client.io", "By", "Bytes sent and received, before encryption."),
 
-		listenerState:    level(m, "eventstoredb.listener.state", "{listener}", "1 for the listener's current state, 0 for the others."),
-		listenerLag:      level(m, "eventstoredb.listener.lag", "{event}", "Events not yet handled."),
-		listenerHandled:  total(m, "eventstoredb.listener.handled", "{event}", "Handled events."),
-		listenerFailures: total(m, "eventstoredb.listener.failures", "{failure}", "Failed calls to the handler or the checkpoint store."),
-		listenerGivenUp:  total(m, "eventstoredb.listener.given_up", "{event}", "Events that were skipped or parked."),
+		listenerState:      level(m, "eventstoredb.listener.state", "{listener}", "1 for the listener's current state, 0 for the others."),
+		listenerLag:        level(m, "eventstoredb.listener.lag", "{event}", "Events not yet handled."),
+		listenerHandled:    total(m, "eventstoredb.listener.handled", "{event}", "Handled events."),
+		listenerFailures:   total(m, "eventstoredb.listener.failures", "{failure}", "Failed calls to the handler or the checkpoint store."),
+		listenerGivenUp:    total(m, "eventstoredb.listener.given_up", "{event}", "Events that were skipped or parked."),
+		listenerHeldKeys:   level(m, "eventstoredb.listener.held.keys", "{key}", "Keys whose events are held."),
+		listenerHeldEvents: level(m, "eventstoredb.listener.held.events", "{event}", "Events that are held."),
+		listenerHeld:       level(m, "eventstoredb.listener.held.by_key", "{event}", "Events that are held for one key, with its error."),
+		listenerProgress: report(m.Float64ObservableGauge("eventstoredb.listener.progress", metric.WithUnit("1"),
+			metric.WithDescription("Part of the stream that is handled, from 0 to 1."))),
 		listenerProblem: report(m.Float64ObservableGauge("eventstoredb.listener.problem.duration", metric.WithUnit("s"),
 			metric.WithDescription("How long the listener's current problem has lasted, or 0 if it has none."))),
 		listenerBehind: report(m.Float64ObservableGauge("eventstoredb.listener.behind", metric.WithUnit("s"),
@@ -218,8 +226,17 @@ func (t *Telemetry) ObserveListener(l *listener.Listener, attrs ...attribute.Key
 			problem = time.Since(status.ProblemSince)
 		}
 		o.ObserveFloat64(s.listenerProblem, problem.Seconds(), all)
+		o.ObserveFloat64(s.listenerProgress, status.Progress, all)
+		held := cmp.Or(status.Held, &listener.Held{})
+		o.ObserveInt64(s.listenerHeldKeys, int64(len(held.Keys)), all)
+		o.ObserveInt64(s.listenerHeldEvents, int64(held.Events), all)
+		for _, k := range held.Keys {
+			key := strings.ToValidUTF8(k.Key, "?") // OTLP rejects other text
+			o.ObserveInt64(s.listenerHeld, int64(k.Events), all, metric.WithAttributes(heldKey.String(key), heldErrorKey.String(fmt.Sprintf("%.200s", k.Error))))
+		}
 		return nil
-	}, s.listenerState, s.listenerLag, s.listenerBehind, s.listenerHandled, s.listenerFailures, s.listenerGivenUp, s.listenerProblem)
+	}, s.listenerState, s.listenerLag, s.listenerBehind, s.listenerHandled, s.listenerFailures, s.listenerGivenUp, s.listenerProblem,
+		s.listenerProgress, s.listenerHeldKeys, s.listenerHeldEvents, s.listenerHeld)
 	if err != nil {
 		return nil, fmt.Errorf("observe a listener: register the callback with the meter: %w", err)
 	}

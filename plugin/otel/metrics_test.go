@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -155,6 +156,7 @@ func TestObserveListener(t *testing.T) {
 		require.NoError(t, err)
 		with := func(state string, others map[string]int64) map[string]int64 {
 			all := make(map[string]int64)
+			others["held.keys"], others["held.events"], others["progress"] = 0, 0, 0
 			for _, s := range []string{"idle", "following", "retrying", "paused", "stopped", "waiting"} {
 				all["eventstoredb.listener.state{app=billing,eventstoredb.listener.name=sums,eventstoredb.listener.state="+s+"}"] = 0
 			}
@@ -179,6 +181,40 @@ func TestObserveListener(t *testing.T) {
 		require.NoError(t, <-done)
 		require.NoError(t, registration.Unregister())
 		require.Empty(t, r.metrics(t))
+	})
+}
+
+func TestObserveListenerShowsHeldKeys(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+		r := record()
+		c := srv.Client(t)
+		_, err := c.Append(t.Context(), "orders", eventstore.Any, some(5))
+		require.NoError(t, err)
+		var isFixed atomic.Bool
+		cfg := listener.Config{Name: "sums", Stream: "orders", OnFailure: listener.RetryThenHold(1)}
+		l, err := listener.New(c, cfg, func(_ context.Context, e eventstore.ResolvedEvent) error {
+			if e.Event.Number == 3 && !isFixed.Load() {
+				return errors.New(strings.Repeat("ö", 1000))
+			}
+			return nil
+		})
+		require.NoError(t, err)
+		_, err = r.ObserveListener(l)
+		require.NoError(t, err)
+		done := make(chan error, 1)
+		go func() { done <- l.Run(t.Context()) }()
+		const name = "eventstoredb.listener.name=sums}"
+		const keys, events = "eventstoredb.listener.held.keys{" + name, "eventstoredb.listener.held.events{" + name
+		byKey := "eventstoredb.listener.held.by_key{eventstoredb.listener.error=" + strings.Repeat("ö", 200) + ",eventstoredb.listener.key=orders," + name
+		time.Sleep(10 * time.Second)
+		require.Subset(t, r.metrics(t), map[string]int64{keys: 1, events: 2, byKey: 2})
+
+		isFixed.Store(true)
+		time.Sleep(2 * time.Minute)
+		require.Subset(t, r.metrics(t), map[string]int64{keys: 0, events: 0, "eventstoredb.listener.progress{" + name: 1})
+		require.NotContains(t, r.metrics(t), byKey)
+		l.Stop()
+		require.NoError(t, <-done)
 	})
 }
 
