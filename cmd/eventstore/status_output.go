@@ -17,6 +17,7 @@ type statusJSON struct {
 	Complete bool             `json:"complete"`
 	Items    []statusItemJSON `json:"items"`
 	Notes    []string         `json:"notes"`
+	Hint     string           `json:"hint,omitempty"`
 }
 
 type statusItemJSON struct {
@@ -35,6 +36,10 @@ type statusItemJSON struct {
 	Parked           *int64      `json:"parked,omitempty"`
 	Filter           string      `json:"filter,omitempty"`
 	CheckpointStream string      `json:"checkpointStream,omitempty"`
+
+	Failures         []health.Failure `json:"failures,omitempty"`
+	Progress         float64          `json:"progress,omitempty"`
+	RemainingSeconds int64            `json:"remainingSeconds,omitempty"`
 }
 
 type statusRow struct {
@@ -59,9 +64,11 @@ func printReport(o output, std streams, r *health.Report) error {
 		if err := t.add(statusRowOf(item, r.Time)); err != nil {
 			return err
 		}
-		if item.Problem || item.Filter != "" || item.Verdict == health.Behind && item.Detail != "" ||
-			item.Verdict == health.Unknown && item.Kind == health.Listener { // groups have a note
+		if item.Detail != "" && needsAdvice(item) {
 			advice.WriteString(printable(fmt.Sprintf("%s %s: %s", item.Kind, item.Name, item.Detail)) + "\n")
+		}
+		for _, f := range item.Failures {
+			advice.WriteString("  " + printable(f.String()) + "\n")
 		}
 	}
 	if err := t.flush(); err != nil {
@@ -69,6 +76,9 @@ func printReport(o output, std streams, r *health.Report) error {
 	}
 	for _, note := range r.Notes {
 		advice.WriteString("Note: " + printable(note) + "\n")
+	}
+	if r.Hint != "" {
+		advice.WriteString(r.Hint + "\n")
 	}
 	text := summary(r) + "\n"
 	if advice.Len() > 0 {
@@ -79,6 +89,10 @@ func printReport(o output, std streams, r *health.Report) error {
 	}
 	_, err := io.WriteString(std.out, text)
 	return err
+}
+
+func needsAdvice(item *health.Item) bool {
+	return item.Problem || item.Filter != "" || item.Verdict == health.Behind || item.Kind == health.Listener
 }
 
 func statusRowOf(item *health.Item, now time.Time) statusRow {
@@ -128,7 +142,7 @@ func summary(r *health.Report) string {
 
 func reportJSON(r *health.Report) statusJSON {
 	out := statusJSON{
-		Time: r.Time.UTC(), Problems: r.Problems(), Complete: !r.Incomplete,
+		Time: r.Time.UTC(), Problems: r.Problems(), Complete: !r.Incomplete, Hint: r.Hint,
 		Items: make([]statusItemJSON, len(r.Items)), Notes: append([]string{}, r.Notes...),
 	}
 	for n := range r.Items {
@@ -137,6 +151,7 @@ func reportJSON(r *health.Report) statusJSON {
 			Kind: i.Kind, Name: i.Name, Stream: i.Stream, Verdict: i.Verdict, Problem: i.Problem, Detail: i.Detail,
 			Lag: i.Lag, LagIsLowerBound: i.LagIsLowerBound, LagAtMost: i.LagAtMost, OldestWaiting: i.OldestWaiting.UTC(),
 			Consumers: i.Consumers, Parked: i.Parked, Filter: i.Filter, CheckpointStream: i.CheckpointStream,
+			Failures: i.Failures, Progress: i.Progress, RemainingSeconds: i.RemainingSeconds,
 		}
 		if !i.OldestWaiting.IsZero() {
 			seconds := int64(max(r.Time.Sub(i.OldestWaiting), 0) / time.Second)

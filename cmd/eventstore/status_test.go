@@ -111,6 +111,32 @@ Note: A\x1b note.
 		{"kind": "node", "name": "h:1", "verdict": "ok", "problem": false}]}`, printed("json"))
 }
 
+func TestStatusOutputOfFailedEvents(t *testing.T) {
+	held := int64(3)
+	report := health.Report{Hint: "A hint.", Items: []health.Item{
+		{
+			Kind: health.Listener, Name: "l", Verdict: health.Held, Problem: true, Detail: "Fix it.", Parked: &held,
+			Failures: []health.Failure{{Kind: "stuck", Event: "1@a", Error: "two\nlines\x1b"}, {Kind: "held", Event: "2@b", Key: "b", Error: "no"}},
+		},
+		{Kind: health.Listener, Name: "m", Verdict: health.OK, Detail: "Half.", Progress: 0.5, RemainingSeconds: 7},
+	}}
+	var out bytes.Buffer
+	require.NoError(t, printReport(output{"table"}, streams{out: &out}, &report))
+	require.Contains(t, out.String(), `
+listener l: Fix it.
+  stuck 1@a: two\nlines\x1b
+  held 2@b (key "b"): no
+listener m: Half.
+A hint.
+`)
+	out.Reset()
+	require.NoError(t, printReport(output{"json"}, streams{out: &out}, &report))
+	require.JSONEq(t, `{"time": "0001-01-01T00:00:00Z", "problems": 1, "complete": true, "notes": [], "hint": "A hint.", "items": [
+		{"kind": "listener", "name": "l", "verdict": "held", "problem": true, "detail": "Fix it.", "parked": 3, "failures": [
+			{"kind": "stuck", "event": "1@a", "error": "two\nlines\u001b"}, {"kind": "held", "event": "2@b", "key": "b", "error": "no"}]},
+		{"kind": "listener", "name": "m", "verdict": "ok", "problem": false, "detail": "Half.", "progress": 0.5, "remainingSeconds": 7}]}`, out.String())
+}
+
 func TestStatusOfACluster(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []string{"tcp", "grpc"} {

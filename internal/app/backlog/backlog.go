@@ -27,6 +27,9 @@ type Query struct {
 	From   eventstore.Checkpoint // where the consumer continues. Nothing waits at End
 	// To ends a scan before the first event that is after this checkpoint. Zero means the end.
 	To eventstore.Checkpoint
+	// Backward makes a scan begin at the end, so that it finds the newest events if it reaches a limit. To must be zero, and
+	// Backlog.Next is of no use.
+	Backward bool
 	// Where selects events as in a subscription: in $all by the event itself, and in a stream by the target of a link, unless
 	// Options has RawLinks. Zero selects all.
 	Where eventstore.Filter
@@ -114,6 +117,9 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 		size = 1
 	}
 	b := Backlog{Next: q.From}
+	if q.Backward {
+		b.Next, opts = eventstore.End, append(opts, eventstore.Backward())
+	}
 	for left := cmp.Or(q.Limit, DefaultLimit); ; {
 		size = min(size, left)
 		page, err := c.ReadPage(reading, q.Stream, b.Next, size, opts...)
@@ -130,8 +136,12 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 				b.Next = q.To
 				return b, nil
 			}
+			if order, _ := e.Checkpoint().Compare(q.From); order <= 0 && q.Backward {
+				return b, nil
+			}
 			if q.selects(e) {
-				if b.Events++; b.Events == 1 {
+				b.Events++
+				if b.Events == 1 || q.Backward {
 					b.Oldest, b.First = e.Original().Created, e.Checkpoint()
 				}
 			}

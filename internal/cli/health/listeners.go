@@ -1,11 +1,13 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -39,14 +41,43 @@ func (l *stored) isHeld() bool {
 	return l.Lease != uuid.Nil && time.Since(l.written).Milliseconds() <= l.TTL
 }
 
+func (l *stored) isReport() bool {
+	return l.Listener != nil && strings.HasPrefix(l.stream, checkpoints.ReportPrefix)
+}
+
+// isStopped reports whether no instance runs. A report cannot show that its instance was killed.
+func (l *stored) isStopped() bool {
+	d := l.Listener
+	switch {
+	case l.isReport():
+		return d.State == checkpoints.Exited || d.State == checkpoints.Failed
+	case d != nil && d.Stuck != "" && d.State != checkpoints.Failed && time.Since(l.written) < standbyTurn:
+		return false
+	}
+	return l.isLeased && !l.isHeld()
+}
+
+// standbyTurn is how long the lease of a stuck listener may be free, so that a standby can try.
+const standbyTurn = 30 * time.Second
+
+// isReplacedBy reports whether a listener has both a report and a checkpoint, and the other one is more recent.
+func (l *stored) isReplacedBy(other stored) bool { //nolint:gocritic // for slices.ContainsFunc
+	if l.isReport() == other.isReport() || l.Listener == nil || other.Listener == nil {
+		return false
+	}
+	isSame := l.Listener.Name == other.Listener.Name && l.Listener.Stream == other.Listener.Stream
+	lead := other.written.Sub(l.written) + time.Duration(other.TTL-l.TTL)*time.Millisecond
+	return isSame && cmp.Or(cmp.Compare(lead, 0), cmp.Compare(other.stream, l.stream)) > 0
+}
+
 func (k *check) checkListeners(ctx context.Context, projections []admin.Projection) {
 	if k.Client == nil {
 		k.fail("Listeners", errNoClient)
 		return
 	}
-	streams := slices.Clone(k.Listeners)
+	streams, isSearched := slices.Clone(k.Listeners), false
 	if len(streams) == 0 {
-		streams = k.findListeners(ctx, projections)
+		streams, isSearched = k.findListeners(ctx, projections)
 	}
 	slices.Sort(streams)
 	found := make([]stored, 0, len(streams))
@@ -54,13 +85,16 @@ func (k *check) checkListeners(ctx context.Context, projections []admin.Projecti
 		found = append(found, stored{stream: stream})
 	}
 	each(found, func(l *stored) { k.limited(func() { k.load(ctx, l) }) })
+	if isSearched && !slices.ContainsFunc(found, func(l stored) bool { return !l.written.IsZero() }) {
+		k.report.Hint = "No listener reports to this server. To see one here, set Report in its listener.Config."
+	}
 	feeds := map[string]bool{}
 	for i := range found {
 		feeds[found[i].feed] = true
 	}
 	each(found, func(l *stored) {
-		if !l.written.IsZero() && !feeds[l.stream] {
-			k.add(k.checkListener(ctx, l))
+		if !l.written.IsZero() && !feeds[l.stream] && !slices.ContainsFunc(found, l.isReplacedBy) {
+			k.add(k.checkListener(ctx, *l))
 		}
 	})
 }
@@ -119,7 +153,8 @@ func (k *check) readStream(ctx context.Context, stream string) (stored, error) {
 	return l, err
 }
 
-func (k *check) checkListener(ctx context.Context, l *stored) Item {
+func (k *check) checkListener(ctx context.Context, first stored) Item { //nolint:gocritic // a copy, because others read the original
+	l := &first
 	var s sample
 	again := func() bool {
 		now := *l
@@ -133,15 +168,20 @@ func (k *check) checkListener(ctx context.Context, l *stored) Item {
 		return true
 	}
 	k.limited(func() { s = k.listenerSample(ctx, l) })
-	handover := min(watchTime, k.stalledAfter())
-	if left := handover - time.Since(l.written); l.isLeased && !l.isHeld() && s.mayWait() && left > 0 && pause.For(ctx, min(left, handover)) == nil {
-		k.limited(func() { again() }) // another instance may be taking over
+	handover := min(2*watchTime, k.stalledAfter()) // a standby needs time to get the lease, and then to report
+	left := min(handover-time.Since(l.written), handover)
+	if l.isStopped() && s.mayWait() && left > 0 && pause.For(ctx, left) == nil {
+		k.limited(func() { again() })
 	}
 	p := isUnclear
-	if s.Lag != nil && (l.isHeld() || !l.isLeased) {
+	if s.Lag != nil && !l.isStopped() {
 		p = k.watch(ctx, &s, again)
 	}
 	judgeListener(&s.Item, l, p)
+	if l.Listener != nil {
+		k.limited(func() { k.checkFailures(ctx, &s.Item, l.Listener) })
+		addProgress(&s.Item, l.Listener)
+	}
 	if d := l.Listener; d != nil && d.Picks && s.mayWait() { // the count includes events that the listener leaves out
 		s.Lag, s.LagIsLowerBound, s.OldestWaiting = nil, false, time.Time{}
 		k.noteUnknown("The lag", &s.Item, errors.New("only the listener knows which events its Pick function selects"))
@@ -158,7 +198,8 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	}
 	s.Name, s.Stream, s.progressed = d.Name, d.Stream, d.Advanced
 	s.counters = map[string]int64{"position": counterOf(l.Reached())}
-	isCaughtUp := d.State == checkpoints.CaughtUp && l.isHeld() && l.feed == ""
+	isRunning := l.isReport() || l.isHeld()
+	isCaughtUp := d.State == checkpoints.CaughtUp && isRunning && l.feed == ""
 	switch {
 	case d.State == checkpoints.Starting && l.Checkpoint == nil: // it may be a feed, whose generations have the checkpoints
 		return s
@@ -168,7 +209,22 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	case isCaughtUp:
 		s.progressed = l.written
 	}
-	if b, err := k.count(ctx, backlog.Query{Stream: d.Stream, From: l.Position(), Where: d.Filter.Where()}); err != nil {
+	q := backlog.Query{Stream: d.Stream, From: l.Position(), Where: d.Filter.Where()}
+	if d.Stream == eventstore.AllStreams {
+		q.Keep = func(e *eventstore.Event) bool {
+			return !checkpoints.IsReport(e) && strings.TrimSuffix(e.Stream, "/held") != d.Failures
+		}
+	}
+	b, err := k.count(ctx, q)
+	if err == nil && b.Events == 0 && b.IsLowerBound && l.isReport() {
+		// An idle listener does not report the events that it leaves out, so those that wait can be far from its position.
+		q.Backward = true
+		b, err = k.count(ctx, q)
+		if b.Events == 0 {
+			s.progressed = time.Now()
+		}
+	}
+	if err != nil {
 		k.noteUnknown("The lag", &s.Item, err)
 	} else {
 		s.addBacklog(&b)
@@ -181,7 +237,11 @@ func judgeListener(item *Item, l *stored, p pace) {
 	if d == nil {
 		d = &checkpoints.Listener{}
 	}
+	who := fmt.Sprintf("It is running as %.100q", l.Owner)
 	trouble, advice := "", "look for a handler that hangs"
+	if !l.isHeld() {
+		who, advice = fmt.Sprintf("It was last seen %s ago", Age(time.Since(l.written))), "make sure that it is running, and "+advice
+	}
 	switch {
 	case d.State == checkpoints.Paused:
 		trouble, advice = "it is paused", "resume it"
@@ -189,21 +249,31 @@ func judgeListener(item *Item, l *stored, p pace) {
 		trouble, advice = fmt.Sprintf("it reports that %.100s", d.Problem), "check its log"
 	}
 	switch {
-	case l.isLeased && !l.isHeld():
+	case l.isStopped():
 		judgeStopped(item, l)
-	case item.Lag == nil && l.isHeld():
-		item.set(Unknown, false, "It is running as %.100q, but its progress is unknown.", l.Owner)
 	case item.Lag == nil:
-		item.set(Unknown, false, "Its checkpoint was saved %s ago, but whether it is still running is unknown.", Age(time.Since(l.written)))
-	case !l.isLeased:
-		item.setPace(p, "Its checkpoint is not advancing; make sure that it is running, and check its log.")
+		item.set(Unknown, false, "%s, but its progress is unknown.", who)
 	case trouble == "":
-		item.setPace(p, fmt.Sprintf("It is running as %.100q, but is making no progress; %s.", l.Owner, advice))
+		item.setPace(p, fmt.Sprintf("%s, but is making no progress; %s.", who, advice))
 	default:
-		item.setPace(p, fmt.Sprintf("It is running as %.100q, but %s; %s.", l.Owner, trouble, advice))
-		if item.Verdict == OK && item.mayWait() {
+		item.setPace(p, fmt.Sprintf("%s, but %s; %s.", who, trouble, advice))
+		if item.Verdict == OK {
 			item.Detail = fmt.Sprintf("No event has been waiting long, but %s.", trouble)
 		}
+	}
+}
+
+// addProgress adds how far a listener has got, unless only the last moments of its stream are missing.
+func addProgress(item *Item, d *checkpoints.Listener) {
+	isNearEnd := d.Progress >= 0.99 && d.Remaining == 0
+	if d.Progress == 0 || isNearEnd || !item.mayWait() {
+		return
+	}
+	item.Progress = d.Progress
+	item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has handled %d%% of its stream.", item.Detail, int(d.Progress*100)))
+	if d.Remaining > 0 && !item.Problem {
+		item.RemainingSeconds = d.Remaining
+		item.Detail += fmt.Sprintf(" The rest will take about %s.", Age(time.Duration(d.Remaining)*time.Second))
 	}
 }
 

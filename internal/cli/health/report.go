@@ -14,6 +14,7 @@ type Report struct {
 	Time  time.Time
 	Items []Item   // problems first
 	Notes []string // what could not be checked, and why
+	Hint  string   // set if no listener was found
 	// Incomplete reports that part of the check failed, so the absence of problems proves little. Notes explains why.
 	// Reaching a limit, or lacking the permission for a detail, only adds a note.
 	Incomplete bool
@@ -67,6 +68,8 @@ const (
 	Stalled      = "stalled"
 	NoConsumers  = "no consumers"
 	Parked       = "parked"
+	Skipped      = "skipped"
+	Held         = "held"
 	Filtered     = "filtered"
 	Stopped      = "stopped"
 	NoProjection = "no projection"
@@ -93,9 +96,12 @@ type Item struct {
 	LagAtMost        *int64    // set only if the lag is a lower bound, and an upper one is known
 	OldestWaiting    time.Time // when the oldest waiting event was written; zero if there is none or it is not known
 	Consumers        *int      // of a group
-	Parked           *int64    // of a group; nil if it is not known
+	Parked           *int64    // of a group, or nil if it is not known; of a listener, its skipped, parked and held events, or nil
 	Filter           string    // the server-side filter of a group on $all
 	CheckpointStream string    // of a listener
+	Failures         []Failure // of a listener; only the first ones
+	Progress         float64   // of a listener that is catching up, from 0 to 1
+	RemainingSeconds int64     // of that catch-up; 0 if it is not known
 }
 
 // mayWait reports whether events wait, or whether that cannot be ruled out.

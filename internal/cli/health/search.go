@@ -40,8 +40,8 @@ type span struct {
 	size   int                 // of the next page; 0 before the first
 }
 
-// findListeners returns the names of the streams that may have checkpoints.
-func (k *check) findListeners(ctx context.Context, projections []admin.Projection) []string {
+// findListeners returns the names of the streams that may have checkpoints, and whether it could search for them.
+func (k *check) findListeners(ctx context.Context, projections []admin.Projection) (streams []string, ok bool) {
 	s := &k.search
 	until := time.Now().Add(searchLimit)
 	err := k.planSearch(ctx, projections)
@@ -59,9 +59,9 @@ func (k *check) findListeners(ctx context.Context, projections []admin.Projectio
 	case len(s.spans) > 0:
 		k.note("The search for listeners did not reach the start of the log within %v, so listeners that stopped long ago may be missing: %s.",
 			searchLimit, advice)
-		return slices.Concat(slices.Collect(maps.Keys(s.streams)), k.siblings(ctx))
+		return slices.Concat(slices.Collect(maps.Keys(s.streams)), k.siblings(ctx)), true
 	}
-	return slices.Collect(maps.Keys(s.streams))
+	return slices.Collect(maps.Keys(s.streams)), err == nil
 }
 
 // planSearch adds the spans that no earlier check has planned.
@@ -168,8 +168,8 @@ func (s *search) add(stream string) {
 // siblings returns the streams in the same categories as the checkpoints that were found, if the server's projections list them.
 // That list has each stream once, however long ago it was written. A category of many streams is not one of checkpoints.
 func (k *check) siblings(ctx context.Context) (streams []string) {
-	const maxCategories, maxStreams = 4, 200
-	categories := []string{"checkpoint"}
+	const maxCategories, maxStreams = 5, 200
+	categories := []string{"checkpoint", checkpoints.ReportCategory}
 	for _, stream := range slices.Sorted(maps.Keys(k.search.streams)) {
 		if category, _, ok := strings.Cut(stream, "-"); ok && len(categories) < maxCategories && !slices.Contains(categories, category) {
 			categories = append(categories, category)

@@ -21,6 +21,7 @@ type shownReport struct {
 	Total      int         `json:"total"`    // of items, with those that are left out
 	Problems   int         `json:"problems"` // among all items
 	Notes      []string    `json:"notes"`
+	Hint       string      `json:"hint,omitempty"`
 	Incomplete bool        `json:"incomplete"`
 }
 
@@ -39,6 +40,7 @@ type shownItem struct {
 	OldestWaiting    time.Time   `json:"oldestWaiting,omitzero"`
 	Consumers        *int        `json:"consumers,omitempty"`
 	Parked           *int64      `json:"parked,string,omitempty"`
+	Failures         []string    `json:"failures,omitempty"`
 }
 
 // status returns what is wrong on the server, as far as the user may see it.
@@ -55,17 +57,21 @@ func (h *handler) status(ctx context.Context, q *request) (any, error) {
 }
 
 func showReport(report health.Report) shownReport {
-	shown := shownReport{Time: report.Time, Items: []shownItem{}, Total: len(report.Items), Notes: []string{}, Incomplete: report.Incomplete}
+	shown := shownReport{Time: report.Time, Items: []shownItem{}, Total: len(report.Items), Notes: []string{}, Hint: report.Hint, Incomplete: report.Incomplete}
 	for i, item := range report.Items {
 		if item.Problem {
 			shown.Problems++
 		}
 		if i < maxItems {
+			var failures []string
+			for _, f := range item.Failures {
+				failures = append(failures, cut(f.String(), maxName))
+			}
 			shown.Items = append(shown.Items, shownItem{
 				Kind: item.Kind, Name: cut(item.Name, maxName), Stream: cut(item.Stream, maxName), CheckpointStream: cut(item.CheckpointStream, maxName),
 				Verdict: item.Verdict, Problem: item.Problem, Detail: cut(item.Detail, maxName),
 				Lag: item.Lag, LagIsLowerBound: item.LagIsLowerBound, LagAtMost: item.LagAtMost, OldestWaiting: item.OldestWaiting,
-				Consumers: item.Consumers, Parked: item.Parked,
+				Consumers: item.Consumers, Parked: item.Parked, Failures: failures,
 			})
 		}
 	}

@@ -96,6 +96,13 @@ func TestEachSessionHasItsOwnChecker(t *testing.T) {
 	require.NotSame(t, first, checker("", noKey))
 }
 
+func TestAReportHasItsFailuresAndItsHint(t *testing.T) {
+	item := health.Item{Failures: []health.Failure{{Kind: "stuck", Event: "1@a", Error: "no"}}}
+	shown := showReport(health.Report{Items: []health.Item{item}, Hint: "A hint."})
+	require.Equal(t, []string{"stuck 1@a: no"}, shown.Items[0].Failures)
+	require.Equal(t, "A hint.", shown.Hint)
+}
+
 func TestAReportIsBounded(t *testing.T) {
 	item := health.Item{Problem: true, Lag: new(int64), LagIsLowerBound: true, LagAtMost: new(int64)}
 	*item.Lag, *item.LagAtMost = 510, 1<<53+1

@@ -314,13 +314,16 @@ async function status({site, page, text, texts, see, go, press, signIn, look}) {
   await look('status');
   await go(() => press('emails'), 'the address is not valid');
 
-  // A lag that is a lower bound is marked.
+  // A lag that is a lower bound is marked, and the error of a handler stays text.
   await page.route('**/api/status*', async route => {
     const item = {kind: 'listener', verdict: 'behind', lagIsLowerBound: true};
     const items = [{...item, name: 'a', lag: '20000'}, {...item, name: 'b', lag: '510', lagAtMost: '100012'}];
-    await route.fulfill({json: {time: new Date(), items, total: 2, problems: 0, notes: []}});
+    const failures = ['held 1@order-2 (key "order-2"): <img src=x>', `held 0@order-9 (key "order-9"): ${'long'.repeat(120)}`];
+    items.unshift({kind: 'listener', name: 'c', verdict: 'held', isProblem: true, detail: 'It holds events.', lag: '0', parked: '1200', failures});
+    await route.fulfill({json: {time: new Date(), items, total: 3, problems: 1, notes: [], hint: 'A hint.'}});
   });
-  await go(() => page.evaluate(() => location.hash = 'status'), 'No problems found');
+  await go(() => page.evaluate(() => location.hash = 'status'), 'It holds events.');
+  assert.match(await text(), /"order-2"\): <img src=x>.*Set aside\s+1,200.*A hint/s);
   assert.deepEqual(await texts('td[data-title=Lag]'), ['20,000+', '510 to 100,012']);
   await look('status-bounds');
 }

@@ -119,8 +119,9 @@ var table = []row{
 	{
 		pkg: "internal/cli/health", imports: []string{
 			".", "admin", "internal/app/backlog", "internal/app/checkpoints", "internal/protocol/gossipdoc", "internal/app/groupconfig", "internal/protocol/index", "internal/base/pause",
+			"listener",
 		},
-		tests: []string{"feed", "listener", "persistent"},
+		tests: []string{"feed", "persistent"},
 	},
 	{pkg: "internal/cli/page", imports: []string{".", "admin", "internal/protocol/index", "internal/cli/health", "internal/app/groupconfig", "internal/app/seek", "internal/protocol/servertext"}, tests: []string{"persistent"}},
 	{pkg: "admin", imports: []string{

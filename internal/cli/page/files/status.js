@@ -16,19 +16,22 @@ const verdict = item => h(item.isProblem ? 'span.verdict.bad' : quiet[item.verdi
 // figures returns the titles and the values of what is measured for a kind of item.
 const figures = (item, now) => [
   ...item.kind === 'group' ? [['Consumers', item.consumers?.toString()], ['Parked', parkedCount(item.parked)]] : [],
+  ...item.kind === 'listener' && item.parked ? [['Set aside', number(item.parked)]] : [],
   ...item.kind === 'node' ? [] : [['Lag', lag(item) ?? '?'], ['Oldest waiting', age(item.oldestWaiting, now)]],
 ];
+
+const failures = item => item.failures?.map(text => h('p.detail', null, h('bdi', null, text)));
 
 const problem = (item, now) => h('li', null,
   verdict(item),
   h('div', null,
     h('h3', null, h('span.muted', null, item.kind), ' ', nameOf(item), item.stream && h('span.muted', null, ' on ', streamLink(item.stream))),
-    h('p', null, item.detail)),
+    h('p', null, item.detail), failures(item)),
   h('dl', null, figures(item, now).map(([title, value]) => h('div', null, h('dt', null, title), h('dd', null, value || '–')))));
 
 // section shows the items of one kind that are no problem.
 function section(kind, items, now) {
-  const first = item => [nameOf(item), kind !== 'node' && item.detail && h('p.detail', null, item.detail)];
+  const first = item => [nameOf(item), kind !== 'node' && item.detail && h('p.detail', null, item.detail), failures(item)];
   return h(`section.items.${kind}`, {'aria-label': kinds[kind]}, kind === 'node'
     ? table([kinds[kind], 'Verdict', 'Detail'], items.map(item => [first(item), verdict(item), item.detail]))
     : table([kinds[kind], 'Verdict', 'Stream', ...figures(items[0], now).map(([title]) => ' ' + title)],
@@ -55,6 +58,7 @@ function content(report) {
     notes.length > 0 && [h('h2.part', null, 'Not checked'), h('ul.note.notes', null, notes.map(text => h('li', null, text)))],
     others.length > 0 && h('h2.part', null, report.problems > 0 ? 'Everything else' : 'Checked'),
     others.map(([kind, some]) => section(kind, some, now)),
+    report.hint && h('p.foot', null, report.hint),
     items.length < total && h('p.foot', null, `Showing the first ${number(items.length)} of ${number(total)}. Run eventstore status to list them all.`),
   ];
 }
