@@ -141,6 +141,22 @@ func TestAReplicaThatExitsDoesNotHideOneThatRuns(t *testing.T) {
 	})
 }
 
+func TestADeletedReportComesBackWithItsLimit(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		stop := startReporter(t, c, listener.Config{Name: "l", Stream: "s"}, handleNothing)
+		time.Sleep(5 * time.Second)
+		_, err := c.Delete(t.Context(), "listener_report-l", eventstore.Any)
+		require.NoError(t, err)
+		time.Sleep(15 * time.Second)
+		r, _ := lastReport(t, c, "l")
+		require.Equal(t, checkpoints.CaughtUp, r.Listener.State)
+		m, err := c.Metadata(t.Context(), "listener_report-l")
+		require.NoError(t, err)
+		require.EqualValues(t, checkpoints.Kept, m.MaxCount)
+		require.NoError(t, stop())
+	})
+}
+
 func TestTheLastReportHasTheErrorOfRun(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 3)

@@ -123,7 +123,8 @@ func ExampleTelemetry_Handler() {
 	telemetry := eventstoreotel.New()
 	handle := func(context.Context, eventstore.ResolvedEvent) error { return nil }
 
-	l, err := listener.New(client, listener.Config{Stream: "$ce-order"}, telemetry.Handler(handle))
+	cfg := listener.Config{Name: "orders", Stream: eventstore.AllStreams, Where: eventstore.Category("order")}
+	l, err := listener.New(client, cfg, telemetry.Handler(handle))
 	if err != nil {
 		log.Fatal(err)
 	}

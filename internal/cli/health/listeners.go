@@ -271,7 +271,7 @@ func addProgress(item *Item, d *checkpoints.Listener) {
 	}
 	item.Progress = d.Progress
 	item.Detail = strings.TrimSpace(fmt.Sprintf("%s It has handled %d%% of its stream.", item.Detail, int(d.Progress*100)))
-	if d.Remaining > 0 && !item.Problem {
+	if d.Remaining > 0 && d.Stuck == "" && item.Verdict != Stalled && item.Verdict != Stopped {
 		item.RemainingSeconds = d.Remaining
 		item.Detail += fmt.Sprintf(" The rest will take about %s.", Age(time.Duration(d.Remaining)*time.Second))
 	}

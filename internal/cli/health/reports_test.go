@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -341,6 +342,21 @@ func (i *oneIndex) Generations(context.Context) (int, []int, error) {
 func (i *oneIndex) Switch(_ context.Context, generation int) error {
 	i.live = generation
 	return nil
+}
+
+func TestTheSampleOfAReport(t *testing.T) {
+	record, err := os.ReadFile("../../../testdata/formats/813cd9ca/report/record.json")
+	require.NoError(t, err)
+	inBubble(t, incidents.Options{}, func(t *testing.T, s *incidents.Scene) {
+		s.Append("s", 4)
+		_, err := s.Client.AppendOne(t.Context(), "listener_report-orders", eventstore.Any, eventstore.EventData{Type: "checkpoint", Data: record})
+		require.NoError(t, err)
+		item := itemOf(t, check(t, new(health.Checker), s), "orders")
+		require.EqualValues(t, 2, *item.Lag)
+		require.InDelta(t, 0.5, item.Progress, 0)
+		require.Zero(t, item.RemainingSeconds, "it is stuck")
+		require.Equal(t, []health.Failure{{Kind: "stuck", Event: "2@s", Error: "no such column"}}, item.Failures)
+	})
 }
 
 func TestAHintSaysThatNoListenerReports(t *testing.T) {
