@@ -156,6 +156,7 @@ func (f *Feed) Status() Status {
 	s := Status{Live: live.status(), Next: next.status()}
 	if live == nil {
 		s.Live.Status = f.holder.Status()
+		s.Live.Behind, s.Live.Progress = 0, 0 // the holder of the lease has no checkpoint
 	}
 	return s
 }

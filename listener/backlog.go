@@ -1,6 +1,7 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"time"
@@ -19,32 +20,62 @@ type backlog struct {
 
 	first eventstore.Checkpoint // of the oldest taken event
 	end   eventstore.Checkpoint // of the stream, as it was last read; Start if it was not
+
+	isEmpty bool // the listener is not subscribed, and the last measurement has found no unhandled event
 }
 
-// describeBacklog sets Heard, Lag, Behind, Progress and Remaining. t.mu must be locked.
+// describeBacklog sets Heard, Lag, Behind, Progress and Remaining, and what was measured. t.mu must be locked.
 func (t *tracker) describeBacklog(s *Status) {
 	b := &t.backlog
 	s.Lag = -1
-	end := b.end
+	at, end, isCaughtUp := s.Checkpoint, b.end, b.isEmpty
 	if t.sub != nil {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
-		end = later(end, stats.End)
+		end, isCaughtUp = later(end, stats.End), stats.Live && !b.isBusy
 		if next := ordering.NextNumber(b.end); next > 0 {
 			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
 		}
 		if s.Lag >= 0 {
 			s.Lag += int64(b.taken)
 		}
-		if stats.Live && !b.isBusy {
-			s.Progress = 1
-			return
-		}
 	}
-	s.Progress, s.Remaining = t.speed.estimate(s.Checkpoint, end)
-	if t.now.isRunning && s.State != StateWaiting && !b.oldest.IsZero() {
+	if model := t.now.readModel(); model != nil {
+		at, s.Held = model.at.Checkpoint, model.held.summary
+	}
+	if s.State == StateWaiting || !t.now.hasSubscribed {
+		s.Checkpoint = at
+	}
+	s.Progress = 1
+	if !isCaughtUp {
+		s.Progress, s.Remaining = fraction(at, end), t.speed.remaining(at, end)
+	}
+	if !isCaughtUp && !b.oldest.IsZero() {
 		s.Behind = max(0, time.Since(b.oldest))
 	}
+	if s.Held != nil {
+		s.Behind = max(s.Behind, time.Since(s.Held.Keys[0].Since))
+	}
+}
+
+// noteMeasured takes a measurement, unless the state has changed since it began. After a failure, Status.Behind grows from
+// the last one.
+func (t *tracker) noteMeasured(state chan struct{}, began time.Time, m *measurement, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.now.changed != state || t.sub != nil {
+		return
+	}
+	t.now.measured = cmp.Or(m.readModel, t.now.measured)
+	if err != nil {
+		t.backlog.oldest, t.backlog.isEmpty = cmp.Or(t.backlog.oldest, began), false
+		return
+	}
+	t.backlog = backlog{oldest: began, end: m.end, isEmpty: m.next == nil}
+	if m.next != nil {
+		t.backlog.oldest = t.storedAt(m.next)
+	}
+	t.speed.note(m.at.Checkpoint)
 }
 
 // noteTaken notes how many events the listener has taken from the subscription and not handled yet. oldest is the first of
@@ -104,15 +135,18 @@ func (t *tracker) noteNoBacklog() {
 
 // useSource is called when the listener has subscribed, and with nil when the subscription ends. t.mu must be locked.
 func (t *tracker) useSource(sub source) {
-	oldest := t.backlog.oldest
-	hasCaughtUp := t.sub != nil && t.backlog.taken == 0 && t.sub.Stats().Live
-	if oldest.IsZero() || hasCaughtUp {
-		oldest = time.Now()
+	next, hasCaughtUp := backlog{oldest: t.backlog.oldest}, t.backlog.isEmpty
+	if t.sub != nil {
+		stats := t.sub.Stats()
+		next.end, hasCaughtUp = stats.End, t.backlog.taken == 0 && stats.Live
+	}
+	if next.oldest.IsZero() || hasCaughtUp {
+		next.oldest = time.Now()
 	}
 	if t.rate.began.IsZero() {
 		t.rate.began = time.Now()
 	}
-	t.sub, t.now.isSubscribed, t.backlog = sub, sub != nil, backlog{oldest: oldest}
+	t.sub, t.now.isSubscribed, t.now.measured, t.backlog = sub, sub != nil, nil, next
 }
 
 // endInterval is how often watchEnd looks at the listener.
@@ -168,11 +202,16 @@ func (v *speed) note(at eventstore.Checkpoint) {
 	}
 }
 
-// estimate returns Status.Progress and Status.Remaining.
-func (v *speed) estimate(at, end eventstore.Checkpoint) (part float64, remaining time.Duration) {
-	done, all := offsetOf(at), offsetOf(end)
-	if moved := done - v.older.offset; moved > 0 && done < all && !v.older.time.IsZero() {
-		remaining = time.Duration(min(float64(time.Since(v.older.time))*(all-done)/moved, math.MaxInt64/2))
+// remaining returns Status.Remaining.
+func (v *speed) remaining(at, end eventstore.Checkpoint) time.Duration {
+	moved, left := offsetOf(at)-v.older.offset, offsetOf(end)-offsetOf(at)
+	if moved <= 0 || left <= 0 || v.older.time.IsZero() {
+		return 0
 	}
-	return min(done/max(all, 1), 1), remaining
+	return time.Duration(min(float64(time.Since(v.older.time))*left/moved, math.MaxInt64/2))
+}
+
+// fraction returns Status.Progress.
+func fraction(at, end eventstore.Checkpoint) float64 {
+	return min(offsetOf(at)/max(offsetOf(end), 1), 1)
 }

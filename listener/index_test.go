@@ -36,13 +36,17 @@ func withIndexes(t *testing.T, test func(*testing.T, *eventstoretest.Server, *ev
 	t.Helper()
 	t.Setenv(string(testenv.GRPC), "26.1")
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
-		srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-			if name := []byte("$idx-user-accnt"); !f.FromServer && bytes.Contains(f.Body, name) {
-				return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, name, []byte("$idx-ce-account")))
-			}
-			return eventstoretest.Pass
-		})
+		serveUserIndex(srv)
 		test(t, srv, c)
+	})
+}
+
+func serveUserIndex(srv *eventstoretest.Server) {
+	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
+		if name := []byte("$idx-user-accnt"); !f.FromServer && bytes.Contains(f.Body, name) {
+			return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, name, []byte("$idx-ce-account")))
+		}
+		return eventstoretest.Pass
 	})
 }
 

@@ -125,6 +125,7 @@ type Listener struct {
 	failures *failureLog
 	heldLog  *heldLog
 	waiting  *waiting
+	prober   *prober
 
 	mu   sync.Mutex         // guards stop
 	stop context.CancelFunc // ends the context of Run; nil when Run is not running
@@ -169,6 +170,7 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 		holder: &holder{retrier: l.retrier, log: l.heldLog},
 	}
 	l.leases = &leaseHolder{cfg: &s.cfg, tracker: l.tracker, problems: problems, work: l.follower}
+	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog}
 	return l, nil
 }
 

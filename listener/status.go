@@ -55,7 +55,7 @@ type Status struct {
 	State State
 	Since time.Time // when the listener entered State; zero before the first Run
 	// Checkpoint is the checkpoint after the last handled event, whether or not it has been saved. Even with
-	// Config.Parallel, all events before it have been handled.
+	// Config.Parallel, all events before it have been handled. On a standby and before the first Run, it is the stored one.
 	Checkpoint eventstore.Checkpoint
 	Handled    int64 // events handled in this process; with NewTx, only those that were committed
 	GivenUp    int64 // events that were skipped or parked
@@ -65,10 +65,10 @@ type Status struct {
 	// events in memory. It is -1 while the listener is not subscribed or is catching up on $all, whose positions do not
 	// count events. Behind is available in those cases too.
 	Lag int64
-	// Behind is the age of the oldest unhandled event, or 0 if the listener has caught up, is stopped or is waiting for
-	// the lease. If the next event has not been received yet, it is the age of the previous one. If the listener had
-	// caught up before a pause or a lost connection, it is the time since then. Ages compare this machine's clock with
-	// the server's timestamps, so they include any clock skew.
+	// Behind is the age of the oldest unhandled or held event, or 0 if there is none. If the next event has not been received
+	// yet, it is the age of the previous one. While the server is unavailable, it grows from the last known value. A
+	// subscribed instance does not see events that have no link or index entry yet; Listener.Check does. Ages compare this
+	// machine's clock with the server's timestamps, so they include any clock skew.
 	Behind time.Duration
 	// Progress is the part of the stream that is handled, from 0 to 1. It counts events, and on $all bytes of the log.
 	Progress float64
@@ -95,7 +95,14 @@ type Status struct {
 func (l *Listener) Name() string { return l.cfg.Name }
 
 // Status returns a snapshot of the listener's state and counters.
-func (l *Listener) Status() Status { return l.tracker.report() }
+//
+// Behind, Progress, Remaining and Held describe the read model, whichever instance is building it. So while this instance is not
+// subscribed, Status reads the store and the server as [Listener.Check] does. It does that at most once per second, and gives
+// up after a second. Otherwise it does not block.
+func (l *Listener) Status() Status {
+	l.prober.refresh()
+	return l.tracker.report()
+}
 
 // rate counts the handled events of each of the last seconds.
 type rate struct {

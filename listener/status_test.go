@@ -114,7 +114,7 @@ func TestEventsThatAreNotDeliveredAreNoLag(t *testing.T) {
 	}
 }
 
-// The last event is older than the pause and than the loss of the connection.
+// The last event is older than the loss of the connection. During a pause, the listener can see that no event waits.
 func TestAListenerThatHadCaughtUpIsBehindSinceItsInterruption(t *testing.T) {
 	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
 		l, err := listener.New(c, listener.Config{Stream: "s"}, succeed)
@@ -125,7 +125,7 @@ func TestAListenerThatHadCaughtUpIsBehindSinceItsInterruption(t *testing.T) {
 		_, err = l.Pause(t.Context())
 		require.NoError(t, err)
 		time.Sleep(time.Second)
-		requireFigures(t, l, -1, time.Second)
+		requireFigures(t, l, -1, 0)
 		require.NoError(t, l.Resume(t.Context()))
 		requireFigures(t, l, 0, 0)
 

@@ -33,6 +33,7 @@ type snapshot struct {
 	isSubscribed  bool
 	hasCheckpoint bool          // the current run has subscribed, and Status.Checkpoint is valid
 	hasSubscribed bool          // a run has subscribed, so that Status.Checkpoint is not Config.From by default
+	measured      *readModel    // by Status since the last subscription; nil if it was not
 	runErr        error         // of the last run
 	changed       chan struct{} // closed at the next change that a method may wait for
 }
@@ -49,6 +50,14 @@ func (s *snapshot) doubtfulMark(connection int64) history.Mark {
 		return history.Mark{}
 	}
 	return s.mark
+}
+
+// readModel returns the last state of the read model that this instance knows, or nil.
+func (s *snapshot) readModel() *readModel {
+	if s.measured != nil || !s.hasSubscribed {
+		return s.measured
+	}
+	return &readModel{history.Point{Checkpoint: s.status.Checkpoint, Mark: s.mark}, s.held}
 }
 
 func (t *tracker) snapshot() snapshot {
@@ -105,7 +114,7 @@ func (s *snapshot) broadcast() {
 func (t *tracker) begin() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.now.isRunning, t.now.hasCheckpoint, t.backlog = true, false, backlog{}
+	t.now.isRunning, t.now.hasCheckpoint = true, false
 	t.problems.forgetAll()
 }
 
@@ -121,9 +130,7 @@ func (t *tracker) end(err error) {
 }
 
 // noteWaiting is called before the lease is acquired.
-func (t *tracker) noteWaiting() {
-	t.update(func(s *Status) { s.State, t.backlog = StateWaiting, backlog{} })
-}
+func (t *tracker) noteWaiting() { t.update(func(s *Status) { s.State = StateWaiting }) }
 
 func (t *tracker) noteSubscribed(sub source, began origin, at history.Point) {
 	t.update(func(s *Status) {

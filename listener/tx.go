@@ -99,11 +99,15 @@ func newTx[T any](c *eventstore.Client, cfg Config, s TxStore[T], work txWork[T]
 		return nil, cfg.invalid("Parallel must not be set: only New supports it")
 	}
 	cfg.Store = s
-	return makeListener(c, cfg, func(base sinkBase) (sink, error) {
+	l, err := makeListener(c, cfg, func(base sinkBase) (sink, error) {
 		store, ok := base.store.(TxStore[T])
 		if !ok {
 			return nil, fmt.Errorf("lease type %T does not implement TxStore[%v]", base.store, reflect.TypeFor[T]())
 		}
 		return &txSink[T]{sinkBase: base, tx: store, work: work}, nil
 	})
+	if err == nil {
+		l.prober.isTx = true
+	}
+	return l, err
 }

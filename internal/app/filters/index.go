@@ -54,7 +54,7 @@ func (x Index) InLog(
 		if order, err := from.Compare(until); err == nil && order >= 0 {
 			return
 		}
-		for e, err := range c.ReadAll(ctx, from, append(slices.Clip(opts), x.superset(), eventstore.RawLinks())...) {
+		for e, err := range c.ReadAll(ctx, from, append(slices.Clip(opts), x.Superset(), eventstore.RawLinks())...) {
 			order := 0
 			if err == nil {
 				order, err = e.Checkpoint().Compare(until)
@@ -70,8 +70,8 @@ func (x Index) InLog(
 	}
 }
 
-// superset returns an ordinary filter that selects at least the events of the index.
-func (x Index) superset() eventstore.Filter {
+// Superset returns an ordinary filter that selects at least the events of the index.
+func (x Index) Superset() eventstore.Filter {
 	if category := index.Category(x.Name); category != "" && !index.IsName(category) {
 		return eventstore.StreamPrefix(category) // the index also has the stream whose name has no dash
 	}

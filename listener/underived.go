@@ -1,0 +1,125 @@
+package listener
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/protocol/index"
+)
+
+// underived returns the part of the log that the server has yet to add to the index or the projection's stream that the
+// listener follows. It is empty for other streams. at is the checkpoint of the listener.
+func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
+	if x := f.index(); x.Name != "" {
+		return f.unindexed(ctx, x, at)
+	}
+	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
+	if !isProjected || f.isLogDenied.Load() {
+		return scan{}, nil
+	}
+	return f.unlinked(ctx)
+}
+
+// unindexed takes the progress of an index from that of $idx-all. The server writes the built-in indexes together. It does not
+// tell how far a user-defined one has got.
+func (f *finder) unindexed(ctx context.Context, x filters.Index, at eventstore.Checkpoint) (scan, error) {
+	s, err := f.scanOfLog(ctx, x)
+	if err != nil {
+		return s, err
+	}
+	s.from = at
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) {
+		mayHave := index.MayHave(x.Name, e.Original().Stream, e.Original().Type)
+		if !mayHave || x.IsUserDefined() { // Pick must not get events that the index excludes
+			return mayHave, nil
+		}
+		return f.isDelivered(e)
+	}
+	last, err := f.client.LastEvent(ctx, eventstore.AllStreams, eventstore.Options(f.cfg.CallOptions...), eventstore.StreamPrefix(index.All))
+	switch {
+	case err == nil:
+		s.from = later(at, last.Checkpoint())
+	case errors.Is(err, eventstore.ErrEventNotFound), errors.As(err, new(*eventstore.ServerError)): // the latter after a scavenge
+		err = nil
+	}
+	return s, err
+}
+
+// unlinked takes the progress of a projection from its last link, and from its checkpoint if the stream is quiet.
+func (f *finder) unlinked(ctx context.Context) (scan, error) {
+	s, err := f.scanOfLog(ctx, filters.Index{Name: "$idx-" + f.cfg.Stream[1:]})
+	if errors.Is(err, eventstore.ErrAccessDenied) {
+		if !f.isLogDenied.Swap(true) {
+			f.cfg.Logger.WarnContext(ctx, "a listener may not read $all, so CatchUp, Check and Status miss events that have no link yet; "+
+				"grant read access to $all to include them", slog.String("listener", f.cfg.Name))
+		}
+		return scan{}, nil
+	}
+	if err != nil {
+		return s, err
+	}
+	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which may need the link
+		return e.Event != nil && f.getsLink(e.Original()) && (f.filter == nil || f.filter.Match(e.Event)), nil
+	}
+	opts := []eventstore.ReadOption{eventstore.Options(f.cfg.CallOptions...), eventstore.RawLinks()}
+	saved, err := f.client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
+	if err == nil { // it only shortens the scan
+		s.from, _ = causeOf(saved.Original())
+	}
+	link, err := f.client.LastEvent(ctx, f.cfg.Stream, opts...)
+	switch {
+	case errors.Is(err, eventstore.ErrStreamNotFound):
+		return s, nil
+	case errors.Is(err, eventstore.ErrEventNotFound): // all links are truncated, so nothing tells which events had one
+		return scan{}, nil
+	case err != nil:
+		return s, err
+	}
+	cause, hasCause := causeOf(link.Original())
+	if !hasCause { // no projection writes this stream
+		return scan{}, nil
+	}
+	s.from = later(s.from, cause)
+	return s, nil
+}
+
+// scanOfLog returns a scan of the whole log that reads at least the events of an index.
+func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
+	filter := x.Superset()
+	end, err := f.endOf(ctx, eventstore.AllStreams)
+	return scan{stream: eventstore.AllStreams, filter: &filter, end: end}, err
+}
+
+// getsLink reports whether a system projection with its default settings links an event to the followed stream.
+func (s *settings) getsLink(e *eventstore.Event) bool {
+	if category, isCategory := strings.CutPrefix(s.cfg.Stream, "$ce-"); isCategory {
+		return strings.HasPrefix(e.Stream, category+"-")
+	}
+	return s.cfg.Stream == "$et-"+e.Type && !index.IsLeftOut(e.Stream, e.Type)
+}
+
+// storedAt returns when an event was stored. For a link of a projection, that is the time of its target.
+func (s *settings) storedAt(e *eventstore.ResolvedEvent) time.Time {
+	if e.Event != nil && s.getsLink(e.Event) {
+		return e.Event.Created
+	}
+	return e.Original().Created
+}
+
+// causeOf returns how far a projection had read the log when it wrote a link or a checkpoint.
+func causeOf(e *eventstore.Event) (_ eventstore.Checkpoint, ok bool) {
+	tag := struct {
+		Commit  int64 `json:"$c"`
+		Prepare int64 `json:"$p"` // -1 before the first event
+	}{Prepare: -1}
+	if json.Unmarshal(e.Metadata, &tag) != nil || tag.Prepare < 0 {
+		return eventstore.Start, false
+	}
+	return eventstore.AfterPosition(eventstore.Position(tag)), true
+}

@@ -1,0 +1,189 @@
+package listener
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/history"
+	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
+)
+
+// finder finds the oldest event after a checkpoint that the handler would get. It is safe for concurrent use.
+type finder struct {
+	*settings
+	isLogDenied atomic.Bool
+
+	mu   sync.Mutex
+	memo memo
+}
+
+// memo saves a finder from repeating its reads. It holds for one connection, because the server may be restored before the next.
+type memo struct {
+	connection  int64
+	verified    history.Point // belongs to the history of the server
+	stream, log stretch       // of the followed stream, and of the log from which the server derives it
+}
+
+// stretch is a range without an event for the handler.
+type stretch struct{ from, to eventstore.Checkpoint }
+
+// finding is what a finder has found after a checkpoint.
+type finding struct {
+	end    eventstore.Checkpoint     // of the followed stream
+	logEnd eventstore.Checkpoint     // for a projection or an index; otherwise Start
+	next   *eventstore.ResolvedEvent // nil if there is none
+
+	isUnderived bool // next is an event of the log that the server has not linked or indexed yet
+}
+
+// includes reports whether an event of a later finding was stored when this one was made.
+func (f *finding) includes(e *eventstore.ResolvedEvent) bool {
+	if e.All {
+		return !ordering.After(e.Checkpoint(), later(f.logEnd, f.end))
+	}
+	cause, hasCause := causeOf(e.Original())
+	isLateLink := hasCause && !ordering.After(cause, f.logEnd)
+	return isLateLink || !ordering.After(e.Checkpoint(), f.end)
+}
+
+func (f *finder) find(ctx context.Context, at history.Point) (found finding, err error) {
+	if at.Checkpoint.IsEnd() { // Config.From, which is after all stored events
+		return found, nil
+	}
+	known := f.recall()
+	defer f.remember(&known)
+	if at != known.verified && at != (history.Point{Checkpoint: f.cfg.From}) {
+		if err := f.verify(ctx, at); err != nil {
+			return found, err
+		}
+		known.verified = at
+	}
+	source, err := f.underived(ctx, at.Checkpoint) // first, so that the followed stream has what was derived before that part
+	if err != nil {
+		return found, fmt.Errorf("read how far the server has linked or indexed the log: %w", err)
+	}
+	followed := scan{stream: f.cfg.Stream, from: at.Checkpoint, wants: f.isDelivered}
+	followed.end, err = f.endOf(ctx, f.cfg.Stream)
+	if err != nil {
+		return found, err
+	}
+	if f.cfg.Stream == eventstore.AllStreams {
+		followed.filter = f.filter
+	}
+	found.end, found.logEnd = followed.end, source.end
+	found.next, err = f.first(ctx, &followed, &known.stream)
+	if err == nil && found.next == nil {
+		found.next, err = f.first(ctx, &source, &known.log)
+		found.isUnderived = found.next != nil
+	}
+	return found, err
+}
+
+func (f *finder) recall() memo {
+	connection := f.client.Transport().Connection()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.memo.connection != connection {
+		return memo{connection: connection}
+	}
+	return f.memo
+}
+
+func (f *finder) remember(m *memo) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.memo = *m
+}
+
+// verify returns an error if a checkpoint is from before a restore. It waits for a follower that lags.
+func (f *finder) verify(ctx context.Context, at history.Point) error {
+	stream := f.historyOf(f.cfg.Stream)
+	waits := pause.Doubling(firstPoll, pastEndInterval)
+	for began := time.Now(); ; {
+		verdict, err := stream.Check(ctx, at.Mark)
+		if verdict == history.Changed {
+			return changedError(err, f.cfg.Name)
+		}
+		if err != nil || verdict == history.Same {
+			return err
+		}
+		end, err := stream.End(ctx, at.Checkpoint)
+		isWithin := verdict == history.Gone && !ordering.After(at.Checkpoint, end)
+		if err != nil || isWithin {
+			return err
+		}
+		err = &BeyondEndError{Checkpoint: at.Checkpoint, End: end}
+		if time.Since(began) >= pastEndTimeout {
+			return err
+		}
+		if pause.For(ctx, waits.NextBackOff()) != nil {
+			return pause.ContextError(ctx, err)
+		}
+	}
+}
+
+// scan is a part of a stream to search. The zero value is empty.
+type scan struct {
+	stream    string
+	filter    *eventstore.Filter // for the server
+	from, end eventstore.Checkpoint
+	wants     func(*eventstore.ResolvedEvent) (bool, error)
+}
+
+// first returns the first event that a scan wants, or nil. It skips the stretch and extends it, also if it fails.
+func (f *finder) first(ctx context.Context, s *scan, empty *stretch) (*eventstore.ResolvedEvent, error) {
+	if ordering.Before(s.from, empty.from) || !ordering.Before(s.from, empty.to) {
+		*empty = stretch{s.from, s.from}
+	}
+	opts := []eventstore.ReadOption{eventstore.Options(f.cfg.CallOptions...)}
+	if s.filter != nil {
+		opts = append(opts, *s.filter)
+	}
+	isAll := s.stream == eventstore.AllStreams
+	for size := 1; !ordering.After(empty.to, s.end) && empty.to != s.end; {
+		page, err := f.client.ReadPage(ctx, s.stream, empty.to, size, opts...)
+		if errors.Is(err, eventstore.ErrStreamNotFound) && !isAll { // it was just deleted
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		for i := range page.Events {
+			e := &page.Events[i]
+			isWanted, err := s.wants(e)
+			if err != nil || isWanted {
+				return e, err
+			}
+			empty.to = e.Checkpoint()
+		}
+		if page.End {
+			if isAll && filters.IndexOf(s.stream, s.filter).Name == "" { // an index may still get events before the end
+				empty.to = later(empty.to, s.end)
+			}
+			break
+		}
+		empty.to, size = page.Next, page.NextCount
+	}
+	return nil, nil
+}
+
+// isDelivered reports whether the handler gets an event that was read from the followed stream. The listener's own
+// checkpoints do not count, because it stores one after it has handled the last.
+func (f *finder) isDelivered(e *eventstore.ResolvedEvent) (bool, error) {
+	filters.Unresolve(f.filter, e)
+	isExcluded := !e.All && !filters.Matches(f.filter, e)
+	isOwnCheckpoint := e.All && e.Original().Type == checkpoints.Type && strings.HasSuffix(e.Original().Stream, f.cfg.Name)
+	if isExcluded || isOwnCheckpoint || f.isOwnFailure(e) {
+		return false, nil
+	}
+	return f.isPicked(*e)
+}
