@@ -21,7 +21,8 @@ const replayBatch = 100
 //
 // ReplayFailed processes the events that [Failures] lists when it starts, and removes them by truncating the failure
 // stream. An event that fails again is recorded anew at the end of the stream, with its attempts added up. If the
-// stream is shared, the first record of another listener and everything after it is kept, but not replayed twice.
+// stream is shared, the first record of another listener and everything after it is kept, but neither listed nor
+// replayed again.
 //
 // The listener is paused during the replay, and does not have to be running. ReplayFailed does not take the lease, so
 // call it in only one instance. It keeps its own checkpoint in the listener's store, under the listener's name followed
@@ -182,6 +183,11 @@ func (r *failureReplay) saveAndTruncate(ctx context.Context) error {
 	if r.unsaved > 0 {
 		if err := r.sink.save(last, r.point); err != nil {
 			return err
+		}
+		if r.hasForeign { // truncation cannot remove them
+			if err := r.failures.makeVoid(last, ordering.NextNumber(r.point.Checkpoint), eventstore.Start); err != nil {
+				return err
+			}
 		}
 		r.unsaved = 0
 	}

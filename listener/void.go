@@ -79,6 +79,17 @@ func (l *failureLog) checkVoidEnd(ctx context.Context, expected int64) error {
 	return nil
 }
 
+// makeVoid adds to the list of void records, and removes the entries that it no longer needs.
+func (l *failureLog) makeVoid(ctx context.Context, before int64, after eventstore.Checkpoint) error {
+	return l.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
+		list := slices.DeleteFunc(voidsOf(m), func(v void) bool {
+			isIncluded := v.Listener == l.cfg.Name && v.Before <= before && !ordering.Before(v.After, after)
+			return isIncluded || v.Before <= m.TruncateBefore
+		})
+		return append(list, void{l.cfg.Name, before, after})
+	})
+}
+
 // voidFailures makes the records of the events void that the run is going to get.
 func (r *run) voidFailures(ctx context.Context) error {
 	log := r.retrier.failures
@@ -88,13 +99,7 @@ func (r *run) voidFailures(ctx context.Context) error {
 	before, err := r.endOfRecordsAhead(ctx)
 	if err == nil && before > 0 {
 		_, err = r.sink.skipTo(ctx, r.point.Checkpoint, r.point, func(ctx context.Context, at eventstore.Checkpoint) error {
-			return log.setCustom(ctx, voidKey, func(m *eventstore.StreamMetadata) any {
-				list := slices.DeleteFunc(voidsOf(m), func(v void) bool {
-					isIncluded := v.Listener == r.cfg.Name && v.Before <= before && !ordering.Before(v.After, at)
-					return isIncluded || v.Before <= m.TruncateBefore
-				})
-				return append(list, void{r.cfg.Name, before, at})
-			})
+			return log.makeVoid(ctx, before, at)
 		})
 	}
 	switch {

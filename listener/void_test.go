@@ -162,6 +162,10 @@ func TestARebuildLeavesTheRecordsOfOtherListeners(t *testing.T) {
 		m, err := c.Metadata(t.Context(), "parked")
 		require.NoError(t, err)
 		require.JSONEq(t, `[{"listener":"a","before":5,"after":"start"}]`, string(m.Custom["voidFailures"]), "the list does not grow")
+
+		require.Equal(t, 1, a.replay(a.failingFor()))
+		require.Equal(t, 1, b.replay(b.failingFor()))
+		require.Empty(t, failures(t, c, "parked"))
 	})
 }
 
