@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unicode/utf8"
@@ -36,7 +35,9 @@ type holder struct {
 	set atomic.Pointer[heldSet] // as the store has it, or gets it with the next save
 	due atomic.Pointer[time.Time]
 
-	mu        sync.Mutex            // is locked during each change of set, and guards the fields below
+	// busy has a value during each change of set, and guards the fields below. It is no mutex, because a change calls the handler,
+	// and a wait for a mutex would stop the clock of testing/synctest.
+	busy      chan struct{}
 	end       eventstore.Checkpoint // at the last record, unless another instance has written one
 	untried   []string              // the keys that the current round of retries has not finished
 	hasFailed map[string]bool       // the keys whose error this run has recorded
@@ -57,6 +58,9 @@ type heldCommitter interface {
 	commitHeld(ctx context.Context, c *heldChange) (progress, error)
 }
 
+func (h *holder) lock()   { h.busy <- struct{}{} }
+func (h *holder) unlock() { <-h.busy }
+
 // note returns the note for the checkpoint. h may be nil.
 func (h *holder) note() string {
 	if h == nil {
@@ -72,18 +76,14 @@ func (h *holder) watch() (isUnchanged func() bool) {
 	}
 	before := h.set.Load()
 	return func() bool {
-		if !h.mu.TryLock() {
-			return false
-		}
-		defer h.mu.Unlock()
-		return h.set.Load() == before
+		return len(h.busy) == 0 && h.set.Load() == before
 	}
 }
 
 // load continues with the events that the stored checkpoint names.
 func (h *holder) load(ctx context.Context, note string) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	h.lock()
+	defer h.unlock()
 	h.log.last.Store(nil) // the server may have been restored
 	named, err := h.log.named(ctx, note)
 	if err != nil {
@@ -165,8 +165,8 @@ func (h *holder) apply(ctx, deliveryCtx context.Context, s *step) (progress, err
 
 // holdLater holds the first events of a step if their keys are held. Otherwise it returns how many are free.
 func (h *holder) holdLater(ctx context.Context, s *step) (_ progress, free int, _ error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	h.lock()
+	defer h.unlock()
 	set := h.set.Load()
 	var changes []heldEvent
 	for i := range s.events {
@@ -198,8 +198,8 @@ func (h *holder) holdLater(ctx context.Context, s *step) (_ progress, free int, 
 
 // holdFailed holds the first event of a step after its last attempt.
 func (h *holder) holdFailed(ctx context.Context, s *step) (progress, error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	h.lock()
+	defer h.unlock()
 	set := h.set.Load()
 	if len(set.first) >= maxHeldKeys || len(set.events) >= maxHeldEvents {
 		return progress{}, errFull

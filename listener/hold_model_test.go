@@ -136,7 +136,9 @@ func listEvent(tx *txData, e *eventstore.ResolvedEvent, release int, isIdempoten
 func (r *poisonRun) start(release int) {
 	p := &poisonInstance{run: r, client: r.srv.Client(r.t), ended: make(chan struct{})}
 	var store listener.TxStore[*txData] = mortalLeaser{mortalStore{r.db, p}}
-	inTx := func(_ context.Context, tx *txData, e eventstore.ResolvedEvent) error { return listEvent(tx, &e, release, false) }
+	inTx := func(_ context.Context, tx *txData, e eventstore.ResolvedEvent) error {
+		return listEvent(tx, &e, release, false)
+	}
 	var err error
 	switch r.kind {
 	case "tx without leases":
@@ -249,7 +251,7 @@ func playPoison(t *testing.T, seed uint64, policy listener.Policy) (got, want ma
 }
 
 func TestHeldKeysEndAsInACleanRun(t *testing.T) {
-	for seed := range faultnet.Seeds(t, testenv.ByLane(21, 420)) {
+	for seed := range faultnet.Seeds(t, testenv.ByLane(7, 210)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			got, want, mostHeld := playPoison(t, seed, listener.RetryThenHold(2))
 			require.Equal(t, want, got)

@@ -34,8 +34,8 @@ func (r *run) retryHeld(ctx context.Context) error {
 	if !isHolding || time.Now().Before(due) {
 		return nil
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	h.lock()
+	defer h.unlock()
 	if len(h.untried) == 0 {
 		if r.sharesLease && h.isAskedForTurn(r.deliveryCtx) { //nolint:contextcheck // deliveryCtx is derived from ctx
 			return errGiveWay

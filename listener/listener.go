@@ -167,7 +167,7 @@ func makeListener(c *eventstore.Client, cfg Config, newSink func(sinkBase) (sink
 	l.retrier = &retrier{settings: s, tracker: l.tracker, problems: problems, failures: l.failures}
 	l.follower = &follower{
 		settings: s, tracker: l.tracker, problems: problems, pauser: l.pauser, retrier: l.retrier, sinks: l.sinks, recent: l.recent,
-		holder: &holder{retrier: l.retrier, log: l.heldLog},
+		holder: &holder{retrier: l.retrier, log: l.heldLog, busy: make(chan struct{}, 1)},
 	}
 	l.leases = &leaseHolder{cfg: &s.cfg, tracker: l.tracker, problems: problems, work: l.follower}
 	l.prober = &prober{finder: finder{settings: s}, tracker: l.tracker, heldLog: l.heldLog}

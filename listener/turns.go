@@ -71,7 +71,7 @@ func (f *follower) askForTurn(ctx context.Context) {
 	})
 }
 
-// isAskedForTurn reports whether another instance has appended a record. h.mu must be locked.
+// isAskedForTurn reports whether another instance has appended a record. h must be locked.
 func (h *holder) isAskedForTurn(ctx context.Context) bool {
 	end, err := h.endOf(ctx, h.log.records.stream)
 	return err == nil && ordering.NextNumber(end) > ordering.NextNumber(h.end)+1
