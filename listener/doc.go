@@ -23,20 +23,19 @@
 //     effect exactly once. Packages pgxstore, sqlstore and boltstore provide stores for it.
 //   - [NewTxBatch] calls the handler with all events of such a transaction, for example to use COPY.
 //
-// A [Policy] decides what happens when the handler fails. [Listener.WaitFor] blocks until a write has reached the read
-// model, and [Listener.Status] reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore],
-// you can run standby instances.
+// A [Policy] decides what happens when the handler fails; use [RetryThenHold] for a read model. [Listener.WaitFor] blocks
+// until a write has reached the read model, [Listener.CatchUp] and [Listener.Check] serve probes, and [Listener.Status]
+// reports the lag and any problem. With a store that is a [Leaser], such as [StreamStore], you can run standby instances.
+// [Reset] starts a read model over.
 //
 // A [Fanout] delivers the live events of one subscription to many consumers in the process, without a checkpoint.
 // Listeners can share its subscription through [Config.Fanout].
 //
 // # Which stream to follow
 //
-// A listener follows one stream: one that your application writes, a category stream ($ce-account) or event type stream
-// ($et-opened) that the server's projections write, or [eventstore.AllStreams].
-//
-// If projections are disabled, you can follow a category by using AllStreams with Where:
-// eventstore.StreamPrefix("account-"). This differs from $ce-account in a few ways:
+// A listener follows one stream. To follow a category, use [eventstore.AllStreams] with Where:
+// eventstore.Category("account"). If you may not read $all, follow $ce-account, which the server's projections write.
+// AllStreams differs from it in a few ways:
 //
 //   - By default only administrators may read $all. Other users get [eventstore.ErrAccessDenied], even if they may read
 //     $ce-account.
@@ -46,10 +45,8 @@
 //   - Events of deleted and truncated streams are delivered until a scavenge removes them, whereas $ce-account delivers
 //     their links with a nil ResolvedEvent.Event.
 //
-// Where: eventstore.Category("account") does the same but excludes links and system events, and catches up faster on a
-// server with secondary indexes. Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). An
-// index lags behind the log. The listener loses no events because of that, but OnCaughtUp, Status.Lag and Status.Behind
-// reflect only the events that have been indexed.
+// Where can also name an index, as in eventstore.StreamPrefix("$idx-et-opened"). An index lags behind the log. The listener
+// loses no events because of that, but OnCaughtUp, Status.Lag and Status.Behind reflect only the events that have been indexed.
 //
 // Without Where, AllStreams also delivers the checkpoint events of a StreamStore and the links that projections write.
 // Those of system projections are not resolved unless Where names their streams, so each event arrives once.

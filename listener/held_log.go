@@ -185,11 +185,11 @@ func (l *heldLog) named(ctx context.Context, note string) (*heldSet, error) {
 		}
 		l.last.Store(set)
 	}
-	if !hasIndex {
+	if !hasIndex && len(set.events) > 0 {
 		return set, nil
 	}
 	index, err := strconv.ParseUint(indexText, 10, 31)
-	if err != nil || int(index) >= len(set.events) {
+	if err != nil || int(index) >= len(set.events) || len(set.events) == 1 {
 		return nil, invalid
 	}
 	return set.with(heldEvent{At: set.events[index].At, IsReleased: true}), nil

@@ -85,6 +85,13 @@ func eachKindHolding(t *testing.T, test func(t *testing.T, c *eventstore.Client,
 	}
 }
 
+// keepRunning runs a listener until the test ends.
+func keepRunning(t *testing.T, l *listener.Listener) {
+	t.Helper()
+	stop := start(t, l)
+	t.Cleanup(func() { require.NoError(t, stop()) })
+}
+
 func heldStreamLength(t *testing.T, c *eventstore.Client) int64 {
 	t.Helper()
 	e, err := c.LastEvent(t.Context(), listener.SkippedStream("l")+"/held")
@@ -150,8 +157,8 @@ func TestAStandbyGetsATurnAtHeldEvents(t *testing.T) {
 		var old, fixed orders
 		fixed.fix()
 		first, second := instance(&old), instance(&old)
-		defer start(t, first)()
-		defer start(t, second)()
+		keepRunning(t, first)
+		keepRunning(t, second)
 		time.Sleep(5 * time.Minute)
 		require.Equal(t, listener.StateFollowing, second.Status().State)
 		since := second.Status().Since
@@ -159,7 +166,7 @@ func TestAStandbyGetsATurnAtHeldEvents(t *testing.T) {
 		require.Equal(t, since, second.Status().Since, "both have had their turn")
 
 		third := instance(&fixed)
-		defer start(t, third)()
+		keepRunning(t, third)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		require.NoError(t, third.WaitFor(ctx, "order-1", 1))
@@ -190,7 +197,7 @@ func TestAListenerBlocksInsteadOfHoldingTooMuch(t *testing.T) {
 				cfg := holding()
 				cfg.Store = newTxStore()
 				l := newOfKind(t, "tx", c, cfg, o.handle)
-				defer start(t, l)()
+				keepRunning(t, l)
 				time.Sleep(3 * time.Minute)
 				s := l.Status()
 				require.Len(t, s.Held.Keys, keys)
@@ -223,7 +230,7 @@ func TestSlowRetriesLeaveTimeForOtherKeys(t *testing.T) {
 			}
 			return o.handle(ctx, e)
 		})
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(10 * time.Minute)
 		for number := range int64(100) {
 			writeTypes(t, c, "order-good", "changed")
@@ -268,7 +275,7 @@ func TestConfigKeyDecidesWhatIsHeld(t *testing.T) {
 		writeTypes(t, c, "order-a2", "placed")
 		writeTypes(t, c, "order-b1", "placed")
 		l := newOfKind(t, "tx", c, cfg, o.handle)
-		defer start(t, l)()
+		keepRunning(t, l)
 		require.Equal(t, "placed", o.row("order-b1"))
 		require.Empty(t, o.row("order-a2"))
 		require.ErrorIs(t, waitBriefly(t, l, "order-a2", 0), listener.ErrHeld)
@@ -282,7 +289,7 @@ func TestAHeldEventThatIsRemovedCountsAsSkipped(t *testing.T) {
 		cfg.Stream, cfg.Where = "order-1", eventstore.Filter{}
 		var o orders
 		l := newOfKind(t, "tx", c, cfg, o.handle)
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(time.Second)
 		require.NoError(t, c.TruncateBefore(t.Context(), "order-1", 1))
 		time.Sleep(time.Minute)
@@ -304,7 +311,7 @@ func TestAListenerWithoutItsHeldRecordsWaits(t *testing.T) {
 		require.NoError(t, stop())
 		require.NoError(t, c.TruncateBefore(t.Context(), listener.SkippedStream("l")+"/held", 1))
 		writeTypes(t, c, "order-1", "paid")
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(time.Minute)
 		require.Empty(t, o.row("order-1"))
 		require.ErrorContains(t, l.Status().LastError, `"skipped-l/held" has no record at 0`)
@@ -325,7 +332,7 @@ func TestAStoreThatDropsTheNoteHoldsNothing(t *testing.T) {
 		var o orders
 		cfg := listener.Config{Name: "l", Stream: "order-1", Store: numberStore{listener.MemoryStore()}, OnFailure: listener.RetryThenHold(1)}
 		l := newOfKind(t, "plain", c, cfg, o.handle)
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(time.Minute)
 		require.Equal(t, eventstore.Start, l.Status().Checkpoint)
 		require.Contains(t, log.String(), "RetryThenHold needs one that keeps the result of MarshalText")
@@ -339,7 +346,7 @@ func TestAListenerOfEverythingGetsNoHeldRecords(t *testing.T) {
 		cfg := holding()
 		cfg.Where = eventstore.Filter{}
 		l := newOfKind(t, "tx", c, cfg, o.handle)
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(time.Second)
 		require.EqualValues(t, 1, heldStreamLength(t, c))
 		require.Empty(t, o.row(listener.SkippedStream("l")+"/held"))

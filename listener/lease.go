@@ -149,11 +149,11 @@ func (h *leaseHolder) run(ctx context.Context, store Leaser) error {
 		began := time.Now()
 		err := h.holdLease(ctx, store)
 		if errors.Is(err, errGiveWay) {
-			h.giveWay(ctx)
-			if ctx.Err() != nil {
-				return nil
+			err = h.giveWay(ctx)
+			if err == nil {
+				continue
 			}
-			continue
+			return unlessEnded(ctx, err)
 		}
 		if !errors.Is(err, errNoLease) {
 			return err

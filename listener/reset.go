@@ -22,7 +22,7 @@ const resetCheck = time.Second
 //
 // The active instance commits nothing from its old checkpoint afterwards. It starts over at once, or after about a second if it is
 // idle in another process, and forgets its held and skipped events. Queries see a partial read model until it has caught up;
-// see [Listener.CatchUp].
+// see [Listener.CatchUp]. Within that second, its WaitFor still confirms the events from before.
 //
 // Reset can be repeated after any error. A handler must not call it, and no patch or replay may be running in another process.
 func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.Context, tx T) error) error {

@@ -104,6 +104,7 @@ type problems struct {
 	reminders  [problemCount]throttle.Reminder
 	since      [problemCount]time.Time // when each problem began
 	events     [problemCount]string    // on which the listener is stuck, if a problem has one
+	wasUnnamed [problemCount]bool      // the last warning has named no event
 	emptyErr   error                   // why the stream has no events
 	leaseOwner leaseOwner              // the instance that has the lease, while this one waits for it
 }
@@ -166,6 +167,11 @@ func (ps *problems) report(p problem, err error) {
 	isNew := !since.Equal(ps.since[p])
 	ps.since[p] = since
 	next, event := ps.next(p), ps.events[p]
+	isNamedNow := ps.wasUnnamed[p] && event != "" // a batch has failed before the listener knew why
+	due = due || isNamedNow
+	if due {
+		ps.wasUnnamed[p] = event == ""
+	}
 	ps.mu.Unlock()
 	ps.exist.Or(1 << p)
 	if !due {

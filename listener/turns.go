@@ -44,14 +44,14 @@ func (r *run) waitUntilStuck(ctx context.Context) bool {
 }
 
 // giveWay waits until each standby has looked at the free lease.
-func (h *leaseHolder) giveWay(ctx context.Context) {
+func (h *leaseHolder) giveWay(ctx context.Context) error {
 	h.cfg.Logger.InfoContext(ctx, "a listener lets a standby try", slog.String("listener", h.cfg.Name))
 	h.tracker.update(func(s *Status) {
 		if s.State != StateRetrying { // without a standby, that soon continues
 			s.State = StateWaiting
 		}
 	})
-	_ = pause.For(ctx, h.cfg.LeaseTTL/8) // the caller checks ctx
+	return pause.For(ctx, h.cfg.LeaseTTL/8)
 }
 
 // askForTurn appends a record without changes if events are held. It is called again every minute, so it drops errors.

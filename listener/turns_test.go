@@ -26,7 +26,7 @@ func TestAStuckInstanceLetsAStandbyTry(t *testing.T) {
 					write(t, c, 0, 3)
 					cfg := listener.Config{Name: "l", Stream: "s", Store: newLeasedTxStore()}
 					stuck := newOfKind(t, kind, c, cfg, failingWith(failure))
-					defer start(t, stuck)()
+					keepRunning(t, stuck)
 					began := time.Now()
 					for range 600 { // alone, it keeps naming its problem while it offers the lease
 						time.Sleep(time.Second)
@@ -36,7 +36,7 @@ func TestAStuckInstanceLetsAStandbyTry(t *testing.T) {
 					}
 
 					fixed := newOfKind(t, kind, c, cfg, succeed)
-					defer start(t, fixed)()
+					keepRunning(t, fixed)
 					ctx, cancel := context.WithTimeout(t.Context(), 70*time.Second)
 					defer cancel()
 					require.NoError(t, fixed.WaitFor(ctx, "s", 2))
@@ -54,7 +54,7 @@ func TestAttemptsWithALimitAreNotInterrupted(t *testing.T) {
 		write(t, c, 0, 1)
 		cfg := listener.Config{Name: "l", Stream: "s", Store: newLeasedTxStore(), OnFailure: listener.RetryThenSkip(200), Backoff: constant}
 		l := newOfKind(t, "plain", c, cfg, failingWith(errors.New("poison")))
-		defer start(t, l)()
+		keepRunning(t, l)
 		time.Sleep(201 * time.Second)
 		require.EqualValues(t, 1, l.Status().GivenUp)
 	})
@@ -82,8 +82,11 @@ func TestAStuckListenerNamesItsEvent(t *testing.T) {
 						}
 						return nil
 					})
-					defer start(t, l)()
-					time.Sleep(3 * time.Minute)
+					keepRunning(t, l)
+					time.Sleep(time.Second)
+					if name == "hangs" {
+						time.Sleep(2 * time.Minute)
+					}
 					require.Equal(t, "1@order-2", l.Status().Stuck)
 					require.Contains(t, log.String(), "event=1@order-2")
 				})

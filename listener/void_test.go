@@ -3,6 +3,7 @@ package listener_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -27,10 +28,8 @@ type releases struct {
 
 func (r *releases) failingFor(numbers ...int64) *listener.Listener {
 	l, err := listener.NewTx(r.client, r.cfg, r.store, func(ctx context.Context, tx *txData, e eventstore.ResolvedEvent) error {
-		for _, number := range numbers {
-			if e.Event.Number == number {
-				return errors.New("poison")
-			}
+		if slices.Contains(numbers, e.Event.Number) {
+			return errors.New("poison")
 		}
 		return record(ctx, tx, e)
 	})
@@ -192,7 +191,7 @@ func TestARunningInstanceNoticesAReset(t *testing.T) {
 					r := &releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s", OnFailure: policy}}
 					failing := []int64{1}
 					running := r.failingFor(failing...)
-					defer start(t, running)()
+					keepRunning(t, running)
 					time.Sleep(40 * time.Second)
 					caller := running
 					if wait > 0 {
@@ -235,7 +234,7 @@ func TestAResetGoesBackToFrom(t *testing.T) {
 			write(t, c, 0, 2)
 			r := &releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s", From: from}}
 			l := r.failingFor()
-			defer start(t, l)()
+			keepRunning(t, l)
 			write(t, c, 2, 2)
 			time.Sleep(time.Second)
 			require.NoError(t, listener.Reset(t.Context(), l, forgetApplied))

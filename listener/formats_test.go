@@ -1,0 +1,84 @@
+package listener_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/listener"
+)
+
+func TestTheStoredFormOfHeldEvents(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		for i := range 4 {
+			event := eventstore.EventData{ID: [16]byte{15: byte(i + 1)}, Type: "numbered"}
+			_, err := c.AppendOne(t.Context(), "s", eventstore.Any, event)
+			require.NoError(t, err)
+		}
+		held := func(number, id string) string {
+			return `{"at":"after ` + number + `","key":"s","name":"` + number + `@s","target":"` + number + `@s",` +
+				`"id":"00000000-0000-0000-0000-00000000000` + id + `","created":"2000-01-01T00:00:00Z"`
+		}
+		for _, record := range []string{
+			`{"listener":"l","changes":[` + held("0", "1") + `,"attempts":2,"error":"poison"}]}`,
+			`{"listener":"l","previous":"at 0","changes":[{"at":"after 0","released":true}]}`, // no checkpoint leads to it
+			`{"listener":"l","previous":"at 0","changes":[` + held("1", "2") + `},` + held("2", "3") + `}]}`,
+		} {
+			_, err := c.AppendOne(t.Context(), "skipped-l/held", eventstore.Any, eventstore.EventData{Type: "listener-held", Data: []byte(record)})
+			require.NoError(t, err)
+		}
+		require.Equal(t, "poison", failures(t, c, "skipped-l")[0].Error)
+		for text, want := range map[string][]int64{"after 2 held 2": {0, 1, 2, 3}, "after 2 held 2-0": {1, 2, 3}} {
+			var at eventstore.Checkpoint
+			require.NoError(t, at.UnmarshalText([]byte(text)))
+			require.Equal(t, text, at.String())
+			r := releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s"}}
+			require.NoError(t, r.store.Save(t.Context(), "l", at))
+			r.run(r.failingFor())
+			require.Equal(t, want, r.applied(), text)
+			require.Equal(t, eventstore.After(3), r.store.data.checkpoints["l"])
+		}
+	})
+}
+
+func TestACheckpointWithABadNoteIsRefused(t *testing.T) {
+	var at eventstore.Checkpoint
+	for _, text := range []string{"after 2 held ", "after 2 held x", "after x held 1"} {
+		require.ErrorIs(t, at.UnmarshalText([]byte(text)), eventstore.ErrArgument, text)
+	}
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		r := releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenHold(1)}}
+		r.run(r.failingFor(0))
+		for _, text := range []string{"after 0 held -", "after 0 held 0-0", "after 0 held 0-1", "after 0 held 99999999999999999999"} {
+			require.NoError(t, at.UnmarshalText([]byte(text)))
+			require.NoError(t, r.store.Save(t.Context(), "l", at))
+			require.ErrorContains(t, r.failingFor().Run(t.Context()), "is not a valid checkpoint", text)
+		}
+	})
+}
+
+func TestTheStoredFormOfVoidRecords(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		for _, record := range []string{
+			`{"listener":"l","stream":"s","number":0,"attempts":1,"error":"before","at":"after C:10/P:10"}`,
+			`{"listener":"l","stream":"s","number":1,"attempts":1,"error":"void","at":"after C:30/P:30"}`,
+			`{"listener":"l","stream":"s","number":2,"attempts":1,"error":"without a position"}`,
+			`{"listener":"l","stream":"s","number":1,"attempts":1,"error":"later","at":"after C:30/P:30"}`,
+		} {
+			_, err := c.AppendOne(t.Context(), "parked", eventstore.Any, eventstore.EventData{Type: "$>", Data: []byte("0@s"), Metadata: []byte(record)})
+			require.NoError(t, err)
+		}
+		var m eventstore.StreamMetadata
+		require.NoError(t, m.UnmarshalJSON([]byte(`{"voidFailures":[{"listener":"l","before":3,"after":"after C:20/P:20"}]}`)))
+		_, err := c.SetMetadata(t.Context(), "parked", eventstore.Any, m)
+		require.NoError(t, err)
+		var texts []string
+		for _, f := range failures(t, c, "parked") {
+			texts = append(texts, f.Error)
+		}
+		require.Equal(t, []string{"before", "without a position", "later"}, texts)
+	})
+}
