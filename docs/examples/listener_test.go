@@ -22,15 +22,11 @@ var (
 func _(ctx context.Context, client *eventstore.Client) error {
 	l, err := listener.New(client, listener.Config{
 		Name:      "balances",
-		Stream:    "$ce-account",
+		Stream:    eventstore.AllStreams,
+		Where:     eventstore.Category("account"),
 		Store:     listener.FileStore("checkpoints"),
-		OnFailure: listener.RetryThenSkip(5),
-	}, func(ctx context.Context, e eventstore.ResolvedEvent) error {
-		if e.Event == nil {
-			return nil // a link to a deleted event
-		}
-		return updateBalance(ctx, e)
-	})
+		OnFailure: listener.RetryThenHold(5),
+	}, updateBalance)
 	if err != nil {
 		return err
 	}
@@ -39,8 +35,8 @@ func _(ctx context.Context, client *eventstore.Client) error {
 
 func _(ctx context.Context, client *eventstore.Client, handler listener.Handler) error {
 	l, err := listener.New(client, listener.Config{
-		Name: "balances", Stream: "$ce-account", Store: listener.StreamStore(client, "checkpoint-"),
-		Owner: os.Getenv("POD_NAME"), ReclaimLease: true,
+		Name: "balances", Stream: eventstore.AllStreams, Where: eventstore.Category("account"),
+		Store: listener.StreamStore(client, "checkpoint-"), Owner: os.Getenv("POD_NAME"), ReclaimLease: true,
 	}, handler)
 	if err != nil {
 		return err
@@ -49,12 +45,13 @@ func _(ctx context.Context, client *eventstore.Client, handler listener.Handler)
 }
 
 func _(ctx context.Context, client *eventstore.Client, handler listener.Handler) error {
-	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: "$ce-account"})
+	accounts := eventstore.Category("account")
+	fan, err := listener.NewFanout(client, listener.FanoutConfig{Stream: eventstore.AllStreams, Where: accounts})
 	if err != nil {
 		return err
 	}
 	go fan.Run(ctx)
-	l, err := listener.New(client, listener.Config{Name: "balances", Stream: "$ce-account", Fanout: fan}, handler)
+	l, err := listener.New(client, listener.Config{Name: "balances", Stream: eventstore.AllStreams, Where: accounts, Fanout: fan}, handler)
 	if err != nil {
 		return err
 	}
