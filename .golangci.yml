@@ -130,6 +130,9 @@ linters:
       - path: (^|/)tests/(compat|internal/samples|external/sqlformats)/
         linters: [staticcheck]
         text: SA1019
+      # Listener.Status takes no context, and has its own time limit.
+      - linters: [contextcheck]
+        text: Status->refresh
       # A sample closes its server and its client also when their context has ended.
       - path: (^|/)tests/compat/formats/
         linters: [contextcheck]

@@ -34,7 +34,8 @@ import (
 // There are these limits:
 //
 //   - Finding events without a link requires read access to $all. Without it, the listener logs one warning and counts
-//     only the links that exist. $by_category must have its default settings.
+//     only the links that exist. $by_category must have its default settings. The link that it writes for a soft
+//     delete counts only once it exists.
 //   - The server does not tell how far a user-defined index has got. CatchUp assumes that it is as far as the built-in
 //     indexes, which is not true while the server is building it.
 //   - A client that reads from a follower misses the events that the follower does not have yet.
@@ -154,7 +155,8 @@ func (p *prober) lacks(ctx context.Context, m *measurement, goal *finding) error
 	}
 	at := m.held.events[0].At
 	isIncluded := !ordering.After(at, goal.end)
-	if number, isLink := at.Number(); isLink && !isIncluded && !goal.logEnd.IsStart() {
+	number, isLink := at.Number()
+	if isLink && !isIncluded && !goal.logEnd.IsStart() { // a projection may have linked an earlier event late
 		link, err := p.client.ReadEvent(ctx, p.cfg.Stream, eventstore.At(number), eventstore.Options(p.cfg.CallOptions...), eventstore.RawLinks())
 		if err != nil {
 			return err

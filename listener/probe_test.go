@@ -315,3 +315,37 @@ func TestStatusIsCheap(t *testing.T) {
 		<-first
 	})
 }
+
+func TestARestoreDuringACheckIsNoticed(t *testing.T) {
+	restore.Run(t, func(t *testing.T, p *restore.Pair) {
+		p.Original.Write(t, "account-1", restore.Texts("old", 3)...)
+		p.Backup.Write(t, "account-1", restore.Texts("new", 3)...)
+		pick := func(eventstore.ResolvedEvent) bool { return true }
+		l := stuckAt(t, p.Client, listener.Config{Stream: "account-1", Pick: func(e eventstore.ResolvedEvent) bool { return pick(e) }}, nil)
+		require.NoError(t, runFor(t, l, time.Minute))
+		require.NoError(t, l.Check(t.Context(), 0))
+		p.Original.Write(t, "account-1", "later")
+		pick = func(eventstore.ResolvedEvent) bool {
+			p.Restore()
+			time.Sleep(time.Second)
+			return false
+		}
+		require.ErrorIs(t, l.Check(t.Context(), 0), eventstore.ErrHistoryChanged)
+	})
+}
+
+// That happens if the client reads from a follower.
+func TestCheckWaitsForAServerThatIsBehindTheCheckpoint(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		cfg := listener.Config{Stream: "s", Store: listener.MemoryStore()}
+		require.NoError(t, cfg.Store.Save(t.Context(), "s", eventstore.After(1)))
+		l := stuckAt(t, c, cfg, nil)
+		write(t, c, 0, 1)
+		require.ErrorIs(t, l.Check(t.Context(), 0), listener.ErrBeyondEnd)
+		result := make(chan error)
+		go func() { result <- l.Check(t.Context(), 0) }()
+		time.Sleep(3 * time.Second)
+		write(t, c, 1, 1)
+		require.NoError(t, <-result)
+	})
+}

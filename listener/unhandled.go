@@ -1,11 +1,11 @@
 package listener
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,9 +21,7 @@ import (
 type finder struct {
 	*settings
 	isLogDenied atomic.Bool
-
-	mu   sync.Mutex
-	memo memo
+	memo        atomic.Pointer[memo] // of the last call
 }
 
 // memo saves a finder from repeating its reads. It holds for one connection, because the server may be restored before the next.
@@ -55,12 +53,23 @@ func (f *finding) includes(e *eventstore.ResolvedEvent) bool {
 	return isLateLink || !ordering.After(e.Checkpoint(), f.end)
 }
 
-func (f *finder) find(ctx context.Context, at history.Point) (found finding, err error) {
-	if at.Checkpoint.IsEnd() { // Config.From, which is after all stored events
-		return found, nil
+// find starts over if the client reconnects meanwhile.
+func (f *finder) find(ctx context.Context, at history.Point) (finding, error) {
+	for !at.Checkpoint.IsEnd() { // that is Config.From, and after all stored events
+		known := *cmp.Or(f.memo.Load(), new(memo))
+		if connection := f.client.Transport().Connection(); connection != known.connection {
+			known = memo{connection: connection}
+		}
+		found, err := f.findWith(ctx, at, &known)
+		f.memo.Store(&known)
+		if err != nil || f.client.Transport().Connection() == known.connection {
+			return found, err
+		}
 	}
-	known := f.recall()
-	defer f.remember(&known)
+	return finding{}, nil
+}
+
+func (f *finder) findWith(ctx context.Context, at history.Point, known *memo) (found finding, err error) {
 	if at != known.verified && at != (history.Point{Checkpoint: f.cfg.From}) {
 		if err := f.verify(ctx, at); err != nil {
 			return found, err
@@ -86,22 +95,6 @@ func (f *finder) find(ctx context.Context, at history.Point) (found finding, err
 		found.isUnderived = found.next != nil
 	}
 	return found, err
-}
-
-func (f *finder) recall() memo {
-	connection := f.client.Transport().Connection()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.memo.connection != connection {
-		return memo{connection: connection}
-	}
-	return f.memo
-}
-
-func (f *finder) remember(m *memo) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.memo = *m
 }
 
 // verify returns an error if a checkpoint is from before a restore. It waits for a follower that lags.
