@@ -79,7 +79,7 @@ func TestSeveralCategories(t *testing.T) {
 			ctx := t.Context()
 			c, err := es.Connect(ctx, test.target(srv), es.WithDialer(srv.Dial))
 			require.NoError(t, err)
-			defer c.Close()
+			defer func() { require.NoError(t, c.Close()) }()
 			write := func() {
 				for _, name := range []string{"order-1", "orders-1", "account-1", "order", "other-1"} {
 					_, err := c.Append(ctx, name, es.Any, []es.EventData{{Type: "happened"}, {Type: "$system"}})
@@ -96,7 +96,7 @@ func TestSeveralCategories(t *testing.T) {
 
 			sub, err := subscription.Open(ctx, c, subscription.Config{Stream: es.AllStreams, Where: both})
 			require.NoError(t, err)
-			defer sub.Close()
+			defer func() { require.NoError(t, sub.Close()) }()
 			require.Equal(t, []string{"0@order-1", "0@account-1"}, mustNames(t, sub.Events(forAWhile(t))))
 			write()
 			require.Equal(t, []string{"2@order-1", "2@account-1"}, mustNames(t, sub.Events(forAWhile(t))))
