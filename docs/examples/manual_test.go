@@ -57,6 +57,7 @@ func TestTheCodeOfTheManualCompiles(t *testing.T) {
 		"../../eventsrc/*/example_test.go", "../../chief/*/example_test.go", "../../examples/booking/*.go",
 		"../../tests/official/clients/example_test.go", "../../tests/official/clients/migrating_test.go",
 		"../../bench/gesclient/migrating_test.go", "../../listener/pgxstore/example_test.go",
+		"../../tests/external/brokers/example_test.go",
 	}
 	for _, examples := range inOtherModules {
 		nested, err := filepath.Glob(examples)

@@ -2,80 +2,74 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/listener"
-	"github.com/goeventstore/eventstore/listener/sqlstore"
+	"github.com/goeventstore/eventstore/listener/pgxstore"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 // calendar is the read model: a table of all nights that are reserved or confirmed.
 type calendar struct {
-	db       *sql.DB
+	pool     *pgxpool.Pool
 	listener *listener.Listener
 }
 
-func openCalendar(ctx context.Context, client *eventstore.Client, db *sql.DB) (*calendar, error) {
-	// until is when a reservation expires, in Unix milliseconds, or NULL once it is confirmed.
-	_, err := db.ExecContext(ctx, `
-		CREATE TABLE IF NOT EXISTS nights (room TEXT, night TEXT, guest TEXT, until INTEGER, PRIMARY KEY (room, night));
-		CREATE INDEX IF NOT EXISTS nights_until ON nights (until)`)
+func openCalendar(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool) (*calendar, error) {
+	// The lock is for replicas that start together. until is when a reservation expires, or NULL once it is confirmed.
+	_, err := pool.Exec(ctx, `SELECT pg_advisory_xact_lock(1);
+		CREATE TABLE IF NOT EXISTS nights_v1 (room text, night text, guest text, until timestamptz, PRIMARY KEY (room, night));
+		CREATE INDEX IF NOT EXISTS nights_v1_until ON nights_v1 (until)`)
 	if err != nil {
 		return nil, err
 	}
-	if err := sqlstore.CreateTable(ctx, db, sqlstore.SQLite, "checkpoints"); err != nil {
-		return nil, err
-	}
-	store, err := sqlstore.New(ctx, db, sqlstore.SQLite, "checkpoints")
-	if err != nil {
-		return nil, err
-	}
-	l, err := listener.NewTx(client, listener.Config{Name: "calendar", Stream: "$ce-room"}, store, typed.TxHandler(roomEvents, updateNights))
-	return &calendar{db: db, listener: l}, err
+	l, err := newListener(ctx, client, pool)
+	return &calendar{pool: pool, listener: l}, err
 }
 
-func updateNights(ctx context.Context, tx *sql.Tx, e typed.Event[RoomEvent]) (err error) {
+func updateNights(_ context.Context, tx *pgxstore.Tx, e typed.Event[RoomEvent]) error {
 	room := e.StreamKey()
 	switch e := e.Value.(type) {
 	case Reserved:
-		_, err = tx.ExecContext(ctx, "INSERT INTO nights VALUES (?, ?, ?, ?)", room, e.Night, e.Guest, e.Until.UnixMilli())
+		tx.Queue("INSERT INTO nights_v1 VALUES ($1, $2, $3, $4)", room, e.Night, e.Guest, e.Until)
 	case Confirmed:
-		_, err = tx.ExecContext(ctx, "UPDATE nights SET until = NULL WHERE room = ? AND night = ?", room, e.Night)
+		tx.Queue("UPDATE nights_v1 SET until = NULL WHERE room = $1 AND night = $2", room, e.Night)
 	case Released:
-		_, err = tx.ExecContext(ctx, "DELETE FROM nights WHERE room = ? AND night = ?", room, e.Night)
+		tx.Queue("DELETE FROM nights_v1 WHERE room = $1 AND night = $2", room, e.Night)
 	}
-	return err
+	return nil
+}
+
+// reset empties the calendar, so that the listener builds it again, in whichever process it runs.
+func (c *calendar) reset(ctx context.Context) error {
+	return listener.Reset(ctx, c.listener, func(ctx context.Context, tx *pgxstore.Tx) error {
+		_, err := tx.Exec(ctx, "TRUNCATE nights_v1")
+		return err
+	})
 }
 
 // entry is a row of the calendar.
 type entry struct {
-	room, night, guest string
-	isConfirmed        bool
+	Room, Night, Guest string
+	IsConfirmed        bool
 }
 
 func (c *calendar) ofRoom(ctx context.Context, room string) ([]entry, error) {
-	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights WHERE room = ? ORDER BY night", room)
+	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights_v1 WHERE room = $1 ORDER BY night", room)
 }
 
 func (c *calendar) expired(ctx context.Context, now time.Time) ([]entry, error) {
-	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights WHERE until <= ?", now.UnixMilli())
+	return c.query(ctx, "SELECT room, night, guest, until IS NULL FROM nights_v1 WHERE until <= $1", now)
 }
 
 func (c *calendar) query(ctx context.Context, query string, arg any) ([]entry, error) {
-	rows, err := c.db.QueryContext(ctx, query, arg)
+	rows, err := c.pool.Query(ctx, query, arg)
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
-	var entries []entry
-	for rows.Next() {
-		var e entry
-		if err := rows.Scan(&e.room, &e.night, &e.guest, &e.isConfirmed); err != nil {
-			return nil, err
-		}
-		entries = append(entries, e)
-	}
-	return entries, rows.Err()
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[entry])
 }

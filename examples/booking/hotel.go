@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
@@ -24,8 +26,8 @@ type hotel struct {
 	logger   *slog.Logger
 }
 
-func newHotel(ctx context.Context, client *eventstore.Client, db *sql.DB, sendMail func(guest, text string) error) (*hotel, error) {
-	calendar, err := openCalendar(ctx, client, db)
+func newHotel(ctx context.Context, client *eventstore.Client, pool *pgxpool.Pool, sendMail func(guest, text string) error) (*hotel, error) {
+	calendar, err := openCalendar(ctx, client, pool)
 	if err != nil {
 		return nil, err
 	}
@@ -36,19 +38,11 @@ func newHotel(ctx context.Context, client *eventstore.Client, db *sql.DB, sendMa
 
 // run runs the background jobs until ctx is done or one of them fails.
 func (h *hotel) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	parts := []func(context.Context) error{h.calendar.listener.Run, h.runMail, h.runReleases}
-	results := make(chan error) // each part sends its result
-	for _, part := range parts {
-		go func() { results <- part(ctx) }()
-	}
-	var err error
-	for range parts {
-		err = errors.Join(err, <-results)
-		cancel()
-	}
-	return err
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return h.calendar.listener.Run(ctx) })
+	group.Go(func() error { return h.runMail(ctx) })
+	group.Go(func() error { return h.runReleases(ctx) })
+	return group.Wait()
 }
 
 // reserve and confirm are idempotent: a retry with the same request ID, for example after a timeout, stores nothing.
@@ -100,7 +94,7 @@ func (h *hotel) releaseExpired(ctx context.Context) error {
 	expired, err := h.calendar.expired(ctx, time.Now())
 	for _, e := range expired {
 		// The calendar may be stale, so the room has the final say.
-		_, failure := h.rooms.Update(ctx, e.room, func(room Room) ([]RoomEvent, error) { return room.release(e.night, time.Now()), nil })
+		_, failure := h.rooms.Update(ctx, e.Room, func(room Room) ([]RoomEvent, error) { return room.release(e.Night, time.Now()), nil })
 		err = errors.Join(err, failure)
 	}
 	return err
@@ -108,7 +102,8 @@ func (h *hotel) releaseExpired(ctx context.Context) error {
 
 // runMail runs the email worker. All processes that run it join the same group and share its events.
 func (h *hotel) runMail(ctx context.Context) error {
-	sub, err := persistent.CreateAndJoin(ctx, h.client, persistent.Config{Stream: "$ce-room", Group: "mail"}, persistent.DefaultSettings())
+	cfg := persistent.Config{Stream: eventstore.AllStreams, Where: eventstore.Category("room"), Group: "mail"}
+	sub, err := persistent.CreateAndJoin(ctx, h.client, cfg, persistent.DefaultSettings())
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil // the program is shutting down

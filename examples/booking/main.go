@@ -1,43 +1,41 @@
 // Command booking manages hotel room reservations, and releases any that the guest does not confirm within 15 minutes.
-// See docs/how-to/booking.md for a walkthrough.
+// You can run several replicas. See docs/how-to/booking.md for a walkthrough.
 //
-//	go run -C examples/booking .                # starts the embedded server
-//	go run -C examples/booking . -data /tmp/b   # keeps the events and the calendar in a directory
-//	go run -C examples/booking . -connect 'kurrentdb://127.0.0.1:2113?tls=false'
+//	go run -C examples/booking . -connect 'kurrentdb://127.0.0.1:2113?tls=false' -database postgres:///booking
 //
-// Then type commands:
-//
-//	add blue
-//	reserve blue 2027-03-01 ann
-//	confirm blue 2027-03-01 ann
-//	rename blue green
-//	show green
+//	curl 127.0.0.1:8080 -d 'add blue'
+//	curl 127.0.0.1:8080 -d 'reserve blue 2027-03-01 ann'
+//	curl 127.0.0.1:8080 -d 'show blue'
 package main
 
 import (
-	"bufio"
+	"cmp"
 	"context"
-	"database/sql"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"net"
+	"net/http"
 	"os"
-	"path/filepath"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
-	_ "modernc.org/sqlite" // the driver "sqlite"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventsrc"
-	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 func main() {
-	err := run(context.Background(), os.Args[1:], os.Stdin, os.Stdout)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, os.Args[1:], func(url string) { fmt.Println("serving at", url) })
+	stop()
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		os.Exit(2)
@@ -47,82 +45,91 @@ func main() {
 	}
 }
 
-// run executes the commands that it reads from in.
-func run(ctx context.Context, args []string, in io.Reader, out io.Writer) error {
+// run serves commands until ctx is done. It calls listening with the base URL.
+func run(ctx context.Context, args []string, listening func(url string)) error {
 	flags := flag.NewFlagSet("booking", flag.ContinueOnError)
-	target := flags.String("connect", "", "connection string of a server (25.1.1 or later, with projections), such as kurrentdb://user:password@host:2113 (default: the embedded server)")
-	data := flags.String("data", "", "directory for the calendar and the embedded server's events (default: in memory)")
+	target := flags.String("connect", "", "connection string of a server (25.1.1 or later), such as kurrentdb://user:password@host:2113")
+	database := flags.String("database", "", "connection string of PostgreSQL, such as postgres://user:password@host/booking")
+	listen := flags.String("listen", "127.0.0.1:8080", "address on which to serve commands and probes")
+	reset := flags.Bool("reset", false, "empty the calendar so that it is built again, and exit")
 	if err := flags.Parse(args); err != nil {
 		return flag.ErrHelp // Parse has already printed the error
 	}
-	var events string
-	source := ":memory:"
-	if *data != "" {
-		events, source = filepath.Join(*data, "events"), filepath.Join(*data, "calendar.db")
-		if err := os.MkdirAll(*data, 0o750); err != nil {
-			return err
-		}
-	}
-	if *target == "" {
-		dialect := server.Dialect261() // rename needs multi-stream appends
-		dialect.TLS = false
-		srv, err := server.Start(server.Config{DB: events, Dialect: dialect, Projections: true})
-		if err != nil {
-			return err
-		}
-		defer srv.Close()
-		// Connect as an administrator, because other users cannot create a persistent subscription.
-		*target = "kurrentdb://admin:changeit@" + strings.TrimPrefix(srv.HTTPURL(), "http://") + "?tls=false"
+	if *target == "" || *database == "" {
+		return errors.New("-connect and -database are required; see docs/how-to/booking.md")
 	}
 	client, err := eventstore.Connect(ctx, *target)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	db, err := openDatabase(source)
+	pool, err := pgxpool.New(ctx, *database)
 	if err != nil {
 		return err
 	}
-	defer db.Close()
-	h, err := newHotel(ctx, client, db, func(guest, text string) error {
+	defer pool.Close()
+	h, err := newHotel(ctx, client, pool, func(guest, text string) error {
 		_, err := fmt.Fprintf(os.Stderr, "mail to %s: %s\n", guest, text)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	ended := make(chan error, 1) // receives the result of the background jobs
-	go func() { ended <- h.run(ctx); cancel() }()
-	fmt.Fprintln(out, usage)
-	lines := bufio.NewScanner(in)
-	for lines.Scan() && ctx.Err() == nil {
-		// A web service would take the request ID from its client, which reuses the ID when it retries.
-		answer, err := h.execute(ctx, uuid.NewString(), lines.Text())
-		if err != nil {
-			answer = "error: " + err.Error()
-		}
-		fmt.Fprintln(out, answer)
+	if *reset {
+		return h.calendar.reset(ctx)
 	}
-	cancel()
-	return errors.Join(lines.Err(), <-ended)
+	port, err := new(net.ListenConfig).Listen(ctx, "tcp", *listen)
+	if err != nil {
+		return err
+	}
+	listening("http://" + port.Addr().String())
+	return h.serve(ctx, port)
 }
 
-func openDatabase(source string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite", source)
-	if err == nil {
-		db.SetMaxOpenConns(1) // each connection to :memory: would get a separate database
+// serve runs the web server and the jobs. The jobs stop last, because requests wait for the calendar.
+func (h *hotel) serve(ctx context.Context, port net.Listener) error {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /{$}", h.handleCommand)
+	addProbes(mux, h.calendar.listener)
+	web := &http.Server{Handler: mux, ReadTimeout: 5 * time.Second}
+
+	group, stopping := errgroup.WithContext(ctx) // done after SIGTERM, or when a job fails
+	jobs, stopJobs := context.WithCancel(context.WithoutCancel(ctx))
+	group.Go(func() error { return h.run(jobs) })
+	group.Go(func() error {
+		if err := web.Serve(port); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	<-stopping.Done()
+	err := web.Shutdown(jobs)
+	stopJobs()
+	return errors.Join(err, group.Wait())
+}
+
+// handleCommand executes the body of a request. A client that retries sends the same Idempotency-Key again.
+func (h *hotel) handleCommand(w http.ResponseWriter, r *http.Request) {
+	line, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1000))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
 	}
-	return db, err
+	answer, err := h.execute(r.Context(), cmp.Or(r.Header.Get("Idempotency-Key"), uuid.NewString()), string(line))
+	if err != nil {
+		http.Error(w, "error: "+err.Error(), http.StatusInternalServerError) // examples/accounts tells errors apart
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	fmt.Fprintln(w, answer) // #nosec G705 -- it is served as plain text
 }
 
 const usage = "commands: add ROOM, rename ROOM NEW, reserve ROOM DATE GUEST, confirm ROOM DATE GUEST, show ROOM"
 
 func (h *hotel) execute(ctx context.Context, request, line string) (answer string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	ctx = typed.WithMetadata(ctx, "via", "terminal")
+	ctx = typed.WithMetadata(ctx, "via", "http")
 	switch c := strings.Fields(line); {
 	case len(c) == 2 && c[0] == "add":
 		return "added", h.names.add(ctx, request, c[1])
@@ -158,10 +165,10 @@ func (h *hotel) show(ctx context.Context, name string) (string, error) {
 	var lines []string
 	for _, e := range entries {
 		state := "reserved"
-		if e.isConfirmed {
+		if e.IsConfirmed {
 			state = "confirmed"
 		}
-		lines = append(lines, fmt.Sprintf("%s %s %s", e.night, e.guest, state))
+		lines = append(lines, fmt.Sprintf("%s %s %s", e.Night, e.Guest, state))
 	}
 	return strings.Join(lines, "\n"), err
 }

@@ -3,7 +3,10 @@ package main
 import (
 	"context"
 	"errors"
-	"path/filepath"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,34 +14,37 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/eventstoretest"
+	"github.com/goeventstore/eventstore/internal/testkit/postgres"
+	"github.com/goeventstore/eventstore/listener"
 	"github.com/goeventstore/eventstore/server"
 	"github.com/goeventstore/eventstore/typed"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func bubble(t *testing.T, test func(t *testing.T, srv *eventstoretest.Server)) {
+// bubble runs a test in virtual time, which stands still while a goroutine waits for PostgreSQL.
+func bubble(t *testing.T, test func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool)) {
 	t.Helper()
+	t.Parallel()
+	database := postgres.Run(t).URL("postgres")
 	synctest.Test(t, func(t *testing.T) {
-		dialect := server.Dialect261()
-		dialect.TLS = false
-		test(t, eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: dialect, Projections: true}), eventstoretest.InMemory(), eventstoretest.NoAuth()))
+		pool, err := pgxpool.New(t.Context(), database)
+		require.NoError(t, err)
+		defer pool.Close()
+		test(t, eventstoretest.Run(t, eventstoretest.Dev(), eventstoretest.InMemory()).Client(t), pool)
 	})
 }
 
-// start starts a process of the hotel, with its calendar in source.
-func start(t *testing.T, srv *eventstoretest.Server, source string, sendMail func(guest, text string) error) (h *hotel, stop func()) {
+// start starts a replica of the hotel.
+func start(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool, sendMail func(guest, text string) error) (h *hotel, stop func()) {
 	t.Helper()
-	db, err := openDatabase(source)
-	require.NoError(t, err)
-	client, err := eventstore.Connect(t.Context(), srv.GRPCURL(), eventstore.WithDialer(srv.Dial))
-	require.NoError(t, err)
-	h, err = newHotel(t.Context(), client, db, sendMail)
+	h, err := newHotel(t.Context(), client, pool, sendMail)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -46,7 +52,7 @@ func start(t *testing.T, srv *eventstoretest.Server, source string, sendMail fun
 	synctest.Wait()
 	return h, func() {
 		cancel()
-		require.NoError(t, errors.Join(<-ended, db.Close(), client.Close()))
+		require.NoError(t, <-ended)
 	}
 }
 
@@ -69,11 +75,11 @@ func refused(t *testing.T, h *hotel, line string, want error) {
 	require.ErrorIs(t, err, want)
 }
 
-func TestTwoProcessesShareNamesAndNights(t *testing.T) {
-	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
-		one, stopOne := start(t, srv, ":memory:", noMail)
+func TestTwoReplicasShareNamesAndNights(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		one, stopOne := start(t, client, pool, noMail)
 		defer stopOne()
-		two, stopTwo := start(t, srv, ":memory:", noMail)
+		two, stopTwo := start(t, client, pool, noMail)
 		defer stopTwo()
 		do(t, one, "add blue", "add red")
 		refused(t, two, "add blue", errTaken)
@@ -89,23 +95,58 @@ func TestTwoProcessesShareNamesAndNights(t *testing.T) {
 	})
 }
 
-func TestShowWaitsForACalendarThatIsBehind(t *testing.T) {
-	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
-		h, stop := start(t, srv, ":memory:", noMail)
+func TestTheCalendarShowsAConfirmedNight(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		h, stop := start(t, client, pool, noMail)
 		defer stop()
-		do(t, h, "add blue", "reserve blue 2027-03-01 ann")
-		db, err := openDatabase(":memory:")
+		events := roomEvents.Encode(Reserved{Night: "2027-03-01", Guest: "ann"}, Confirmed{Night: "2027-03-01", Guest: "ann"})
+		_, err := client.Append(t.Context(), "room-7", eventstore.NoStream, events)
 		require.NoError(t, err)
-		defer func() { require.NoError(t, db.Close()) }()
-		behind, err := newHotel(t.Context(), h.client, db, noMail) // its listener does not run
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(t, h.calendar.listener.CatchUp(ctx))
+		nights, err := h.calendar.ofRoom(ctx, "7")
 		require.NoError(t, err)
-		refused(t, behind, "show blue", context.DeadlineExceeded)
+		require.Equal(t, []entry{{Room: "7", Night: "2027-03-01", Guest: "ann", IsConfirmed: true}}, nights)
 	})
 }
 
+func TestAReplicaIsReadyOnceTheCalendarHasCaughtUp(t *testing.T) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		h, stop := start(t, client, pool, noMail)
+		do(t, h, "add blue", "add red", "reserve blue 2027-03-01 ann")
+		refused(t, h, "reserve red 2027-03-01 a\x00", listener.ErrHeld) // PostgreSQL rejects a zero byte
+		stop()
+		require.NoError(t, h.calendar.reset(t.Context()))
+		mux := http.NewServeMux()
+		addProbes(mux, h.calendar.listener)
+		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/live", nil)
+		require.HTTPError(t, mux.ServeHTTP, "GET", "/ready", nil)
+		refused(t, h, "show blue", context.DeadlineExceeded)
+
+		_, stop = start(t, client, pool, noMail)
+		time.Sleep(time.Minute)
+		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/ready", nil, "although the red room is held")
+		require.Equal(t, "2027-03-01 ann reserved", do(t, h, "show blue"))
+		stop()
+		require.NoError(t, client.Close())
+		require.HTTPSuccess(t, mux.ServeHTTP, "GET", "/ready", nil, "although the events cannot be read")
+	})
+}
+
+func TestTheWiringHasAtMost30Lines(t *testing.T) {
+	source, err := os.ReadFile("wiring.go")
+	require.NoError(t, err)
+	_, afterImports, found := strings.Cut(string(source), "\n)\n")
+	require.True(t, found)
+	code := regexp.MustCompile(`(?m)^\t*[^\s/]`).FindAllString(afterImports, -1) // neither empty nor a comment
+	require.LessOrEqual(t, len(code), 30)
+}
+
 func TestARequestCanBeRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
-		h, stop := start(t, srv, ":memory:", noMail)
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+		h, stop := start(t, client, pool, noMail)
 		defer stop()
 		for _, line := range []string{"add blue", "rename blue red", "reserve red 2027-03-01 ann"} {
 			for range 2 {
@@ -119,13 +160,12 @@ func TestARequestCanBeRepeated(t *testing.T) {
 func TestAReservationIsReleasedAcrossARestart(t *testing.T) {
 	for name, downtime := range map[string]time.Duration{"short": time.Minute, "longer than the reservation": holdTime} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
-				source := "file:" + filepath.Join(t.TempDir(), "calendar.db") + "?_pragma=synchronous(off)"
-				h, stop := start(t, srv, source, noMail)
+			bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
+				h, stop := start(t, client, pool, noMail)
 				do(t, h, "add blue", "reserve blue 2027-03-01 ann", "reserve blue 2027-03-02 bob", "confirm blue 2027-03-02 bob")
 				stop()
 				time.Sleep(downtime)
-				h, stop = start(t, srv, source, noMail)
+				h, stop = start(t, client, pool, noMail)
 				defer stop()
 				if downtime < holdTime {
 					time.Sleep(holdTime - downtime - time.Second)
@@ -141,9 +181,9 @@ func TestAReservationIsReleasedAcrossARestart(t *testing.T) {
 }
 
 func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
-	bubble(t, func(t *testing.T, srv *eventstoretest.Server) {
+	bubble(t, func(t *testing.T, client *eventstore.Client, pool *pgxpool.Pool) {
 		var attempts atomic.Int64
-		h, stop := start(t, srv, ":memory:", func(string, string) error {
+		h, stop := start(t, client, pool, func(string, string) error {
 			if attempts.Add(1) == 1 {
 				return errors.New("the mail server is away")
 			}
@@ -153,11 +193,11 @@ func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
 		do(t, h, "add blue", "reserve blue 2027-03-01 ann", "confirm blue 2027-03-01 ann")
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 2, attempts.Load())
-		page, err := h.client.ReadPage(t.Context(), "$ce-room", eventstore.At(1), 10)
+		page, err := client.ReadPage(t.Context(), eventstore.AllStreams, eventstore.Start, 100, eventstore.Category("room"))
 		require.NoError(t, err)
-		require.Len(t, page.Events, 2)
-		confirmed, notified := page.Events[0], page.Events[1]
-		require.Contains(t, string(confirmed.Event.Metadata), `"via":"terminal"`)
+		require.Len(t, page.Events, 3)
+		confirmed, notified := page.Events[1], page.Events[2]
+		require.Contains(t, string(confirmed.Event.Metadata), `"via":"http"`)
 		var cause string
 		_, err = typed.Metadata(notified, typed.KeyCausation, &cause)
 		require.NoError(t, err)
@@ -165,15 +205,36 @@ func TestTheWorkerSendsAMailAndNamesItsCause(t *testing.T) {
 	})
 }
 
-// Only this test uses real time, because the program opens a port. It waits for no timer.
+// Only this test uses real time, because the program opens a port.
 func TestProgram(t *testing.T) {
-	current := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: server.Dialect261(), Projections: true}), eventstoretest.NoAuth())
+	t.Parallel()
 	like251 := server.Dialect261()
 	like251.NoAppendRecords = true
-	older := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: like251, Projections: true}), eventstoretest.NoAuth())
-	for _, args := range [][]string{nil, {"-connect", current.GRPCURL()}, {"-connect", older.GRPCURL()}} {
-		var out strings.Builder
-		require.NoError(t, run(t.Context(), args, strings.NewReader("add red\nrename red blue\nreserve blue 2027-03-01 ann\nshow blue\nshow red\n"), &out), args)
-		require.Equal(t, usage+"\nadded\nrenamed\nreserved\n2027-03-01 ann reserved\nerror: no room has this name\n", out.String(), args)
+	srv := eventstoretest.Run(t, eventstoretest.WithServer(server.Config{Dialect: like251}), eventstoretest.NoAuth())
+	args := []string{"-connect", srv.GRPCURL(), "-database", postgres.Run(t).URL("postgres"), "-listen", "127.0.0.1:0"}
+	ctx, stop := context.WithCancel(t.Context())
+	urls, ended := make(chan string, 1), make(chan error, 1)
+	go func() {
+		ended <- run(ctx, args, func(url string) { urls <- url })
+		close(urls)
+	}()
+	url := <-urls
+	defer func() {
+		stop()
+		require.NoError(t, <-ended)
+	}()
+	send := func(line string) string {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(line))
+		require.NoError(t, err)
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		answer, err := io.ReadAll(response.Body)
+		require.NoError(t, err)
+		return string(answer)
 	}
+	require.Equal(t, "added\nrenamed\nreserved\n", send("add red")+send("rename red blue")+send("reserve blue 2027-03-01 ann"))
+	require.Equal(t, "error: no room has this name\n", send("show red"))
+	require.Equal(t, "2027-03-01 ann reserved\n", send("show blue"))
+	require.NoError(t, run(ctx, append(args, "-reset"), nil))
 }
