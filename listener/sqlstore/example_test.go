@@ -23,7 +23,8 @@ func Example() {
 		}
 		l, err := listener.NewTx(client, listener.Config{
 			Name:       "balances",
-			Stream:     "$ce-account",
+			Stream:     eventstore.AllStreams,
+			Where:      eventstore.Category("account"),
 			OnCaughtUp: func(context.Context) { log.Print("caught up") },
 		}, store, func(ctx context.Context, tx *sql.Tx, e eventstore.ResolvedEvent) error {
 			if e.Event == nil {
