@@ -85,7 +85,7 @@ func TestTheDescriptionOfAListener(t *testing.T) {
 		requireSameKeys(t, read(t, filepath.Join(folder, recordFile)))
 	})
 	requireSameKeys(t, `{"listener":{"name":"n","stream":"$all","from":"end","picks":true,
-		"filter":{"byType":true,"regexp":"^a","prefixes":["a"],"category":"a"},"state":"paused","problem":"the handler fails",
+		"filter":{"byType":true,"regexp":"^a","prefixes":["a"],"category":"a","categories":["a","b"]},"state":"paused","problem":"the handler fails",
 		"handled":"after C:5/P:5","furthest":"after C:7/P:7","advancedAt":"2026-01-02T03:04:05Z"}}`)
 	requireSameKeys(t, read(t, filepath.Join(root, "813cd9ca", "report", recordFile)))
 	require.Equal(t, []string{"listener_report-", "exited", "waiting"}, []string{checkpoints.ReportPrefix, checkpoints.Exited, checkpoints.Waiting})
