@@ -129,14 +129,18 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	}
 	var note string
 	from.Checkpoint, note = splitNote(from.Checkpoint)
-	if err := f.holder.load(deliveryCtx, note); err != nil {
+	err = f.holder.load(deliveryCtx, note)
+	if errors.Is(err, errRecordMissing) { // a restore of the server is the likely cause
+		err = cmp.Or(f.checkStored(deliveryCtx, f.cfg.Stream, f.cfg.Name, from), err)
+	}
+	if err != nil {
 		return unlessEnded(deliveryCtx, wrapStoreError(err)), nil
 	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
 	defer end(nil)
 	r := run{follower: f, sink: to, deliveryCtx: deliveryCtx, waitCtx: deliveryCtx, cancelWait: func() {}, savedAt: time.Now()}
 	r.sharesLease = isLeased && !checkpoints.IsShard(f.cfg.Store)
-	r.saved = &lastSaved{cfg: &f.cfg, store: store}
+	r.saved = &lastSaved{cfg: &f.cfg, store: store, holder: f.holder}
 	if !fresh {
 		r.saved.set(from.Checkpoint)
 	}
@@ -222,7 +226,7 @@ func (r *run) startWatching(ctx context.Context, end context.CancelCauseFunc) (s
 	_, isTx := r.sink.(heldCommitter)
 	every := r.cfg.LeaseTTL / 3
 	if isTx {
-		r.saved.holder, every = r.holder, min(every, resetCheck)
+		every = min(every, resetCheck)
 	}
 	if isLeased || isTx {
 		watcher.Go(func() {

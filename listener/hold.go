@@ -34,6 +34,8 @@ type holder struct {
 	log *heldLog
 	set atomic.Pointer[heldSet] // as the store has it, or gets it with the next save
 	due atomic.Pointer[time.Time]
+	// storedNote is the note that the store has, or nil while that is not certain. Each save replaces the pointer.
+	storedNote atomic.Pointer[string]
 
 	// busy has a value during each change of set, and guards the fields below. It is no mutex, because a change calls the handler,
 	// and a wait for a mutex would stop the clock of testing/synctest.
@@ -69,17 +71,6 @@ func (h *holder) note() string {
 	return h.set.Load().note
 }
 
-// watch returns a function that reports whether no change has begun since. If h is nil, it reports false.
-func (h *holder) watch() (isUnchanged func() bool) {
-	if h == nil {
-		return func() bool { return false }
-	}
-	before := h.set.Load()
-	return func() bool {
-		return len(h.busy) == 0 && h.set.Load() == before
-	}
-}
-
 // load continues with the events that the stored checkpoint names.
 func (h *holder) load(ctx context.Context, note string) error {
 	h.lock()
@@ -100,6 +91,7 @@ func (h *holder) load(ctx context.Context, note string) error {
 	now := time.Now()
 	h.due.Store(&now)
 	h.untried, h.hasFailed = nil, make(map[string]bool)
+	h.storedNote.Store(&note)
 	h.publish(&set)
 	return nil
 }
@@ -270,7 +262,12 @@ func (h *holder) commit(ctx context.Context, to sink, c *heldChange) (p progress
 	tx, isTx := to.(heldCommitter)
 	switch {
 	case isTx:
+		note := h.storedNote.Swap(nil)
 		p, err = tx.commitHeld(ctx, c)
+		if err == nil {
+			note = &c.set.note
+		}
+		h.storedNote.Store(note)
 	case len(c.released) > 0:
 		p, err = to.apply(ctx, ctx, c.after, c.released)
 	}

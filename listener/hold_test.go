@@ -318,6 +318,44 @@ func TestAListenerWithoutItsHeldRecordsWaits(t *testing.T) {
 	})
 }
 
+func TestAnIdleListenerNoticesThatItsStoreHasLostARepair(t *testing.T) {
+	for kind := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+				writeTypes(t, c, "order-1", "bad")
+				var o orders
+				cfg := holding()
+				cfg.Stream, cfg.Where = "order-1", eventstore.Filter{}
+				l := newOfKind(t, kind, c, cfg, o.handle)
+				keepRunning(t, l)
+				time.Sleep(10 * time.Second)
+				backup, err := cfg.Store.Load(t.Context(), "l")
+				require.NoError(t, err)
+				o.fix()
+				time.Sleep(2 * time.Minute)
+				require.EqualValues(t, 1, l.Status().Handled)
+				require.NoError(t, cfg.Store.Save(t.Context(), "l", backup))
+				time.Sleep(10 * time.Second)
+				require.EqualValues(t, 2, l.Status().Handled)
+			})
+		})
+	}
+}
+
+func TestARestoreThatTakesTheHeldRecordsEndsRun(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		restored := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+		writeTypes(t, c, "order-1", "bad")
+		writeTypes(t, restored, "order-1", "placed")
+		var o orders
+		cfg := holding()
+		stop := start(t, newOfKind(t, "tx", c, cfg, o.handle))
+		time.Sleep(time.Second)
+		require.NoError(t, stop())
+		require.ErrorIs(t, newOfKind(t, "tx", restored, cfg, o.handle).Run(t.Context()), eventstore.ErrHistoryChanged)
+	})
+}
+
 // numberStore keeps only the number of a checkpoint.
 type numberStore struct{ listener.Store }
 

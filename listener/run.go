@@ -283,9 +283,12 @@ func (r *run) save(ctx context.Context) error {
 	if err := r.saved.check(ctx); err != nil {
 		return err
 	}
-	if err := r.sink.save(ctx, r.point); err != nil {
+	note := r.holder.note()
+	r.holder.storedNote.Store(nil)
+	if err := r.sink.save(ctx, history.Point{Checkpoint: withNote(r.point.Checkpoint, note), Mark: r.point.Mark}); err != nil {
 		return err
 	}
+	r.holder.storedNote.Store(&note)
 	r.saved.noteSave(ctx, r.point.Checkpoint)
 	r.isUnsaved = false
 	return nil

@@ -39,9 +39,8 @@ func checkNote(note, expected string) error {
 // lastSaved is the last checkpoint that a run has loaded or saved. If the store has an older one, it has lost its last
 // commits, and probably the rows of those events too.
 type lastSaved struct {
-	cfg   *Config
-	store Store
-	// holder is nil unless each change of the held events is stored at once, as with NewTx.
+	cfg    *Config
+	store  Store
 	holder *holder
 	at     atomic.Pointer[eventstore.Checkpoint] // nil while there is none to compare with
 
@@ -75,8 +74,7 @@ func (s *lastSaved) check(ctx context.Context) error {
 	if expected == nil {
 		return nil
 	}
-	isUnchanged := s.holder.watch()
-	note := s.holder.note()
+	note := s.holder.storedNote.Load()
 	at, err := s.store.Load(bookkeeping.Mark(ctx), s.cfg.Name)
 	switch {
 	case errors.Is(err, ErrNoCheckpoint):
@@ -89,8 +87,8 @@ func (s *lastSaved) check(ctx context.Context) error {
 	switch {
 	case ordering.Before(at, *expected):
 		moved = checkNotMovedBack(at, *expected)
-	case storedNote != note && isUnchanged():
-		moved = checkNote(storedNote, note)
+	case note != nil && storedNote != *note && note == s.holder.storedNote.Load(): // handling held events changes only the note
+		moved = checkNote(storedNote, *note)
 	default:
 		return nil
 	}

@@ -85,7 +85,6 @@ func (*sinkBase) skipTo(ctx context.Context, after eventstore.Checkpoint, to his
 }
 
 func (k *sinkBase) save(ctx context.Context, at history.Point) error {
-	at.Checkpoint = withNote(at.Checkpoint, k.holder.note())
 	if err := k.ids.save(ctx, k.store, k.name, at); err != nil {
 		return wrapStoreError(fmt.Errorf("save the checkpoint %v: %w", at.Checkpoint, err))
 	}
