@@ -19,6 +19,10 @@ func ParseCheckpoint(text string) (c eventstore.Checkpoint, err error) {
 	if c.UnmarshalText([]byte(text)) != nil && c.UnmarshalText([]byte("after "+text)) != nil {
 		return c, fmt.Errorf("a checkpoint must be the number or position of the last handled event, such as 41 or C:100/P:100, got %.50q", text)
 	}
+	if strings.Contains(text, " held ") {
+		return c, fmt.Errorf("the listener of the checkpoint %q holds events, which it would lose; "+
+			"let it handle them first, or rebuild its read model on the target", text)
+	}
 	return c, nil
 }
 
