@@ -112,13 +112,8 @@ func (p *parallel) loop(ctx context.Context) error { //nolint:contextcheck // de
 			others.Go(func() { l.lastError = f.step.attempt(ctx, p.deliveryCtx); p.finished <- l })
 		}
 		p.reportNotices(ctx)
-		switch {
-		case p.isUnsaved && (p.hasEnoughToSave() || !p.skipRetries && p.waitCtx.Err() != nil):
-			if err := p.saveOrRetryLater(ctx); err != nil {
-				p.fail(err)
-			}
-		case !p.skipRetries && p.waitCtx.Err() != nil:
-			p.stopSaveTimer()
+		if err := p.saveIfDue(ctx, !p.skipRetries && p.waitCtx.Err() != nil); err != nil {
+			p.fail(err)
 		}
 		if p.isDone() {
 			p.stopRetryTimers()

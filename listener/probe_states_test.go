@@ -88,7 +88,7 @@ func (r *replicas) handle(ctx context.Context, _ eventstore.ResolvedEvent) error
 		time.Sleep(time.Second)
 	}
 	if r.isSlow.Load() {
-		time.Sleep(1010 * time.Millisecond) // longer than SaveAfter
+		time.Sleep(time.Second) // ends when the save timer expires
 	}
 	if r.fails.Load() {
 		return errors.New("no such column")

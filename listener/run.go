@@ -71,15 +71,22 @@ func (r *run) loop(ctx context.Context) error {
 		if err := r.deliveryError(ctx); err != nil {
 			return err
 		}
-		switch {
-		case r.isUnsaved && (r.hasEnoughToSave() || r.waitCtx.Err() != nil):
-			if err := r.saveOrRetryLater(ctx); err != nil {
-				return err
-			}
-		case r.waitCtx.Err() != nil:
-			r.stopSaveTimer()
+		if err := r.saveIfDue(ctx, r.waitCtx.Err() != nil); err != nil {
+			return err
 		}
 	}
+}
+
+// saveIfDue saves the checkpoint after enough events, or when the save timer has expired.
+func (r *run) saveIfDue(ctx context.Context, hasExpired bool) error {
+	isDue := hasExpired || r.hasEnoughToSave()
+	if r.isUnsaved && isDue {
+		return r.saveOrRetryLater(ctx)
+	}
+	if hasExpired {
+		r.stopSaveTimer()
+	}
+	return nil
 }
 
 // deliveryError returns why the handler gets no further event, or nil. deliveryCtx ends a moment after ctx, and the handler
