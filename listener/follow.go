@@ -133,6 +133,9 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	if errors.Is(err, errRecordMissing) { // a restore of the server is the likely cause
 		err = cmp.Or(f.checkStored(deliveryCtx, f.cfg.Stream, f.cfg.Name, from), err)
 	}
+	if errors.Is(err, ErrBeyondEnd) {
+		return pastEndError{checkpoint: from.Checkpoint}, nil
+	}
 	if err != nil {
 		return unlessEnded(deliveryCtx, wrapStoreError(err)), nil
 	}

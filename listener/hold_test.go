@@ -343,17 +343,22 @@ func TestAnIdleListenerNoticesThatItsStoreHasLostARepair(t *testing.T) {
 }
 
 func TestARestoreThatTakesTheHeldRecordsEndsRun(t *testing.T) {
-	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-		restored := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
-		writeTypes(t, c, "order-1", "bad")
-		writeTypes(t, restored, "order-1", "placed")
-		var o orders
-		cfg := holding()
-		stop := start(t, newOfKind(t, "tx", c, cfg, o.handle))
-		time.Sleep(time.Second)
-		require.NoError(t, stop())
-		require.ErrorIs(t, newOfKind(t, "tx", restored, cfg, o.handle).Run(t.Context()), eventstore.ErrHistoryChanged)
-	})
+	for want, types := range map[error][]string{eventstore.ErrHistoryChanged: {"placed", "paid"}, listener.ErrBeyondEnd: {"placed"}} {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			restored := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
+			writeTypes(t, c, "order-1", "placed", "bad")
+			writeTypes(t, restored, "order-1", types...)
+			var o orders
+			cfg := holding()
+			cfg.Stream, cfg.Where = "order-1", eventstore.Filter{}
+			stop := start(t, newOfKind(t, "tx", c, cfg, o.handle))
+			time.Sleep(time.Second)
+			require.NoError(t, stop())
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			require.ErrorIs(t, newOfKind(t, "tx", restored, cfg, o.handle).Run(ctx), want)
+		})
+	}
 }
 
 // numberStore keeps only the number of a checkpoint.
