@@ -66,7 +66,7 @@ func (e *heldEvent) err() error {
 
 // heldSet is the held events at one time. It does not change once others can see it.
 type heldSet struct {
-	events  []heldEvent    // in the order of the followed stream
+	events  []*heldEvent   // in the order of the followed stream
 	first   map[string]int // the index of the first event of each key
 	summary *Held          // nil if there are no events
 
@@ -85,9 +85,9 @@ func (s *heldSet) with(changes ...heldEvent) *heldSet {
 		case isFound && change.IsReleased:
 			next.events = slices.Delete(next.events, i, i+1)
 		case isFound:
-			next.events[i] = change
+			next.events[i] = &change
 		case !change.IsReleased:
-			next.events = slices.Insert(next.events, i, change)
+			next.events = slices.Insert(next.events, i, &change)
 		}
 	}
 	if len(next.events) == 0 {
@@ -95,8 +95,7 @@ func (s *heldSet) with(changes ...heldEvent) *heldSet {
 	}
 	next.summary = &Held{Events: len(next.events)}
 	places := make(map[string]int) // in summary.Keys
-	for i := range next.events {
-		e := &next.events[i]
+	for i, e := range next.events {
 		place, isKnown := places[e.Key]
 		if !isKnown {
 			place = len(places)
@@ -109,7 +108,7 @@ func (s *heldSet) with(changes ...heldEvent) *heldSet {
 }
 
 func (s *heldSet) find(at eventstore.Checkpoint) (index int, isFound bool) {
-	return slices.BinarySearchFunc(s.events, at, func(e heldEvent, at eventstore.Checkpoint) int {
+	return slices.BinarySearchFunc(s.events, at, func(e *heldEvent, at eventstore.Checkpoint) int {
 		order, _ := e.At.Compare(at)
 		return order
 	})
@@ -122,8 +121,7 @@ func (s *heldSet) has(key string) bool {
 
 // holdsUpTo returns ErrHeld if an event is held, or an earlier one of its stream.
 func (s *heldSet) holdsUpTo(name eventName) error {
-	for i := range s.events {
-		e := &s.events[i]
+	for _, e := range s.events {
 		for _, text := range []string{e.Name, e.Target} {
 			held := parseEventName(text)
 			if held.stream == name.stream && held.number <= name.number {
@@ -138,7 +136,7 @@ func (s *heldSet) holdsUpTo(name eventName) error {
 func (s *heldSet) known(e heldEvent) heldEvent { //nolint:gocritic // it returns its argument
 	i, isFound := s.find(e.At)
 	if isFound {
-		return s.events[i]
+		return *s.events[i]
 	}
 	return e
 }

@@ -126,7 +126,7 @@ func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bo
 		return
 	}
 	for _, key := range set.summary.Keys {
-		first := &set.events[set.first[key.Key]]
+		first := set.events[set.first[key.Key]]
 		name, target := parseEventName(first.Name), parseEventName(first.Target)
 		f := Failure{
 			Listener: listener, Stream: name.stream, Number: name.number, Attempts: first.Attempts, Error: first.Error, Key: key.Key, Held: key.Events,

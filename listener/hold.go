@@ -104,7 +104,7 @@ func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Check
 	case errors.Is(err, errRecordMissing):
 	case err != nil:
 		return eventstore.Start, err
-	case slices.Equal(last.events, set.events):
+	case slices.EqualFunc(last.events, set.events, func(a, b *heldEvent) bool { return *a == *b }):
 		h.end = last.record
 		return h.end, nil
 	case len(set.events) == 0:
@@ -113,10 +113,10 @@ func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Check
 			slog.String("advice", "this is normal after a rebuild or a crash; if you have moved the checkpoint past them, rebuild"))
 	}
 	var changes []heldEvent
-	for i := range base.events {
-		_, isHeld := set.find(base.events[i].At)
+	for _, e := range base.events {
+		_, isHeld := set.find(e.At)
 		if !isHeld {
-			changes = append(changes, heldEvent{At: base.events[i].At, IsReleased: true})
+			changes = append(changes, heldEvent{At: e.At, IsReleased: true})
 		}
 	}
 	h.end, err = h.log.append(ctx, eventstore.Any, base.record, changes...)

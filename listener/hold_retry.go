@@ -68,7 +68,8 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	h := r.holder
 	set := h.set.Load()
 	index := set.first[key]
-	first, release := set.events[index], heldEvent{At: set.events[index].At, IsReleased: true}
+	first := *set.events[index]
+	release := heldEvent{At: first.At, IsReleased: true}
 	next := set.with(release)
 	next.note = noteWithout(set, index)
 

@@ -236,10 +236,10 @@ func TestAStreamOfFailuresMayBeShared(t *testing.T) {
 			replayed []int64
 			left     int
 		}{
-			{"a", []int64{1, 4}, 3}, // the event of the other listener is before them
-			{"a", nil, 3},
-			{"b", []int64{2}, 2},
-			{"b", nil, 2},
+			{"a", []int64{1, 4}, 1}, // the event of the other listener is before them
+			{"a", nil, 1},
+			{"b", []int64{2}, 0},
+			{"b", nil, 0},
 			{"a", nil, 0},
 		} {
 			h := handlers[step.name]
@@ -250,6 +250,8 @@ func TestAStreamOfFailuresMayBeShared(t *testing.T) {
 			require.Equal(t, step.replayed, h.seen.numbers, i)
 			require.Len(t, failures(t, c, "parked"), step.left, i)
 		}
+		_, err = c.LastEvent(t.Context(), "parked")
+		require.ErrorIs(t, err, eventstore.ErrEventNotFound, "all records are truncated")
 	})
 }
 
