@@ -161,9 +161,9 @@ func TestNewerGroupSettingsOverHTTP(t *testing.T) {
 func TestRestartOfGroups(t *testing.T) {
 	n := newerServer(t, Dialect2110(), nil)
 	p := n.peer(t)
-	require.Equal(t, http.StatusCreated, n.asked(t, http.MethodPut, "/subscriptions/s/g", "{}", "admin").status)
 	p.appended("s", core.ExpectNoStream, "a")
 	p.appended("s", 0, "b")
+	require.Equal(t, http.StatusCreated, n.asked(t, http.MethodPut, "/subscriptions/s/g", "{}", "admin").status)
 	take := func() (titles []string, ids []string) {
 		a := n.asked(t, http.MethodGet, "/subscriptions/s/g/9?embed=body", "", "admin", "Accept", "application/vnd.eventstore.competingatom+json")
 		require.Equal(t, http.StatusOK, a.status)
