@@ -157,6 +157,9 @@ const endInterval = 5 * time.Second
 func (t *tracker) watchEnd(ctx context.Context) {
 	ctx = bookkeeping.Mark(ctx)
 	for pause.For(ctx, endInterval) == nil {
+		t.mu.Lock()
+		t.speed.note(t.now.status.Checkpoint)
+		t.mu.Unlock()
 		end := eventstore.Start
 		if t.report().Behind >= endInterval {
 			var err error
@@ -167,7 +170,6 @@ func (t *tracker) watchEnd(ctx context.Context) {
 		}
 		t.mu.Lock()
 		t.backlog.end = end
-		t.speed.note(t.now.status.Checkpoint)
 		t.mu.Unlock()
 	}
 }

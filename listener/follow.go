@@ -82,7 +82,11 @@ func (f *follower) followWithRestarts(ctx context.Context, store Store) error {
 		if time.Since(began) > stableAfter {
 			waits = pause.Endless(f.cfg.Backoff())
 		}
-		if err := pause.For(ctx, waits.NextBackOff()); err != nil {
+		wait := waits.NextBackOff()
+		if errors.Is(err, errCheckpointMoved) { // nothing is failing, and after a reset the read model is empty
+			wait = min(wait, resetCheck)
+		}
+		if err := pause.For(ctx, wait); err != nil {
 			return unlessEnded(ctx, err)
 		}
 	}
@@ -129,14 +133,7 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 	}
 	var note string
 	from.Checkpoint, note = splitNote(from.Checkpoint)
-	err = f.holder.load(deliveryCtx, note)
-	if errors.Is(err, errRecordMissing) { // a restore of the server is the likely cause
-		err = cmp.Or(f.checkStored(deliveryCtx, f.cfg.Stream, f.cfg.Name, from), err)
-	}
-	if errors.Is(err, ErrBeyondEnd) {
-		return pastEndError{checkpoint: from.Checkpoint}, nil
-	}
-	if err != nil {
+	if err := f.holder.load(deliveryCtx, note); err != nil {
 		return unlessEnded(deliveryCtx, wrapStoreError(err)), nil
 	}
 	deliveryCtx, end := context.WithCancelCause(deliveryCtx)
@@ -212,7 +209,7 @@ func (f *follower) followOnce(ctx, deliveryCtx context.Context, store Store, to 
 		err = cause
 	case errors.Is(cause, eventstore.ErrHistoryChanged) && !errors.Is(context.Cause(ctx), cause): // not from the caller of Run
 		err = changedError(cause, f.cfg.Name)
-	case errors.Is(err, eventstore.ErrHistoryChanged) && !errors.As(err, new(*HandlerError)):
+	case errors.Is(err, eventstore.ErrHistoryChanged) && !errors.As(err, new(*HandlerError)) && !errors.Is(err, errRecordMissing):
 		err = changedError(err, f.cfg.Name)
 	}
 	return err, saveErr

@@ -30,7 +30,7 @@ func TestTheStoredFormOfHeldEvents(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.Equal(t, "poison", failures(t, c, "skipped-l")[0].Error)
-		for text, want := range map[string][]int64{"after 2 held 2": {0, 1, 2, 3}, "after 2 held 2-0": {1, 2, 3}} {
+		for text, want := range map[string][]int64{"after 2 held 2": {0, 1, 2, 3}, "after 2 held 2-0": {1, 2, 3}, "after 2 held 2-0-2": {2, 3}} {
 			var at eventstore.Checkpoint
 			require.NoError(t, at.UnmarshalText([]byte(text)))
 			require.Equal(t, text, at.String())
@@ -52,7 +52,7 @@ func TestACheckpointWithABadNoteIsRefused(t *testing.T) {
 		write(t, c, 0, 1)
 		r := releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenHold(1)}}
 		r.run(r.failingFor(0))
-		for _, text := range []string{"after 0 held -", "after 0 held 0-0", "after 0 held 0-1", "after 0 held 99999999999999999999"} {
+		for _, text := range []string{"after 0 held -", "after 0 held 0-0", "after 0 held 0-1", "after 0 held 0--1", "after 0 held 0-0-0", "after 0 held 99999999999999999999"} {
 			require.NoError(t, at.UnmarshalText([]byte(text)))
 			require.NoError(t, r.store.Save(t.Context(), "l", at))
 			require.ErrorContains(t, r.failingFor().Run(t.Context()), "is not a valid checkpoint", text)

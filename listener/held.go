@@ -114,6 +114,16 @@ func (s *heldSet) find(at eventstore.Checkpoint) (index int, isFound bool) {
 	})
 }
 
+// ofKey returns the first events of a held key, up to n.
+func (s *heldSet) ofKey(key string, n int) (events []*heldEvent) {
+	for _, e := range s.events[s.first[key]:] {
+		if e.Key == key && len(events) < n {
+			events = append(events, e)
+		}
+	}
+	return events
+}
+
 func (s *heldSet) has(key string) bool {
 	_, ok := s.first[key]
 	return ok

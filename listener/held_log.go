@@ -11,15 +11,17 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
+	"github.com/goeventstore/eventstore/internal/base/pause"
 )
 
 // Each change of the held events is a record in a stream, and names the record that it builds on. A record counts only if the
-// stored checkpoint leads to it through its note: "after 5 held 17" has the events that record 17 lists, and "after 5 held 17-3"
-// has them without the one with index 3. The note is committed with the handler's writes. So nothing depends on a record whose
+// stored checkpoint leads to it through its note: "after 5 held 17" has the events that record 17 lists, "after 5 held 17-3" has
+// them without the one with index 3, and "after 5 held 17-3-40" without 40 events of its key. The note is committed with the handler's writes. So nothing depends on a record whose
 // transaction failed, was lost in a failover, or came from an instance without the lease.
 
 const (
@@ -46,7 +48,7 @@ func splitNote(stored eventstore.Checkpoint) (at eventstore.Checkpoint, note str
 
 func withNote(at eventstore.Checkpoint, note string) eventstore.Checkpoint {
 	if note != "" {
-		_ = at.UnmarshalText([]byte(at.String() + noteWord + note)) // it comes from noteOf or noteWithout
+		_ = at.UnmarshalText([]byte(at.String() + noteWord + note)) // it comes from a heldSet
 	}
 	return at
 }
@@ -54,12 +56,20 @@ func withNote(at eventstore.Checkpoint, note string) eventstore.Checkpoint {
 // noteOf returns the note for the events of a set that has a record.
 func noteOf(s *heldSet) string { return strconv.FormatInt(ordering.NextNumber(s.record), 10) }
 
-// noteWithout returns the note for all events but one. It needs no new record, so that a retry that fails writes nothing.
-func noteWithout(s *heldSet, index int) string {
-	if len(s.events) == 1 {
-		return ""
+// without returns a set without the first n events of a key. Its note needs no new record, so a retry that fails writes nothing.
+func (s *heldSet) without(key string, n int) (next *heldSet, changes []heldEvent) {
+	for _, e := range s.ofKey(key, n) {
+		changes = append(changes, heldEvent{At: e.At, IsReleased: true})
 	}
-	return fmt.Sprintf("%s-%d", noteOf(s), index)
+	next = s.with(changes...)
+	switch {
+	case len(next.events) == 0:
+	case n == 1:
+		next.note = fmt.Sprintf("%s-%d", noteOf(s), s.first[key])
+	default:
+		next.note = fmt.Sprintf("%s-%d-%d", noteOf(s), s.first[key], n)
+	}
+	return next, changes
 }
 
 // heldRecords is the stream with the records.
@@ -110,10 +120,10 @@ func (r heldRecords) read(ctx context.Context, record eventstore.Checkpoint, kno
 	if record.IsEnd() {
 		return noneHeld, "", nil
 	}
-	return nil, "", fmt.Errorf("%w: %q has no record %v, so restore that stream or rebuild the read model", errRecordMissing, r.stream, next)
+	return nil, "", fmt.Errorf("%w: %q has no record %v, so rebuild the read model", errRecordMissing, r.stream, next)
 }
 
-var errRecordMissing = errors.New("the list of held events is incomplete")
+var errRecordMissing = fmt.Errorf("%w: the list of held events is incomplete", eventstore.ErrHistoryChanged)
 
 // failures passes the held keys of the last record to yield.
 func (r heldRecords) failures(ctx context.Context, yield func(Failure, error) bool) {
@@ -171,28 +181,43 @@ func (l *heldLog) named(ctx context.Context, note string) (*heldSet, error) {
 	if note == "" {
 		return noneHeld, nil
 	}
-	invalid := fmt.Errorf("%q %w; rebuild the read model", noteWord[1:]+note, errNotCheckpoint)
-	numberText, indexText, hasIndex := strings.Cut(note, "-")
-	number, err := strconv.ParseInt(numberText, 10, 64)
-	if err != nil {
-		return nil, invalid
-	}
-	set := cmp.Or(l.last.Load(), noneHeld)
-	if set.record != eventstore.At(number) {
-		set, _, err = l.records.read(ctx, eventstore.At(number), set)
-		if err != nil {
-			return nil, err
-		}
-		l.last.Store(set)
-	}
-	if !hasIndex && len(set.events) > 0 {
+	var number int64
+	index, n := 0, 1
+	fields, _ := fmt.Sscanf(note, "%d-%d-%d", &number, &index, &n)
+	set, err := l.listedBy(ctx, eventstore.At(max(number, 0)))
+	switch {
+	case err != nil:
+		return nil, err
+	case fields == 1 && len(set.events) > 0 && note == noteOf(set):
 		return set, nil
+	case fields > 1 && index >= 0 && index < len(set.events) && n > 0:
+		set, _ = set.without(set.events[index].Key, n)
+		if set.note == note {
+			return set, nil
+		}
 	}
-	index, err := strconv.ParseUint(indexText, 10, 31)
-	if err != nil || int(index) >= len(set.events) || len(set.events) == 1 {
-		return nil, invalid
+	return nil, fmt.Errorf("%q %w; rebuild the read model", noteWord[1:]+note, errNotCheckpoint)
+}
+
+// listedBy returns the events of a record. It waits for a follower of a cluster that does not have the record yet.
+func (l *heldLog) listedBy(ctx context.Context, record eventstore.Checkpoint) (*heldSet, error) {
+	known := cmp.Or(l.last.Load(), noneHeld)
+	if known.record == record {
+		return known, nil
 	}
-	return set.with(heldEvent{At: set.events[index].At, IsReleased: true}), nil
+	waits := pause.Doubling(firstPoll, pastEndInterval)
+	for began := time.Now(); ; {
+		set, _, err := l.records.read(ctx, record, known)
+		if err == nil {
+			l.last.Store(set)
+		}
+		if !errors.Is(err, errRecordMissing) || time.Since(began) >= pastEndTimeout {
+			return set, err
+		}
+		if pause.For(ctx, waits.NextBackOff()) != nil {
+			return nil, pause.ContextError(ctx, err)
+		}
+	}
 }
 
 // append stores a record, and returns the checkpoint at it.

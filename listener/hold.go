@@ -41,6 +41,7 @@ type holder struct {
 	// and a wait for a mutex would stop the clock of testing/synctest.
 	busy      chan struct{}
 	end       eventstore.Checkpoint // at the last record, unless another instance has written one
+	retrySize int                   // how many events the next retry may handle
 	untried   []string              // the keys that the current round of retries has not finished
 	hasFailed map[string]bool       // the keys whose error this run has recorded
 	isProbed  bool                  // the store keeps notes
@@ -50,9 +51,11 @@ type holder struct {
 type heldChange struct {
 	after    eventstore.Checkpoint // the checkpoint before
 	to       history.Point
-	set      *heldSet
-	released []eventstore.ResolvedEvent // for the handler
+	released []eventstore.ResolvedEvent // for the handler, which gets at least one of them
+	set      func(handled int) *heldSet // the held events afterwards
 }
+
+func always(set *heldSet) func(int) *heldSet { return func(int) *heldSet { return set } }
 
 // heldCommitter is a sink with transactions.
 type heldCommitter interface {
@@ -90,7 +93,7 @@ func (h *holder) load(ctx context.Context, note string) error {
 	}
 	now := time.Now()
 	h.due.Store(&now)
-	h.untried, h.hasFailed = nil, make(map[string]bool)
+	h.untried, h.retrySize, h.hasFailed = nil, 1, make(map[string]bool)
 	h.storedNote.Store(&note)
 	h.publish(&set)
 	return nil
@@ -137,10 +140,13 @@ func (h *holder) keyOf(e *eventstore.ResolvedEvent) (key string, err error) {
 		key = h.cfg.Key(*e)
 		return nil
 	})
+	if err != nil {
+		return "", fmt.Errorf("call Config.Key: %w", err)
+	}
 	if len(key) > maxKey || !utf8.ValidString(key) {
 		key = fmt.Sprintf("%s...%x", strings.ToValidUTF8(key[:min(len(key), maxKey)], ""), sha256.Sum256([]byte(key)))
 	}
-	return key, err
+	return key, nil
 }
 
 // apply is sink.apply for the events of a step, except that it holds those of held keys. h may be nil.
@@ -225,7 +231,7 @@ func (h *holder) hold(ctx context.Context, s *step, events []heldEvent) (progres
 	if err != nil {
 		return progress{}, err
 	}
-	p, err := h.commit(ctx, s.sink, &heldChange{after: s.after, to: history.After(&s.events[len(events)-1]), set: next})
+	p, err := h.commit(ctx, s.sink, &heldChange{after: s.after, to: history.After(&s.events[len(events)-1]), set: always(next)})
 	p.events = len(events)
 	return p, err
 }
@@ -265,7 +271,8 @@ func (h *holder) commit(ctx context.Context, to sink, c *heldChange) (p progress
 		note := h.storedNote.Swap(nil)
 		p, err = tx.commitHeld(ctx, c)
 		if err == nil {
-			note = &c.set.note
+			committed := p.note
+			note = &committed
 		}
 		h.storedNote.Store(note)
 	case len(c.released) > 0:
@@ -274,7 +281,7 @@ func (h *holder) commit(ctx context.Context, to sink, c *heldChange) (p progress
 	if err != nil {
 		return progress{}, err
 	}
-	h.publish(c.set)
+	h.publish(c.set(p.handled))
 	p.point = c.to
 	return p, nil
 }

@@ -6,10 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 )
 
 const (
@@ -17,6 +20,8 @@ const (
 	retryEvery = time.Minute
 	// retrySlice is how long a round may keep the other keys waiting. They then get as much time as it has taken.
 	retrySlice = 250 * time.Millisecond
+	// quickRetry is how long a retry may take if the next one is to have more events.
+	quickRetry = time.Second
 )
 
 // nextRetry returns when retryHeld has work to do.
@@ -63,27 +68,32 @@ func (r *run) retryHeld(ctx context.Context) error {
 	return r.deliveryError(ctx)
 }
 
-// retryFirst passes the first event of a held key to the handler. hasMore says that it has succeeded, and further events wait.
+// retryFirst passes the first events of a held key to the handler. hasMore says that the key needs another call in this round.
+// It begins with one event, so that a failure is that of the first, and takes twice as many after each quick success.
 func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err error) {
-	h := r.holder
+	h, began := r.holder, time.Now()
 	set := h.set.Load()
-	index := set.first[key]
-	first := *set.events[index]
-	release := heldEvent{At: first.At, IsReleased: true}
-	next := set.with(release)
-	next.note = noteWithout(set, index)
-
-	change := &heldChange{after: r.point.Checkpoint, to: r.point, set: next}
-	change.released, err = h.readAgain(r.deliveryCtx, &first) //nolint:contextcheck // deliveryCtx is derived from ctx
+	events := set.ofKey(key, min(h.retrySize, maxChanges, r.cfg.SaveEvery))
+	h.retrySize = 1
+	var next *heldSet
+	var changes []heldEvent
+	change := &heldChange{after: r.point.Checkpoint, to: r.point, set: func(handled int) *heldSet {
+		next, changes = set.without(key, max(handled, 1)) // the handler does not get an event that was removed
+		return next
+	}}
+	change.released, err = h.readAgain(r.deliveryCtx, events) //nolint:contextcheck // deliveryCtx is derived from ctx
 	if err == nil {
 		err = r.changeHeld(ctx, change)
 	}
-	if err != nil {
-		return false, r.noteFailedRetry(ctx, &first, err)
+	switch {
+	case err != nil && len(events) > 1:
+		return true, finalError(ctx, err)
+	case err != nil:
+		return false, r.noteFailedRetry(ctx, *events[0], err)
 	}
 	recorded := *next
 	err = r.retrier.untilStoreWorks(ctx, r.deliveryCtx, func() (err error) {
-		recorded.record, err = h.append(ctx, set.record, release)
+		recorded.record, err = h.append(ctx, set.record, changes...)
 		return err
 	})
 	if err != nil {
@@ -93,8 +103,14 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	delete(h.hasFailed, key)
 	if !next.has(key) {
 		r.cfg.Logger.InfoContext(ctx, "a listener has handled the held events of a key", slog.String("listener", r.cfg.Name), slog.String("key", key))
+		return false, nil
 	}
-	return next.has(key), nil
+	h.retrySize = len(changes)
+	_, isTx := r.sink.(heldCommitter) // otherwise a failure would repeat the events before it
+	if isTx && time.Since(began) < quickRetry {
+		h.retrySize *= 2
+	}
+	return true, nil
 }
 
 // changeHeld commits a change that does not move the checkpoint.
@@ -111,7 +127,7 @@ func (r *run) changeHeld(ctx context.Context, c *heldChange) error {
 }
 
 // noteFailedRetry records the first error of an event in a run. Later ones write nothing. It returns an error if the run must end.
-func (r *run) noteFailedRetry(ctx context.Context, e *heldEvent, failure error) error {
+func (r *run) noteFailedRetry(ctx context.Context, e heldEvent, failure error) error { //nolint:gocritic // it changes its copy
 	h := r.holder
 	if err := cmp.Or(finalError(ctx, failure), r.deliveryError(ctx)); err != nil {
 		return err
@@ -122,9 +138,9 @@ func (r *run) noteFailedRetry(ctx context.Context, e *heldEvent, failure error) 
 		return nil
 	}
 	e.Attempts, e.Error = e.Attempts+1, errorText(failure)
-	next, err := h.record(ctx, *e)
+	next, err := h.record(ctx, e)
 	if err == nil {
-		err = r.changeHeld(ctx, &heldChange{after: r.point.Checkpoint, to: r.point, set: next})
+		err = r.changeHeld(ctx, &heldChange{after: r.point.Checkpoint, to: r.point, set: always(next)})
 	}
 	h.hasFailed[e.Key] = err == nil
 	if err != nil {
@@ -133,37 +149,69 @@ func (r *run) noteFailedRetry(ctx context.Context, e *heldEvent, failure error) 
 	return nil
 }
 
-// readAgain returns a held event as the listener has received it. If the server has removed it, readAgain records it as skipped
-// and returns none.
-func (h *holder) readAgain(ctx context.Context, held *heldEvent) ([]eventstore.ResolvedEvent, error) {
-	name, target := parseEventName(held.Name), parseEventName(held.Target)
-	position, isAll := held.At.Position()
-	place := eventstore.At(name.number)
-	if isAll {
-		place = eventstore.AtPosition(position)
+// readAgain returns held events as the listener has received them, up to the first that cannot be read. If the server has removed
+// the very first, readAgain records it as skipped and returns none.
+func (h *holder) readAgain(ctx context.Context, held []*heldEvent) ([]eventstore.ResolvedEvent, error) {
+	events, errs := make([]eventstore.ResolvedEvent, len(held)), make([]error, len(held))
+	var reads sync.WaitGroup
+	for i := range held {
+		reads.Go(func() {
+			errs[i] = invoke.Handler(func() (err error) { // the client's hooks can panic
+				events[i], err = h.readOne(ctx, held[i])
+				return err
+			})
+		})
 	}
-	e, err := h.client.ReadEvent(ctx, h.cfg.Stream, place, h.log.records.opts...)
-	if err == nil && e.Original().ID == held.ID {
-		filters.Unresolve(h.filter, &e)
-		return []eventstore.ResolvedEvent{e}, nil
+	reads.Wait()
+	failed := slices.IndexFunc(errs, func(err error) bool { return err != nil })
+	switch {
+	case failed < 0:
+		return events, nil
+	case failed > 0:
+		return events[:failed], nil
 	}
-	if err == nil || isMissing(err) { // a follower of a cluster that has the later record is not just behind
-		_, err = h.client.ReadEvent(ctx, h.log.records.stream, h.set.Load().record, h.log.records.opts...)
+	err := errs[0]
+	if isMissing(err) {
+		err = h.skipRemoved(ctx, held[0])
 	}
 	if err != nil {
 		return nil, storeError{fmt.Errorf("read the held event: %w", err)}
 	}
+	return nil, nil
+}
+
+func (h *holder) readOne(ctx context.Context, held *heldEvent) (eventstore.ResolvedEvent, error) {
+	place := eventstore.At(parseEventName(held.Name).number)
+	position, isAll := held.At.Position()
+	if isAll {
+		place = eventstore.AtPosition(position)
+	}
+	e, err := h.client.ReadEvent(ctx, h.cfg.Stream, place, h.log.records.opts...)
+	if err == nil && e.Original().ID != held.ID {
+		err = eventstore.ErrEventNotFound
+	}
+	filters.Unresolve(h.filter, &e)
+	return e, err
+}
+
+func (h *holder) skipRemoved(ctx context.Context, held *heldEvent) error {
+	// A follower of a cluster that has the record, which was written later, is not just behind.
+	_, err := h.client.ReadEvent(ctx, h.log.records.stream, h.set.Load().record, h.log.records.opts...)
+	if err != nil {
+		return err
+	}
+	name, target := parseEventName(held.Name), parseEventName(held.Target)
 	lost := eventstore.ResolvedEvent{
 		Link: &eventstore.Event{Stream: name.stream, Number: name.number}, Event: &eventstore.Event{Stream: target.stream, Number: target.number},
-		Position: position, All: isAll,
 	}
+	lost.Position, lost.All = held.At.Position()
 	skipped := failureLog{client: h.client, cfg: &h.cfg, stream: cmp.Or(h.failures.stream, SkippedStream(h.cfg.Name))}
 	_, err = skipped.add(ctx, lost, max(held.Attempts, 1), errRemovedWhileHeld)
 	if err == nil {
 		h.cfg.Logger.WarnContext(ctx, "a listener gave up on an event", slog.String("listener", h.cfg.Name),
 			slog.String("event", held.Name), slog.Any("err", errRemovedWhileHeld), slog.String("recorded_in", skipped.stream))
 	}
-	return nil, err
+	return err
 }
 
 var errRemovedWhileHeld = errors.New("the server removed the event while it was held")

@@ -301,7 +301,7 @@ func TestAHeldEventThatIsRemovedCountsAsSkipped(t *testing.T) {
 	})
 }
 
-func TestAListenerWithoutItsHeldRecordsWaits(t *testing.T) {
+func TestAListenerWithoutItsHeldRecordsStops(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		writeTypes(t, c, "order-1", "bad")
 		var o orders
@@ -311,10 +311,13 @@ func TestAListenerWithoutItsHeldRecordsWaits(t *testing.T) {
 		require.NoError(t, stop())
 		require.NoError(t, c.TruncateBefore(t.Context(), listener.SkippedStream("l")+"/held", 1))
 		writeTypes(t, c, "order-1", "paid")
-		keepRunning(t, l)
-		time.Sleep(time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorIs(t, l.CatchUp(ctx), eventstore.ErrHistoryChanged)
+		err := l.Run(ctx)
+		require.ErrorIs(t, err, eventstore.ErrHistoryChanged)
+		require.ErrorContains(t, err, `"skipped-l/held" has no record at 0`)
 		require.Empty(t, o.row("order-1"))
-		require.ErrorContains(t, l.Status().LastError, `"skipped-l/held" has no record at 0`)
 	})
 }
 
@@ -342,23 +345,27 @@ func TestAnIdleListenerNoticesThatItsStoreHasLostARepair(t *testing.T) {
 	}
 }
 
-func TestARestoreThatTakesTheHeldRecordsEndsRun(t *testing.T) {
-	for want, types := range map[error][]string{eventstore.ErrHistoryChanged: {"placed", "paid"}, listener.ErrBeyondEnd: {"placed"}} {
-		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
-			restored := eventstoretest.Run(t, eventstoretest.InMemory()).Client(t)
-			writeTypes(t, c, "order-1", "placed", "bad")
-			writeTypes(t, restored, "order-1", types...)
-			var o orders
-			cfg := holding()
-			cfg.Stream, cfg.Where = "order-1", eventstore.Filter{}
-			stop := start(t, newOfKind(t, "tx", c, cfg, o.handle))
-			time.Sleep(time.Second)
-			require.NoError(t, stop())
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			require.ErrorIs(t, newOfKind(t, "tx", restored, cfg, o.handle).Run(ctx), want)
-		})
-	}
+func TestARepairOverADistanceOutrunsItsKey(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 3000)
+		r := releases{t, srv.Client(t), newTxStore(), listener.Config{Name: "l", Stream: "s", OnFailure: listener.RetryThenHold(1)}}
+		r.run(r.failingFor(0))
+		r.store.before = func() error {
+			time.Sleep(100 * time.Millisecond)
+			return nil
+		}
+		r.run(r.failingFor(700))
+		r.store.locked(t, func() { require.Len(t, r.store.data.applied, 700) })
+		l := r.failingFor()
+		keepRunning(t, l)
+		for i := range 200 {
+			write(t, c, 3000+i, 1)
+			time.Sleep(100 * time.Millisecond)
+		}
+		require.Nil(t, l.Status().Held)
+		time.Sleep(time.Second)
+		r.store.want(t, 0, 3200)
+	})
 }
 
 // numberStore keeps only the number of a checkpoint.
@@ -393,6 +400,21 @@ func TestAListenerOfEverythingGetsNoHeldRecords(t *testing.T) {
 		time.Sleep(time.Second)
 		require.EqualValues(t, 1, heldStreamLength(t, c))
 		require.Empty(t, o.row(listener.SkippedStream("l")+"/held"))
+	})
+}
+
+func TestAPanicOfKeyHoldsNothing(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		writeTypes(t, c, "order-1", "bad", "paid")
+		var o orders
+		cfg := holding()
+		cfg.Key = func(eventstore.ResolvedEvent) string { panic("no key") }
+		l := newOfKind(t, "tx", c, cfg, o.handle)
+		keepRunning(t, l)
+		time.Sleep(10 * time.Second)
+		require.Equal(t, "the handler fails", l.Status().Problem)
+		require.ErrorContains(t, l.Status().LastError, "call Config.Key")
+		require.Empty(t, o.row("order-1"))
 	})
 }
 

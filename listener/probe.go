@@ -215,10 +215,10 @@ func (p *prober) refresh() {
 		ctx, cancel := context.WithTimeout(ctx, refreshTimeout/2)
 		defer cancel()
 		model, err := p.load(ctx)
-		if last := now.readModel(); err != nil && last != nil {
-			return last, nil
+		if err != nil {
+			model = cmp.Or(now.readModel(), &readModel{history.Point{Checkpoint: p.cfg.From}, noneHeld})
 		}
-		return model, err
+		return model, nil
 	})
 	p.tracker.noteMeasured(now.changed, began, &m, err)
 	p.state, p.freshUntil = now.changed, time.Now().Add(max(refreshInterval, refreshRest*time.Since(began)))

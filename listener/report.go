@@ -65,6 +65,16 @@ func startReports(ctx context.Context, t *tracker) (end func(error)) {
 	}
 }
 
+// reportReset reports the checkpoint after a reset, in case no instance is running. One that is replaces the report.
+func reportReset(ctx context.Context, t *tracker, at eventstore.Checkpoint) {
+	if t.cfg.Report && !t.snapshot().isRunning {
+		seen := t.observe()
+		seen.State, seen.status.Checkpoint, seen.hasCheckpoint = checkpoints.Exited, at, true
+		r := reporter{tracker: t}
+		r.write(ctx, &seen, true)
+	}
+}
+
 func (r *reporter) reportChange(ctx context.Context) {
 	seen := r.observe()
 	s := &seen.status

@@ -34,8 +34,8 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 	case deleteData == nil:
 		return l.cfg.invalid("Reset requires a function that deletes the data")
 	}
+	from := l.cfg.From
 	err := l.pauser.whilePaused(ctx, func(ctx context.Context, _ eventstore.Checkpoint) (err error) {
-		from := l.cfg.From
 		if from.IsEnd() {
 			from, err = l.endOf(ctx, l.cfg.Stream)
 			if err != nil {
@@ -47,5 +47,6 @@ func Reset[T any](ctx context.Context, l *Listener, deleteData func(ctx context.
 	if err != nil {
 		return fmt.Errorf("listener %q: reset: %w", l.cfg.Name, err)
 	}
+	reportReset(ctx, l.tracker, from)
 	return nil
 }

@@ -34,7 +34,7 @@ type progress struct {
 	events  int           // that the checkpoint has passed
 	handled int           // events, without those that were handled before or given up
 	givenUp int           // events that were skipped after their last attempt
-	note    string        // of the held events; only within a transaction
+	note    string        // of the held events; only from a transaction
 	saved   bool          // the checkpoint is stored
 }
 

@@ -66,7 +66,8 @@ type Status struct {
 	// count events. Behind is available in those cases too.
 	Lag int64
 	// Behind is the age of the oldest unhandled or held event, or 0 if there is none. If the next event has not been received
-	// yet, it is the age of the previous one. While the server is unavailable, it grows from the last known value. A
+	// yet, it is the age of the previous one. While the server is unavailable, it grows from the last known value, and
+	// while the store is, it counts from the last known checkpoint, or else from Config.From. A
 	// subscribed instance does not see events that have no link or index entry yet; Listener.Check does. Ages compare this
 	// machine's clock with the server's timestamps, so they include any clock skew.
 	Behind time.Duration

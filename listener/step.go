@@ -114,6 +114,8 @@ func (s *step) giveUp(ctx context.Context) (err error) {
 		s.problems.solved(holdsTooMany)
 	case errors.Is(err, errFull):
 		s.noteProblem(holdsTooMany, err)
+	case errors.As(err, new(*PanicError)): // of Config.Key
+		s.noteProblem(handlerFails, err)
 	case finalError(ctx, err) == nil:
 		s.noteProblem(storeFails, err)
 	}
@@ -184,7 +186,7 @@ func finalError(ctx context.Context, failure error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err() // the failure may be caused by the end of ctx; the next run handles the events again
-	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease), errors.Is(failure, errBadStore):
+	case errors.Is(failure, errCheckpointMoved), errors.Is(failure, errNoLease), errors.Is(failure, errBadStore), errors.Is(failure, errRecordMissing):
 		return failure
 	}
 	return nil

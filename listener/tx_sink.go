@@ -170,9 +170,12 @@ func (s *txSink[T]) commitHeld(ctx context.Context, c *heldChange) (progress, er
 		if ordering.After(p.point.Checkpoint, c.after) {
 			return fmt.Errorf("%w: it is %q now", errCheckpointMoved, p.point.Checkpoint)
 		}
-		p.point, p.note = c.to, c.set.note
 		if len(c.released) > 0 {
-			p.handled, err = s.work(ctx, tx, c.released, &s.calls, nil)
+			began := time.Now()
+			p.handled, err = s.work(ctx, tx, c.released, &s.calls, func() bool { return time.Since(began) >= s.txSize.time })
+		}
+		if err == nil {
+			p.point, p.note = c.to, c.set(p.handled).note
 		}
 		return err
 	})

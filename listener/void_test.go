@@ -212,6 +212,37 @@ func TestARunningInstanceNoticesAReset(t *testing.T) {
 	}
 }
 
+func TestRepeatedResetsAreNotDelayed(t *testing.T) {
+	eachSkippingSource(t, func(t *testing.T, r *releases) {
+		keepRunning(t, r.failingFor())
+		for range 10 {
+			require.NoError(t, listener.Reset(t.Context(), r.failingFor(), forgetApplied))
+			time.Sleep(2100 * time.Millisecond)
+			require.Len(t, r.applied(), 4)
+		}
+	})
+}
+
+func TestAResetIsReportedIfNoInstanceRuns(t *testing.T) {
+	eachSkippingSource(t, func(t *testing.T, r *releases) {
+		r.cfg.Report = true
+		r.run(r.failingFor())
+		require.NoError(t, listener.Reset(t.Context(), r.failingFor(), forgetApplied))
+		report, err := r.client.LastEvent(t.Context(), "listener_report-l")
+		require.NoError(t, err)
+		require.Contains(t, string(report.Event.Data), `{"at":"start",`)
+	})
+}
+
+func TestAStandbyThatNeverSawItsStoreIsBehind(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		r := releases{t, c, newTxStore(), listener.Config{Name: "l", Stream: "s"}}
+		time.Sleep(time.Minute)
+		r.store.locked(t, func() { require.GreaterOrEqual(t, r.failingFor().Status().Behind, time.Minute) })
+	})
+}
+
 func TestAResetThatFailsChangesNothing(t *testing.T) {
 	eachSkippingSource(t, func(t *testing.T, r *releases) {
 		l := r.failingFor(1)
