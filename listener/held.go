@@ -70,8 +70,9 @@ type heldSet struct {
 	first   map[string]int // the index of the first event of each key
 	summary *Held          // nil if there are no events
 
-	record eventstore.Checkpoint // at a record that lists these events; Start if there is none
-	note   string                // with which a checkpoint names them; see held_log.go
+	record     eventstore.Checkpoint // at the record that lists these events; Start if there is none
+	unrecorded []heldEvent           // changes that the record lacks
+	note       string                // with which a checkpoint names them; see held_log.go
 }
 
 var noneHeld = &heldSet{}

@@ -57,11 +57,13 @@ func withNote(at eventstore.Checkpoint, note string) eventstore.Checkpoint {
 func noteOf(s *heldSet) string { return strconv.FormatInt(ordering.NextNumber(s.record), 10) }
 
 // without returns a set without the first n events of a key. Its note needs no new record, so a retry that fails writes nothing.
-func (s *heldSet) without(key string, n int) (next *heldSet, changes []heldEvent) {
+func (s *heldSet) without(key string, n int) *heldSet {
+	var changes []heldEvent
 	for _, e := range s.ofKey(key, n) {
 		changes = append(changes, heldEvent{At: e.At, IsReleased: true})
 	}
-	next = s.with(changes...)
+	next := s.with(changes...)
+	next.record, next.unrecorded = s.record, changes
 	switch {
 	case len(next.events) == 0:
 	case n == 1:
@@ -69,7 +71,7 @@ func (s *heldSet) without(key string, n int) (next *heldSet, changes []heldEvent
 	default:
 		next.note = fmt.Sprintf("%s-%d-%d", noteOf(s), s.first[key], n)
 	}
-	return next, changes
+	return next
 }
 
 // heldRecords is the stream with the records.
@@ -191,7 +193,7 @@ func (l *heldLog) named(ctx context.Context, note string) (*heldSet, error) {
 	case fields == 1 && len(set.events) > 0 && note == noteOf(set):
 		return set, nil
 	case fields > 1 && index >= 0 && index < len(set.events) && n > 0:
-		set, _ = set.without(set.events[index].Key, n)
+		set = set.without(set.events[index].Key, n)
 		if set.note == note {
 			return set, nil
 		}

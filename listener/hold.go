@@ -1,7 +1,6 @@
 package listener
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -84,7 +83,7 @@ func (h *holder) load(ctx context.Context, note string) error {
 		return err
 	}
 	set := *named
-	set.note = note
+	set.note, set.unrecorded = note, nil
 	if note != "" || h.cfg.OnFailure.action == hold {
 		set.record, err = h.makeLast(ctx, named)
 		if err != nil {
@@ -101,8 +100,11 @@ func (h *holder) load(ctx context.Context, note string) error {
 
 // makeLast makes the last record list the events of a set, because Failures reads that one.
 func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Checkpoint, err error) {
-	base := cmp.Or(h.log.last.Load(), noneHeld) // it may have one event more
-	last, _, err := h.log.records.read(ctx, eventstore.End, base)
+	known := set
+	if len(set.unrecorded) > 0 {
+		known = noneHeld
+	}
+	last, _, err := h.log.records.read(ctx, eventstore.End, known)
 	switch {
 	case errors.Is(err, errRecordMissing):
 	case err != nil:
@@ -115,14 +117,7 @@ func (h *holder) makeLast(ctx context.Context, set *heldSet) (_ eventstore.Check
 			slog.String("listener", h.cfg.Name), slog.Int("events", len(last.events)),
 			slog.String("advice", "this is normal after a rebuild or a crash; if you have moved the checkpoint past them, rebuild"))
 	}
-	var changes []heldEvent
-	for _, e := range base.events {
-		_, isHeld := set.find(e.At)
-		if !isHeld {
-			changes = append(changes, heldEvent{At: e.At, IsReleased: true})
-		}
-	}
-	h.end, err = h.log.append(ctx, eventstore.Any, base.record, changes...)
+	h.end, err = h.log.append(ctx, eventstore.Any, set.record, set.unrecorded...)
 	return h.end, err
 }
 
@@ -166,28 +161,27 @@ func (h *holder) holdLater(ctx context.Context, s *step) (_ progress, free int, 
 	h.lock()
 	defer h.unlock()
 	set := h.set.Load()
+	room := min(maxChanges, maxHeldEvents-len(set.events))
 	var changes []heldEvent
 	for i := range s.events {
 		key, err := h.keyOf(&s.events[i])
 		if err != nil && i == 0 {
 			return progress{}, 0, err
 		}
-		isHeld := set.has(key)
-		hasRoom := len(changes) < min(maxChanges, maxHeldEvents-len(set.events))
-		switch {
-		case err == nil && !isHeld && len(changes) == 0:
+		isFree := err == nil && !set.has(key)
+		if isFree && len(changes) == 0 {
 			free++
 			continue
-		case err == nil && isHeld && free == 0 && hasRoom:
-			changes = append(changes, set.known(newHeldEvent(&s.events[i], key)))
-			continue
 		}
-		break
+		if err != nil || isFree || free > 0 || len(changes) >= room {
+			break
+		}
+		changes = append(changes, set.known(newHeldEvent(&s.events[i], key)))
 	}
-	if free > 0 {
+	switch {
+	case free > 0:
 		return progress{}, free, nil
-	}
-	if len(changes) == 0 {
+	case len(changes) == 0:
 		return progress{}, 0, errFull
 	}
 	p, err := h.hold(ctx, s, changes)
@@ -245,7 +239,7 @@ func (h *holder) record(ctx context.Context, changes ...heldEvent) (*heldSet, er
 		previous = eventstore.Start
 	}
 	var err error
-	next.record, err = h.append(ctx, previous, changes...)
+	next.record, err = h.append(ctx, previous, slices.Concat(set.unrecorded, changes)...)
 	next.note = noteOf(next)
 	return next, err
 }

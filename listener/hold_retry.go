@@ -75,11 +75,8 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	set := h.set.Load()
 	events := set.ofKey(key, min(h.retrySize, maxChanges, r.cfg.SaveEvery))
 	h.retrySize = 1
-	var next *heldSet
-	var changes []heldEvent
 	change := &heldChange{after: r.point.Checkpoint, to: r.point, set: func(handled int) *heldSet {
-		next, changes = set.without(key, max(handled, 1)) // the handler does not get an event that was removed
-		return next
+		return set.without(key, max(handled, 1)) // the handler does not get an event that was removed
 	}}
 	change.released, err = h.readAgain(r.deliveryCtx, events) //nolint:contextcheck // deliveryCtx is derived from ctx
 	if err == nil {
@@ -91,13 +88,15 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 	case err != nil:
 		return false, r.noteFailedRetry(ctx, *events[0], err)
 	}
+	next := h.set.Load()
 	recorded := *next
+	recorded.unrecorded = nil
 	err = r.retrier.untilStoreWorks(ctx, r.deliveryCtx, func() (err error) {
-		recorded.record, err = h.append(ctx, set.record, changes...)
+		recorded.record, err = h.append(ctx, next.record, next.unrecorded...)
 		return err
 	})
 	if err != nil {
-		return false, cmp.Or(r.deliveryError(ctx), err) // the next run writes the record
+		return false, cmp.Or(r.deliveryError(ctx), err) // the next record makes up for it
 	}
 	h.publish(&recorded)
 	delete(h.hasFailed, key)
@@ -105,7 +104,7 @@ func (r *run) retryFirst(ctx context.Context, key string) (hasMore bool, err err
 		r.cfg.Logger.InfoContext(ctx, "a listener has handled the held events of a key", slog.String("listener", r.cfg.Name), slog.String("key", key))
 		return false, nil
 	}
-	h.retrySize = len(changes)
+	h.retrySize = len(next.unrecorded)
 	_, isTx := r.sink.(heldCommitter) // otherwise a failure would repeat the events before it
 	if isTx && time.Since(began) < quickRetry {
 		h.retrySize *= 2

@@ -147,7 +147,8 @@ func (p *parallel) retryHeldIfFree(ctx context.Context) <-chan time.Time {
 	if p.isEnding || p.handling >= p.cfg.Parallel {
 		return nil
 	}
-	if err := p.retryHeld(ctx); err != nil {
+	err := p.retryHeld(ctx)
+	if err != nil && p.deliveryCtx.Err() == nil { // otherwise checkContexts ends the loop
 		p.fail(err)
 	}
 	due, isHolding := p.holder.nextRetry()
