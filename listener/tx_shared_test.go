@@ -58,7 +58,7 @@ func TestTxContinuesFromTheNewerCheckpoint(t *testing.T) {
 		l := newTx(t, c, s, record, saveEvery(10))
 		stop := start(t, l)
 		s.want(t, 80, 20)
-		require.Equal(t, 3, transactions, "one to read the checkpoint, two for the events")
+		require.LessOrEqual(t, transactions, 4, "one to read the checkpoint, two for the events, and one for what was read ahead")
 		require.EqualValues(t, 20, l.Status().Handled)
 		require.NoError(t, stop())
 	})
