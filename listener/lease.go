@@ -138,7 +138,8 @@ type leaseHolder struct {
 	tracker  *tracker
 	problems *problems
 	work     leasedWork
-	hadLease bool // it has acquired the lease before, in any call of Run
+	hadLease bool      // it has acquired the lease before, in any call of Run
+	gaveWay  time.Time // when it last offered the lease after working; zero if it never has
 }
 
 // run waits for the lease and works, again after each loss of the lease. It returns when the work ends for
@@ -175,9 +176,14 @@ func (h *leaseHolder) run(ctx context.Context, store Leaser) error {
 // holdLease acquires the lease and works until the lease is lost or the work ends.
 func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
 	h.tracker.noteWaiting()
+	began := time.Now()
 	lease, err := h.acquire(ctx, store)
 	if err != nil {
 		return h.wrapAcquireError(err)
+	}
+	if time.Since(began) > shortWait && time.Since(h.gaveWay) < turnMemory { // another standby may not have tried yet
+		release(ctx, lease)
+		return errGiveWay
 	}
 	// Acquire does not say when the lease began. Renew does: the lease lasts at least for ttl from before the call.
 	requested := time.Now()
@@ -198,6 +204,9 @@ func (h *leaseHolder) holdLease(ctx context.Context, store Leaser) error {
 		err = context.Cause(held)
 	}
 	stopRenewing()
+	if errors.Is(err, errGiveWay) {
+		h.gaveWay = time.Now()
+	}
 	if !errors.Is(err, errNoLease) {
 		release(context.WithValue(ctx, failedKey{}, err != nil && !errors.Is(err, errGiveWay)), lease)
 	}

@@ -93,7 +93,7 @@ type Config struct {
 	// events are held in memory, and may be redelivered after a crash. Only New supports it. Default: 1.
 	Parallel int
 	// Key returns the ordering key of an event, for Parallel and [RetryThenHold]. It must be safe for concurrent use.
-	// Default: the event's stream, or for a link the stream of its target.
+	// If it panics, the listener cannot pass the event. Default: the event's stream, or for a link the stream of its target.
 	Key func(eventstore.ResolvedEvent) string
 
 	// OnInit is called when Run starts, before the checkpoint is loaded. With a [Leaser] it is called each time this

@@ -23,6 +23,9 @@ var errGiveWay = errors.New("a standby may try")
 // stuckAfter is about how long the checkpoint must stand still before a failing instance offers its lease.
 const stuckAfter = 28 * time.Second
 
+// turnMemory is how long an instance that has had its turn lets other standbys go first.
+const turnMemory = 10 * time.Minute
+
 // waitUntilStuck returns true once the listener has retried one event for stuckAfter, and false when ctx ends. It does not
 // interrupt attempts that have a limit, because their count would begin again.
 func (r *run) waitUntilStuck(ctx context.Context) bool {

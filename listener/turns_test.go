@@ -49,6 +49,24 @@ func TestAStuckInstanceLetsAStandbyTry(t *testing.T) {
 	}
 }
 
+func TestAFixGoesBeforeAStandbyThatHasFailed(t *testing.T) {
+	for delay := range 20 {
+		bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
+			write(t, c, 0, 1)
+			cfg := listener.Config{Name: "l", Stream: "s", Store: newLeasedTxStore()}
+			for range 2 {
+				keepRunning(t, newOfKind(t, "tx", c, cfg, failingWith(errors.New("poison"))))
+			}
+			time.Sleep(3*time.Minute + time.Duration(delay)*137*time.Millisecond)
+			fixed := newOfKind(t, "tx", c, cfg, succeed)
+			keepRunning(t, fixed)
+			ctx, cancel := context.WithTimeout(t.Context(), 70*time.Second)
+			defer cancel()
+			require.NoError(t, fixed.CatchUp(ctx))
+		})
+	}
+}
+
 func TestAttemptsWithALimitAreNotInterrupted(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *eventstoretest.Server, c *eventstore.Client) {
 		write(t, c, 0, 1)
