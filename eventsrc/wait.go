@@ -38,7 +38,8 @@ func WaitForTx(ctx context.Context, model ReadModel, result TxResult) error {
 	var followed []Token
 	for _, t := range result.Tokens {
 		// Ask about the stream and not the event, because a model that excludes the last event may receive earlier ones.
-		if err := model.WaitFor(ctx, t.Stream, -1); !errors.Is(err, listener.ErrNotFollowed) {
+		err := model.WaitFor(ctx, t.Stream, -1)
+		if !errors.Is(err, listener.ErrNotFollowed) {
 			followed = append(followed, t)
 		}
 	}

@@ -33,14 +33,16 @@ func (t *tracker) describeBacklog(s *Status) {
 		stats := t.sub.Stats()
 		s.Heard, s.Lag = stats.Heard, stats.Lag
 		end, isCaughtUp = later(end, stats.End), stats.Live && !b.isBusy
-		if next := ordering.NextNumber(b.end); next > 0 {
+		next := ordering.NextNumber(b.end)
+		if next > 0 {
 			s.Lag = max(s.Lag, next-ordering.NextNumber(t.sub.Checkpoint()))
 		}
 		if s.Lag >= 0 {
 			s.Lag += int64(b.taken)
 		}
 	}
-	if model := t.now.readModel(); model != nil {
+	model := t.now.readModel()
+	if model != nil {
 		at, s.Held = model.at.Checkpoint, model.held.summary
 	}
 	if s.State == StateWaiting || !t.now.hasSubscribed {
@@ -188,7 +190,8 @@ type sample struct {
 
 // offsetOf returns how many events of a stream, or bytes of the log, are before a checkpoint.
 func offsetOf(at eventstore.Checkpoint) float64 {
-	if p, isPosition := at.Position(); isPosition {
+	p, isPosition := at.Position()
+	if isPosition {
 		return float64(p.Commit)
 	}
 	return float64(ordering.NextNumber(at))

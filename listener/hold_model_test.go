@@ -190,7 +190,8 @@ func (r *poisonRun) play(seed uint64) (got, want map[string]string) {
 			}
 			writeTypes(t, client, stream, fmt.Sprint(key, " ", index, " ", needed))
 		}
-		switch fault := random.IntN(20); {
+		fault := random.IntN(20)
+		switch {
 		case len(r.alive) == 0, fault < 5:
 			r.start(step*lastRelease/80 + random.IntN(2)) // releases overlap, and are rolled back
 			if len(r.alive) > 2 {

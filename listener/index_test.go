@@ -43,7 +43,8 @@ func withIndexes(t *testing.T, test func(*testing.T, *eventstoretest.Server, *ev
 
 func serveUserIndex(srv *eventstoretest.Server) {
 	srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-		if name := []byte("$idx-user-accnt"); !f.FromServer && bytes.Contains(f.Body, name) {
+		name := []byte("$idx-user-accnt")
+		if !f.FromServer && bytes.Contains(f.Body, name) {
 			return eventstoretest.Replace(f.Command, bytes.ReplaceAll(f.Body, name, []byte("$idx-ce-account")))
 		}
 		return eventstoretest.Pass

@@ -143,7 +143,8 @@ func (r *reporter) replaceLast(ctx context.Context, stream string, seen *observa
 	}
 	continueFrom(&last, &next)
 	written, err := r.client.AppendOne(ctx, stream, eventstore.Any, eventstore.JSONEvent(checkpoints.Type, next), r.cfg.CallOptions...)
-	if err == nil && (isFirst || written.Last%checkpoints.Kept == 0) {
+	mayLackLimit := isFirst || written.Last%checkpoints.Kept == 0
+	if err == nil && mayLackLimit {
 		bookkeeping.Limit(ctx, r.client, stream, checkpoints.Kept, r.cfg.CallOptions...)
 	}
 	return err

@@ -16,7 +16,8 @@ import (
 // underived returns the part of the log that the server has yet to add to the index or the projection's stream that the
 // listener follows. It is empty for other streams. at is the checkpoint of the listener.
 func (f *finder) underived(ctx context.Context, at eventstore.Checkpoint) (scan, error) {
-	if x := f.index(); x.Name != "" {
+	x := f.index()
+	if x.Name != "" {
 		return f.unindexed(ctx, x, at)
 	}
 	isProjected := strings.HasPrefix(f.cfg.Stream, "$ce-") || strings.HasPrefix(f.cfg.Stream, "$et-")
@@ -65,7 +66,10 @@ func (f *finder) unlinked(ctx context.Context) (scan, error) {
 		return s, err
 	}
 	s.wants = func(e *eventstore.ResolvedEvent) (bool, error) { // without Pick, which may need the link
-		return e.Event != nil && f.getsLink(e.Original()) && (f.filter == nil || f.filter.Match(e.Event)), nil
+		if e.Event == nil || !f.getsLink(e.Original()) {
+			return false, nil
+		}
+		return f.filter == nil || f.filter.Match(e.Event), nil
 	}
 	opts := []eventstore.ReadOption{eventstore.Options(f.cfg.CallOptions...), eventstore.RawLinks()}
 	saved, err := f.client.LastEvent(ctx, "$projections-"+index.ProjectionOf(f.cfg.Stream)+"-checkpoint", opts...)
@@ -98,7 +102,8 @@ func (f *finder) scanOfLog(ctx context.Context, x filters.Index) (scan, error) {
 
 // getsLink reports whether a system projection with its default settings links an event to the followed stream.
 func (s *settings) getsLink(e *eventstore.Event) bool {
-	if category, isCategory := strings.CutPrefix(s.cfg.Stream, "$ce-"); isCategory {
+	category, isCategory := strings.CutPrefix(s.cfg.Stream, "$ce-")
+	if isCategory {
 		return strings.HasPrefix(e.Stream, category+"-")
 	}
 	return s.cfg.Stream == "$et-"+e.Type && !index.IsLeftOut(e.Stream, e.Type)

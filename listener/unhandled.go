@@ -57,7 +57,8 @@ func (f *finding) includes(e *eventstore.ResolvedEvent) bool {
 func (f *finder) find(ctx context.Context, at history.Point) (finding, error) {
 	for !at.Checkpoint.IsEnd() { // that is Config.From, and after all stored events
 		known := *cmp.Or(f.memo.Load(), new(memo))
-		if connection := f.client.Transport().Connection(); connection != known.connection {
+		connection := f.client.Transport().Connection()
+		if connection != known.connection {
 			known = memo{connection: connection}
 		}
 		found, err := f.findWith(ctx, at, &known)

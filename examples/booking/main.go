@@ -97,10 +97,11 @@ func (h *hotel) serve(ctx context.Context, port net.Listener) error {
 	jobs, stopJobs := context.WithCancel(context.WithoutCancel(ctx))
 	group.Go(func() error { return h.run(jobs) })
 	group.Go(func() error {
-		if err := web.Serve(port); !errors.Is(err, http.ErrServerClosed) {
-			return err
+		err := web.Serve(port)
+		if errors.Is(err, http.ErrServerClosed) {
+			return nil
 		}
-		return nil
+		return err
 	})
 	<-stopping.Done()
 	err := web.Shutdown(jobs)

@@ -136,7 +136,8 @@ func scan(ctx context.Context, c *eventstore.Client, q *Query) (Backlog, error) 
 				b.Next = q.To
 				return b, nil
 			}
-			if order, _ := e.Checkpoint().Compare(q.From); order <= 0 && q.Backward {
+			order, _ := e.Checkpoint().Compare(q.From)
+			if order <= 0 && q.Backward {
 				return b, nil
 			}
 			if q.selects(e) {

@@ -176,7 +176,8 @@ func addProbes(mux *http.ServeMux, l *listener.Listener) {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
 		defer cancel()
-		if err := l.CatchUp(ctx); err != nil && !errors.Is(err, listener.ErrHeld) {
+		err := l.CatchUp(ctx)
+		if err != nil && !errors.Is(err, listener.ErrHeld) {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
