@@ -14,6 +14,7 @@
 // The table, the leases and the guarantees are those of package [github.com/goeventstore/eventstore/listener/sqlstore],
 // which describes them. A service can switch between the two stores without a rebuild, even in a rolling deployment.
 // When the server is read-only or does not answer, the store resets the pool, so that new connections can reach the primary.
+// Set connect_timeout, because otherwise attempts to reach a silent server can fill the pool for two minutes.
 //
 // # Migrations
 //

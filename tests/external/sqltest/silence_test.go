@@ -92,7 +92,7 @@ func TestSilenceAfterALeaseWasReleased(t *testing.T) {
 func TestSilenceIsReported(t *testing.T) {
 	t.Parallel()
 	each(t, "in a transaction", onPostgres, func(_ *testing.T, f *fixture) {
-		l := f.follow(f.open(""), shortLease(), apply)
+		l := f.follow(f.open(" connect_timeout=2"), shortLease(), apply)
 		f.proxy.arm(beforeCommit("insert into effects"), func(at *link) {
 			f.proxy.freezeAll(at)
 			f.proxy.isSilent = true
@@ -103,6 +103,7 @@ func TestSilenceIsReported(t *testing.T) {
 			s := l.Status()
 			return s.State == listener.StateWaiting && s.Problem != ""
 		})
+		time.Sleep(5 * leaseTTL) // until connections that will never be answered fill the pool
 		f.proxy.locked(func() { f.proxy.isSilent = false })
 		f.requireExact()
 	})
