@@ -116,8 +116,14 @@ func TestRepeatedCommandsWithLostConnections(t *testing.T) {
 	const workers, commands = 4, 50
 	srv := run(t)
 	var frames atomic.Int64
+	var cutsRead atomic.Bool // the one that would show whether the events are stored
 	remove := srv.Intercept(func(f *eventstoretest.Frame) eventstoretest.Fault {
-		if (f.Command == messages.WriteEvents || f.Command == messages.WriteEventsCompleted) && frames.Add(1)%17 == 0 {
+		isWrite := f.Command == messages.WriteEvents || f.Command == messages.WriteEventsCompleted
+		switch {
+		case isWrite && frames.Add(1)%17 == 0:
+			cutsRead.Store(frames.Load()%3 == 0)
+			return eventstoretest.Cut
+		case f.Command == messages.ReadStreamEventsForward && cutsRead.Swap(false):
 			return eventstoretest.Cut
 		}
 		return eventstoretest.Pass
