@@ -21,8 +21,9 @@ import (
 
 // Each change of the held events is a record in a stream, and names the record that it builds on. A record counts only if the
 // stored checkpoint leads to it through its note: "after 5 held 17" has the events that record 17 lists, "after 5 held 17-3" has
-// them without the one with index 3, and "after 5 held 17-3-40" without 40 events of its key. The note is committed with the handler's writes. So nothing depends on a record whose
-// transaction failed, was lost in a failover, or came from an instance without the lease.
+// them without the one with index 3, and "after 5 held 17-3-40" without 40 events of its key. The note is committed with the
+// handler's writes. So nothing depends on a record whose transaction failed, was lost in a failover, or came from an instance
+// without the lease.
 
 const (
 	heldSuffix = "/held" // follows SkippedStream

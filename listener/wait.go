@@ -130,7 +130,7 @@ func (g *waiting) waitForEvent(ctx context.Context, stream string, number int64)
 		}
 		err = g.await(ctx, w)
 		wasHeld := false
-		if err == nil {
+		if err == nil && w.mayBeHeld {
 			wasHeld, err = g.awaitRelease(ctx, w.event)
 		}
 		switch {

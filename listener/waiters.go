@@ -39,6 +39,8 @@ type waiter struct {
 	doubtUntil time.Time             // when the wait ends, because the event or its link seems to be removed; zero otherwise
 	awaited    recordRef             // for the goroutine of the call; waiting.mu guards it
 
+	mayBeHeld bool // the listener held events at the last look
+
 	passedBy eventstore.Checkpoint // the first checkpoint that was seen after place; Start until then
 	mark     history.Mark          // of passedBy; zero if it needs no check
 	end      eventstore.Checkpoint // the stream reaches at least so far
@@ -203,9 +205,11 @@ func (g *waiting) serveWaiters(ctx context.Context, ws *waiters) {
 func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoint, error) {
 	now := g.progress.snapshot()
 	at, mark := now.status.Checkpoint, now.doubtfulMark(g.client.Transport().Connection())
+	note := now.held.note
 	if !now.isSubscribed && len(list) > 0 {
-		stored, err := g.ids.load(ctx, g.cfg.Store, g.cfg.Name)
-		at, mark = stored.Checkpoint, stored.Mark
+		stored, err := g.ids.loadNoted(ctx, g.cfg.Store, g.cfg.Name)
+		at, note = splitNote(stored.Checkpoint)
+		mark = stored.Mark
 		switch {
 		case errors.Is(err, ErrNoCheckpoint):
 			at = g.cfg.From
@@ -219,6 +223,9 @@ func (g *waiting) look(ctx context.Context, list []*waiter) (eventstore.Checkpoi
 	_, isPosition := at.Position()
 	if !at.IsStart() && isPosition != (g.cfg.Stream == eventstore.AllStreams) {
 		return eventstore.Start, fmt.Errorf("%w: the checkpoint %q does not belong to the stream %q", eventstore.ErrArgument, at, g.cfg.Stream)
+	}
+	for _, w := range list {
+		w.mayBeHeld = note != ""
 	}
 	searchErr := findPlaces(ctx, g.settings, list, at)
 	g.recallDoubtful(list)
