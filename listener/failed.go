@@ -141,13 +141,11 @@ func (cfg *Config) replayName() string { return cfg.Name + "/failed" }
 // isOwnFailure reports whether e is a link that this listener has stored for a failed event. A listener of $all
 // receives these links too. The same goes for the reports and held records of all listeners, which could cause further ones.
 func (s *settings) isOwnFailure(e *eventstore.ResolvedEvent) bool {
-	if e.All && isBookkeeping(e.Original()) {
+	if e.All && checkpoints.IsBookkeeping(e.Original()) {
 		return true
 	}
 	return e.Link != nil && e.Link.Stream == s.cfg.failureStream()
 }
-
-func isBookkeeping(e *eventstore.Event) bool { return e.Type == heldType || checkpoints.IsReport(e) }
 
 // failureLog is the stream in which a listener records the events that it has given up on. ReplayFailed has a checkpoint
 // in that stream.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/goeventstore/eventstore"
+	"github.com/goeventstore/eventstore/internal/app/checkpoints"
 	"github.com/goeventstore/eventstore/internal/app/history"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
@@ -27,7 +28,6 @@ import (
 
 const (
 	heldSuffix = "/held" // follows SkippedStream
-	heldType   = "listener-held"
 	noteWord   = " held "
 )
 
@@ -106,7 +106,7 @@ func (r heldRecords) read(ctx context.Context, record eventstore.Checkpoint, kno
 			return known, "", nil
 		}
 		var data heldRecord
-		if at != next || e.Event.Type != heldType || json.Unmarshal(e.Event.Data, &data) != nil {
+		if at != next || e.Event.Type != checkpoints.HeldType || json.Unmarshal(e.Event.Data, &data) != nil {
 			continue
 		}
 		changes, next = append(changes, data.Changes), data.Previous
@@ -227,7 +227,7 @@ func (l *heldLog) listedBy(ctx context.Context, record eventstore.Checkpoint) (*
 func (l *heldLog) append(
 	ctx context.Context, expected eventstore.ExpectedVersion, previous eventstore.Checkpoint, changes ...heldEvent,
 ) (eventstore.Checkpoint, error) {
-	data := eventstore.JSONEvent(heldType, heldRecord{Listener: l.cfg.Name, Previous: previous, Changes: changes})
+	data := eventstore.JSONEvent(checkpoints.HeldType, heldRecord{Listener: l.cfg.Name, Previous: previous, Changes: changes})
 	written, err := l.client.AppendOne(ctx, l.records.stream, expected, data, l.cfg.CallOptions...)
 	at := eventstore.At(int64(written.Last))
 	if err == nil && !ordering.After(at, previous) {

@@ -15,8 +15,14 @@ const (
 	ReportPrefix = ReportCategory + "-"
 )
 
-// IsReport reports whether an event of $all is a report, the metadata of its stream, or a link to one of them.
-func IsReport(e *eventstore.Event) bool {
+// HeldType is the type of the records that list the events which a listener holds.
+const HeldType = "listener-held"
+
+// IsBookkeeping reports whether an event of $all belongs to a report or a list of held events. No listener receives those.
+func IsBookkeeping(e *eventstore.Event) bool { return e.Type == HeldType || isReport(e) }
+
+// isReport reports whether an event of $all is a report, the metadata of its stream, or a link to one of them.
+func isReport(e *eventstore.Event) bool {
 	stream := e.Stream
 	switch e.Type {
 	case "$>":

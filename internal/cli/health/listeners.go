@@ -212,7 +212,7 @@ func (k *check) listenerSample(ctx context.Context, l *stored) sample {
 	q := backlog.Query{Stream: d.Stream, From: l.Position(), Where: d.Filter.Where()}
 	if d.Stream == eventstore.AllStreams {
 		q.Keep = func(e *eventstore.Event) bool {
-			return !checkpoints.IsReport(e) && strings.TrimSuffix(e.Stream, "/held") != d.Failures
+			return !checkpoints.IsBookkeeping(e) && e.Stream != d.Failures
 		}
 	}
 	b, err := k.count(ctx, q)

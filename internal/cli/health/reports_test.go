@@ -139,6 +139,9 @@ func TestReportsDoNotWaitInAll(t *testing.T) {
 	overBoth(t, func(t *testing.T, s *incidents.Scene) {
 		s.Listen(reporting("a", eventstore.AllStreams), nil)
 		s.Listen(reporting("b", eventstore.AllStreams), nil)
+		time.Sleep(time.Second)
+		_, err := s.Client.AppendOne(t.Context(), "skipped-c/held", eventstore.Any, eventstore.JSONEvent("listener-held", nil))
+		require.NoError(t, err)
 		time.Sleep(2 * time.Minute)
 		r := check(t, new(health.Checker), s)
 		require.Equal(t, map[string]string{"a": "ok", "b": "ok"}, verdicts(r, health.Listener))
