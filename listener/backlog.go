@@ -8,6 +8,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/app/ordering"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 )
@@ -164,8 +165,10 @@ func (t *tracker) watchEnd(ctx context.Context) {
 		t.mu.Unlock()
 		end := eventstore.Start
 		if t.report().Behind >= endInterval {
-			var err error
-			end, err = t.endOf(ctx, t.cfg.Stream)
+			err := invoke.Handler(func() (err error) { // the client's hooks can panic
+				end, err = t.endOf(ctx, t.cfg.Stream)
+				return err
+			})
 			if err != nil {
 				continue // the subscription reports what is wrong with the stream
 			}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/filters"
-	"github.com/goeventstore/eventstore/internal/app/invoke"
+	"github.com/goeventstore/eventstore/internal/base/panics"
 )
 
 const (
@@ -153,15 +153,14 @@ func (r *run) noteFailedRetry(ctx context.Context, e heldEvent, failure error) e
 func (h *holder) readAgain(ctx context.Context, held []*heldEvent) ([]eventstore.ResolvedEvent, error) {
 	events, errs := make([]eventstore.ResolvedEvent, len(held)), make([]error, len(held))
 	var reads sync.WaitGroup
+	ends := make([]panics.Relay, len(held)) // reading calls the client's hooks
 	for i := range held {
-		reads.Go(func() {
-			errs[i] = invoke.Handler(func() (err error) { // the client's hooks can panic
-				events[i], err = h.readOne(ctx, held[i])
-				return err
-			})
-		})
+		reads.Go(func() { ends[i].Run(func() { events[i], errs[i] = h.readOne(ctx, held[i]) }) })
 	}
 	reads.Wait()
+	for i := range ends {
+		ends[i].Raise()
+	}
 	failed := slices.IndexFunc(errs, func(err error) bool { return err != nil })
 	switch {
 	case failed < 0:

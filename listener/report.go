@@ -10,6 +10,7 @@ import (
 	"github.com/goeventstore/eventstore"
 	"github.com/goeventstore/eventstore/internal/app/bookkeeping"
 	"github.com/goeventstore/eventstore/internal/app/checkpoints"
+	"github.com/goeventstore/eventstore/internal/app/invoke"
 	"github.com/goeventstore/eventstore/internal/base/pause"
 	"github.com/goeventstore/eventstore/internal/base/throttle"
 )
@@ -106,7 +107,7 @@ func (r *reporter) write(ctx context.Context, seen *observation, hasChanged bool
 	ctx, cancel := context.WithTimeout(ctx, reportLimit)
 	defer cancel()
 	stream := checkpoints.ReportPrefix + r.cfg.Name
-	err := r.replaceLast(ctx, stream, seen, hasChanged)
+	err := invoke.Handler(func() error { return r.replaceLast(ctx, stream, seen, hasChanged) }) // the client's hooks can panic
 	if err == nil {
 		r.failing.Over()
 		return true

@@ -200,3 +200,19 @@ func TestAServerThatHangsDelaysTheEndOfRunByASecond(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(began))
 	})
 }
+
+// The reports and the reads of the stream's end run on goroutines in which no program could recover.
+func TestAPanicOfAHookInTheBackgroundEndsNothing(t *testing.T) {
+	bubble(t, func(t *testing.T, srv *eventstoretest.Server, c *eventstore.Client) {
+		write(t, c, 0, 1)
+		hook, log := new(hookPanics), new(locked.Text)
+		cfg := listener.Config{Name: "l", Stream: "s", Report: true, Logger: slog.New(slog.NewTextHandler(log, nil))}
+		l := newOfKind(t, "plain", srv.Client(t, eventstore.WithHooks(hook)), cfg, failingWith(errors.New("poison")))
+		keepRunning(t, l)
+		hook.isArmed.Store(true)
+		time.Sleep(time.Minute)
+		hook.isArmed.Store(false)
+		require.Equal(t, listener.StateRetrying, l.Status().State)
+		require.Regexp(t, "cannot report its state.*broken hook", log.String())
+	})
+}
